@@ -39,6 +39,9 @@ const longScanWaitFactor = 15
 // IsGlobal reports whether a command belongs to the service and interferes with everything.
 func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
 
+// Quiescing reports whether a global command waits until this replica has executed its backlog (rule L17).
+func (r *Replica) Quiescing() bool { return r.admission.quiescing }
+
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
 
 // noteGlobalCommand keeps this replica quiescent until it has executed a global command. The dependencies of that

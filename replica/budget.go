@@ -122,7 +122,8 @@ func (b *turnBudget) charge(answers []Answer) {
 // everything. Behind the backlog of one user, it would make all others wait, too (rule X13).
 func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 	const delayMax = time.Minute
-	return (n.workLeft || n.now < n.large.pausedUntil || n.graph.AwaitsLarge()) && n.now < dueAt+delayMax
+	hasBacklog := n.workLeft || n.now < n.large.pausedUntil || n.suspension.user != ""
+	return (hasBacklog || n.graph.AwaitsLarge()) && n.now < dueAt+delayMax
 }
 
 // saturatedAfter is how long a voter must have commands left after each turn until it counts as saturated (rule U18).

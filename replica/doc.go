@@ -46,6 +46,7 @@
 //	start.go       New, and the replay after a restart
 //	admit.go       limits on what a user may propose
 //	deferred.go    requests that need a larger budget
+//	suspension.go  commands that wait while their user is paused for a delayed one
 //	read.go        reads that are not commands
 //	watch.go       watches
 //	compact.go     truncation of the log

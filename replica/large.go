@@ -55,19 +55,6 @@ func (n *Node) isPaused(c *epaxos.Command) bool {
 	return n.now < n.large.pauseEnds[r.Account()] && n.graph.DelaysOnly(r.Originator())
 }
 
-// SuspendUser keeps Execute from applying the commands of a user, unless another one may need them, or they take too
-// much memory (rule U22). The caller must soon end this with an empty name, and keep calling Tick until then.
-func (n *Node) SuspendUser(user string) { n.suspendedUser = user }
-
-// isSuspended reports whether the next command must wait because of SuspendUser.
-func (n *Node) isSuspended(c *epaxos.Command) bool {
-	user := n.suspendedUser
-	if user == "" || n.shortOfMemory || n.reads.otherUserWaits {
-		return false
-	}
-	return len(c.Requests) > 0 && c.Requests[0].Originator() == user && n.graph.DelaysOnly(user)
-}
-
 // nextStep is what a turn does with the next command in the order.
 type nextStep uint8
 
@@ -82,7 +69,7 @@ const (
 // so that they get their answers, and the next one begins with the large command.
 func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	l, isLarge := &n.large, n.graph.IsLarge(v.Command)
-	isSuspended := n.isSuspended(v.Command)
+	isSuspended := n.checkSuspended(v.Command)
 	if isLarge && !isSuspended && n.prefetched[v.ID].accesses < len(v.Command.Footprint) && n.mayPauseUserOf(v.Command) {
 		return stepPrefetch
 	}

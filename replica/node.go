@@ -52,8 +52,8 @@ type Node struct {
 	shortOfMemory     bool              // see SetShortOfMemory
 	heaviestUser      string            // see SetShortOfMemory
 	workLeft          bool              // whether the last turn reached its limit and left decisions or requests
-	suspendedUser     string            // see SuspendUser
-	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
+	suspension        suspension
+	workFactor        uint64 // multiple of TurnWork for executing commands, see NoteTurnTimes
 	large             largeCommands
 	prefetched        map[epaxos.InstanceID]prefetchProgress
 	mustAbortWatches  bool // whether the rights of a user have changed, so that watches must restart

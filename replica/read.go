@@ -67,7 +67,6 @@ type readQueue struct {
 	executedAdds     []epaxos.Access                // additions executed since we last served reads
 	freshAsOf        time.Duration                  // our state has all writes acknowledged before this time; 0 if unknown
 	probingStaleness bool                           // whether we are determining freshAsOf
-	otherUserWaits   bool                           // whether one that is not from Node.suspendedUser waits for execution
 }
 
 // pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.
@@ -240,7 +239,6 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 	n.reads.markInvalidated()
 	waiting, budget := n.reads.waiting[:0], n.newSharedBudget()
 	firstUnchecked := -1 // in waiting
-	n.reads.otherUserWaits = false
 	for _, r := range n.reads.waiting {
 		if !budget.Allows(r.User) {
 			if firstUnchecked < 0 {
@@ -254,9 +252,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 		switch answer, next := n.checkRead(&r); next {
 		case readWaits:
 			waiting = append(waiting, r)
-			if r.hasReadPoint && !r.isStalenessProbe && r.User != n.suspendedUser {
-				n.reads.otherUserWaits = true
-			}
+			n.suspension.noteWaitingRead(&r)
 		case readAborted:
 			answers = append(answers, answer)
 		case readReady:

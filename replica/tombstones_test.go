@@ -317,3 +317,20 @@ func TestCollectionStopsAtLongEntries(t *testing.T) {
 	c.runFor(time.Minute)
 	require.Zero(t, c.countTombstones(0), "violation of boundedness: the tombstones stay")
 }
+
+// Rule U22: all users would wait for the suspended commands.
+func TestRaiseOfTheFloorIsPostponedDuringASuspension(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].TombstonesMax = 1
+	c.crash(0)
+	c.exchangeHellos()
+	c.nodes[0].SuspendUser("eve")
+	c.put(0, "k", "v")
+	c.runFor(time.Second)
+	c.submit(0, wire.Op{Kind: wire.OpDelete, Key: []byte("k")}, false)
+	c.runFor(30 * time.Second)
+	require.NotZero(t, c.countTombstones(0), "violation of progress: the raise is not postponed")
+	c.nodes[0].SuspendUser("")
+	c.runFor(20 * time.Second)
+	require.Zero(t, c.countTombstones(0))
+}

@@ -82,6 +82,11 @@ func (p *delayPause) remaining(now time.Duration, user string) time.Duration {
 	return p.end - now
 }
 
+// isFor reports whether another user is paused for this one. Its suspended commands can saturate a voter (rule U18).
+func (p *delayPause) isFor(now time.Duration, user string) bool {
+	return now < p.end && slices.Contains(p.lighterUsers, user)
+}
+
 // endBy shortens the pause, and keeps the rest as credit.
 func (p *delayPause) endBy(at time.Duration) {
 	if at < p.end {

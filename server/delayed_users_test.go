@@ -77,6 +77,10 @@ func TestPauseEndsWithTheDelay(t *testing.T) {
 		th.turn(turn, nil)
 		require.Equal(t, want, th.userInDelayPause())
 	}
+	th.setSaturated(true)
+	for range 20 {
+		require.Empty(t, th.turn(turn, map[string]time.Duration{"modest": turn}), "the pause must not stop both users")
+	}
 }
 
 func TestUserDoesNotYieldForTheWorkOfNobody(t *testing.T) {

@@ -362,7 +362,7 @@ func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 		}
 	}
 	for name, u := range t.users {
-		if u.whileSaturated > 0 && t.mayPause(name) {
+		if u.whileSaturated > 0 && t.mayPause(name) && !t.delayPause.isFor(now, name) {
 			// Usage is elapsed time, so that of a lighter user includes the waits for a processor that the heaviest causes.
 			length := float64(saturatedPauseFactor*u.whileSaturated) * u.relativeTo(highest)
 			if slices.Contains(t.heaviestUsers, name) {

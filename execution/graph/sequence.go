@@ -69,8 +69,8 @@ func awaitedByOtherUser(entries []searchEntry, user string) bool {
 		}
 	}
 	for _, e := range entries {
-		if e.vertex.state == queued {
-			add(e.vertex)
+		if v := e.vertex; v.state == queued && (len(v.waiters) > 0 || hasOtherUser(v.command, user)) {
+			add(v)
 		}
 	}
 	for i := 0; i < len(found); i++ {
