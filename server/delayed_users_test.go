@@ -81,6 +81,8 @@ func TestPauseEndsWithTheDelay(t *testing.T) {
 	for range 20 {
 		require.Empty(t, th.turn(turn, map[string]time.Duration{"modest": turn}), "the pause must not stop both users")
 	}
+	th.setSaturated(true, "modest")
+	require.NotEmpty(t, th.turn(turn, map[string]time.Duration{"modest": turn}), "violation of boundedness: rule U19")
 }
 
 func TestUserDoesNotYieldForTheWorkOfNobody(t *testing.T) {

@@ -362,7 +362,8 @@ func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 		}
 	}
 	for name, u := range t.users {
-		if u.whileSaturated > 0 && t.mayPause(name) && !t.delayPause.isFor(now, name) {
+		isSpared := t.delayPause.isFor(now, name) && !slices.Contains(t.heaviestUsers, name)
+		if u.whileSaturated > 0 && t.mayPause(name) && !isSpared {
 			// Usage is elapsed time, so that of a lighter user includes the waits for a processor that the heaviest causes.
 			length := float64(saturatedPauseFactor*u.whileSaturated) * u.relativeTo(highest)
 			if slices.Contains(t.heaviestUsers, name) {
