@@ -158,7 +158,7 @@ func (s *Server) peerDown(peer epaxos.ReplicaID, err error) {
 
 const (
 	// commitDelayMax is how long a Commit can wait for the next message to the same peer.
-	commitDelayMax = time.Millisecond
+	commitDelayMax = 3 * time.Millisecond
 	// peerActivePeriod is how long a peer receives each Commit at once after it has served a request itself.
 	peerActivePeriod = time.Second
 	// activePeersMax limits the peers that commitDelay remembers, so that the entries of former members do not accumulate.
