@@ -31,6 +31,8 @@ const (
 	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
+	// slowHandshakeInterval replaces it during Config.SlowHandshakes.
+	slowHandshakeInterval = 9 * handshakeInterval
 	// handshakeBackoffMax limits the time that awaitTurn adds to handshakeInterval if the processors are busy. Without a
 	// limit, a pause of the whole process would delay the next handshake by as much again.
 	handshakeBackoffMax = 100 * time.Millisecond
@@ -56,7 +58,8 @@ type admission struct {
 
 	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
 	nextTurnAt time.Time
-	yield      func() // runtime.Gosched, except in tests
+	yield      func()      // runtime.Gosched, except in tests
+	isSlow     func() bool // see Config.SlowHandshakes; may be nil
 
 	// These are semaphores for the handshakes whose certificates are being verified, with and without intermediates.
 	verifyingChain, verifyingLeaf chan struct{}
@@ -94,7 +97,7 @@ type slotKey struct{}
 
 // newAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones must verify
 // it first, which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
-func newAdmission(handshakesMax int) *admission {
+func newAdmission(handshakesMax int, isSlow func() bool) *admission {
 	unverified := handshakesMax / 5
 	return &admission{
 		verifiedHandshakes: handshakeCounter{
@@ -106,6 +109,7 @@ func newAdmission(handshakesMax int) *admission {
 		verifyingChain:       make(chan struct{}, 1),
 		verifyingLeaf:        make(chan struct{}, 1),
 		yield:                runtime.Gosched,
+		isSlow:               isSlow,
 	}
 }
 
@@ -220,7 +224,11 @@ func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
 		// and we delay the next handshake by that time.
 		yieldedAt := time.Now()
 		a.yield()
-		a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))
+		interval := handshakeInterval
+		if a.isSlow != nil && a.isSlow() {
+			interval = slowHandshakeInterval
+		}
+		a.nextTurnAt = time.Now().Add(interval + min(time.Since(yieldedAt), handshakeBackoffMax))
 		return nil
 	})
 }

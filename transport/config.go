@@ -82,6 +82,9 @@ type Config struct {
 	// Busy reports whether the replica is short of processor time, so that we compress less and read fewer packets of
 	// handshakes. It must be fast, and safe for concurrent use. Nil means never.
 	Busy func() bool
+	// SlowHandshakes, if set, reports whether incoming handshakes only get a ninth of their usual rate. It is called
+	// concurrently, and must not block.
+	SlowHandshakes func() bool
 
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them
 	Rand   func() float64 // in [0,1), for the jitter of redials; nil means math/rand

@@ -96,7 +96,7 @@ func TestCancelledHandshakeIsNoRefusal(t *testing.T) {
 }
 
 func TestHandshakesOfAnAddressShareATimeSlice(t *testing.T) {
-	a := newAdmission(DefaultHandshakesMax)
+	a := newAdmission(DefaultHandshakesMax, nil)
 	begin := func(ip string) *timeslice.Slice {
 		ctx, err := a.admit(t.Context(), &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.ParseIP(ip)}})
 		require.NoError(t, err)

@@ -219,7 +219,7 @@ func (a *admission) openHandshakes() int {
 
 func TestHandshakesAreBounded(t *testing.T) {
 	const handshakesMax = DefaultHandshakesMax * 4 / 5 // of verified callers
-	a := newAdmission(DefaultHandshakesMax)
+	a := newAdmission(DefaultHandshakesMax, nil)
 	ctx, end := context.WithCancel(context.Background())
 	var slots []*handshakeSlot
 	admit := func(ip string, verified bool) bool {
@@ -388,6 +388,18 @@ func TestHandshakesYieldToOtherWork(t *testing.T) {
 	})
 }
 
+func TestHandshakesCanBeSlowedDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for slow, want := range map[bool]time.Duration{false: handshakeInterval, true: slowHandshakeInterval} {
+			a, began := newAdmission(DefaultHandshakesMax, func() bool { return slow }), time.Now()
+			slot := &handshakeSlot{source: sourceHandshakes{turn: make(chan struct{}, 1)}}
+			require.NoError(t, a.awaitTurn(t.Context(), slot))
+			require.NoError(t, a.awaitTurn(t.Context(), slot))
+			require.Equal(t, want, time.Since(began), "violation of boundedness: the time between two handshakes")
+		}
+	})
+}
+
 // TestForgedAddressesDoNotBlockOthers checks that the only effect of packets with forged addresses is that other
 // callers must verify their address.
 func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
@@ -395,7 +407,7 @@ func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 		"of the caller": func(int) string { return "192.0.2.1" },
 		"of any source": func(i int) string { return fmt.Sprintf("198.51.%d.%d", i/256, i%256) },
 	} {
-		a := newAdmission(DefaultHandshakesMax)
+		a := newAdmission(DefaultHandshakesMax, nil)
 		ctx, end := context.WithCancel(context.Background())
 		addr := func(ip string) net.Addr { return &net.UDPAddr{IP: net.ParseIP(ip), Port: 1} }
 		for i := range 10_000 {

@@ -41,7 +41,7 @@ func OpenPort(
 	conn net.PacketConn, credential *identity.Credential, handle CallHandler, log *slog.Logger,
 ) (*Port, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	admission, filter := newAdmission(portHandshakesMax), &framemeter.PacketFilter{}
+	admission, filter := newAdmission(portHandshakesMax, nil), &framemeter.PacketFilter{}
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
