@@ -57,6 +57,7 @@ func (s *Server) checkMemory(now time.Duration) {
 		go runtime.GC()
 	}
 	short := s.heap.short
+	s.scheduler.throttle.setShortOfMemory(short)
 	s.node.SetShortOfMemory(short, s.scheduler.throttle.heaviestUser())
 	if short == wasShort {
 		return

@@ -59,6 +59,7 @@ type throttle struct {
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
+	shortOfMemory  bool                     // at this replica
 	heaviestUsers  []string                 // see setSaturated
 	delayPause     delayPause
 }
@@ -261,6 +262,13 @@ func (t *throttle) setSaturated(saturated bool, heaviestUsers ...string) {
 	t.saturated, t.heaviestUsers = saturated, heaviestUsers
 }
 
+// setShortOfMemory sets whether this replica is short of memory (rule U19).
+func (t *throttle) setShortOfMemory(short bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.shortOfMemory = short
+}
+
 // beginTurn sets the time, lets usage decay, and raises the limits of the users who are not paused.
 func (t *throttle) beginTurn(now time.Duration) {
 	t.mu.Lock()
@@ -293,8 +301,8 @@ func (t *throttle) beginTurn(now time.Duration) {
 }
 
 // endTurn divides the pause for a long turn between the users, in proportion to their usage, and reduces each part by
-// relativeUsage. It returns the users who are paused and had no limit before. The service itself and administrators
-// have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active.
+// relativeUsage. It returns the users who are paused and had no limit before. Those who may not be paused, such as
+// the service itself and administrators, still have their part.
 //
 // While a paused user has most of the usage, the others are spared. Usage is elapsed time, so theirs includes the waits
 // for a processor that this user causes.
@@ -380,11 +388,14 @@ func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 	return throttled
 }
 
-// mayPause reports whether a user is restricted, and there is another restricted user or an active administrator. mu
-// must be held.
+// mayPause reports whether a user is restricted, and a pause protects something: the memory of a replica, another
+// restricted user or an active administrator. mu must be held.
 func (t *throttle) mayPause(user string) bool {
 	if u := t.rights[user]; u == nil || u.Admin {
 		return false
+	}
+	if t.shortOfMemory || slices.Contains(t.heaviestUsers, user) {
+		return true
 	}
 	for name, u := range t.rights {
 		if name != user && (t.users[name] != nil || !u.Admin) {

@@ -399,3 +399,17 @@ func TestLongTurnIsRemembered(t *testing.T) {
 		require.False(t, s.hasLongTurns())
 	})
 }
+
+func TestOnlyUserIsThrottledDuringAShortage(t *testing.T) {
+	users, used := userTable{"greedy": twoUsers["greedy"]}, map[string]time.Duration{"greedy": turnTarget}
+	short, other := throttleTest{throttle: newThrottle(), users: users}, throttleTest{throttle: newThrottle(), users: users}
+	for _, isShort := range []bool{false, true} {
+		short.setShortOfMemory(isShort)
+		short.turn(turnTarget, used)
+		other.setSaturated(true, short.heaviestUser())
+		for range 5 {
+			other.turn(turnTarget, used)
+		}
+		require.Equal(t, isShort, other.Paused("greedy"), "violation of boundedness: only a shortage must pause the user")
+	}
+}

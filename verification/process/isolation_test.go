@@ -41,6 +41,7 @@ var (
 	coresFlag       = flag.Float64("cores", 0, "with -cgroup: limit each replica and the attacker to these cores instead")
 	diskFlag        = flag.String("disk", "", "with -cgroup: limit each replica to 1,000 reads per second from this MAJOR:MINOR instead")
 	memoryFlag      = flag.Int("memory", 256, "the least limits.memory of the replicas of TestIsolation, in MiB")
+	aloneFlag       = flag.Bool("alone", false, "the attacker of TestIsolation is the only restricted user; only memory is checked")
 	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
 	victimStepsFlag = flag.Bool("victim-steps", false, "the victim of TestIsolation also sends requests that take several steps")
@@ -143,6 +144,9 @@ func measureAttack(t *testing.T, name string) {
 	}
 	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v"} {
 		args := []string{"access", "add", user, "--write", prefix}
+		if user == "victim" && *aloneFlag {
+			args = []string{"access", "add", user, "--admin"}
+		}
 		if user == "attacker" && strings.HasPrefix(name, asReader) {
 			args = append(args, "--read", "v")
 		}
@@ -190,6 +194,10 @@ func measureAttack(t *testing.T, name string) {
 	defer cancel()
 	worst := worstCase{startedAt: time.Now()}
 	for i, r := range replicas {
+		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
+		if *aloneFlag {
+			continue
+		}
 		dial := func() *rawConn {
 			conn, err := dialRaw(&victim, r.Addr, victimIP)
 			require.NoError(t, err)
@@ -238,7 +246,6 @@ func measureAttack(t *testing.T, name string) {
 			conn := dial()
 			running.Go(func() { writeSteadily(ctx, conn, *victimTxnsFlag, 2) })
 		}
-		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
 	if *globalFlag > 0 || strings.HasPrefix(name, withGlobals) {
 		running.Go(func() { listUsersRegularly(ctx, t, c) })
@@ -247,6 +254,7 @@ func measureAttack(t *testing.T, name string) {
 	cancel()
 	running.Wait()
 
+	worst.delays = append(worst.delays, 0) // there is none with -alone
 	slices.Sort(worst.delays)
 	t.Logf("%-18s delay %5d ms (%s), p99 %d ms, memory %d MiB, anonymous %d MiB; %s",
 		name, worst.delay.Milliseconds(), worst.delayed, worst.delays[len(worst.delays)*99/100].Milliseconds(),
