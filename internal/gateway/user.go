@@ -17,6 +17,9 @@ const (
 	openRequestsMin = 32
 	// serviceTimeWeight is the weight of one request in the service time of its user.
 	serviceTimeWeight = 1. / 16
+	// decodeSlotsMax limits the memory for decoding, which no share counts: 100 KiB of operations can take 4 MiB. More
+	// slots would not help, because the event loop alone executes what they decode.
+	decodeSlotsMax = 4
 )
 
 // user is a user who has connected to this replica. It outlives the connections. Its methods are safe for concurrent
@@ -46,7 +49,7 @@ type user struct {
 // newUser returns a user without connections. pace is Config.Pace.
 func newUser(name string, pace func(user string, took time.Duration) time.Duration) *user {
 	return &user{
-		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
+		name: name, decodeSlots: make(chan struct{}, min(max(runtime.GOMAXPROCS(0)/2, 1), decodeSlotsMax)),
 		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
 		group: framemeter.NewConnGroup(func() {
 			time.Sleep(pace(name, timeslice.Length))

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -171,6 +172,13 @@ func TestDecodingIsLimitedForEachUser(t *testing.T) {
 			t.Error("a malformed frame keeps its place")
 		}
 	})
+}
+
+func TestDecodingIsLimitedWithManyProcessors(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(64))
+	if slots := cap(newUser("greedy", nil).decodeSlots); slots > decodeSlotsMax {
+		t.Errorf("violation of boundedness: a user may decode %d requests at once", slots)
+	}
 }
 
 // The counter of the gateway falls last. A flush at that moment must not close the next largest client.

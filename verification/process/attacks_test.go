@@ -152,6 +152,7 @@ var attacks = []attack{
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
 		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
 	}},
+	{"decode-shares", putLargeValueAndPin, append([]flood{wideDecodes.during(14*time.Second, time.Hour)}, allShares[:3]...)},
 	{"all-shares", putLargeValueAndPin, allShares},
 	{oneDown + "all-shares", putLargeValueAndPin, allShares},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
@@ -1171,3 +1172,15 @@ var queuedReads = commands(256, func(c *rawConn) wire.Op {
 		get("v/" + c.addr), {Kind: wire.OpDeleteRange, Key: []byte("a/x"), End: []byte("a/y")},
 	}}
 })
+
+// wideDecodes are forbidden reads that take about 4 MiB while they are decoded, for 90 KiB of the share.
+var wideDecodes = flood{conns: 100, depth: 2, firstOnly: true, request: always(read(wire.Stale, widestTxn()))}
+
+func widestTxn() wire.Op {
+	op := txn(wire.OpsMax, func(i int) wire.Op { return get(string([]byte{byte(i), byte(i >> 8)})) })
+	for _, o := range op.Then {
+		op.Compares = append(op.Compares, wire.Compare{Key: o.Key, Target: wire.CompareVersion, Relation: wire.Equal})
+	}
+	op.Else = op.Then
+	return op
+}

@@ -95,6 +95,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"conn-watches":          {seconds: 30, memoryMiB: 4096},
 	"conn-waves":            {memoryMiB: 4096},
 	"copies":                {seconds: 50},
+	"decode-shares":         {seconds: 28},
 	"down-all-shares":       {seconds: 45},
 	"down-range-walk":       {seconds: 22},
 	"down-slow-scans":       {seconds: 45},
