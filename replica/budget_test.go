@@ -239,3 +239,27 @@ func TestSuspendedUserOnlyDelaysItself(t *testing.T) {
 		require.Contains(t, c.answers, eve, "violation of progress: after %s", name)
 	}
 }
+
+// Rule U22: the dependency graph does not show that such a write waits for an expiry.
+func TestWriteOfAnOverdueKeyLiftsASuspension(t *testing.T) {
+	c, _ := newStuckCluster(t)
+	c.proposeAs("eve", withTTL(wire.OpPut, "e/", time.Second))
+	c.runFor(100 * time.Millisecond)
+	c.nodes[0].SuspendUser("eve")
+	c.runFor(2 * time.Second)
+	write := c.proposeAs("", wire.Op{Kind: wire.OpPut, Key: []byte("e/")})
+	c.runFor(100 * time.Millisecond)
+	require.Contains(t, c.answers, write, "violation of progress: a write waits for a suspended expiry")
+}
+
+// Rules U22 and L17.
+func TestQuiescenceLiftsASuspension(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.nodes[0].SuspendUser("eve")
+	write := c.submitPuts("eve", "e/", 1)
+	c.runFor(100 * time.Millisecond)
+	require.NotContains(t, c.answers, write)
+	c.nodes[0].Deliver(c.now, 2, wire.FrameHeader{}, []epaxos.Message{epaxos.Quiesce{Epoch: 1}})
+	c.runFor(100 * time.Millisecond)
+	require.Contains(t, c.answers, write, "violation of progress: a global command waits for a suspended backlog")
+}
