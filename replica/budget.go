@@ -166,7 +166,7 @@ func (n *Node) SetDelayedUsers(users []string) {
 }
 
 // DelayedUsers returns the users whose requests have waited long at any voter. If the replica is overloaded, the caller
-// should pause much heavier users for them (rule U22).
+// should pause its heaviest user for them (rule U22).
 func (n *Node) DelayedUsers() []string {
 	if n.core == nil {
 		return nil

@@ -313,7 +313,7 @@ func (r *yieldingReader) yield() error {
 	case time.Since(r.resumedAt) < r.timeSlice:
 		return nil
 	}
-	r.suspend(time.Millisecond) // shorter sleeps are not exact
+	r.releaseAndPace(time.Millisecond) // shorter sleeps are not exact
 	r.processors.acquire()
 	began := time.Now()
 	r.gosched()
@@ -322,9 +322,9 @@ func (r *yieldingReader) yield() error {
 	return nil
 }
 
-// suspend releases the processor. It reports the work since its last report to the throttle if it is at least workMin,
-// and sleeps as long as the throttle demands.
-func (r *yieldingReader) suspend(workMin time.Duration) {
+// releaseAndPace releases the processor. It reports the work since its last report to the throttle if it is at least
+// workMin, and sleeps as long as the throttle demands.
+func (r *yieldingReader) releaseAndPace(workMin time.Duration) {
 	r.processors.release()
 	if r.unpacedTime += time.Since(r.resumedAt); r.unpacedTime >= workMin {
 		time.Sleep(r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime))
@@ -333,7 +333,7 @@ func (r *yieldingReader) suspend(workMin time.Duration) {
 }
 
 // finish releases the processor for good, and reports the rest of the work.
-func (r *yieldingReader) finish() { r.suspend(0) }
+func (r *yieldingReader) finish() { r.releaseAndPace(0) }
 
 // Head implements storage.HeadReader. Every read of a key begins with it.
 func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {

@@ -9,7 +9,7 @@ type Throttle interface {
 	// Paused reports whether the work of a user must wait.
 	Paused(user string) bool
 	// MayPause reports whether a user can be paused at all. This is false for administrators and the service, and if
-	// there is nobody to protect.
+	// a pause would protect neither another user nor the memory.
 	MayPause(user string) bool
 }
 
