@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// After a start, the timers are read from the state over many ticks. The prefixes of the users take turns, because a
-// request waits for the timers of its ranges (rule E8).
+// After a start, the timers are read from the state over many ticks. The users take turns, and so do the prefixes of
+// each one, because a request waits for the timers of its ranges (rule E8).
 
 const (
 	timersLoadedPerTick = 4096
@@ -20,6 +20,12 @@ const (
 
 // keyRange contains the keys in [from, end). An empty end means no upper bound.
 type keyRange struct{ from, end string }
+
+// beginLoading makes load read all timers of the state, including those that it has read before.
+func (ts *Timers) beginLoading() {
+	ts.unloaded = ts.owners.ranges()
+	ts.loadQueue = ts.owners.groupRanges(ts.unloaded)
+}
 
 // loaded reports whether we have read all timers of the state.
 func (ts *Timers) loaded() bool { return len(ts.unloaded) == 0 }
@@ -32,7 +38,7 @@ func (ts *Timers) load(now time.Duration) error {
 	scans := min(len(ts.unloaded), scansPerTickMax)
 	workLimit := ts.applied.Work() + graph.TurnWork
 	for i := 0; i < scans && !ts.loaded() && ts.applied.Work() < workLimit; i++ {
-		at := ts.nextUnloaded % len(ts.unloaded)
+		at := ts.nextUnloaded()
 		rest, err := ts.loadFrom(now, ts.unloaded[at].from, timersLoadedPerTick/scans)
 		if err != nil {
 			return err
@@ -40,6 +46,20 @@ func (ts *Timers) load(now time.Duration) error {
 		ts.markLoaded(at, rest)
 	}
 	return nil
+}
+
+// nextUnloaded returns the index of the unloaded range whose turn it is. There must be one.
+func (ts *Timers) nextUnloaded() int {
+	for {
+		own := ts.loadQueue[0]
+		ts.loadQueue = ts.loadQueue[1:]
+		for i, r := range own {
+			if at := ts.firstUnloadedFrom(r.from); at < len(ts.unloaded) && ts.unloaded[at].end == r.end {
+				ts.loadQueue = append(ts.loadQueue, append(own[i+1:], r))
+				return at
+			}
+		}
+	}
 }
 
 // loadFrom starts up to count timers, beginning at a key. It returns where to continue, or "" if there are no more. It
@@ -57,8 +77,7 @@ func (ts *Timers) loadFrom(now time.Duration, from string, count int) (rest stri
 	return cmp.Or(next, rest), err
 }
 
-// markLoaded removes the keys from the start of unloaded[at] to end, and gives the next range its turn. An empty end
-// means no upper bound.
+// markLoaded removes the keys from the start of unloaded[at] to end. An empty end means no upper bound.
 func (ts *Timers) markLoaded(at int, end string) {
 	last := len(ts.unloaded)
 	if end != "" {
@@ -66,10 +85,7 @@ func (ts *Timers) markLoaded(at int, end string) {
 			ts.unloaded[last].from = max(ts.unloaded[last].from, end)
 		}
 	}
-	ts.unloaded, ts.nextUnloaded = slices.Delete(ts.unloaded, at, last), at
-	if last == at {
-		ts.nextUnloaded++
-	}
+	ts.unloaded = slices.Delete(ts.unloaded, at, last)
 }
 
 // firstUnloadedFrom returns the index of the first unloaded range that contains the key or follows it.

@@ -41,7 +41,8 @@ func TestLoadedRangesHaveAllTheirTimers(t *testing.T) {
 		}
 		slices.Sort(keys)
 		keys = slices.Compact(keys)
-		ts := NewTimers(Config{}, stateWithTimers(keys), []wire.User{{Name: "u", Write: prefixes}}, nil)
+		users := []wire.User{{Name: "u", Write: prefixes[:seed]}, {Name: "v", Write: prefixes[seed:]}}
+		ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
 		for ticks := 0; !ts.loaded(); ticks++ {
 			require.Less(t, ticks, 20, "violation of progress")
 			require.NoError(t, ts.load(0))
@@ -68,4 +69,22 @@ func TestManyPrefixesWithFewTimersLoadAtOnce(t *testing.T) {
 	ts := NewTimers(Config{}, stateWithTimers(prefixes), []wire.User{{Name: "u", Write: prefixes}}, nil)
 	require.NoError(t, ts.load(0))
 	require.True(t, ts.loaded(), "violation of progress")
+}
+
+func TestMorePrefixesGetNoMoreTurns(t *testing.T) {
+	var keys, prefixes []string
+	for i := range wire.PrefixesMax {
+		prefixes = append(prefixes, fmt.Sprint(i, "/"))
+	}
+	users := []wire.User{{Name: "greedy", Write: prefixes}, {Name: "modest", Write: []string{"m/"}}}
+	for i := range timersLoadedPerTick / 8 {
+		for _, prefix := range slices.Concat(prefixes, users[1].Write) {
+			keys = append(keys, fmt.Sprint(prefix, i))
+		}
+	}
+	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
+	for ts.root.find("m/99") == nil { // the last key
+		require.NoError(t, ts.load(0))
+	}
+	require.Less(t, ts.Len(), len(keys)/4, "violation of progress: a user waits for each prefix of another one")
 }

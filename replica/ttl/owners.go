@@ -57,3 +57,18 @@ func (o keyOwners) ranges() []keyRange {
 	}
 	return ranges
 }
+
+// groupRanges divides the result of ranges by owner.
+func (o keyOwners) groupRanges(ranges []keyRange) (groups [][]keyRange) {
+	indexes := map[string]int{}
+	for _, r := range ranges {
+		owner := o.of(r.from)
+		i, found := indexes[owner]
+		if !found {
+			i, groups = len(groups), append(groups, nil)
+			indexes[owner] = i
+		}
+		groups[i] = append(groups[i], r)
+	}
+	return groups
+}

@@ -43,9 +43,9 @@ type Timers struct {
 	count     int
 	memory    timerMemory
 
-	owners       keyOwners
-	unloaded     []keyRange // ascending; the timers of all other keys are in the tree
-	nextUnloaded int        // the index at which load continues
+	owners    keyOwners
+	unloaded  []keyRange   // ascending; the timers of all other keys are in the tree
+	loadQueue [][]keyRange // for each owner, the ranges that may have a rest in unloaded; the next turn comes first
 
 	hasAgreed  bool          // whether the wall clocks have agreed since the timers were created
 	settlesAt  time.Duration // until when requests wait for that; never before the first tick
@@ -60,11 +60,12 @@ type Timers struct {
 
 // NewTimers returns an empty set of timers. Tick loads those of the state, and assigns them to these users.
 func NewTimers(c Config, applied *state.State, users []wire.User, clock *AgreedClock) *Timers {
-	owners := newKeyOwners(users)
-	return &Timers{
+	ts := &Timers{
 		applied: applied, clock: clock, unbatched: timersByUser{}, settlesAt: never,
-		memory: newTimerMemory(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: owners, unloaded: owners.ranges(),
+		memory: newTimerMemory(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: newKeyOwners(users),
 	}
+	ts.beginLoading()
+	return ts
 }
 
 // Len returns the number of timers.
@@ -91,7 +92,8 @@ func (ts *Timers) Tick(
 func (ts *Timers) noteAgreement(now time.Duration) {
 	switch {
 	case !ts.hasAgreed && ts.clock.isFresh(now):
-		ts.hasAgreed, ts.unloaded = true, ts.owners.ranges()
+		ts.hasAgreed = true
+		ts.beginLoading()
 	case ts.hasAgreed && !ts.loaded(): // if the agreement ends now, the rest of the timers needs the next one
 		_, _, ts.hasAgreed = ts.clock.Bounds(now)
 	}
