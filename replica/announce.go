@@ -12,8 +12,10 @@ const (
 	// A footprint is announced as it is if it has a sixteenth of the size of its command, within these bounds.
 	exactFootprintBytesMin = 128 // enough for a session and a usual key; the graph compares ranges one by one
 	exactFootprintBytesMax = 1 << 10
-	// announcementBytesMax leaves room for all leases of a transaction.
-	announcementBytesMax = 32 << 10
+	// announcedPrefixBytesMax limits the prefixes of a user together. Each gets an equal part, and is cut if it is longer.
+	announcedPrefixBytesMax = 8 << 10
+	// announcementBytesMax leaves room for both bounds of these prefixes, and for all leases of a transaction.
+	announcementBytesMax = 2*announcedPrefixBytesMax + 32<<10
 )
 
 // Announcement returns the message that the caller should send ahead of a PreAccept which has to wait for its link
@@ -32,6 +34,7 @@ func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool)
 	}
 	var prefixes epaxos.Footprint
 	for _, prefix := range slices.Concat(user.Write, user.Read) {
+		prefix = prefix[:min(len(prefix), announcedPrefixBytesMax/(len(user.Write)+len(user.Read)))]
 		prefixes = append(prefixes, epaxos.Access{Range: true, Key: prefix, End: wire.PrefixEnd(prefix)})
 	}
 	a.Footprint = a.Footprint.Widen(prefixes)

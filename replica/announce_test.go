@@ -91,3 +91,25 @@ func TestCommandWithoutKeysIsAnnounced(t *testing.T) {
 	c.runFor(0)
 	require.Equal(t, "1", c.resultValue(c.readAndRun(2, "k", wire.Linearizable, wire.ReadToken{})))
 }
+
+func TestCommandWithAllPrefixesAndLeasesIsAnnounced(t *testing.T) {
+	var prefixes []string
+	var footprint epaxos.Footprint
+	for i := range 2 * wire.PrefixesMax {
+		prefixes = append(prefixes, fmt.Sprint(i, "/", strings.Repeat("x", 500)))
+		for _, mode := range []epaxos.Mode{epaxos.Read, epaxos.Add, epaxos.Write} {
+			footprint = append(footprint, epaxos.Access{Mode: mode, Key: prefixes[i]})
+		}
+	}
+	for i := range 2 * wire.TxnLeaseOpsMax {
+		lease := epaxos.SessionID{byte(i), byte(i >> 8)}
+		footprint = append(footprint, epaxos.Access{Mode: epaxos.Read, Space: epaxos.SpaceSession, Key: lease.Key()})
+	}
+	c := newTestCluster(t, 1)
+	c.setUser(wire.User{Name: "app", Write: prefixes[:wire.PrefixesMax], Read: prefixes[wire.PrefixesMax:]})
+	command := &epaxos.Command{Requests: []epaxos.Request{{User: "app"}}, Footprint: footprint}
+	a, ok := c.nodes[0].Announcement(epaxos.PreAccept{Command: command})
+	require.True(t, ok, "violation of progress: other users wait for an unknown slot")
+	require.False(t, a.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: "1/other"}}))
+	require.True(t, a.Footprint.Interferes(footprint[:1]), "violation of linearizability: a read may pass the command")
+}
