@@ -115,6 +115,9 @@ func restartAndList(t *testing.T, r *cluster.Replica, victim *profile.Profile) {
 	op := put("v-ttl/1", 8)
 	op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds())
 	timed(command(op))
+	for i := range 10 { // these are loaded first
+		timed(command(thousandTimers(fmt.Sprint("v-cache/", i, "/"))))
+	}
 	time.Sleep(2 * time.Second)
 	require.NoError(t, r.Kill())
 	require.NoError(t, r.Start(t.Context()))

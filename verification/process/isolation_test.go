@@ -123,6 +123,8 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"write-timeouts":        {seconds: 45},
 	"unyielding-reads":      {thousandsListed: 15},
 	"unacknowledged":        {seconds: 40},
+
+	"restart-timers-of-tenants": {memoryMiB: 1024},
 }
 
 func measureAttack(t *testing.T, name string) {
@@ -150,6 +152,11 @@ func measureAttack(t *testing.T, name string) {
 		}
 		if user == "attacker" && strings.HasPrefix(name, asReader) {
 			args = append(args, "--read", "v")
+		}
+		if user == "attacker" && strings.HasSuffix(name, withTenants) {
+			for i := range tenantCount {
+				args = append(args, "--write", tenantPrefix(i))
+			}
 		}
 		result, err := c.Command(t.Context(), args...)
 		require.NoError(t, err)
