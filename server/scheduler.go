@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -58,6 +59,8 @@ const (
 	// snapshotInterval is the time between two snapshots of a restricted user. Each forces a
 	// save, which adds a version of each changed key to the states that are kept.
 	snapshotInterval = 100 * time.Millisecond
+	// snapshotBytesPerInterval is the size of a snapshot's footprint that takes a further snapshotInterval.
+	snapshotBytesPerInterval = 64 << 10
 	// sparedKeepAlivesPerSecond is the rate at which the keep-alives of a user pass the throttle, so that its leases
 	// survive. It needs a limit, because each is a command that all replicas must keep and execute.
 	sparedKeepAlivesPerSecond = 500
@@ -281,7 +284,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime
 	c.window.load += c.load
 	if c.class == classSnapshot {
-		c.window.pausedUntil = now + snapshotInterval
+		c.window.pausedUntil = now + snapshotInterval*time.Duration(1+c.cost.bytes/snapshotBytesPerInterval)
 	}
 	if w := c.window; c.class == classKeepAlive && !s.throttle.allows(c.user(), w.load-c.load) {
 		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
@@ -396,8 +399,18 @@ func (c *call) isBulkCommand() bool {
 // isSessionOp reports whether a call is an operation on a session or a lease.
 func (c *call) isSessionOp() bool { return c.request.Number == 0 && !c.request.Session.IsZero() }
 
+// prefixBytes returns the total length of the prefixes that a user may read or write.
+func (s *Server) prefixBytes(user string) (bytes int) {
+	if u := (*s.users.Load())[user]; u != nil {
+		for _, prefix := range slices.Concat(u.Read, u.Write) {
+			bytes += len(prefix)
+		}
+	}
+	return bytes
+}
+
 // callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
-// inspects, and the records that it deletes.
+// inspects, the records that it deletes, and the prefixes of a snapshot.
 func (s *Server) callCost(c *call) cost {
 	footprint, payload := c.footprintAndPayload()
 	size := costOf(payload, footprint)
@@ -405,6 +418,9 @@ func (s *Server) callCost(c *call) cost {
 		size.keyCount = instanceLoad
 	}
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
+	if c.class == classSnapshot {
+		size.bytes += 2 * s.prefixBytes(c.user()) // the node puts both bounds into the footprint
+	}
 	if !c.isSessionOp() {
 		return size
 	}

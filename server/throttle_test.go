@@ -413,3 +413,13 @@ func TestOnlyUserIsThrottledDuringAShortage(t *testing.T) {
 		require.Equal(t, isShort, other.Paused("greedy"), "violation of boundedness: only a shortage must pause the user")
 	}
 }
+
+func TestSnapshotsOfLongPrefixesAreRarer(t *testing.T) {
+	s, scheduler := &Server{}, newSchedulerTest(t, 1<<30)
+	s.users.Store(&userTable{"greedy": {Read: []string{string(make([]byte, 2*snapshotBytesPerInterval))}}})
+	c := &call{class: classSnapshot, request: epaxos.Request{User: "greedy"}}
+	scheduler.send(2, "greedy", classSnapshot, s.callCost(c))
+	scheduler.wantStarts(0, map[string]int{"greedy": 1})
+	scheduler.wantStarts(4*snapshotInterval, map[string]int{})
+	scheduler.wantStarts(5*snapshotInterval, map[string]int{"greedy": 1})
+}
