@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -12,17 +13,18 @@ const (
 	// A footprint is announced as it is if it has a sixteenth of the size of its command, within these bounds.
 	exactFootprintBytesMin = 128 // enough for a session and a usual key; the graph compares ranges one by one
 	exactFootprintBytesMax = 1 << 10
-	// announcedPrefixBytesMax limits the prefixes of a user together. Each gets an equal part, and is cut if it is longer.
-	announcedPrefixBytesMax = 8 << 10
-	// announcementBytesMax leaves room for both bounds of these prefixes, and for all leases of a transaction.
-	announcementBytesMax = 2*announcedPrefixBytesMax + 32<<10
+	// announcedPrefixBytesMax is the length to which a prefix is cut.
+	announcedPrefixBytesMax = 128
+	// announcementBytesMax has room for both bounds of all prefixes of a user, and for all leases of a transaction.
+	announcementBytesMax = 4*wire.PrefixesMax*announcedPrefixBytesMax + 17<<10
 )
 
 // Announcement returns the message that the caller should send ahead of a PreAccept which has to wait for its link
 // (rule X15). The PreAccept must come from BeforeSave or Save. ok is false if there is no short announcement.
 //
 // Announcements go first, like votes, so the keys of a user must not decide their size. Long footprints are therefore
-// replaced by the prefixes of the user. Outdated rights only make the result less exact.
+// replaced by the prefixes of the user. If that is not enough, because it has just lost a right, they are replaced by
+// the common prefix of their keys.
 func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool) {
 	a = epaxos.Announcement{ID: m.ID, Footprint: m.Command.Footprint}
 	if a.Footprint.Size() <= min(max(m.Command.Size()/16, exactFootprintBytesMin), exactFootprintBytesMax) {
@@ -34,9 +36,36 @@ func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool)
 	}
 	var prefixes epaxos.Footprint
 	for _, prefix := range slices.Concat(user.Write, user.Read) {
-		prefix = prefix[:min(len(prefix), announcedPrefixBytesMax/(len(user.Write)+len(user.Read)))]
-		prefixes = append(prefixes, epaxos.Access{Range: true, Key: prefix, End: wire.PrefixEnd(prefix)})
+		prefixes = append(prefixes, announcedRange(prefix))
 	}
-	a.Footprint = a.Footprint.Widen(prefixes)
+	if wider := a.Footprint.Widen(prefixes); wider.Size() < a.Footprint.Size() {
+		a.Footprint = wider
+	}
+	if a.Footprint.Size() > announcementBytesMax {
+		a.Footprint = a.Footprint.Widen(epaxos.Footprint{announcedRange(commonPrefix(a.Footprint))})
+	}
 	return a, a.Footprint.Size() <= announcementBytesMax
+}
+
+// announcedRange returns a range with short bounds that includes all keys with a prefix.
+func announcedRange(prefix string) epaxos.Access {
+	prefix = prefix[:min(len(prefix), announcedPrefixBytesMax)]
+	return epaxos.Access{Range: true, Key: prefix, End: wire.PrefixEnd(prefix)}
+}
+
+// commonPrefix returns the longest common prefix of the state machine's keys in a footprint.
+func commonPrefix(f epaxos.Footprint) (prefix string) {
+	isFirst := true
+	for i := range f {
+		if f[i].Space != epaxos.SpaceState {
+			continue
+		}
+		if isFirst {
+			prefix, isFirst = f[i].Key, false
+		}
+		for !strings.HasPrefix(f[i].Key, prefix) {
+			prefix = prefix[:len(prefix)-1]
+		}
+	}
+	return prefix
 }

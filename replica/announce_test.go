@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -67,9 +68,20 @@ func TestAnnouncementsAreShort(t *testing.T) {
 			session, {Mode: epaxos.Write, Range: true, Key: "a/", End: "a0"}, {Mode: epaxos.Write, Range: true, Key: "z/", End: "z0"},
 		}, a.Footprint)
 	}
-	for _, user := range []string{wire.FirstUser, "removed"} {
-		_, ok := announce(epaxos.Request{User: user})
-		require.False(t, ok, user)
+	_, ok := announce(epaxos.Request{User: wire.FirstUser})
+	require.False(t, ok)
+
+	footprint = slices.DeleteFunc(footprint, func(a epaxos.Access) bool { return strings.HasPrefix(a.Key, "z/") })
+	a, ok := announce(epaxos.Request{OnBehalfOf: "removed"})
+	require.True(t, ok, "violation of progress: the end of a revoked lease is not announced")
+	require.Equal(t, epaxos.Footprint{session, {Mode: epaxos.Write, Range: true, Key: "a/", End: "a0"}}, a.Footprint)
+
+	footprint = footprint[1:2]
+	for _, length := range []int{1000, 150} {
+		footprint[0].Key = footprint[0].Key[:length]
+		c.setUser(wire.User{Name: "long", Write: []string{footprint[0].Key}})
+		a, _ = announce(epaxos.Request{User: "long"})
+		require.Equal(t, min(length, 256), a.Footprint.Size(), "violation of boundedness: with a prefix of %d bytes", length)
 	}
 }
 

@@ -28,7 +28,7 @@ func (o *outbox) init(s *Server) {
 	o.delayTimer.Stop()
 }
 
-// announcement omits the announcements of small commands unless they protect other users, because they take a notable
+// announcement omits the announcements of small commands unless their user may be paused, because they take a notable
 // part of a link that is already full.
 func (s *Server) announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool) {
 	if m.Command.Size() <= smallCommandBytesMax && !s.scheduler.throttle.MayPause(m.Command.Requests[0].Originator()) {
