@@ -151,7 +151,7 @@ type window struct {
 func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Duration) {
 	switch {
 	case busyTime > delayTarget && load >= w.size:
-		w.size, w.pausedUntil = windowMin, now+min(2*time.Duration(voters)*busyTime, pauseMax)
+		w.size, w.pausedUntil = windowMin, max(w.pausedUntil, now+min(2*time.Duration(voters)*busyTime, pauseMax))
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
 	case busyTime < delayTarget/2 && w.load > w.size/2:

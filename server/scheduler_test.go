@@ -333,3 +333,9 @@ func TestRecentCommandsShrinkWhileAVoterIsSaturated(t *testing.T) {
 	s.setSaturated(false)
 	s.wantStarts(commandLifetime, map[string]int{"greedy": 32})
 }
+
+func TestSlowCallDoesNotShortenAPause(t *testing.T) {
+	w := window{size: windowMin, pausedUntil: 2 * pauseMax}
+	w.adjust(0, 3, windowMin, 2*delayTarget)
+	require.Equal(t, 2*pauseMax, w.pausedUntil)
+}

@@ -172,7 +172,7 @@ func (s *Server) submitControl(c *call) {
 	}
 	c.footprint = control.Footprint()
 	if control.Kind == wire.ControlSnapshot && c.request.User != "" && !s.isAdmin(c.request.User) {
-		c.class = classSnapshot // its bytes do not count, so drop the fields that we do not know
+		c.class = classSnapshot // its bytes do not count as recent, so drop the fields that we do not know
 		c.request.Payload = wire.AppendControl(nil, &wire.Control{Kind: control.Kind, TTLMillis: control.TTLMillis})
 	}
 	if c.request.User == "" {
