@@ -22,7 +22,7 @@ const (
 // Announcement returns the message that the caller should send ahead of a PreAccept which has to wait for its link
 // (rule X15). The PreAccept must come from BeforeSave or Save. ok is false if there is no short announcement.
 //
-// Announcements go first, like votes, so the keys of a user must not decide their size. Long footprints are therefore
+// Announcements go first, like votes, so the keys of a user should not decide their size. Long footprints are therefore
 // replaced by the prefixes of the user. If that is not enough, because it has just lost a right, they are replaced by
 // the common prefix of their keys.
 func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool) {
@@ -38,7 +38,7 @@ func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool)
 	for _, prefix := range slices.Concat(user.Write, user.Read) {
 		prefixes = append(prefixes, announcedRange(prefix))
 	}
-	if wider := a.Footprint.Widen(prefixes); wider.Size() < a.Footprint.Size() {
+	if wider := a.Footprint.Widen(prefixes); len(wider) < len(a.Footprint) || wider.Size() < a.Footprint.Size() {
 		a.Footprint = wider
 	}
 	if a.Footprint.Size() > announcementBytesMax {

@@ -83,6 +83,12 @@ func TestAnnouncementsAreShort(t *testing.T) {
 		a, _ = announce(epaxos.Request{User: "long"})
 		require.Equal(t, min(length, 256), a.Footprint.Size(), "violation of boundedness: with a prefix of %d bytes", length)
 	}
+
+	prefix := strings.Repeat("x", 128)
+	c.setUser(wire.User{Name: "mixed", Write: []string{prefix, "a"}})
+	footprint = epaxos.Footprint{{Mode: epaxos.Write, Key: prefix}, {Mode: epaxos.Write, Key: "a1"}, {Mode: epaxos.Write, Key: "a2"}}
+	a, _ = announce(epaxos.Request{User: "mixed"})
+	require.Len(t, a.Footprint, 2, "violation of boundedness: a long prefix keeps short keys in the announcement")
 }
 
 // An empty transaction has a slot, too, and can wait behind the backlog of its user.
