@@ -17,10 +17,11 @@ const busyPollInterval = 5 * time.Millisecond
 
 // compactionPacer is a logger for Badger that slows down compactions. Badger builds and writes more than ten tables at
 // a time, and has no option for this. Go divides the processors evenly between goroutines, so a large compaction would
-// leave almost no time for the goroutine that saves.
+// leave almost no time for the goroutine that saves. Each sync of that one would also wait for all these tables.
 type compactionPacer struct {
 	badger.Logger
 	yield      func()                    // runtime.Gosched, except in tests
+	syncDir    func() error              // syncs Badger's directory; may be nil
 	busy       func() bool               // see Options.Busy; may be nil
 	processors int                       // how many processors may build tables
 	db         atomic.Pointer[badger.DB] // nil while Badger opens
@@ -77,7 +78,19 @@ func (p *compactionPacer) pause(buildTime time.Duration) {
 	for p.busy != nil && p.busy() && time.Now().Before(deadline) {
 		time.Sleep(busyPollInterval)
 	}
+	p.awaitDisk()
 	p.resumedAt <- time.Now()
+}
+
+// awaitDisk waits for the writes that are queued at the disk. Badger does not report when a table is written, so we
+// queue behind it: its new file has changed the directory, whose sync therefore needs the disk.
+func (p *compactionPacer) awaitDisk() {
+	if p.syncDir == nil {
+		return
+	}
+	if err := p.syncDir(); err != nil {
+		p.Errorf("pace a compaction: %v", err) // this stops the store; a later sync need not report the error again
+	}
 }
 
 // WriteRateMax implements storage.Store.

@@ -1,9 +1,11 @@
 package diskstore
 
 import (
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,6 +52,32 @@ func TestCompactionsUseFewProcessors(t *testing.T) {
 			require.InEpsilon(t, c.speedup, float64(c.builders*tables)*float64(buildTime)/float64(time.Since(began)), 0.05)
 		})
 	}
+}
+
+func TestCompactionsKeepTheQueueOfTheDiskShort(t *testing.T) {
+	const writeTime = 100 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		idleAt := time.Now() // of a disk that serves requests in order
+		p := newCompactionPacer(&badgerLogger{})
+		p.syncDir = func() error { time.Sleep(time.Until(idleAt)); return nil }
+		for range 10 {
+			p.Debugf(tableBuiltFormat, 0, uint64(1))
+			idleAt = idleAt.Add(writeTime) // Badger writes the table in another goroutine
+			require.Equal(t, writeTime, time.Until(idleAt), "violation of progress: a save waits for several tables")
+		}
+	})
+}
+
+func TestFailedSyncOfThePacerStopsTheStore(t *testing.T) {
+	pacer, ok := testStore(t, 0).db.Opts().Logger.(*compactionPacer)
+	require.True(t, ok)
+	require.NoError(t, pacer.syncDir())
+
+	log := newBadgerLogger(slog.New(slog.DiscardHandler))
+	p := newCompactionPacer(log)
+	p.syncDir = func() error { return syscall.EIO }
+	p.Debugf(tableBuiltFormat, 0, uint64(1))
+	require.Error(t, log.err(), "violation of durability: a failed sync is ignored")
 }
 
 func TestCompactionsWaitForABusyCaller(t *testing.T) {

@@ -236,7 +236,7 @@ func (s *Store) openBadger() error {
 	ctx, s.stopSupervisor = context.WithCancel(context.Background())
 	err := catchPanic("open the database", func() error {
 		pacer := newCompactionPacer(s.compactionGuard)
-		pacer.busy = s.opts.Busy
+		pacer.busy, pacer.syncDir = s.opts.Busy, func() error { return syncDir(s.opts.Dir) }
 		db, err := badger.OpenManaged(badgerOptions(s.opts, pacer))
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
