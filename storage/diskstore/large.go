@@ -57,14 +57,14 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 // applyLarge commits the first parts of writes that do not fit into one transaction. It returns the rest, which the
 // caller must commit with the meta record.
 func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
-	limit := s.BatchBytesMax()
-	if storage.BatchBytesOverhead+txnBytes(writes) <= limit {
+	limit := s.BatchBytesMax() - storage.BatchBytesOverhead
+	if txnBytes(writes) <= limit {
 		return writes, nil
 	}
 	rest = writes
 	version, err := s.beginLarge(number)
 	for err == nil {
-		n := countFitting(rest, limit/2)
+		n := countFitting(rest, limit)
 		if n == len(rest) {
 			return rest, nil
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-const largeBatchKeyCount = 300
+const largeBatchKeyCount = 600
 
 // largeBatch returns a batch that requires about a dozen transactions. All of its values contain its number.
 func largeBatch(number int) storage.Batch {
@@ -65,6 +65,16 @@ func stopAfter(t *testing.T, s *diskstore.Store, dir string, n int, action func(
 	crashedDir = copyDir(t, dir)
 	s.Abandon()
 	return crashedDir, true
+}
+
+// Each transaction waits for the disk, and all users wait meanwhile.
+func TestLargeSaveFillsItsTransactions(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s, batch := createStore(t, damageOptions(dir)), largeBatch(1)
+	const otherSteps = 3 // the log, the record of the attempt, and the rest of the writes
+	s.StopAfter((batch.Bytes()-len(batch.Group))/s.BatchBytesMax() + otherSteps)
+	require.NoError(t, s.Save(batch), "violation of progress: a save takes more syncs than it needs")
+	closeAll(t, s)
 }
 
 // If a save is interrupted, the group must be saved either completely or not at all. This must also be true if Open is
