@@ -39,7 +39,7 @@ func (w *walSyncer) sync() error {
 			return errors.Join(fmt.Errorf("storage: close a log of the database: %w", err), file.Close())
 		}
 		w.fileNumber, w.file = next, file
-		useSmallPages(file)
+		go useSmallPages(file)
 		if err := syncDir(w.dir); err != nil { // otherwise, a power failure could lose the new file
 			return err
 		}
