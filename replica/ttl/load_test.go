@@ -83,7 +83,8 @@ func TestMorePrefixesGetNoMoreTurns(t *testing.T) {
 		}
 	}
 	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
-	for ts.root.find("m/99") == nil { // the last key
+	for ticks := 0; ts.root.find("m/99") == nil; ticks++ { // the last key
+		require.Less(t, ticks, len(keys), "violation of progress: a timer is never loaded")
 		require.NoError(t, ts.load(0))
 	}
 	require.Less(t, ts.Len(), len(keys)/4, "violation of progress: a user waits for each prefix of another one")
