@@ -251,7 +251,7 @@ func (s *Server) openNetwork() error {
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		HandshakesMax:       s.config.handshakesMax(),
 		Busy:                s.hasLongTurns,
-		SlowHandshakes:      func() bool { return s.scheduler.throttle.userInDelayPause() != "" },
+		PausedUser:          s.scheduler.throttle.userInDelayPause,
 		QueueBytes:          s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -31,7 +32,7 @@ const (
 	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
-	// slowHandshakeInterval replaces it during Config.SlowHandshakes.
+	// slowHandshakeInterval replaces it for the handshakes that may be those of Config.PausedUser.
 	slowHandshakeInterval = 9 * handshakeInterval
 	// handshakeBackoffMax limits the time that awaitTurn adds to handshakeInterval if the processors are busy. Without a
 	// limit, a pause of the whole process would delay the next handshake by as much again.
@@ -58,8 +59,9 @@ type admission struct {
 
 	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
 	nextTurnAt time.Time
-	yield      func()      // runtime.Gosched, except in tests
-	isSlow     func() bool // see Config.SlowHandshakes; may be nil
+	yield      func()        // runtime.Gosched, except in tests
+	pausedUser func() string // see Config.PausedUser; may be nil
+	slowTurn   chan struct{} // a semaphore for the handshake that waits for slowHandshakeInterval
 
 	// These are semaphores for the handshakes whose certificates are being verified, with and without intermediates.
 	verifyingChain, verifyingLeaf chan struct{}
@@ -77,7 +79,8 @@ type sourceHandshakes struct {
 	// These semaphores let only one handshake of the source wait for each of those in admission.
 	turn, verifyingChain, verifyingLeaf chan struct{}
 
-	timeSlice *timeslice.Slice // their connections keep it until they are served
+	timeSlice  *timeslice.Slice               // their connections keep it until they are served
+	lastCaller *atomic.Pointer[identity.Name] // of the last one that has completed, if any
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -97,7 +100,7 @@ type slotKey struct{}
 
 // newAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones must verify
 // it first, which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
-func newAdmission(handshakesMax int, isSlow func() bool) *admission {
+func newAdmission(handshakesMax int, pausedUser func() string) *admission {
 	unverified := handshakesMax / 5
 	return &admission{
 		verifiedHandshakes: handshakeCounter{
@@ -109,7 +112,8 @@ func newAdmission(handshakesMax int, isSlow func() bool) *admission {
 		verifyingChain:       make(chan struct{}, 1),
 		verifyingLeaf:        make(chan struct{}, 1),
 		yield:                runtime.Gosched,
-		isSlow:               isSlow,
+		pausedUser:           pausedUser,
+		slowTurn:             make(chan struct{}, 1),
 	}
 }
 
@@ -152,6 +156,7 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	if own.count++; own.count == 1 {
 		own.turn, own.timeSlice = make(chan struct{}, 1), timeslice.New(runtime.Gosched)
 		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
+		own.lastCaller = new(atomic.Pointer[identity.Name])
 	}
 	kind.bySource[source] = own
 	return own, true
@@ -212,34 +217,49 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 		if len(state.PeerCertificates) > 1 { // the caller chooses the keys, and can make this take 30 ms
 			source, common = s.source.verifyingChain, a.verifyingChain
 		}
-		return runInTurn(ctx, source, common, func() error { return verify(state) })
+		return runInTurn(ctx, func(context.Context) error { return verify(state) }, source, common)
 	}
 }
 
 // awaitTurn waits until a handshake may start its key exchange.
 func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
-	return runInTurn(ctx, s.source.turn, a.turn, func() error {
-		time.Sleep(time.Until(a.nextTurnAt))
-		// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes,
-		// and we delay the next handshake by that time.
-		yieldedAt := time.Now()
-		a.yield()
-		interval := handshakeInterval
-		if a.isSlow != nil && a.isSlow() {
-			interval = slowHandshakeInterval
+	return runInTurn(ctx, func(ctx context.Context) error {
+		if a.mayBePaused(s.source) {
+			sleep := func(context.Context) error { time.Sleep(slowHandshakeInterval); return nil }
+			if err := runInTurn(ctx, sleep, a.slowTurn); err != nil {
+				return err
+			}
 		}
-		a.nextTurnAt = time.Now().Add(interval + min(time.Since(yieldedAt), handshakeBackoffMax))
-		return nil
-	})
+		return runInTurn(ctx, func(context.Context) error { a.awaitInterval(); return nil }, a.turn)
+	}, s.source.turn)
 }
 
-// runInTurn calls step while it holds a semaphore of the source and a common one. Only one handshake of each source
-// waits for the common one, so a source with many cannot keep other sources waiting. It returns errTooManyHandshakes
-// after handshakeWaitMax, or if ctx ends.
-func runInTurn(ctx context.Context, source, common chan struct{}, step func() error) error {
+// awaitInterval keeps two key exchanges apart. The caller must hold a.turn.
+func (a *admission) awaitInterval() {
+	time.Sleep(time.Until(a.nextTurnAt))
+	// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes,
+	// and we delay the next handshake by that time.
+	yieldedAt := time.Now()
+	a.yield()
+	a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))
+}
+
+// mayBePaused reports whether a user is paused, and the source has not shown that it is somebody else.
+func (a *admission) mayBePaused(source sourceHandshakes) bool {
+	if a.pausedUser == nil {
+		return false
+	}
+	paused, caller := a.pausedUser(), source.lastCaller.Load()
+	return paused != "" && (caller == nil || caller.Client == paused)
+}
+
+// runInTurn calls step while it holds semaphores. Callers take one of the source before a common one, so that a source
+// with many handshakes cannot keep other sources waiting. It returns errTooManyHandshakes after handshakeWaitMax, or if
+// ctx ends. The context of step has the same deadline.
+func runInTurn(ctx context.Context, step func(context.Context) error, semaphores ...chan struct{}) error {
 	ctx, cancel := context.WithTimeout(ctx, handshakeWaitMax)
 	defer cancel()
-	for _, turn := range []chan struct{}{source, common} {
+	for _, turn := range semaphores {
 		select {
 		case turn <- struct{}{}:
 			defer func() { <-turn }()
@@ -247,7 +267,7 @@ func runInTurn(ctx context.Context, source, common chan struct{}, step func() er
 			return errTooManyHandshakes
 		}
 	}
-	return step()
+	return step(ctx)
 }
 
 // mustVerifySource reports whether a caller must verify its address first.
@@ -257,9 +277,11 @@ func (a *admission) mustVerifySource(addr net.Addr) bool {
 	return !a.unverifiedHandshakes.hasRoom(sourceOf(addr))
 }
 
-// releaseHandshakeSlot releases the slot of a connection whose handshake has completed.
+// releaseHandshakeSlot releases the slot of a connection whose handshake has completed, and notes its caller.
 func releaseHandshakeSlot(conn *quic.Conn) {
 	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
+		caller, _ := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0]) // TLS has read it
+		s.source.lastCaller.Store(&caller)
 		s.release()
 	}
 }

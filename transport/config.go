@@ -82,9 +82,10 @@ type Config struct {
 	// Busy reports whether the replica is short of processor time, so that we compress less and read fewer packets of
 	// handshakes. It must be fast, and safe for concurrent use. Nil means never.
 	Busy func() bool
-	// SlowHandshakes, if set, reports whether incoming handshakes only get a ninth of their usual rate. It is called
-	// concurrently, and must not block.
-	SlowHandshakes func() bool
+	// PausedUser, if set, returns the user who must leave time for others, or an empty name. Incoming handshakes then get
+	// a ninth of their usual rate, until somebody else has completed one from their address. It is called concurrently,
+	// and must not block.
+	PausedUser func() string
 
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them
 	Rand   func() float64 // in [0,1), for the jitter of redials; nil means math/rand

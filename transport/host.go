@@ -81,7 +81,7 @@ func NewHost(config Config) (*Host, error) {
 		config:          config,
 		calls:           newCallServer(config.HandleCall),
 		nonMembers:      newCallServer(nil),
-		admission:       newAdmission(config.HandshakesMax, config.SlowHandshakes),
+		admission:       newAdmission(config.HandshakesMax, config.PausedUser),
 		startedAt:       time.Now(),
 		acceptedClients: make(chan *quic.Conn, config.ClientsMax),
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -388,15 +389,32 @@ func TestHandshakesYieldToOtherWork(t *testing.T) {
 	})
 }
 
-func TestHandshakesCanBeSlowedDown(t *testing.T) {
+// Rule U22.
+func TestOnlyHandshakesOfThePausedUserAreSlow(t *testing.T) {
+	const count = 30
 	synctest.Test(t, func(t *testing.T) {
-		for slow, want := range map[bool]time.Duration{false: handshakeInterval, true: slowHandshakeInterval} {
-			a, began := newAdmission(DefaultHandshakesMax, func() bool { return slow }), time.Now()
-			slot := &handshakeSlot{source: sourceHandshakes{turn: make(chan struct{}, 1)}}
-			require.NoError(t, a.awaitTurn(t.Context(), slot))
-			require.NoError(t, a.awaitTurn(t.Context(), slot))
-			require.Equal(t, want, time.Since(began), "violation of boundedness: the time between two handshakes")
+		cluster, network := newFakeCluster(t, 2)
+		host := cluster.startFake(network, 1, func(c *Config) { c.PausedUser = func() string { return "heavy" } })
+		connect := func(user, addr string) time.Duration {
+			credential, err := cluster.identities.Authority.IssueClient(user, time.Now())
+			assert.NoError(t, err)
+			dialer, began := &quic.Transport{Conn: network.listen(addr)}, time.Now()
+			defer dialer.Close()
+			var dials sync.WaitGroup
+			for range count {
+				dials.Go(func() {
+					_, err := dialer.Dial(t.Context(), host.Addr(), credential.ClientConfig(), dialConfig())
+					assert.NoError(t, err)
+				})
+			}
+			dials.Wait()
+			return time.Since(began)
 		}
+		heavy := make(chan time.Duration, 1)
+		go func() { heavy <- connect("heavy", "192.0.2.1:1") }()
+		light := connect("light", "192.0.2.2:1")
+		require.GreaterOrEqual(t, <-heavy, count*slowHandshakeInterval, "violation of boundedness: the pause has no effect")
+		require.Less(t, light, count*slowHandshakeInterval, "violation of progress: the pause slows down another user")
 	})
 }
 
