@@ -15,8 +15,10 @@ const (
 	exactFootprintBytesMax = 1 << 10
 	// announcedPrefixBytesMax is the length to which a prefix is cut.
 	announcedPrefixBytesMax = 128
-	// announcementBytesMax has room for both bounds of all prefixes of a user, and for all leases of a transaction.
-	announcementBytesMax = 4*wire.PrefixesMax*announcedPrefixBytesMax + 17<<10
+	// announcementBytesMax has room for both bounds of all prefixes of a user, for the leases in both branches of a
+	// transaction, and for a few other keys of the service.
+	announcementBytesMax = 4*wire.PrefixesMax*announcedPrefixBytesMax +
+		2*wire.TxnLeaseOpsMax*len(epaxos.SessionID{}) + exactFootprintBytesMax
 )
 
 // Announcement returns the message that the caller should send ahead of a PreAccept which has to wait for its link
