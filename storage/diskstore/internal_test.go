@@ -367,3 +367,14 @@ func TestStoppedStoreDoesNotReportNoSpace(t *testing.T) {
 	}
 	_ = s.db.Close()
 }
+
+// A new descriptor would miss an error that the sync of a compaction has already reported.
+func TestNewLogIsSyncedThroughAnEarlierDescriptor(t *testing.T) {
+	w := walSyncer{dir: t.TempDir()}
+	defer w.close()
+	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "00001"+memtableSuffix), nil, 0o600))
+	require.NoError(t, w.sync())
+	require.NoError(t, w.dirFile.Close()) // it stands for an error that only this descriptor reports
+	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "00002"+memtableSuffix), nil, 0o600))
+	require.Error(t, w.sync(), "violation of durability: the name of a log may be lost")
+}

@@ -17,11 +17,20 @@ type walSyncer struct {
 	dir        string
 	fileNumber int      // number of the log that Badger writes to
 	file       *os.File // the log with that number
+	// dirFile stays open, because compactions sync the directory too. Linux reports an error to each descriptor that was
+	// open when it happened, but to a later one only if nobody has seen it.
+	dirFile *os.File
 }
 
 // sync makes a commit durable and must be called after each of them. If a memory table is full, Badger creates the log
 // with the next number before it writes the transaction. Thus, the whole commit is in the newest log.
 func (w *walSyncer) sync() error {
+	if w.dirFile == nil {
+		var err error
+		if w.dirFile, err = os.Open(w.dir); err != nil {
+			return fmt.Errorf("storage: open the directory of the database: %w", err)
+		}
+	}
 	next := w.fileNumber + 1
 	if w.file == nil {
 		names, err := listMemTableLogs(w.dir)
@@ -35,13 +44,13 @@ func (w *walSyncer) sync() error {
 	file, err := os.OpenFile(filepath.Join(w.dir, fmt.Sprintf("%05d%s", next, memtableSuffix)), os.O_RDWR, 0)
 	switch {
 	case err == nil:
-		if err := w.close(); err != nil {
+		if err := closeIfOpen(&w.file); err != nil {
 			return errors.Join(fmt.Errorf("storage: close a log of the database: %w", err), file.Close())
 		}
 		w.fileNumber, w.file = next, file
 		go useSmallPages(file)
-		if err := syncDir(w.dir); err != nil { // otherwise, a power failure could lose the new file
-			return err
+		if err := w.dirFile.Sync(); err != nil { // otherwise, a power failure could lose the new file
+			return fmt.Errorf("storage: sync the directory %s: %w", w.dir, err)
 		}
 	case w.file == nil || !errors.Is(err, os.ErrNotExist):
 		return fmt.Errorf("storage: open the log of the database: %w", err)
@@ -52,11 +61,14 @@ func (w *walSyncer) sync() error {
 	return nil
 }
 
-func (w *walSyncer) close() error {
-	if w.file == nil {
+func (w *walSyncer) close() error { return errors.Join(closeIfOpen(&w.file), closeIfOpen(&w.dirFile)) }
+
+// closeIfOpen closes a file unless it is nil, and sets it to nil.
+func closeIfOpen(file **os.File) error {
+	if *file == nil {
 		return nil
 	}
-	err := w.file.Close()
-	w.file = nil
+	err := (*file).Close()
+	*file = nil
 	return err
 }
