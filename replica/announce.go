@@ -40,7 +40,8 @@ func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool)
 	for _, prefix := range slices.Concat(user.Write, user.Read) {
 		prefixes = append(prefixes, announcedRange(prefix))
 	}
-	if wider := a.Footprint.Widen(prefixes); len(wider) < len(a.Footprint) || wider.Size() < a.Footprint.Size() {
+	wider := a.Footprint.Widen(prefixes)
+	if wider.Size() < a.Footprint.Size() || len(wider) < len(a.Footprint) && wider.Size() <= announcementBytesMax {
 		a.Footprint = wider
 	}
 	if a.Footprint.Size() > announcementBytesMax {

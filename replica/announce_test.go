@@ -131,3 +131,21 @@ func TestCommandWithAllPrefixesAndLeasesIsAnnounced(t *testing.T) {
 	require.False(t, a.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: "1/other"}}))
 	require.True(t, a.Footprint.Interferes(footprint[:1]), "violation of linearizability: a read may pass the command")
 }
+
+func TestPrefixesDoNotMakeAnAnnouncementTooLong(t *testing.T) {
+	const announcementBytesMax = 49 << 10
+	prefix := strings.Repeat("a", 127)
+	var footprint epaxos.Footprint
+	for _, key := range []string{prefix + "a1", prefix + "a2", prefix + "b"} {
+		footprint = append(footprint, epaxos.Access{Mode: epaxos.Write, Key: key})
+	}
+	revoked := strings.Repeat("z", announcementBytesMax-footprint.Size())
+	footprint = append(footprint, epaxos.Access{Mode: epaxos.Write, Key: revoked})
+	c := newTestCluster(t, 1)
+	c.setUser(wire.User{Name: "app", Write: []string{prefix + "a", prefix + "b"}})
+	command := &epaxos.Command{Requests: []epaxos.Request{{User: "app"}}, Footprint: footprint}
+	a, ok := c.nodes[0].Announcement(epaxos.PreAccept{Command: command})
+	require.True(t, ok)
+	require.False(t, a.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: "other"}}),
+		"violation of progress: all users wait for the command")
+}
