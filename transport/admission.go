@@ -32,7 +32,7 @@ const (
 	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
-	// slowHandshakeInterval replaces it for the handshakes that may be those of Config.PausedUser.
+	// slowHandshakeInterval is a further wait for the handshakes that may be those of Config.PausedUser.
 	slowHandshakeInterval = 9 * handshakeInterval
 	// handshakeBackoffMax limits the time that awaitTurn adds to handshakeInterval if the processors are busy. Without a
 	// limit, a pause of the whole process would delay the next handshake by as much again.
@@ -280,7 +280,7 @@ func (a *admission) mustVerifySource(addr net.Addr) bool {
 // releaseHandshakeSlot releases the slot of a connection whose handshake has completed, and notes its caller.
 func releaseHandshakeSlot(conn *quic.Conn) {
 	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
-		caller, _ := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0]) // TLS has read it
+		caller, _ := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0]) // the handshake has checked it
 		s.source.lastCaller.Store(&caller)
 		s.release()
 	}

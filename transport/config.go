@@ -83,8 +83,8 @@ type Config struct {
 	// handshakes. It must be fast, and safe for concurrent use. Nil means never.
 	Busy func() bool
 	// PausedUser, if set, returns the user who must leave time for others, or an empty name. Incoming handshakes then get
-	// a ninth of their usual rate, until somebody else has completed one from their address. It is called concurrently,
-	// and must not block.
+	// a ninth of their usual rate, unless somebody else has completed the last of the overlapping handshakes from their
+	// address. It is called concurrently, and must not block.
 	PausedUser func() string
 
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them

@@ -9,7 +9,7 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// compactionPauseMax limits the pause before a table is written. Without a limit, a pause of the whole process would
+// compactionPauseMax limits the wait for processors before a table. Without a limit, a pause of the whole process would
 // delay the compaction by as much again.
 const compactionPauseMax = 250 * time.Millisecond
 
@@ -17,7 +17,7 @@ const busyPollInterval = 5 * time.Millisecond
 
 // compactionPacer is a logger for Badger that slows down compactions. Badger builds and writes more than ten tables at
 // a time, and has no option for this. Go divides the processors evenly between goroutines, so a large compaction would
-// leave almost no time for the goroutine that saves. Each sync of that one would also wait for all these tables.
+// leave almost no time for the goroutine that saves. Each sync of a save would also wait for all these tables.
 type compactionPacer struct {
 	badger.Logger
 	yield      func()                    // runtime.Gosched, except in tests
@@ -64,7 +64,7 @@ func (p *compactionPacer) busyPause() time.Duration {
 
 // pause waits until the other goroutines have run, and then as long again. It also keeps the ends of pauses so far
 // apart that only p.processors tables are built at a time. While the caller of the store is busy, a pause lasts up to
-// busyPause. Otherwise, a single builder with an idle processor does not wait.
+// busyPause. Otherwise, a single builder with an idle processor only waits for the disk.
 func (p *compactionPacer) pause(buildTime time.Duration) {
 	resumedAt := <-p.resumedAt
 	yieldedAt := time.Now()
@@ -82,14 +82,15 @@ func (p *compactionPacer) pause(buildTime time.Duration) {
 	p.resumedAt <- time.Now()
 }
 
-// awaitDisk waits for the writes that are queued at the disk. Badger does not report when a table is written, so we
-// queue behind it: its new file has changed the directory, whose sync therefore needs the disk.
+// awaitDisk keeps the queue of the disk short. Badger does not report when a table is written, so we queue behind it:
+// its new file has changed the directory, whose sync therefore needs the disk. A table without a file yet is missed.
+// Urgent compactions wait too, because they are the ones that fill the queue. Rule U21 slows down writers meanwhile.
 func (p *compactionPacer) awaitDisk() {
 	if p.syncDir == nil {
 		return
 	}
 	if err := p.syncDir(); err != nil {
-		p.Errorf("pace a compaction: %v", err) // this stops the store; a later sync need not report the error again
+		p.Errorf("pace a compaction: %v", err) // this stops the store; a later sync might not report the error again
 	}
 }
 

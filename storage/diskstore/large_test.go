@@ -17,7 +17,7 @@ import (
 
 const largeBatchKeyCount = 600
 
-// largeBatch returns a batch that requires about a dozen transactions. All of its values contain its number.
+// largeBatch returns a batch that requires several transactions. All of its values contain its number.
 func largeBatch(number int) storage.Batch {
 	b := storage.Batch{Group: []byte(strings.Repeat(fmt.Sprintf("%09d;", number), 17_000))}
 	for i := range largeBatchKeyCount {
