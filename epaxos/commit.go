@@ -11,7 +11,7 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 	// this, the commit must be saved before it is announced to clients or replicas (rule S2).
 	r.commit(in, ballot, value, deps, fast && !r.members.Baseline())
 	if in.led && value.Kind == Full {
-		r.homes.observeCommand(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)),
+		r.homes.observeCommand(r.now, in.command, r.column, r.members.columnsOf(r.senders(in.proposals)),
 			in.disputed)
 	}
 	sent := value.abbreviated() // every voter was sent the Accept, so a large command is not repeated

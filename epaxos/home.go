@@ -59,6 +59,7 @@ type homeSelector struct {
 	totalUsage     *keyUsage         // the total usage of all these keys and ranges
 	keysMax        int               // limit for keyCount
 	keyCount       int               // the sum of keyWeight over keys
+	keyCountByUser map[string]int    // the parts of keyCount
 	roundTrips     [][]time.Duration // round-trip times, by column; 0 if unknown
 	fastQuorumSize int               // size of a fast quorum
 	localRanges    localRanges
@@ -67,6 +68,7 @@ type homeSelector struct {
 
 // keyUsage describes how a key was used recently.
 type keyUsage struct {
+	user             string // whose command had the first conflict; the entry counts for this user
 	updatedAt        time.Duration
 	requestsByColumn []float64 // by column: requests received from clients
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
@@ -85,7 +87,7 @@ func newKeyUsage(n int) *keyUsage {
 func newHomeSelector(m Membership, limit int) homeSelector {
 	h := homeSelector{
 		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()),
-		fastQuorumSize: m.FastQuorum(), localRanges: newLocalRanges(m),
+		fastQuorumSize: m.FastQuorum(), localRanges: newLocalRanges(m), keyCountByUser: map[string]int{},
 	}
 	for i := range h.roundTrips {
 		h.roundTrips[i] = make([]time.Duration, m.N())
@@ -98,11 +100,12 @@ func (a *Access) affectsHome() bool { return !a.Range && a.Mode == Write && a.Sp
 
 // observeCommand counts a command. If some of its requests were forwarded, senders contains the columns that received
 // them. conflict is set if a voter knew a concurrent command that the leader did not know.
-func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
-	if h.isEmpty() && !conflict {
+func (h *homeSelector) observeCommand(now time.Duration, c *Command, leader int, senders []int, conflict bool) {
+	if h.isEmpty() && !conflict || len(c.Requests) == 0 {
 		return
 	}
-	h.observeRanges(now, f, leader, senders, conflict)
+	f, user := c.Footprint, c.Requests[0].Originator()
+	h.observeRanges(now, c, leader, senders, conflict)
 	for i := range f {
 		a := &f[i]
 		if !a.affectsHome() {
@@ -110,13 +113,26 @@ func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int
 		}
 		k := h.keys[a.Key]
 		if k == nil {
-			if !conflict || h.keyCount >= h.keysMax {
+			if !conflict || !h.hasRoomForKey(user) {
 				continue
 			}
-			k = h.newUsage(now, a)
-			h.keys[a.Key], h.keyCount = k, h.keyCount+keyWeight(a.Key)
+			k = h.newUsage(now, a, user)
+			h.keys[a.Key] = k
+			h.addKeyCount(user, keyWeight(a.Key))
 		}
 		h.countCommand(now, k, leader, senders, conflict)
+	}
+}
+
+// hasRoomForKey reports whether a user has less than three quarters of what the others leave (rule N8).
+func (h *homeSelector) hasRoomForKey(user string) bool {
+	return h.keyCountByUser[user]/3 < h.keysMax-h.keyCount
+}
+
+func (h *homeSelector) addKeyCount(user string, n int) {
+	h.keyCount += n
+	if h.keyCountByUser[user] += n; h.keyCountByUser[user] == 0 {
+		delete(h.keyCountByUser, user)
 	}
 }
 
@@ -126,13 +142,13 @@ func keyWeight(key string) int { return 1 + len(key)/256 }
 func (h *homeSelector) isEmpty() bool { return len(h.keys) == 0 && len(h.ranges) == 0 }
 
 // newUsage returns the usage of a key or range that has just had its first conflict.
-func (h *homeSelector) newUsage(now time.Duration, a *Access) *keyUsage {
+func (h *homeSelector) newUsage(now time.Duration, a *Access, user string) *keyUsage {
 	if h.isEmpty() {
 		h.assumeEqualDemand(now)
 	}
 	k, write := newKeyUsage(len(h.roundTrips)), *a
 	write.Mode = Write
-	k.readers = h.localRanges.affectedReaders(Footprint{write})
+	k.user, k.readers = user, h.localRanges.affectedReaders(Footprint{write})
 	return k
 }
 
@@ -289,7 +305,7 @@ func (h *homeSelector) dropUncontended(now time.Duration) {
 	for name, k := range h.keys {
 		if k.decay(now); k.competingRequests() < contentionEndThreshold && k.conflicts < contentionEndThreshold {
 			delete(h.keys, name)
-			h.keyCount -= keyWeight(name)
+			h.addKeyCount(k.user, -keyWeight(name))
 		}
 	}
 	h.ranges = slices.DeleteFunc(h.ranges, func(u *rangeUsage) bool {

@@ -15,10 +15,47 @@ func TestLongKeysCountTowardsTheLimitOfHomes(t *testing.T) {
 		now := round * time.Hour
 		h.dropUncontended(now)
 		require.Empty(t, h.keys)
+		require.Empty(t, h.keyCountByUser)
 		for i := range limit {
-			h.observeCommand(now, Footprint{{Mode: Write, Key: fmt.Sprintf("%04096d", i)}}, 0, nil, true)
+			h.observeCommand(now, commandOfUser("app", Access{Mode: Write, Key: fmt.Sprintf("%04096d", i)}), 0, nil, true)
 		}
 		require.NotEmpty(t, h.keys)
 		require.Less(t, len(h.keys)*4096, limit*256, "violation of boundedness: the keys take too much memory")
 	}
+}
+
+func commandOfUser(user string, a Access) *Command {
+	return &Command{Requests: []Request{{User: user}}, Footprint: Footprint{a}}
+}
+
+func TestN8UsersShareTheHomesOfKeys(t *testing.T) {
+	const limit = 1600
+	h := newHomeSelector(Membership{Voters: []ReplicaID{1, 2, 3}}, limit)
+	for _, user := range []string{"first", "second"} {
+		for i := range limit {
+			h.observeCommand(0, commandOfUser(user, Access{Mode: Write, Key: fmt.Sprint(user, i)}), 0, nil, true)
+		}
+	}
+	require.Equal(t, map[string]int{"first": 1200, "second": 300}, h.keyCountByUser,
+		"violation of progress: one user takes all homes")
+}
+
+func TestN8UsersShareTheHomesOfRanges(t *testing.T) {
+	h := newHomeSelector(Membership{Voters: []ReplicaID{1, 2, 3}}, 1)
+	// scan reads some ranges of a user, and returns the number of tracked ones for each user.
+	scan := func(user string, ranges, times int) map[string]int {
+		for i := range ranges * times {
+			key := fmt.Sprint(user, i/times)
+			h.observeCommand(0, commandOfUser(user, Access{Mode: Read, Range: true, Key: key + "/", End: key + "0"}), 0, nil, true)
+		}
+		counts := map[string]int{}
+		for _, u := range h.ranges {
+			counts[u.user]++
+		}
+		return counts
+	}
+	require.Equal(t, homeRangesMax, scan("greedy", 100, 5)["greedy"])
+	require.Equal(t, 2, scan("modest", 2, 1)["modest"], "violation of progress: one user keeps all homes")
+	require.Equal(t, 2, scan("greedy", 100, 5)["modest"], "violation of progress: a new range is replaced at once")
+	require.Equal(t, homeRangesMax/2, scan("modest", 100, 50)["modest"])
 }

@@ -25,10 +25,11 @@ type rangeUsage struct {
 }
 
 // observeRanges is the part of observeCommand for ranges.
-func (h *homeSelector) observeRanges(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
+func (h *homeSelector) observeRanges(now time.Duration, c *Command, leader int, senders []int, conflict bool) {
+	f := c.Footprint
 	// A command with many ranges must not replace all others, so only its first one can be new.
 	if i := slices.IndexFunc(f, func(a Access) bool { return a.Range && a.Space == SpaceState }); i >= 0 && conflict {
-		h.trackRange(now, Access{Mode: Read, Range: true, Key: f[i].Key, End: f[i].End})
+		h.trackRange(now, Access{Mode: Read, Range: true, Key: f[i].Key, End: f[i].End}, c.Requests[0].Originator())
 	}
 	for _, u := range h.ranges {
 		scans, writes := false, false
@@ -46,23 +47,38 @@ func (h *homeSelector) observeRanges(now time.Duration, f Footprint, leader int,
 	}
 }
 
-// trackRange starts to track a range. If there is no room, it replaces one that is rarely accessed.
-func (h *homeSelector) trackRange(now time.Duration, a Access) {
+// trackRange starts to track a range for a user, if it can make room.
+func (h *homeSelector) trackRange(now time.Duration, a Access, user string) {
 	if h.keysMax == 0 || slices.ContainsFunc(h.ranges, func(u *rangeUsage) bool { return u.access == a }) {
 		return
 	}
-	if len(h.ranges) == homeRangesMax {
-		for _, u := range h.ranges {
-			u.decay(now)
-		}
-		slices.SortStableFunc(h.ranges, func(a, b *rangeUsage) int { return cmp.Compare(b.scans, a.scans) })
-		if h.ranges[homeRangesMax-1].scans > 1 {
-			return
-		}
-		h.ranges = h.ranges[:homeRangesMax-1]
+	if len(h.ranges) < homeRangesMax || h.evictRange(now, user) {
+		h.ranges = append(h.ranges, &rangeUsage{keyUsage: h.newUsage(now, &a, user), access: a})
 	}
-	u := &rangeUsage{keyUsage: h.newUsage(now, &a), access: a}
-	h.ranges = append(h.ranges, u)
+}
+
+// evictRange tries to make room for a range of a user (rule N8). It drops the least accessed range of the users with
+// the most, if they have two more than this one. Otherwise, it may drop a rarely accessed one of this user, or of one
+// who has more.
+func (h *homeSelector) evictRange(now time.Duration, user string) bool {
+	counts, most := make(map[string]int, homeRangesMax), 0
+	for _, u := range h.ranges {
+		u.decay(now)
+		counts[u.user]++
+		most = max(most, counts[u.user])
+	}
+	slices.SortStableFunc(h.ranges, func(a, b *rangeUsage) int { return cmp.Compare(b.scans, a.scans) })
+	for i, u := range slices.Backward(h.ranges) {
+		mayDrop := u.scans <= 1 && (u.user == user || counts[u.user] > counts[user])
+		if most >= counts[user]+2 {
+			mayDrop = counts[u.user] == most
+		}
+		if mayDrop {
+			h.ranges = slices.Delete(h.ranges, i, i+1)
+			return true
+		}
+	}
+	return false
 }
 
 // lookupRange returns the home of a contended range that an access overlaps, or -1. Reads of single keys have none.

@@ -70,7 +70,7 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 		in.deps[in.column] = m.Initial[in.column]
 		in.phase = PreAccepted
 		conflict := !in.deps.Equal(m.Initial)
-		r.homes.observeCommand(r.now, m.Command.Footprint, column, r.members.columnsOf(m.Senders), conflict)
+		r.homes.observeCommand(r.now, m.Command, column, r.members.columnsOf(m.Senders), conflict)
 		r.learnCommand(in, m.Command)
 		r.queueRecord(in, true)
 		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps, Grants: r.runningGrants(in)})
