@@ -41,7 +41,7 @@ const (
 	// largestRequestBytes is the memory for the largest request with its footprint.
 	largestRequestBytes = 6 << 20
 	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by at
-	// most 1/windowGrowthDivisor of the room that its user has left.
+	// most 1/windowGrowthDivisor of the room that its user would have left without other users.
 	windowGrowthMax     = 4 << 20
 	windowGrowthDivisor = 8
 )
@@ -128,10 +128,13 @@ func (s *shares) held(user string, r resource) int {
 	return s.pools[r].Held(user)
 }
 
-func (s *shares) room(user string, r resource) int {
+// windowGrowthLimit returns by how much one receive window of a user may have grown. Other users only reduce this if it
+// would take more than half of the room, because the window limits the rate of a distant client.
+func (s *shares) windowGrowthLimit(user string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.pools[r].Room(user, s.isAdmin(user))
+	p := s.pools[windowBytes]
+	return min(windowGrowthMax, p.RoomAlone(user)/windowGrowthDivisor, p.Room(user, s.isAdmin(user))/2)
 }
 
 // SetShortOfMemory sets whether restricted users get smaller shares of the memory (rule U19). Connections and
@@ -153,7 +156,7 @@ func (g *Gateway) AllowWindowIncrease(qc *quic.Conn, bytes uint64) bool {
 	if c == nil {
 		return true
 	}
-	limit := min(windowGrowthMax, g.shares.room(c.user.name, windowBytes)/windowGrowthDivisor)
+	limit := g.shares.windowGrowthLimit(c.user.name)
 	if c.windowGrowth+int(bytes) > limit || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
 		return false
 	}

@@ -126,7 +126,7 @@ func TestReceiveWindowsAreShared(t *testing.T) {
 	for _, test := range []struct {
 		user string
 		want int
-	}{{"greedy", 100}, {"greedy", 89}, {"modest", 84}} {
+	}{{"greedy", 100}, {"greedy", 89}, {"modest", 100}} {
 		qc, c := &quic.Conn{}, &conn{user: newUser(test.user, nil)}
 		for g.conns[qc] = c; g.AllowWindowIncrease(qc, 1); {
 		}
@@ -136,6 +136,25 @@ func TestReceiveWindowsAreShared(t *testing.T) {
 	}
 	if !g.AllowWindowIncrease(&quic.Conn{}, 1<<20) {
 		t.Error("the window of a peer does not grow")
+	}
+}
+
+func TestIdleConnectionsDoNotShrinkTheWindowOfAnotherUser(t *testing.T) {
+	g := New(Config{WindowBytesMax: 8 << 20})
+	g.Close()
+	connect := func(user string) uint64 {
+		qc, window := &quic.Conn{}, uint64(64<<10)
+		for g.conns[qc] = (&conn{user: newUser(user, nil)}); g.AllowWindowIncrease(qc, window); {
+			window *= 2
+		}
+		return window
+	}
+	alone := connect("greedy")
+	for range 100 {
+		connect("greedy")
+	}
+	if got := connect("modest"); got != alone {
+		t.Errorf("violation of progress: a window of %d KiB instead of %d", got>>10, alone>>10)
 	}
 }
 
@@ -331,7 +350,7 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 			t.Errorf("violation of boundedness: request %d: %v", i, err)
 		}
 	}
-	if room := g.shares.room("greedy", windowBytes); room != g.config.WindowBytesMax/4 {
+	if room := g.shares.pools[windowBytes].Room("greedy", false); room != g.config.WindowBytesMax/4 {
 		t.Errorf("the receive windows may grow by %d bytes", room)
 	}
 }
