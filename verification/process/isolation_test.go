@@ -258,7 +258,10 @@ func measureAttack(t *testing.T, name string) {
 	if *globalFlag > 0 || strings.HasPrefix(name, withGlobals) {
 		running.Go(func() { listUsersRegularly(ctx, t, c) })
 	}
-	summary := runAttacker(t, c, name, attackerGroup, meanwhile)
+	summary := runAttacker(t, c, name, attackerGroup, func() {
+		startLateLoad(ctx, t, &worst, &running, &victim, replicas)
+		meanwhile()
+	})
 	cancel()
 	running.Wait()
 
@@ -444,15 +447,20 @@ func (w *worstCase) probe(ctx context.Context, name string, pause time.Duration,
 	for err := error(nil); ctx.Err() == nil && err == nil; time.Sleep(pause) {
 		began := time.Now()
 		err = probe(conn)
-		took := time.Since(began)
-		w.mu.Lock()
-		if w.delays = append(w.delays, took); took > w.delay {
-			w.delay, w.delayed = took, fmt.Sprintf("%s, after %.0f s", name, began.Sub(w.startedAt).Seconds())
-		}
-		if err != nil {
-			w.err = fmt.Errorf("%s: %w", name, err)
-		}
-		w.mu.Unlock()
+		w.record(name, began, err)
+	}
+}
+
+// record adds a request that has just ended.
+func (w *worstCase) record(name string, began time.Time, err error) {
+	took := time.Since(began)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.delays = append(w.delays, took); took > w.delay {
+		w.delay, w.delayed = took, fmt.Sprintf("%s, after %.0f s", name, began.Sub(w.startedAt).Seconds())
+	}
+	if err != nil {
+		w.err = fmt.Errorf("%s: %w", name, err)
 	}
 }
 

@@ -54,7 +54,12 @@ type rawConn struct {
 	watchToken []byte // see pollWatch
 }
 
-func dialRaw(p *profile.Profile, addr string, from net.IP) (_ *rawConn, err error) {
+func dialRaw(p *profile.Profile, addr string, from net.IP) (*rawConn, error) {
+	return dialFar(p, addr, from, 0)
+}
+
+// dialFar is like dialRaw, and adds rtt to the round trip.
+func dialFar(p *profile.Profile, addr string, from net.IP, rtt time.Duration) (_ *rawConn, err error) {
 	c := &rawConn{profile: p, addr: addr}
 	remote, err := net.ResolveUDPAddr("udp", addr)
 	if err != nil {
@@ -69,7 +74,7 @@ func dialRaw(p *profile.Profile, addr string, from net.IP) (_ *rawConn, err erro
 		}
 	}()
 	config := &quic.Config{KeepAlivePeriod: time.Second}
-	if c.quic, err = quic.Dial(context.Background(), c.socket, remote, p.TLS, config); err != nil {
+	if c.quic, err = quic.Dial(context.Background(), withDelay(c.socket, rtt), remote, p.TLS, config); err != nil {
 		return nil, err
 	}
 	if c.stream, err = c.quic.OpenStream(); err != nil {
