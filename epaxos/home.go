@@ -1,6 +1,7 @@
 package epaxos
 
 import (
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -21,7 +22,7 @@ const (
 	contentionRequestsMin  = 1.5
 	contentionEndThreshold = 0.1
 	// priorRequests is the number of assumed requests that we add to the real ones of a key. They are spread over the
-	// replicas like the requests of all contended keys together. Most contended keys have only a few recent requests,
+	// replicas like the requests of all keys of its usageGroup. Most contended keys have only a few recent requests,
 	// which say little about the region of the next one. We add none if one replica has received localityFactor times as
 	// many requests for the key as all others.
 	priorRequests  = 20
@@ -41,7 +42,7 @@ const (
 // factors for the response time of a replica.
 type homeMargins struct {
 	leader float64 // for the replica that leads most commands on the key
-	common float64 // for the common home: the replica that is best for all contended keys together
+	common float64 // for the common home: the replica that is best for all keys of its usageGroup
 	lower  float64 // for a replica with a lower column than its competitor
 }
 
@@ -56,19 +57,27 @@ var (
 type homeSelector struct {
 	keys           map[string]*keyUsage
 	ranges         []*rangeUsage
-	totalUsage     *keyUsage         // the total usage of all these keys and ranges
-	keysMax        int               // limit for keyCount
-	keyCount       int               // the sum of keyWeight over keys
-	keyCountByUser map[string]int    // the parts of keyCount
-	roundTrips     [][]time.Duration // round-trip times, by column; 0 if unknown
-	fastQuorumSize int               // size of a fast quorum
+	totals         map[usageGroup]*keyUsage // the total usage of these keys and ranges in each group
+	keysMax        int                      // limit for keyCount
+	keyCount       int                      // the sum of keyWeight over keys
+	keyCountByUser map[string]int           // the parts of keyCount
+	roundTrips     [][]time.Duration        // round-trip times, by column; 0 if unknown
+	fastQuorumSize int                      // size of a fast quorum
 	localRanges    localRanges
 	sweptAt        time.Duration
 }
 
+// usageGroup identifies the keys and ranges that prefer the same home: those that only one user accesses, or all others.
+// With a single group, the requests of one user could keep moving the homes of another (rule N8).
+type usageGroup struct {
+	user     string
+	isShared bool
+}
+
 // keyUsage describes how a key was used recently.
 type keyUsage struct {
-	user             string // whose command had the first conflict; the entry counts for this user
+	user             string    // whose command had the first conflict; the entry counts for this user
+	total            *keyUsage // that of its group; a total points to itself
 	updatedAt        time.Duration
 	requestsByColumn []float64 // by column: requests received from clients
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
@@ -88,6 +97,7 @@ func newHomeSelector(m Membership, limit int) homeSelector {
 	h := homeSelector{
 		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()),
 		fastQuorumSize: m.FastQuorum(), localRanges: newLocalRanges(m), keyCountByUser: map[string]int{},
+		totals: map[usageGroup]*keyUsage{},
 	}
 	for i := range h.roundTrips {
 		h.roundTrips[i] = make([]time.Duration, m.N())
@@ -120,7 +130,7 @@ func (h *homeSelector) observeCommand(now time.Duration, c *Command, leader int,
 			h.keys[a.Key] = k
 			h.addKeyCount(user, keyWeight(a.Key))
 		}
-		h.countCommand(now, k, leader, senders, conflict)
+		h.countCommand(now, k, user, leader, senders, conflict)
 	}
 }
 
@@ -143,33 +153,40 @@ func (h *homeSelector) isEmpty() bool { return len(h.keys) == 0 && len(h.ranges)
 
 // newUsage returns the usage of a key or range that has just had its first conflict.
 func (h *homeSelector) newUsage(now time.Duration, a *Access, user string) *keyUsage {
-	if h.isEmpty() {
-		h.assumeEqualDemand(now)
-	}
 	k, write := newKeyUsage(len(h.roundTrips)), *a
 	write.Mode = Write
-	k.user, k.readers = user, h.localRanges.affectedReaders(Footprint{write})
+	k.user, k.total = user, h.totalOf(now, usageGroup{user: user})
+	k.readers = h.localRanges.affectedReaders(Footprint{write})
 	return k
 }
 
-func (h *homeSelector) countCommand(now time.Duration, k *keyUsage, leader int, senders []int, conflict bool) {
+func (h *homeSelector) countCommand(
+	now time.Duration, k *keyUsage, user string, leader int, senders []int, conflict bool,
+) {
+	if user != k.user {
+		k.total = h.totalOf(now, usageGroup{isShared: true})
+	}
 	k.addCommand(now, leader, senders)
-	h.totalUsage.addCommand(now, leader, senders)
+	k.total.addCommand(now, leader, senders)
 	if conflict {
 		k.conflicts++
 	}
 	k.contended = k.contended || k.competingRequests() >= contentionRequestsMin && k.conflicts >= contentionConflictsMin
 }
 
-// assumeEqualDemand gives all replicas the same number of requests when contention begins. If the first few requests
-// determined the home, it would soon have to move, and each move causes conflicts. The assumption fades like real
-// requests.
-func (h *homeSelector) assumeEqualDemand(now time.Duration) {
-	h.totalUsage = newKeyUsage(len(h.roundTrips))
-	h.totalUsage.updatedAt = now
-	for column := range h.totalUsage.requestsByColumn {
-		h.totalUsage.requestsByColumn[column] = initialRequests
+// totalOf returns the total usage of a group. In a new one, it gives all replicas the same number of requests. If the
+// first few requests determined the home, it would soon have to move, and each move causes conflicts. The assumption
+// fades like real requests.
+func (h *homeSelector) totalOf(now time.Duration, group usageGroup) *keyUsage {
+	total := h.totals[group]
+	if total == nil {
+		total = newKeyUsage(len(h.roundTrips))
+		total.updatedAt, total.total, h.totals[group] = now, total, total
+		for column := range total.requestsByColumn {
+			total.requestsByColumn[column] = initialRequests
+		}
 	}
+	return total
 }
 
 func (k *keyUsage) addCommand(now time.Duration, leader int, senders []int) {
@@ -228,13 +245,13 @@ func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, m homeMargins
 	k.chosenAt, k.homeColumn = now, -1
 	k.contended = k.contended && k.competingRequests() >= contentionEndThreshold
 	if k.contended {
-		k.homeColumn = h.choose(k, h.choose(h.totalUsage, -1, m, healthy), m, healthy)
+		k.homeColumn = h.choose(k, h.choose(k.total, -1, m, healthy), m, healthy)
 	}
 	return k.homeColumn
 }
 
 // choose returns the column with the lowest mean response time for the recent requests. If times are close, replicas
-// might choose differently. To make them agree, choose prefers common, the best home for all contended keys together,
+// might choose differently. To make them agree, choose prefers common, the best home for all keys of its usageGroup,
 // and a replica that already leads most commands on the key. It returns -1 if no column qualifies.
 func (h *homeSelector) choose(k *keyUsage, common int, m homeMargins, healthy func(column int) bool) int {
 	total := sum(k.ledByColumn)
@@ -260,7 +277,7 @@ func (h *homeSelector) choose(k *keyUsage, common int, m homeMargins, healthy fu
 func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column int) bool) float64 {
 	mean, total, prior := 0.0, sum(k.requestsByColumn), 0.0
 	if slices.Max(k.requestsByColumn) < localityFactor*(k.competingRequests()+1) {
-		total, prior = total+priorRequests, priorRequests/sum(h.totalUsage.requestsByColumn)
+		total, prior = total+priorRequests, priorRequests/sum(k.total.requestsByColumn)
 	}
 	trips, farthestReader := make([]time.Duration, 0, len(h.roundTrips)), time.Duration(0)
 	for column, requests := range k.requestsByColumn {
@@ -276,7 +293,7 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 		if k.readers.has(column) {
 			farthestReader = max(farthestReader, trip)
 		}
-		mean += (requests + prior*h.totalUsage.requestsByColumn[column]) / total * float64(trip)
+		mean += (requests + prior*k.total.requestsByColumn[column]) / total * float64(trip)
 	}
 	if len(trips) == 0 {
 		return math.Inf(1)
@@ -312,6 +329,19 @@ func (h *homeSelector) dropUncontended(now time.Duration) {
 		u.decay(now)
 		return u.scans < contentionEndThreshold
 	})
+	h.dropUnusedTotals()
+}
+
+func (h *homeSelector) dropUnusedTotals() {
+	used := map[*keyUsage]bool{}
+	//lint:ordered the set does not depend on the order
+	for _, k := range h.keys {
+		used[k.total] = true
+	}
+	for _, u := range h.ranges {
+		used[u.total] = true
+	}
+	maps.DeleteFunc(h.totals, func(_ usageGroup, total *keyUsage) bool { return !used[total] })
 }
 
 // columnsOf returns the columns of some replicas, without those that do not vote.

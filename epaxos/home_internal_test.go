@@ -15,6 +15,7 @@ func TestLongKeysCountTowardsTheLimitOfHomes(t *testing.T) {
 		now := round * time.Hour
 		h.dropUncontended(now)
 		require.Empty(t, h.keys)
+		require.Empty(t, h.totals)
 		require.Empty(t, h.keyCountByUser)
 		for i := range limit {
 			h.observeCommand(now, commandOfUser("app", Access{Mode: Write, Key: fmt.Sprintf("%04096d", i)}), 0, nil, true)
@@ -58,4 +59,20 @@ func TestN8UsersShareTheHomesOfRanges(t *testing.T) {
 	require.Equal(t, 2, scan("modest", 2, 1)["modest"], "violation of progress: one user keeps all homes")
 	require.Equal(t, 2, scan("greedy", 100, 5)["modest"], "violation of progress: a new range is replaced at once")
 	require.Equal(t, homeRangesMax/2, scan("modest", 100, 50)["modest"])
+}
+
+func TestN8OtherUsersDoNotMoveAHome(t *testing.T) {
+	const trip = 70 * time.Millisecond
+	for _, writers := range [][]string{{"app", "app", "app"}, {"east", "west", "south"}} {
+		h := newHomeSelector(Membership{Voters: []ReplicaID{1, 2, 3}}, 100)
+		h.roundTrips = [][]time.Duration{{0, trip, trip}, {trip, 0, trip}, {trip, trip, 0}}
+		hot := Access{Mode: Write, Key: "hot"}
+		for i := range 300 {
+			h.observeCommand(0, commandOfUser(writers[i%3], hot), 0, []int{i % 3}, true)
+		}
+		for range 3000 {
+			h.observeCommand(0, commandOfUser("east", Access{Mode: Write, Key: "other"}), 2, nil, true)
+		}
+		require.Zero(t, h.lookup(0, &hot, func(int) bool { return true }), "violation of progress: the home of %v has moved", writers)
+	}
 }

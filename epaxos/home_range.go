@@ -26,10 +26,10 @@ type rangeUsage struct {
 
 // observeRanges is the part of observeCommand for ranges.
 func (h *homeSelector) observeRanges(now time.Duration, c *Command, leader int, senders []int, conflict bool) {
-	f := c.Footprint
+	f, user := c.Footprint, c.Requests[0].Originator()
 	// A command with many ranges must not replace all others, so only its first one can be new.
 	if i := slices.IndexFunc(f, func(a Access) bool { return a.Range && a.Space == SpaceState }); i >= 0 && conflict {
-		h.trackRange(now, Access{Mode: Read, Range: true, Key: f[i].Key, End: f[i].End}, c.Requests[0].Originator())
+		h.trackRange(now, Access{Mode: Read, Range: true, Key: f[i].Key, End: f[i].End}, user)
 	}
 	for _, u := range h.ranges {
 		scans, writes := false, false
@@ -39,7 +39,7 @@ func (h *homeSelector) observeRanges(now time.Duration, c *Command, leader int, 
 			writes = writes || a.Mode != Everything && a.interferes(&u.access)
 		}
 		if scans || writes {
-			h.countCommand(now, u.keyUsage, leader, senders, conflict)
+			h.countCommand(now, u.keyUsage, user, leader, senders, conflict)
 		}
 		if scans {
 			u.scans++
