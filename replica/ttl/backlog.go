@@ -43,8 +43,9 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throt
 
 // batchDue adds up to one command's worth of a user's most overdue timers to the backlog, and returns their number.
 func (ts *Timers) batchDue(user string, dueBy time.Duration, batchesMax int) (added int) {
+	owner := batchOwner{isBacklog: true, user: user}
 	for h := ts.unbatched[user]; added < wire.TimersMax && h != nil && len(*h) > 0; added++ {
-		if first := (*h)[0]; first.expiresAt > dueBy || !ts.addToBatch(batchOwner{isBacklog: true}, batchesMax, first) {
+		if first := (*h)[0]; first.expiresAt > dueBy || !ts.addToBatch(owner, batchesMax, first) {
 			break
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 const (
 	batchBytesMax     = 32 << 10 // size of the keys in one command
-	backlogBatchesMax = 8        // batches that no request has asked for
+	backlogBatchesMax = 8        // batches of one user that no request has asked for
 	userBatchesMax    = 4        // batches for the single keys of one user, and as many for the ranges
 )
 
@@ -23,7 +23,7 @@ type expiryBatch struct {
 	proposal epaxos.ProposalID // 0 until it is proposed
 }
 
-// batchOwner specifies which limit a batch counts against: that of the backlog, or that of a user.
+// batchOwner specifies which limit a batch counts against: that of a user's backlog, or that of its requests.
 type batchOwner struct {
 	isBacklog bool
 	user      string

@@ -1,0 +1,30 @@
+package ttl
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+func TestEachUserHasItsBatchesForTheBacklog(t *testing.T) {
+	var keys []string
+	for i := range (backlogBatchesMax + 1) * wire.TimersMax {
+		keys = append(keys, fmt.Sprint("a/", i), fmt.Sprint("b/", i))
+	}
+	users := []wire.User{{Name: "a", Write: []string{"a/"}}, {Name: "b", Write: []string{"b/"}}}
+	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
+	for !ts.loaded() {
+		require.NoError(t, ts.load(0))
+	}
+	for _, user := range users { // no batch is executed
+		batches := 0
+		for ts.batchDue(user.Name, time.Hour, backlogBatchesMax) > 0 {
+			batches++
+		}
+		require.Equal(t, backlogBatchesMax, batches, "violation of progress: the batches of user %s", user.Name)
+	}
+}
