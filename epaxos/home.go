@@ -34,6 +34,8 @@ const (
 	roundTripNoise = 20 * time.Millisecond
 	// homeChoiceTTL is how long the chosen home of a key is used before it is chosen again.
 	homeChoiceTTL = 100 * time.Millisecond
+	// sharedGroupTTL is how long a key counts as shared after a command of another user than the previous one.
+	sharedGroupTTL = 3 * homeDecayTime
 	// forwardTimeoutFactor limits the time that we wait for a home that still works, as a multiple of Timing.Resend.
 	forwardTimeoutFactor = 4
 )
@@ -78,6 +80,8 @@ type usageGroup struct {
 type keyUsage struct {
 	user             string    // whose command had the first conflict; the entry counts for this user
 	total            *keyUsage // that of its group; a total points to itself
+	lastUser         string
+	sharedUntil      time.Duration
 	updatedAt        time.Duration
 	requestsByColumn []float64 // by column: requests received from clients
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
@@ -155,7 +159,7 @@ func (h *homeSelector) isEmpty() bool { return len(h.keys) == 0 && len(h.ranges)
 func (h *homeSelector) newUsage(now time.Duration, a *Access, user string) *keyUsage {
 	k, write := newKeyUsage(len(h.roundTrips)), *a
 	write.Mode = Write
-	k.user, k.total = user, h.totalOf(now, usageGroup{user: user})
+	k.user, k.lastUser, k.total = user, user, h.totalOf(now, usageGroup{user: user})
 	k.readers = h.localRanges.affectedReaders(Footprint{write})
 	return k
 }
@@ -163,15 +167,25 @@ func (h *homeSelector) newUsage(now time.Duration, a *Access, user string) *keyU
 func (h *homeSelector) countCommand(
 	now time.Duration, k *keyUsage, user string, leader int, senders []int, conflict bool,
 ) {
-	if user != k.user {
-		k.total = h.totalOf(now, usageGroup{isShared: true})
-	}
+	k.total = h.totalOf(now, k.updateGroup(now, user))
 	k.addCommand(now, leader, senders)
 	k.total.addCommand(now, leader, senders)
 	if conflict {
 		k.conflicts++
 	}
 	k.contended = k.contended || k.competingRequests() >= contentionRequestsMin && k.conflicts >= contentionConflictsMin
+}
+
+// updateGroup notes the user of a command, and returns the group. This only depends on recent commands, so that a
+// replica which has missed one soon agrees with the others again. The service is no user of its own.
+func (k *keyUsage) updateGroup(now time.Duration, user string) usageGroup {
+	if user != k.lastUser && user != "" {
+		k.lastUser, k.sharedUntil = user, now+sharedGroupTTL
+	}
+	if now < k.sharedUntil {
+		return usageGroup{isShared: true}
+	}
+	return usageGroup{user: k.lastUser}
 }
 
 // totalOf returns the total usage of a group. In a new one, it gives all replicas the same number of requests. If the

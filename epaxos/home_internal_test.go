@@ -71,8 +71,16 @@ func TestN8OtherUsersDoNotMoveAHome(t *testing.T) {
 			h.observeCommand(0, commandOfUser(writers[i%3], hot), 0, []int{i % 3}, true)
 		}
 		for range 3000 {
-			h.observeCommand(0, commandOfUser("east", Access{Mode: Write, Key: "other"}), 2, nil, true)
+			h.observeCommand(0, commandOfUser("south", Access{Mode: Write, Key: "other"}), 2, nil, true)
 		}
 		require.Zero(t, h.lookup(0, &hot, func(int) bool { return true }), "violation of progress: the home of %v has moved", writers)
 	}
+}
+
+func TestN8KeyLeavesTheSharedGroup(t *testing.T) {
+	k := keyUsage{lastUser: "app"}
+	require.Equal(t, usageGroup{user: "app"}, k.updateGroup(0, ""))
+	require.True(t, k.updateGroup(0, "admin").isShared)
+	require.True(t, k.updateGroup(0, "app").isShared)
+	require.Equal(t, usageGroup{user: "app"}, k.updateGroup(sharedGroupTTL, "app"))
 }
