@@ -59,6 +59,8 @@ func TestN8UsersShareTheHomesOfRanges(t *testing.T) {
 	require.Equal(t, 2, scan("modest", 2, 1)["modest"], "violation of progress: one user keeps all homes")
 	require.Equal(t, 2, scan("greedy", 100, 5)["modest"], "violation of progress: a new range is replaced at once")
 	require.Equal(t, homeRangesMax/2, scan("modest", 100, 50)["modest"])
+	require.False(t, h.evictRange(0, "modest"))
+	require.True(t, h.evictRange(3*homeDecayTime, "modest"), "violation of progress: idle ranges keep their places")
 }
 
 func TestN8OtherUsersDoNotMoveAHome(t *testing.T) {

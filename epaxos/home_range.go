@@ -11,6 +11,8 @@ import (
 const (
 	// homeRangesMax limits the ranges whose usage we track. Each command is compared with all of them.
 	homeRangesMax = 16
+	// idleScansMax is what is left of a single scan after two seconds.
+	idleScansMax = 0.5
 	// A range gets a home when this many commands on it are in flight on average, and keeps it down to the second number.
 	scansInFlightMin = 1
 	scansInFlightEnd = 0.5
@@ -57,9 +59,9 @@ func (h *homeSelector) trackRange(now time.Duration, a Access, user string) {
 	}
 }
 
-// evictRange tries to make room for a range of a user (rule N8). It drops the least accessed range of the users with
-// the most, if they have two more than this one. Otherwise, it may drop a rarely accessed one of this user, or of one
-// who has more.
+// evictRange tries to make room for a range of a user (rule N8). It drops the least accessed range if that is idle, or
+// else that of the users with the most, if they have two more than this one. Otherwise, it may drop a rarely accessed
+// one of this user, or of one who has more.
 func (h *homeSelector) evictRange(now time.Duration, user string) bool {
 	counts, most := make(map[string]int, homeRangesMax), 0
 	for _, u := range h.ranges {
@@ -73,7 +75,7 @@ func (h *homeSelector) evictRange(now time.Duration, user string) bool {
 		if most >= counts[user]+2 {
 			mayDrop = counts[u.user] == most
 		}
-		if mayDrop {
+		if mayDrop || u.scans < idleScansMax {
 			h.ranges = slices.Delete(h.ranges, i, i+1)
 			return true
 		}
