@@ -27,7 +27,11 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throt
 		users = slices.DeleteFunc(users, throttle.Paused)
 	}
 	next, _ := slices.BinarySearch(users, ts.lastBacklogUser+"\x00")
+	countMax := len(ts.batches) + backlogBatchesMax + len(users) // long keys fill more batches than their number suggests
 	for left, idleTurns := backlogBatchesMax*wire.TimersMax, 0; left > 0 && idleTurns < len(users); next++ {
+		if len(ts.batches) >= countMax {
+			return
+		}
 		user := users[next%len(users)]
 		batchesMax := backlogBatchesMax
 		if isHeld(user) {

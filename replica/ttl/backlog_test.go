@@ -2,6 +2,7 @@ package ttl
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -27,4 +28,21 @@ func TestEachUserHasItsBatchesForTheBacklog(t *testing.T) {
 		}
 		require.Equal(t, backlogBatchesMax, batches, "violation of progress: the batches of user %s", user.Name)
 	}
+}
+
+func TestLongKeysOfManyUsersExpireOverSeveralTicks(t *testing.T) {
+	var keys []string
+	var users []wire.User
+	for _, name := range strings.Split("abcdefgh", "") {
+		users = append(users, wire.User{Name: name, Write: []string{name}})
+		for i := range wire.TimersMax {
+			keys = append(keys, fmt.Sprintf("%s%01024d", name, i))
+		}
+	}
+	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
+	for !ts.loaded() {
+		require.NoError(t, ts.load(0))
+	}
+	ts.batchBacklog(time.Hour, 0, nil, func(string) bool { return false })
+	require.Len(t, ts.batches, backlogBatchesMax+len(users), "violation of boundedness: the batches of one tick")
 }
