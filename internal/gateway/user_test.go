@@ -327,7 +327,7 @@ func TestSpareCapacityOfResultsIsFreed(t *testing.T) {
 
 // Rule U19.
 func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
-	g := New(Config{RequestBytesMax: 16 << 20, IsAdmin: func(user string) bool { return user == "root" }})
+	g := New(Config{RequestBytesMax: 16 << 20, WindowBytesMax: 8 << 20, IsAdmin: func(user string) bool { return user == "root" }})
 	defer g.Close()
 	for i, test := range []struct {
 		short    bool
@@ -350,7 +350,7 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 			t.Errorf("violation of boundedness: request %d: %v", i, err)
 		}
 	}
-	if room := g.shares.pools[windowBytes].Room("greedy", false); room != g.config.WindowBytesMax/4 {
-		t.Errorf("the receive windows may grow by %d bytes", room)
+	if limit := g.shares.windowGrowthLimit("greedy"); limit != g.config.WindowBytesMax/4/windowGrowthDivisor {
+		t.Errorf("a receive window may grow by %d bytes", limit)
 	}
 }

@@ -49,8 +49,13 @@ func (p *Pool) Room(user string, admin bool) int {
 	return room
 }
 
-// RoomAlone returns the room of a restricted user if no other one held anything, and the resource were not scarce.
-func (p *Pool) RoomAlone(user string) int { return p.capacity - p.capacity/4 - p.held[user] }
+// RoomAlone returns the room that a restricted user would have if no other one held anything.
+func (p *Pool) RoomAlone(user string) int {
+	if p.scarce {
+		return p.capacity/ScarceDivisor - p.held[user]
+	}
+	return p.capacity - p.capacity/4 - p.held[user]
+}
 
 // CheckRoom returns an error that wraps full if a user has no room.
 func (p *Pool) CheckRoom(user string, admin bool, full error) error {
