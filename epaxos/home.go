@@ -1,7 +1,6 @@
 package epaxos
 
 import (
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -69,7 +68,7 @@ type homeSelector struct {
 	sweptAt        time.Duration
 }
 
-// usageGroup identifies the keys and ranges that prefer the same home: those that only one user accesses, or all others.
+// usageGroup identifies the keys and ranges that prefer the same home: those of a single user, or all others.
 // With a single group, the requests of one user could keep moving the homes of another (rule N8).
 type usageGroup struct {
 	user     string
@@ -355,7 +354,12 @@ func (h *homeSelector) dropUnusedTotals() {
 	for _, u := range h.ranges {
 		used[u.total] = true
 	}
-	maps.DeleteFunc(h.totals, func(_ usageGroup, total *keyUsage) bool { return !used[total] })
+	//lint:ordered each entry is handled independently
+	for group, total := range h.totals {
+		if !used[total] {
+			delete(h.totals, group)
+		}
+	}
 }
 
 // columnsOf returns the columns of some replicas, without those that do not vote.
