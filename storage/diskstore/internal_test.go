@@ -371,6 +371,7 @@ func TestStoppedStoreDoesNotReportNoSpace(t *testing.T) {
 // A new descriptor would miss an error that the sync of a compaction has already reported.
 func TestNewLogIsSyncedThroughAnEarlierDescriptor(t *testing.T) {
 	w := walSyncer{dir: t.TempDir()}
+	require.NoError(t, w.open())
 	defer w.close()
 	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "00001"+memtableSuffix), nil, 0o600))
 	require.NoError(t, w.sync())

@@ -148,6 +148,9 @@ func (s *Store) start() error {
 	if err := s.checkAndRepairDir(started); err != nil {
 		return err
 	}
+	if err := s.wal.open(); err != nil {
+		return err
+	}
 	if err := s.openBadger(); err != nil {
 		return err
 	}

@@ -22,15 +22,17 @@ type walSyncer struct {
 	dirFile *os.File
 }
 
+// open must be called before Badger opens the directory.
+func (w *walSyncer) open() (err error) {
+	if w.dirFile, err = os.Open(w.dir); err != nil {
+		return fmt.Errorf("storage: open the directory of the database: %w", err)
+	}
+	return nil
+}
+
 // sync makes a commit durable and must be called after each of them. If a memory table is full, Badger creates the log
 // with the next number before it writes the transaction. Thus, the whole commit is in the newest log.
 func (w *walSyncer) sync() error {
-	if w.dirFile == nil {
-		var err error
-		if w.dirFile, err = os.Open(w.dir); err != nil {
-			return fmt.Errorf("storage: open the directory of the database: %w", err)
-		}
-	}
 	next := w.fileNumber + 1
 	if w.file == nil {
 		names, err := listMemTableLogs(w.dir)
