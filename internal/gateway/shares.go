@@ -133,8 +133,8 @@ func (s *shares) held(user string, r resource) int {
 func (s *shares) windowGrowthLimit(user string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := s.pools[windowBytes]
-	return min(windowGrowthMax, p.RoomAlone(user)/windowGrowthDivisor, p.Room(user, s.isAdmin(user))/2)
+	p, admin := s.pools[windowBytes], user == "" || s.isAdmin(user)
+	return min(windowGrowthMax, p.RoomAlone(user, admin)/windowGrowthDivisor, p.Room(user, admin)/2)
 }
 
 // SetShortOfMemory sets whether restricted users get smaller shares of the memory (rule U19). Connections and

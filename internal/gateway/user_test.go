@@ -353,4 +353,7 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 	if limit := g.shares.windowGrowthLimit("greedy"); limit != g.config.WindowBytesMax/4/windowGrowthDivisor {
 		t.Errorf("a receive window may grow by %d bytes", limit)
 	}
+	if limit := g.shares.windowGrowthLimit("root"); limit != g.config.WindowBytesMax*3/4/windowGrowthDivisor {
+		t.Errorf("a receive window of an administrator may grow by %d bytes", limit)
+	}
 }

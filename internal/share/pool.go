@@ -49,9 +49,9 @@ func (p *Pool) Room(user string, admin bool) int {
 	return room
 }
 
-// RoomAlone returns the room that a restricted user would have if no other one held anything.
-func (p *Pool) RoomAlone(user string) int {
-	if p.scarce {
+// RoomAlone returns the room that a user would have if no other one held anything.
+func (p *Pool) RoomAlone(user string, admin bool) int {
+	if p.scarce && !admin {
 		return p.capacity/ScarceDivisor - p.held[user]
 	}
 	return p.capacity - p.capacity/4 - p.held[user]
