@@ -178,7 +178,9 @@ func (h *homeSelector) countCommand(
 // updateGroup notes the user of a command, and returns the group. This only depends on recent commands, so that a
 // replica which has missed one soon agrees with the others again. The service is no user of its own.
 func (k *keyUsage) updateGroup(now time.Duration, user string) usageGroup {
-	if user != k.lastUser && user != "" {
+	if k.lastUser == "" {
+		k.lastUser = user
+	} else if user != k.lastUser && user != "" {
 		k.lastUser, k.sharedUntil = user, now+sharedGroupTTL
 	}
 	if now < k.sharedUntil {
