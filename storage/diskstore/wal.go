@@ -12,7 +12,7 @@ import (
 )
 
 // walSyncer makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log,
-// which we don't use, and it never syncs its directory.
+// which we don't use, and it does not sync its directory after creating a log.
 type walSyncer struct {
 	dir        string
 	fileNumber int      // number of the log that Badger writes to
