@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
 	"golang.org/x/sys/unix"
@@ -234,13 +235,42 @@ func translateLogError(err error) error {
 	return err
 }
 
+// openCleanupTimeout is how long Badger may take to return from an open after it has reported a failure.
+const openCleanupTimeout = 5 * time.Second
+
+var errOpenStuck = errors.New("it does not stop, and stays locked until this process ends")
+
+// openManaged is badger.OpenManaged, but does not hang. If that fails, it first waits for its flushes, which it retries
+// forever, and for its compactions, which the compactionGuard blocks.
+func openManaged(o badger.Options, log *badgerLogger) (*badger.DB, error) {
+	var db *badger.DB
+	opened := make(chan error, 1)
+	go func() {
+		opened <- catchPanic("open the database", func() (err error) {
+			db, err = badger.OpenManaged(o)
+			return err
+		})
+	}()
+	select {
+	case err := <-opened:
+		return db, err
+	case <-log.failed:
+	}
+	select {
+	case err := <-opened:
+		return db, err
+	case <-time.After(openCleanupTimeout):
+		return nil, fmt.Errorf("%w; %w", log.err(), errOpenStuck)
+	}
+}
+
 func (s *Store) openBadger() error {
 	var ctx context.Context
 	ctx, s.stopSupervisor = context.WithCancel(context.Background())
 	err := catchPanic("open the database", func() error {
 		pacer := newCompactionPacer(s.compactionGuard)
 		pacer.busy, pacer.syncDir = s.opts.Busy, func() error { return syncDir(s.opts.Dir) }
-		db, err := badger.OpenManaged(badgerOptions(s.opts, pacer))
+		db, err := openManaged(badgerOptions(s.opts, pacer), s.badgerLogger)
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
 			s.compactionGuard.setDB(db)
@@ -256,7 +286,8 @@ func (s *Store) openBadger() error {
 	case err == nil:
 	case errors.Is(err, storage.ErrDamaged), errors.Is(err, errBadgerVersion):
 		return err
-	case isSystemError(err), strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
+	case errors.Is(err, errOpenStuck), isSystemError(err),
+		strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
 		return fmt.Errorf("storage: open the database: %w; it may be healthy, remove the cause and start again", err)
 	default:
 		return fmt.Errorf("%w: the database cannot be opened: %w", storage.ErrDamaged, err)

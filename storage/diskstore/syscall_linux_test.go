@@ -312,3 +312,24 @@ func (f fault) inject(t *testing.T, o Options, scenario, injection string) bool 
 	}
 	return injected
 }
+
+// If no file can be created, Badger's Open fails, but first waits for a flush that it retries forever.
+func TestOpenEndsIfNoFileCanBeCreated(t *testing.T) {
+	longtest.Only(t, "waits for openCleanupTimeout")
+	o := storeWithTwoLevels(t)
+	runTraced(t, o, "stage", "-e", "trace=none") // leaves a log to flush
+	flags := []string{"-e", "trace=openat", "-e", "inject=openat:error=EMFILE"}
+	for id := range 200 { // each attempt uses the next ID
+		for _, format := range []string{"%06d.sst", "%06d.vlog"} {
+			path := filepath.Join(o.Dir, fmt.Sprintf(format, id))
+			if _, err := os.Stat(path); err != nil {
+				flags = append(flags, "-P", path)
+			}
+		}
+	}
+	output, _ := runTraced(t, o, "open", flags...)
+	if !strings.Contains(output, unix.EMFILE.Error()) || strings.Contains(output, storage.ErrDamaged.Error()) {
+		t.Errorf("the error must name the cause, and no damage: %s", output)
+	}
+	must(t, checkRestart(o, preparedGroupCount))
+}
