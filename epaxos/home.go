@@ -1,6 +1,7 @@
 package epaxos
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -21,7 +22,7 @@ const (
 	contentionRequestsMin  = 1.5
 	contentionEndThreshold = 0.1
 	// priorRequests is the number of assumed requests that we add to the real ones of a key. They are spread over the
-	// replicas like the requests of all keys of its usageGroup. Most contended keys have only a few recent requests,
+	// replicas like the requests of all keys of its homeGroup. Most contended keys have only a few recent requests,
 	// which say little about the region of the next one. We add none if one replica has received localityFactor times as
 	// many requests for the key as all others.
 	priorRequests  = 20
@@ -43,7 +44,7 @@ const (
 // factors for the response time of a replica.
 type homeMargins struct {
 	leader float64 // for the replica that leads most commands on the key
-	common float64 // for the common home: the replica that is best for all keys of its usageGroup
+	common float64 // for the common home: the replica that is best for all keys of its homeGroup
 	lower  float64 // for a replica with a lower column than its competitor
 }
 
@@ -58,29 +59,29 @@ var (
 type homeSelector struct {
 	keys           map[string]*keyUsage
 	ranges         []*rangeUsage
-	totals         map[usageGroup]*keyUsage // the total usage of these keys and ranges in each group
-	keysMax        int                      // limit for keyCount
-	keyCount       int                      // the sum of keyWeight over keys
-	keyCountByUser map[string]int           // the parts of keyCount
-	roundTrips     [][]time.Duration        // round-trip times, by column; 0 if unknown
-	fastQuorumSize int                      // size of a fast quorum
+	totals         map[homeGroup]*keyUsage // the total usage of these keys and ranges in each group
+	keysMax        int                     // limit for keyCount
+	keyCount       int                     // the sum of keyWeight over keys
+	keyCountByUser map[string]int          // the parts of keyCount
+	roundTrips     [][]time.Duration       // round-trip times, by column; 0 if unknown
+	fastQuorumSize int                     // size of a fast quorum
 	localRanges    localRanges
 	sweptAt        time.Duration
 }
 
-// usageGroup identifies the keys and ranges that prefer the same home: those of a single user, or all others.
+// homeGroup identifies the keys and ranges that prefer the same home: those of a single user, or all others.
 // With a single group, the requests of one user could keep moving the homes of another (rule N8).
-type usageGroup struct {
+type homeGroup struct {
 	user     string
 	isShared bool
 }
 
 // keyUsage describes how a key was used recently.
 type keyUsage struct {
-	user             string    // whose command had the first conflict; the entry counts for this user
-	total            *keyUsage // that of its group; a total points to itself
-	lastUser         string
-	sharedUntil      time.Duration
+	user             string        // whose command had the first conflict; the entry counts for this user
+	total            *keyUsage     // that of its group; nil in a total
+	lastUser         string        // of the last command that was not the service's own
+	sharedUntil      time.Duration // until then, it belongs to the shared group
 	updatedAt        time.Duration
 	requestsByColumn []float64 // by column: requests received from clients
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
@@ -100,7 +101,7 @@ func newHomeSelector(m Membership, limit int) homeSelector {
 	h := homeSelector{
 		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()),
 		fastQuorumSize: m.FastQuorum(), localRanges: newLocalRanges(m), keyCountByUser: map[string]int{},
-		totals: map[usageGroup]*keyUsage{},
+		totals: map[homeGroup]*keyUsage{},
 	}
 	for i := range h.roundTrips {
 		h.roundTrips[i] = make([]time.Duration, m.N())
@@ -158,7 +159,7 @@ func (h *homeSelector) isEmpty() bool { return len(h.keys) == 0 && len(h.ranges)
 func (h *homeSelector) newUsage(now time.Duration, a *Access, user string) *keyUsage {
 	k, write := newKeyUsage(len(h.roundTrips)), *a
 	write.Mode = Write
-	k.user, k.lastUser, k.total = user, user, h.totalOf(now, usageGroup{user: user})
+	k.user, k.lastUser, k.total = user, user, h.totalOf(now, homeGroup{user: user})
 	k.readers = h.localRanges.affectedReaders(Footprint{write})
 	return k
 }
@@ -177,26 +178,26 @@ func (h *homeSelector) countCommand(
 
 // updateGroup notes the user of a command, and returns the group. This only depends on recent commands, so that a
 // replica which has missed one soon agrees with the others again. The service is no user of its own.
-func (k *keyUsage) updateGroup(now time.Duration, user string) usageGroup {
+func (k *keyUsage) updateGroup(now time.Duration, user string) homeGroup {
 	if k.lastUser == "" {
 		k.lastUser = user
 	} else if user != k.lastUser && user != "" {
 		k.lastUser, k.sharedUntil = user, now+sharedGroupTTL
 	}
 	if now < k.sharedUntil {
-		return usageGroup{isShared: true}
+		return homeGroup{isShared: true}
 	}
-	return usageGroup{user: k.lastUser}
+	return homeGroup{user: k.lastUser}
 }
 
 // totalOf returns the total usage of a group. In a new one, it gives all replicas the same number of requests. If the
 // first few requests determined the home, it would soon have to move, and each move causes conflicts. The assumption
 // fades like real requests.
-func (h *homeSelector) totalOf(now time.Duration, group usageGroup) *keyUsage {
+func (h *homeSelector) totalOf(now time.Duration, group homeGroup) *keyUsage {
 	total := h.totals[group]
 	if total == nil {
 		total = newKeyUsage(len(h.roundTrips))
-		total.updatedAt, total.total, h.totals[group] = now, total, total
+		total.updatedAt, h.totals[group] = now, total
 		for column := range total.requestsByColumn {
 			total.requestsByColumn[column] = initialRequests
 		}
@@ -266,7 +267,7 @@ func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, m homeMargins
 }
 
 // choose returns the column with the lowest mean response time for the recent requests. If times are close, replicas
-// might choose differently. To make them agree, choose prefers common, the best home for all keys of its usageGroup,
+// might choose differently. To make them agree, choose prefers common, the best home for all keys of its homeGroup,
 // and a replica that already leads most commands on the key. It returns -1 if no column qualifies.
 func (h *homeSelector) choose(k *keyUsage, common int, m homeMargins, healthy func(column int) bool) int {
 	total := sum(k.ledByColumn)
@@ -291,8 +292,9 @@ func (h *homeSelector) choose(k *keyUsage, common int, m homeMargins, healthy fu
 // are not known.
 func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column int) bool) float64 {
 	mean, total, prior := 0.0, sum(k.requestsByColumn), 0.0
+	groupRequests := cmp.Or(k.total, k).requestsByColumn
 	if slices.Max(k.requestsByColumn) < localityFactor*(k.competingRequests()+1) {
-		total, prior = total+priorRequests, priorRequests/sum(k.total.requestsByColumn)
+		total, prior = total+priorRequests, priorRequests/sum(groupRequests)
 	}
 	trips, farthestReader := make([]time.Duration, 0, len(h.roundTrips)), time.Duration(0)
 	for column, requests := range k.requestsByColumn {
@@ -308,7 +310,7 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 		if k.readers.has(column) {
 			farthestReader = max(farthestReader, trip)
 		}
-		mean += (requests + prior*k.total.requestsByColumn[column]) / total * float64(trip)
+		mean += (requests + prior*groupRequests[column]) / total * float64(trip)
 	}
 	if len(trips) == 0 {
 		return math.Inf(1)

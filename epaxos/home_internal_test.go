@@ -81,9 +81,9 @@ func TestN8OtherUsersDoNotMoveAHome(t *testing.T) {
 
 func TestN8KeyLeavesTheSharedGroup(t *testing.T) {
 	var k keyUsage // the service has had the first conflict
-	require.Equal(t, usageGroup{user: "app"}, k.updateGroup(0, "app"))
-	require.Equal(t, usageGroup{user: "app"}, k.updateGroup(0, ""))
+	require.Equal(t, homeGroup{user: "app"}, k.updateGroup(0, "app"))
+	require.Equal(t, homeGroup{user: "app"}, k.updateGroup(0, ""))
 	require.True(t, k.updateGroup(0, "admin").isShared)
 	require.True(t, k.updateGroup(0, "app").isShared)
-	require.Equal(t, usageGroup{user: "app"}, k.updateGroup(sharedGroupTTL, "app"))
+	require.Equal(t, homeGroup{user: "app"}, k.updateGroup(sharedGroupTTL, "app"))
 }
