@@ -18,9 +18,7 @@ func TestEachUserHasItsBatchesForTheBacklog(t *testing.T) {
 	}
 	users := []wire.User{{Name: "a", Write: []string{"a/"}}, {Name: "b", Write: []string{"b/"}}}
 	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
-	for !ts.loaded() {
-		require.NoError(t, ts.load(0))
-	}
+	loadAll(t, ts)
 	for _, user := range users { // no batch is executed
 		batches := 0
 		for ts.batchDue(user.Name, time.Hour, backlogBatchesMax) > 0 {
@@ -40,9 +38,15 @@ func TestLongKeysOfManyUsersExpireOverSeveralTicks(t *testing.T) {
 		}
 	}
 	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
-	for !ts.loaded() {
-		require.NoError(t, ts.load(0))
-	}
+	loadAll(t, ts)
 	ts.batchBacklog(time.Hour, 0, nil, func(string) bool { return false })
 	require.Len(t, ts.batches, backlogBatchesMax+len(users), "violation of boundedness: the batches of one tick")
+}
+
+func loadAll(t *testing.T, ts *Timers) {
+	t.Helper()
+	for steps := 0; !ts.loaded(); steps++ {
+		require.Less(t, steps, 1000, "the timers do not load")
+		require.NoError(t, ts.load(0))
+	}
 }
