@@ -80,7 +80,8 @@ var keys = []Key{
 	{Name: "limits.queue", kind: kindCount, Default: "16384",
 		Help: "requests that can wait, three quarters of them from one user; further ones are rejected, and clients retry"},
 	{Name: "limits.homes", kind: kindCount, Default: "4096",
-		Help: "keys written in several regions whose writes one replica leads, which is faster; 0 disables it"},
+		Help: "keys written in several regions whose writes one replica leads, which is faster; " +
+			"users share them; 0 disables it"},
 	{Name: "limits.client_requests", kind: kindCount, Default: "4096",
 		Help: "open requests per client connection"},
 	{Name: "limits.request_keys", kind: kindCount, Default: "4000",
