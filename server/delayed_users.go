@@ -1,10 +1,13 @@
 package server
 
 import (
+	"crypto/x509"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -29,7 +32,45 @@ func (s *Server) reportDelayedUsers(now time.Duration) {
 		return
 	}
 	s.calls.nextDelayCheckAt = now + delayCheckInterval
-	s.node.SetDelayedUsers(s.calls.usersWaitingSince(now - delayedAfter - 2*s.longestRoundTrip()))
+	users := s.calls.usersWaitingSince(now - delayedAfter - 2*s.longestRoundTrip())
+	users = append(users, s.lateHandshakes.usersSince(now-delayedAfter)...)
+	slices.Sort(users)
+	s.node.SetDelayedUsers(slices.Compact(users))
+}
+
+// noteHandshake makes a user count as delayed if its handshake has waited long. We do not know whose handshakes are
+// still waiting, so we assume that this user has more. Any goroutine may call it.
+func (s *Server) noteHandshake(certificate *x509.Certificate, waitTime time.Duration) {
+	if waitTime < delayedAfter {
+		return
+	}
+	name, err := identity.NameOf(certificate)
+	if err == nil && s.users.Load().checkCertificate(name.Client, identity.IssuedAt(certificate)) == nil {
+		s.lateHandshakes.add(s.now(), name.Client)
+	}
+}
+
+// lateHandshakes holds the end of each user's last handshake that has waited long. It is safe for concurrent use.
+type lateHandshakes struct {
+	mu      sync.Mutex
+	endedAt map[string]time.Duration
+}
+
+func (l *lateHandshakes) add(now time.Duration, user string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.endedAt == nil {
+		l.endedAt = map[string]time.Duration{}
+	}
+	l.endedAt[user] = now
+}
+
+// usersSince forgets the handshakes before this time, and returns the users of the others.
+func (l *lateHandshakes) usersSince(at time.Duration) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.endedAt, func(_ string, end time.Duration) bool { return end < at })
+	return slices.Collect(maps.Keys(l.endedAt))
 }
 
 // longestRoundTrip returns the round trip to the farthest connected voter, without queues.

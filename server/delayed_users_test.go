@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -103,4 +104,20 @@ func TestPollsAndRecentCallsAreNoDelay(t *testing.T) {
 		6: {request: epaxos.Request{User: "recent"}, progress: writeProgress{arrivedAt: 2}},
 	}}
 	require.Equal(t, []string{"reader", "writer"}, calls.usersWaitingSince(1))
+}
+
+func TestLateHandshakeDelaysItsUser(t *testing.T) {
+	s := &Server{startedAt: time.Now()}
+	s.users.Store(&userTable{"late": {}, "prompt": {}, "revoked": {NotBefore: uint64(s.startedAt.Unix()) + 1}})
+	authority, err := identity.NewAuthority("prod", s.startedAt)
+	require.NoError(t, err)
+	for user, waitTime := range map[string]time.Duration{
+		"late": delayedAfter, "prompt": delayedAfter - 1, "revoked": time.Second, "removed": time.Second,
+	} {
+		credential, err := authority.IssueClient(user, s.startedAt)
+		require.NoError(t, err)
+		s.noteHandshake(credential.Certificate(), waitTime)
+	}
+	require.Equal(t, []string{"late"}, s.lateHandshakes.usersSince(0))
+	require.Empty(t, s.lateHandshakes.usersSince(s.now()+1))
 }

@@ -53,6 +53,7 @@ type Server struct {
 	publishedMembers publishedMembers // owned by the event loop
 	draining         atomic.Bool      // set by Drain
 	heap             heapMonitor
+	lateHandshakes   lateHandshakes
 
 	sharedMembers atomic.Pointer[publishedMembers] // a copy of publishedMembers, for other goroutines
 	candidates    forming.Candidates
@@ -288,6 +289,7 @@ func (s *Server) acceptClients(ctx context.Context) {
 		if err != nil {
 			return
 		}
+		s.noteHandshake(conn.ConnectionState().TLS.PeerCertificates[0], transport.HandshakeWait(conn))
 		s.tasks.Go(func() {
 			if err := s.gateway.Serve(conn); err != nil {
 				s.log.Debug("client left", "error", err)

@@ -92,8 +92,9 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 // handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
 // after handshakeSlotTimeout.
 type handshakeSlot struct {
-	release func() // it may be called repeatedly
-	source  sourceHandshakes
+	release  func() // it may be called repeatedly
+	source   sourceHandshakes
+	waitTime atomic.Int64 // nanoseconds in awaitTurn
 }
 
 type slotKey struct{}
@@ -223,6 +224,8 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 
 // awaitTurn waits until a handshake may start its key exchange.
 func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
+	began := time.Now()
+	defer func() { s.waitTime.Add(int64(time.Since(began))) }()
 	return runInTurn(ctx, func(ctx context.Context) error {
 		if a.mayBePaused(s.source) {
 			sleep := func(context.Context) error { time.Sleep(slowHandshakeInterval); return nil }
@@ -284,6 +287,15 @@ func releaseHandshakeSlot(conn *quic.Conn) {
 		s.source.lastCaller.Store(&caller)
 		s.release()
 	}
+}
+
+// HandshakeWait returns how long a connection from Host.AcceptClient has waited for the turn of its key exchange.
+// Round trips do not count.
+func HandshakeWait(conn *quic.Conn) time.Duration {
+	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
+		return time.Duration(s.waitTime.Load())
+	}
+	return 0
 }
 
 // sourceOf returns the address for counting handshakes. An IPv6 /64 network is treated as one source, because it often

@@ -415,6 +415,15 @@ func TestOnlyHandshakesOfThePausedUserAreSlow(t *testing.T) {
 		light := connect("light", "192.0.2.2:1")
 		require.GreaterOrEqual(t, <-heavy, count*slowHandshakeInterval, "violation of boundedness: the pause has no effect")
 		require.Less(t, light, count*slowHandshakeInterval, "violation of progress: the pause slows down another user")
+
+		var waits []time.Duration
+		for range 2 * count {
+			conn, err := host.AcceptClient(t.Context())
+			require.NoError(t, err)
+			waits = append(waits, HandshakeWait(conn))
+		}
+		require.Less(t, slices.Min(waits), 2*slowHandshakeInterval)
+		require.Greater(t, slices.Max(waits), count/2*slowHandshakeInterval)
 	})
 }
 
