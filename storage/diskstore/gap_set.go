@@ -34,6 +34,8 @@ const (
 	snapshotGapsBytesMax = 2 * gapsBytesMax
 	// preparedGapsBytesMax is the limit for snapshot.preparedGaps.
 	preparedGapsBytesMax = 10 << 10
+	// shrunkGapsBytesMax is what Store.ShrinkCaches keeps.
+	shrunkGapsBytesMax = 64 << 10
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024
 )
@@ -156,6 +158,14 @@ func (s *gapSet) skip(pos []byte) (next []byte, ended bool) {
 		return nil, true
 	default:
 		return []byte(g.to), false
+	}
+}
+
+func (s *gapSet) visitAll(f func(gap)) {
+	if s != nil {
+		s.left.visitAll(f)
+		f(s.gap)
+		s.right.visitAll(f)
 	}
 }
 

@@ -97,6 +97,25 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.recentPuts = slices.Delete(g.recentPuts, 0, dropped)
 }
 
+// ShrinkCaches forgets most of the keys that the store keeps as separate small objects, which can fragment the heap.
+// Later scans may have to skip deleted keys again. It must not be called concurrently with Save or Scan.
+func (s *Store) ShrinkCaches() {
+	s.ownGaps = nil
+	s.gaps.shrink()
+}
+
+// shrink only keeps the most valuable gaps of the newest group.
+func (g *gapCache) shrink() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	best := gapList{bytesMax: shrunkGapsBytesMax} // trim would copy a path for each gap, and settle the weights
+	g.known.visitAll(best.add)
+	g.known = (*gapSet)(nil).addAll(best.gaps, gapsBytesMax)
+	g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, 0, g.lastWriteGroup
+	g.published.Store(nil)
+	g.publish()
+}
+
 // publish makes the changes visible to atGroup. It displaces at most one earlier state for each group with writes. mu
 // must be held.
 func (g *gapCache) publish() {

@@ -46,6 +46,9 @@ func TestGapsHoldNoKey(t *testing.T) {
 				slices.Sort(places)
 				g.addFound(uint64(group), []gap{gapAt(states[group], places[0]), gapAt(states[group], places[1])}, 1000)
 			}
+			if rapid.IntRange(0, 9).Draw(t, "shrink") == 9 {
+				g.shrink()
+			}
 			require.Same(t, g.known, g.atGroup(uint64(len(states)-1)))
 			for group, state := range states {
 				checkGapsHaveNoKeys(t, g.atGroup(uint64(group)), state)
@@ -531,4 +534,20 @@ func TestPartsOfALongGapLeaveRoomForOthers(t *testing.T) {
 		s = s.splitAt(fmt.Sprintf("a%06d", i))
 	}
 	require.True(t, isInGap(s, "mk"), "violation of boundedness: empty parts have displaced a run")
+}
+
+// Rule U23.
+func TestShrunkCacheOnlyKeepsTheBestGaps(t *testing.T) {
+	s := &Store{gaps: gapCache{known: fullGapSet()}, ownGaps: fullGapSet()}
+	s.gaps.publish()
+	s.gaps.applyBatch(1, &storage.Batch{Writes: []storage.Write{{Key: []byte("a5")}, {Key: []byte("c5")}}})
+	s.ShrinkCaches()
+	require.Nil(t, s.ownGaps)
+	require.Nil(t, s.gaps.atGroup(0))
+	require.Empty(t, s.gaps.recentPuts)
+	require.LessOrEqual(t, s.gaps.atGroup(1).totalBytes, shrunkGapsBytesMax)
+	require.True(t, isInGap(s.gaps.atGroup(1), "a1"))
+
+	s.gaps.addFound(0, []gap{newGap("c", "d", 1000, 0)}, 1000)
+	require.False(t, isInGap(s.gaps.atGroup(1), "c5"), "violation of integrity: a gap hides a forgotten put")
 }
