@@ -22,16 +22,20 @@ import (
 type outgoingFrame struct {
 	response wire.ClientResponse
 	hello    *wire.ServerHello // if set, sent instead of response
+	encoded  []byte            // if set, several frames that are sent instead of response
 }
 
 // outgoingOverheadBytes is the approximate memory that is required for a frame in addition to its result and detail.
 const outgoingOverheadBytes = 256
 
 func (o *outgoingFrame) size() int {
-	return outgoingOverheadBytes + len(o.response.Result) + len(o.response.Detail) + len(o.response.Token)
+	return outgoingOverheadBytes + len(o.response.Result) + len(o.response.Detail) + len(o.response.Token) + len(o.encoded)
 }
 
 func (o *outgoingFrame) append(buf []byte) []byte {
+	if o.encoded != nil {
+		return append(buf, o.encoded...)
+	}
 	return clientproto.AppendFrame(buf, func(buf []byte) []byte {
 		if o.hello != nil {
 			return wire.AppendServerHello(buf, o.hello)
@@ -73,6 +77,44 @@ func (c *conn) enqueueFrame(o outgoingFrame) {
 	if unsent := c.unsentBytes.Load(); unsent > int64(c.gateway.config.OutboxBytesMax) {
 		c.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
+}
+
+// Defragment combines the small responses that clients have not read into large objects (rule U23).
+func (g *Gateway) Defragment() {
+	g.mu.Lock()
+	conns := g.connList()
+	g.mu.Unlock()
+	for _, c := range conns {
+		c.packOutbox()
+	}
+}
+
+func (c *conn) packOutbox() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var packed []outgoingFrame
+	for rest := c.outbox[c.takenFrames:]; len(rest) > 0; {
+		count, size := 1, rest[0].size()
+		for ; count < len(rest) && size+rest[count].size() <= writeBytesMax; count++ {
+			size += rest[count].size()
+		}
+		frame := joinFrames(rest[:count])
+		packed, rest = append(packed, frame), rest[count:]
+		c.addUnsent(frame.size() - size)
+	}
+	c.outbox, c.takenFrames = packed, 0
+}
+
+// joinFrames returns one frame that sends the same as all of these.
+func joinFrames(frames []outgoingFrame) outgoingFrame {
+	if len(frames) == 1 {
+		return frames[0]
+	}
+	var encoded []byte
+	for i := range frames {
+		encoded = frames[i].append(encoded)
+	}
+	return outgoingFrame{encoded: bytes.Clone(encoded)} // without spare capacity, which does not count
 }
 
 // addUnsent counts bytes that the client has not read. mu must be held.

@@ -357,3 +357,28 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 		t.Errorf("a receive window of an administrator may grow by %d bytes", limit)
 	}
 }
+
+// Rule U23.
+func TestPackedOutboxSendsTheSameBytes(t *testing.T) {
+	c := &conn{user: &user{}, gateway: &Gateway{config: Config{OutboxBytesMax: 1 << 30}}}
+	c.gateway.conns = map[*quic.Conn]*conn{nil: c}
+	var want, got []byte
+	for i := range 5000 {
+		frame := outgoingFrame{response: wire.ClientResponse{ID: uint64(i), Result: make([]byte, i%300)}}
+		if i%2000 == 1999 {
+			frame.response.Result = make([]byte, 2*writeBytesMax)
+		}
+		c.enqueueFrame(frame)
+		want = frame.append(want)
+	}
+	for batch, _ := c.takeFrames(nil); len(batch) > 0; batch, _ = c.takeFrames(nil) {
+		c.gateway.Defragment() // during a write
+		require.Less(t, len(c.outbox), 30)
+		for i := range batch {
+			got = batch[i].append(got)
+			c.finishWrite(batch[i].size())
+		}
+	}
+	require.Equal(t, want, got)
+	require.Zero(t, c.user.unsentBytes.Load())
+}
