@@ -87,3 +87,10 @@ func TestN8KeyLeavesTheSharedGroup(t *testing.T) {
 	require.True(t, k.updateGroup(0, "app").isShared)
 	require.Equal(t, homeGroup{user: "app"}, k.updateGroup(sharedGroupTTL, "app"))
 }
+
+func TestPackedKeysKeepTheirUsage(t *testing.T) {
+	want := map[string]*keyUsage{"": {user: "a"}, "one": {user: "b"}, "three": {user: "c"}}
+	h := homeSelector{keys: want}
+	h.packKeys()
+	require.Equal(t, want, h.keys)
+}

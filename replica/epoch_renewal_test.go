@@ -108,6 +108,29 @@ func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 	c.awaitReturn()
 }
 
+// Rule U23.
+func TestDefragmentReleasesTheCommandsOfAnOutage(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	defragment := func() {
+		c.nodes[0].Defragment()
+		c.runFor(2 * time.Second)
+	}
+	c.overwrite(50, 1)
+	defragment()
+	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs(), "no voter is down")
+
+	c.isolate(3)
+	c.overwrite(8, 1)
+	c.runFor(3 * time.Second)
+	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs(), "the earlier call must have no effect")
+	for range 3 {
+		defragment()
+	}
+	require.Less(t, c.nodes[0].Status().RetainedBytes, valueBytes, "violation of boundedness: commands")
+	require.Equal(t, []epaxos.Epoch{2, 2, 1}, c.epochs())
+	c.awaitReturn()
+}
+
 // Small commands that write much, or delete much, use up the disk long before the memory.
 func TestOldStatesCauseARenewal(t *testing.T) {
 	c := newRenewingCluster(t, 3)

@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -354,11 +355,37 @@ func (s *State) removeFromLRU(c *cacheEntry) {
 
 // evict drops the least recently used clean entries. This must only depend on the requests, so that tests can reproduce
 // a run exactly.
-func (s *State) evict() {
-	for s.cacheBytes > s.cacheBytesMax && s.lru.newer != &s.lru {
+func (s *State) evict() { s.evictAbove(s.cacheBytesMax) }
+
+func (s *State) evictAbove(bytes int) {
+	for s.cacheBytes > bytes && s.lru.newer != &s.lru {
 		c := s.lru.newer
 		s.removeFromLRU(c)
 		delete(s.entries, c.key)
+	}
+}
+
+// Defragment releases the small objects whose sizes users choose (rule U23). It changes no result. It must not be
+// called during a command.
+func (s *State) Defragment() {
+	s.evictAbove(0)
+	holders := make([]*string, 0, len(s.windows))
+	//lint:ordered only the addresses of the copies depend on the order
+	for _, w := range s.windows {
+		holders = append(holders, &w.session.Holder)
+	}
+	packStrings(holders)
+}
+
+// packStrings replaces strings by copies that share one allocation.
+func packStrings(all []*string) {
+	var block strings.Builder
+	for _, s := range all {
+		block.WriteString(*s)
+	}
+	rest := block.String()
+	for _, s := range all {
+		*s, rest = rest[:len(*s)], rest[len(*s):]
 	}
 }
 

@@ -342,7 +342,10 @@ func TestStateAgreesWithAMap(t *testing.T) {
 		var taken []Write
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			key := rapid.SampledFrom([]string{"a", "b", "c", "d", "e"}).Draw(t, "key")
-			switch rapid.IntRange(0, 5).Draw(t, "act") {
+			switch rapid.IntRange(0, 6).Draw(t, "act") {
+			case 6:
+				s.Defragment()
+				require.Zero(t, s.cacheBytes)
 			case 0, 1:
 				value := rapid.StringN(0, 40, -1).Draw(t, "value")
 				s.Put(epaxos.SpaceState, key, []byte(value))
@@ -501,4 +504,17 @@ func TestShrinkingValueGivesNoBytesBack(t *testing.T) {
 	before := s.GrownBytes()
 	s.Put(epaxos.SpaceState, "key", nil)
 	require.Equal(t, before, s.GrownBytes(), "violation of boundedness: the charge has fallen")
+}
+
+func TestDefragmentKeepsTheHoldersOfSessions(t *testing.T) {
+	s, holders := New(newFakeStore()), []string{"first", "", "third"}
+	s.windows = map[epaxos.SessionID]*recordWindow{}
+	for i, holder := range holders {
+		w := &recordWindow{}
+		w.session.Holder, s.windows[epaxos.SessionID{byte(i)}] = holder, w
+	}
+	s.Defragment()
+	for i, holder := range holders {
+		require.Equal(t, holder, s.windows[epaxos.SessionID{byte(i)}].session.Holder)
+	}
 }
