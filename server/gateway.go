@@ -125,6 +125,7 @@ var errorCodes = []struct {
 	{sessions.ErrTooManyLeases, wire.CodeOverloaded, true},
 	{replica.ErrTooManyPolls, wire.CodeOverloaded, true},
 	{snapshots.ErrTooMany, wire.CodeOverloaded, true},
+	{errEvicted, wire.CodeOverloaded, true},
 	{errBusyLease, wire.CodeOverloaded, true},
 	{errClientNotReading, wire.CodeOverloaded, true},
 	{ErrDeadline, wire.CodeTimeout, false},

@@ -53,8 +53,12 @@ func (s *Server) checkMemory(now time.Duration) {
 		return
 	}
 	s.heap.nextCheckAt = now + heapCheckInterval
-	if s.heap.update(now, c.LiveHeapBytes(), c.MemoryBytes) {
+	liveBytes := c.LiveHeapBytes()
+	if s.heap.update(now, liveBytes, c.MemoryBytes) {
 		go runtime.GC()
+	}
+	if c.UnusedHeapBytes != nil && s.fragmentation.update(now, liveBytes, c.UnusedHeapBytes(), c.MemoryBytes) {
+		s.defragment(now)
 	}
 	short := s.heap.short
 	s.scheduler.throttle.setShortOfMemory(short)

@@ -118,6 +118,7 @@ type queuedQuery struct {
 	admin  bool
 	writes *pinnedUnsavedWrites
 	run    func(state.Unsaved)
+	cancel func()
 }
 
 func newQueryPool(bytes int) *queryPool {
@@ -127,12 +128,13 @@ func newQueryPool(bytes int) *queryPool {
 	}
 }
 
-// add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
+// add calls run in another goroutine when it is the turn of the user, unless evictWaiting calls cancel first. It
+// returns false if the user has no room.
 //
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
 // footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
 func (q *queryPool) add(
-	user string, admin bool, unsaved state.Unsaved, footprint epaxos.Footprint, run func(state.Unsaved),
+	user string, admin bool, unsaved state.Unsaved, footprint epaxos.Footprint, run func(state.Unsaved), cancel func(),
 ) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -153,7 +155,7 @@ func (q *queryPool) add(
 	if writes.readCount++; writes.readCount == 1 {
 		q.pinned[user] = append(q.pinned[user], writes)
 	}
-	q.waiting.Push(user, queuedQuery{user, admin, writes, run})
+	q.waiting.Push(user, queuedQuery{user, admin, writes, run, cancel})
 	q.startWaiting()
 	return true
 }
@@ -187,6 +189,12 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.running.Add(user, -1)
+	q.releaseMemory(user, writes)
+	q.startWaiting()
+}
+
+// releaseMemory releases what add has counted for a read. mu must be held.
+func (q *queryPool) releaseMemory(user string, writes *pinnedUnsavedWrites) {
 	q.memory.Add(user, -q.pinnedStateBytes)
 	if writes.readCount--; writes.readCount == 0 {
 		q.memory.Add(user, -writes.bytes)
@@ -195,7 +203,6 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 			delete(q.pinned, user)
 		}
 	}
-	q.startWaiting()
 }
 
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
@@ -218,9 +225,12 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	user := c.user()
 	footprint, _ := c.footprintAndPayload()
 	state.PrepareQuery(snapshot, footprint)
-	if !s.queries.add(user, s.isAdmin(user), a.Unsaved, footprint, run) {
+	refuse := func() {
 		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)
+	}
+	if !s.queries.add(user, s.isAdmin(user), a.Unsaved, footprint, run, refuse) {
+		refuse()
 	}
 	s.scheduler.throttle.Charge(user, s.now()-began)
 }

@@ -471,6 +471,7 @@ func (s *Server) propose(now time.Duration, c *call) {
 func (s *Server) confirmRights(c *call) {
 	s.enqueue(&call{
 		request: epaxos.Request{User: c.request.User}, deadline: c.deadline, clientNotReading: c.clientNotReading,
+		confirmsFor: c,
 		read: &replica.Read{
 			CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
 		},

@@ -53,6 +53,7 @@ type Server struct {
 	publishedMembers publishedMembers // owned by the event loop
 	draining         atomic.Bool      // set by Drain
 	heap             heapMonitor
+	fragmentation    fragmentationMonitor
 	lateHandshakes   lateHandshakes
 
 	sharedMembers atomic.Pointer[publishedMembers] // a copy of publishedMembers, for other goroutines

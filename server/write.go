@@ -224,6 +224,7 @@ func (s *Server) enqueue(c *call) {
 			return
 		}
 	}
+	c.evicted = false
 	c.id, c.progress = epaxos.ProposalID(s.calls.lastID.Add(1)), writeProgress{arrivedAt: s.now()}
 	if !s.inbox.addCall(c) {
 		c.refuse(ErrStopped)
@@ -245,7 +246,9 @@ type call struct {
 	isSnapshotPart   bool   // whether it reads the part of a snapshot after the key in read.Payload
 	client           string // name and address of the client, if known
 	progress         writeProgress
-	rightsConfirmed  bool // whether confirmRights has already run for this call
+	rightsConfirmed  bool  // whether confirmRights has already run for this call
+	confirmsFor      *call // the command that waits for this read of confirmRights, or nil
+	evicted          bool  // whether it must end early, see callTable.evictOlderThan
 
 	// These fields belong to the scheduler.
 	class         callClass
@@ -395,8 +398,8 @@ func (c *callTable) remove(id epaxos.ProposalID) *call {
 // refuse fails a request that was never proposed.
 func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
 
-// expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left.
-// All other requests stay open until they are executed, because we don't know their outcome before that.
+// expireCalls fails the requests that can be cancelled, if they are overdue, evicted, or only read for a client that
+// has left. All others stay open until they are executed, because we don't know their outcome before that.
 func (s *Server) expireCalls(now time.Time) {
 	if now.Sub(s.calls.lastExpiryCheckAt) < callExpiryInterval && !s.calls.latePollsLeft {
 		return
@@ -404,7 +407,7 @@ func (s *Server) expireCalls(now time.Time) {
 	s.calls.lastExpiryCheckAt, s.calls.latePollsLeft = now, false
 	late := map[*call]bool{} // computed once, because clientNotReading can change at any time
 	for _, c := range s.calls.open {
-		if !c.deadline.IsZero() && now.After(c.deadline) ||
+		if c.evicted || !c.deadline.IsZero() && now.After(c.deadline) ||
 			!c.isWrite() && c.clientNotReading != nil && c.clientNotReading() {
 			late[c] = true
 		}
@@ -413,9 +416,12 @@ func (s *Server) expireCalls(now time.Time) {
 		return
 	}
 	refuse := func(c *call) {
-		if c.overdue() {
+		switch {
+		case c.overdue():
 			s.calls.refuse(c.id, ErrDeadline)
-		} else {
+		case c.evicted:
+			s.calls.refuse(c.id, errEvicted)
+		default:
 			s.calls.refuse(c.id, errClientNotReading)
 		}
 	}
@@ -430,6 +436,8 @@ func (s *Server) expireCalls(now time.Time) {
 		case c.poll == nil:
 			if s.cancelCall(c) {
 				refuse(c)
+			} else {
+				c.evicted = false
 			}
 		case budget.Allows(c.user()):
 			budget.Begin()

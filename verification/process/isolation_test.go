@@ -116,6 +116,8 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"silent-largest":        {memoryMiB: 1024},
 	"silent-sessions":       {memoryMiB: 1024},
 	"slow-folders":          {thousandsListed: 15},
+	"down-sparse-puts":      {seconds: 40},
+	"sparse-reads":          {seconds: 40},
 	"spanning-table":        {seconds: 300},
 	"timeout-bursts":        {seconds: 15},
 	"uncached-ranges":       {seconds: 20},

@@ -28,7 +28,7 @@ func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) conf
 
 // followLiveHeap sets the limit of the collector now and after each collection, until somebody else changes it.
 func followLiveHeap(limit int64) {
-	current := collectorLimit(limit, liveHeapBytes())
+	current := collectorLimit(limit, liveHeapBytes(), unusedHeapBytes())
 	debug.SetMemoryLimit(current)
 	// The object has a pointer, so that Go does not allocate it together with others that stay alive.
 	runtime.AddCleanup(new(*byte), func(struct{}) {
@@ -39,17 +39,24 @@ func followLiveHeap(limit int64) {
 }
 
 // liveHeapBytes returns the size of the objects that have survived the last collection.
-func liveHeapBytes() int64 {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live)
-	return int64(live[0].Value.Uint64())
+func liveHeapBytes() int64 { return readMetric("/gc/heap/live:bytes") }
+
+// unusedHeapBytes returns the free space in the pages that hold objects.
+func unusedHeapBytes() int64 { return readMetric("/memory/classes/heap/unused:bytes") }
+
+func readMetric(name string) int64 {
+	samples := []metrics.Sample{{Name: name}}
+	metrics.Read(samples)
+	return int64(samples[0].Value.Uint64())
 }
 
 // collectorLimit returns the limit of the collector. If there would be little room for garbage, it gives up the
 // reserve, and then exceeds the limit by up to a sixth. Otherwise, collections would follow each other without a gap.
 // The replica would fall behind, and its backlog would take more memory than the garbage.
-func collectorLimit(limit, liveBytes int64) int64 {
-	return min(max(limit-min(limit/4, mappedReserveBytes), liveBytes+liveBytes/2), limit+limit/6)
+// The unused parts of pages may be no room for garbage, so they can also take the reserve.
+func collectorLimit(limit, liveBytes, unusedBytes int64) int64 {
+	needed := liveBytes + liveBytes/2
+	return max(limit-min(limit/4, mappedReserveBytes), min(needed+unusedBytes, limit), min(needed, limit+limit/6))
 }
 
 // smallestLimit returns the smallest limit in bytes that a provider knows, or 0 if none does. A control group may

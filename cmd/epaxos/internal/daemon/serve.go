@@ -100,7 +100,8 @@ var ServerConfig = hooks.ServerConfig.(func(config.Config) server.Config)
 
 func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	configuration := ServerConfig(settings)
-	configuration.Logger, configuration.LiveHeapBytes = newLogger(env, settings.Log), liveHeapBytes
+	configuration.Logger = newLogger(env, settings.Log)
+	configuration.LiveHeapBytes, configuration.UnusedHeapBytes = liveHeapBytes, unusedHeapBytes
 	others := []string{configEnv, cli.ProfileEnv, cli.EndpointsEnv, cli.HistoryEnv}
 	for _, name := range config.UnknownVariables(env.Environ, others...) {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)

@@ -1,0 +1,108 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+)
+
+// Go does not move objects, and only reuses a page of its heap for objects of the same size. So a user can make each
+// short key that we hold keep 8 KiB, by surrounding it with garbage. No share can count that. Instead, we measure it,
+// and release all such objects if it becomes too much (docs/protocol.md, rule U23).
+
+const (
+	// defragmentInterval is the shortest time between two defragmentations.
+	defragmentInterval = time.Second
+	// evictedAgeMin is the age below which a call is never evicted.
+	evictedAgeMin = 500 * time.Millisecond
+	// The older calls of a user may keep one object for each memoryPerKeptObject of the memory, which is 32 pages.
+	memoryPerKeptObject = 32 * (8 << 10)
+	// keptQueriesMax is how many queued long reads of a user are not evicted.
+	keptQueriesMax = 16
+)
+
+var errEvicted = errors.New("the replica needs the memory of this waiting request: send it again")
+
+// fragmentationMonitor decides when the replica defragments its heap. Only the event loop uses it.
+type fragmentationMonitor struct {
+	liveBytes, unusedBytes int64 // the last measurement
+	// lostBytes is what was still unused at the end of the last cycle of the collector. Within a cycle, much more can be
+	// unused, but new objects fill it.
+	lostBytes int64
+	nextAt    time.Duration // see defragmentInterval
+}
+
+// update reports whether the caller must defragment.
+func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes, limit int64) bool {
+	if liveBytes != m.liveBytes { // a collection has ended
+		m.lostBytes = m.unusedBytes
+	}
+	m.liveBytes, m.unusedBytes, m.lostBytes = liveBytes, unusedBytes, min(m.lostBytes, unusedBytes)
+	if now < m.nextAt || m.lostBytes <= limit/6 || liveBytes+m.lostBytes <= limit/2 {
+		return false
+	}
+	m.nextAt, m.lostBytes = now+defragmentInterval, 0
+	return true
+}
+
+// defragment releases the small objects that users can make the replica keep.
+func (s *Server) defragment(now time.Duration) {
+	s.log.Warn("the heap is fragmented, so the replica drops caches and waiting requests: raise limits.memory")
+	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/memoryPerKeptObject), s.isAdmin)
+	s.queries.evictWaiting()
+	s.node.Defragment()
+	s.store.ShrinkCaches()
+	go s.gateway.Defragment()
+}
+
+// evictOlderThan makes expireCalls end the calls of restricted users that have arrived before this time. Each user
+// keeps its oldest ones until they have keptObjects. Polls count separately, because they are old by design.
+func (c *callTable) evictOlderThan(at time.Duration, keptObjects int, isAdmin func(user string) bool) {
+	var old []*call
+	for _, one := range c.open {
+		if user := one.user(); one.progress.arrivedAt < at && one.class != classKeepAlive && user != "" && !isAdmin(user) {
+			old = append(old, one)
+		}
+	}
+	slices.SortFunc(old, func(a, b *call) int { return cmp.Compare(a.id, b.id) })
+	type account struct {
+		user   string
+		isPoll bool
+	}
+	objects := map[account]int{}
+	for _, one := range old {
+		a := account{one.user(), one.poll != nil}
+		one.evicted = objects[a] >= keptObjects
+		objects[a] += one.objectCount()
+	}
+}
+
+// objectCount estimates how many objects a call keeps whose sizes its client chooses.
+func (c *call) objectCount() int {
+	if c.poll != nil {
+		return 5 // the payload, both bounds, the token, and a prefix in the index
+	}
+	footprint, _ := cmp.Or(c.confirmsFor, c).footprintAndPayload()
+	size := costOf(nil, footprint)
+	return 1 + size.keyCount + 2*size.rangeCount
+}
+
+// evictWaiting cancels the reads of each restricted user that wait behind its first keptQueriesMax ones.
+func (q *queryPool) evictWaiting() {
+	var evicted []queuedQuery
+	counts := map[string]int{}
+	q.mu.Lock()
+	q.waiting.DeleteFunc(func(query queuedQuery) bool {
+		if counts[query.user]++; query.admin || counts[query.user] <= keptQueriesMax {
+			return false
+		}
+		q.releaseMemory(query.user, query.writes)
+		evicted = append(evicted, query)
+		return true
+	})
+	q.mu.Unlock()
+	for _, query := range evicted {
+		query.cancel()
+	}
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// These tests cover rule U23.
+
+func TestOnlyLastingFragmentationCounts(t *testing.T) {
+	const limit, seconds = 600, 4
+	for name, test := range map[string]struct {
+		live   int64
+		unused [4]int64 // in the course of each cycle of the collector
+		want   int
+	}{
+		"pages that stay unused":      {250, [4]int64{150, 150, 150, 150}, seconds},
+		"pages that new objects fill": {250, [4]int64{200, 250, 150, 20}, 0},
+		"few unused pages":            {500, [4]int64{100, 100, 100, 100}, 0},
+		"plenty of memory":            {150, [4]int64{140, 140, 140, 140}, 0},
+	} {
+		var m fragmentationMonitor
+		got := 0
+		for i := range seconds * time.Second / heapCheckInterval {
+			if m.update(i*heapCheckInterval, test.live+int64(i/4%2), test.unused[i%4], limit) {
+				got++
+			}
+		}
+		require.Equal(t, test.want, got, name)
+	}
+}
+
+func TestFragmentationEvictsWaitingReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openIdleServer(t)
+		time.Sleep(time.Second)
+		members := s.status.Load().Members
+		future := wire.ReadToken{HistoryID: members.HistoryID, Epoch: 1, Deps: epaxos.Dependencies{1 << 30}}
+		evicted := map[string]int{}
+		const limit = 256 << 20
+		const many, kept = 2 * windowInitial, limit / memoryPerKeptObject / 2 // half of many wait in the scheduler
+		for user, count := range map[string]int{"heavy": many, "admin": many, "light": kept} {
+			for range count {
+				read := &replica.Read{
+					User: user, Consistency: wire.SessionConsistency, Token: future, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
+				}
+				s.enqueue(&call{read: read, done: func(reply Reply, err error) {
+					if a := answerOf(reply, err); a.Code == wire.CodeOverloaded && a.Retry && reply.Outcome == NotApplied {
+						evicted[user]++
+					}
+				}})
+			}
+		}
+		time.Sleep(time.Second)
+		s.inbox.runOnLoop(func() {
+			s.config.MemoryBytes, s.config.UnusedHeapBytes = limit, func() int64 { return limit / 2 }
+			s.config.LiveHeapBytes = func() int64 { return s.now().Milliseconds() }
+		})
+		time.Sleep(5 * time.Second)
+		s.inbox.runOnLoop(func() {}) // orders the writes of the event loop before our reads
+		require.Equal(t, map[string]int{"heavy": many - kept}, evicted, "violation of boundedness: waiting reads")
+	})
+}
+
+func TestEvictedLongReadsReleaseTheirMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, end, cancelled := newQueryPool(queriesMax), make(chan struct{}), map[string]int{}
+		for user, count := range map[string]int{"heavy": 100, "admin": 100, "light": keptQueriesMax} {
+			for range count {
+				q.add(user, user == "admin", nil, nil, func(state.Unsaved) { <-end }, func() { cancelled[user]++ })
+			}
+		}
+		q.evictWaiting()
+		require.Equal(t, map[string]int{"heavy": 100 - keptQueriesMax - q.running.Held("heavy")}, cancelled)
+		close(end)
+		synctest.Wait()
+		require.Zero(t, q.memory.Total())
+		require.Empty(t, q.pinned)
+	})
+}

@@ -1,0 +1,76 @@
+package process
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// These attacks make the first replica keep one key in each page of its heap, and then add a load that needs the memory
+// (rule U23).
+func init() {
+	load := []flood{
+		allShares[1].atOthers(), largeTxns.atOthers(), unread.atFirst(),
+		commands(64, func(*rawConn) wire.Op { return put(randomLongKey(), 1900) }).atOthers(),
+		flood{conns: 80, run: (*attacker).pingBytewise}.atFirst().during(22*time.Second, time.Hour),
+	}
+	puts := func(_ *rawConn, a, b string) wire.ClientRequest {
+		return command(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put(a, 0), put(b, 0)}})
+	}
+	waits := func(c *rawConn, a, b string) wire.ClientRequest {
+		r := read(wire.SessionConsistency, wire.Op{Kind: wire.OpRange, Key: []byte(a), End: []byte(b)})
+		r.Token = futureReads.request(c).Token
+		return r
+	}
+	spread := func(request keyHolder) func(*rawConn) {
+		return func(c *rawConn) { putLargeValue(c); spreadKeys(c, request) }
+	}
+	attacks = append(attacks,
+		attack{"sparse-reads", spread(waits), load},
+		attack{oneDown + "sparse-puts", spread(puts), load},
+	)
+}
+
+// sparseSizes are pairs of size classes of Go's heap.
+var sparseSizes = [][2]int{
+	{64, 80}, {96, 112}, {128, 160}, {176, 192}, {208, 240}, {256, 288}, {352, 384}, {448, 512}, {640, 704}, {896, 1024},
+}
+
+// atOthers returns a flood that spares the first replica.
+func (f flood) atOthers() flood {
+	return flood{conns: f.conns, run: func(a *attacker, addr string) {
+		if addr == a.profile.Endpoints[0] {
+			time.Sleep(time.Hour)
+		}
+		a.runOnce(f, addr)
+	}}
+}
+
+// keyHolder returns a request that makes a replica keep two keys, of which a is the lower one.
+type keyHolder func(c *rawConn, a, b string) wire.ClientRequest
+
+// spreadKeys sends requests with keys of growing sizes. Pings fill the rest of their pages with garbage.
+func spreadKeys(first *rawConn, request keyHolder) {
+	const pageBytes, rounds = 8192, 850
+	for range 5 { // a larger heap lets the collector allow more garbage
+		mustDo(first, largeTxns.request(first))
+	}
+	for _, sizes := range sparseSizes {
+		c := orExit(dialRaw(first.profile, first.addr, attackerIP))
+		for n := range rounds {
+			key := func(i int) string { return fmt.Sprintf("a/%04d%d", n, i) + strings.Repeat("x", sizes[i]-14) }
+			round := []wire.ClientRequest{request(c, key(0), key(1))}
+			for _, size := range []int{sizes[0], sizes[1], len(round[0].Payload)} {
+				ping := wire.ClientRequest{Kind: wire.RequestPing, Payload: make([]byte, size), Token: make([]byte, min(size, 1024))}
+				for range pageBytes/size/2 + 1 {
+					round = append(round, ping)
+				}
+			}
+			orExit(0, c.send(round...))
+			for orExit(c.receive()).ID != c.lastID {
+			}
+		}
+	}
+}
