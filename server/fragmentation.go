@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
 )
 
 // Go does not move objects, and only reuses a page of its heap for objects of the same size. So a user can make each
@@ -16,8 +18,8 @@ const (
 	defragmentInterval = time.Second
 	// evictedAgeMin is the age below which a call is never evicted.
 	evictedAgeMin = 500 * time.Millisecond
-	// The older calls of a user may keep one object for each memoryPerKeptObject of the memory, which is 32 pages.
-	memoryPerKeptObject = 32 * (8 << 10)
+	// The older calls of a user may keep this part of the memory in the worst case.
+	keptMemoryDivisor = 32
 	// keptQueriesMax is how many queued long reads of a user are not evicted.
 	keptQueriesMax = 16
 )
@@ -49,7 +51,7 @@ func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes,
 // defragment releases the small objects that users can make the replica keep.
 func (s *Server) defragment(now time.Duration) {
 	s.log.Warn("the heap is fragmented, so the replica drops caches and waiting requests: raise limits.memory")
-	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/memoryPerKeptObject), s.isAdmin)
+	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
 	s.queries.evictWaiting()
 	s.node.Defragment()
 	s.store.ShrinkCaches()
@@ -57,8 +59,8 @@ func (s *Server) defragment(now time.Duration) {
 }
 
 // evictOlderThan makes expireCalls end the calls of restricted users that have arrived before this time. Each user
-// keeps its oldest ones until they have keptObjects. Polls count separately, because they are old by design.
-func (c *callTable) evictOlderThan(at time.Duration, keptObjects int, isAdmin func(user string) bool) {
+// keeps its oldest one, and further ones within keptBytes. Polls count separately, because they are old by design.
+func (c *callTable) evictOlderThan(at time.Duration, keptBytes int, isAdmin func(user string) bool) {
 	var old []*call
 	for _, one := range c.open {
 		if user := one.user(); one.progress.arrivedAt < at && one.class != classKeepAlive && user != "" && !isAdmin(user) {
@@ -70,22 +72,46 @@ func (c *callTable) evictOlderThan(at time.Duration, keptObjects int, isAdmin fu
 		user   string
 		isPoll bool
 	}
-	objects := map[account]int{}
+	pinned := map[account]int{}
 	for _, one := range old {
 		a := account{one.user(), one.poll != nil}
-		one.evicted = objects[a] >= keptObjects
-		objects[a] += one.objectCount()
+		isOldest := pinned[a] == 0
+		pinned[a] += one.pinnedBytesMax()
+		one.evicted = !isOldest && pinned[a] > keptBytes
 	}
 }
 
-// objectCount estimates how many objects a call keeps whose sizes its client chooses.
-func (c *call) objectCount() int {
+// pinnedBytesMax estimates how much of the heap a call keeps if each of its objects is surrounded by garbage.
+func (c *call) pinnedBytesMax() int {
+	bytes := 2 * heapPageBytes // for its token and its structs
 	if c.poll != nil {
-		return 5 // the payload, both bounds, the token, and a prefix in the index
+		r := &c.poll.Request
+		// The bounds and the token are also in the payload, and the index has a prefix.
+		return bytes + heapPageBytes + spanBytesMax(len(r.From)) + spanBytesMax(len(r.End)) + spanBytesMax(len(r.Token)) +
+			spanBytesMax(len(r.From)+len(r.End)+len(r.Token))
 	}
-	footprint, _ := cmp.Or(c.confirmsFor, c).footprintAndPayload()
-	size := costOf(nil, footprint)
-	return 1 + size.keyCount + 2*size.rangeCount
+	footprint, payload := cmp.Or(c.confirmsFor, c).footprintAndPayload()
+	for i := range footprint {
+		if a := &footprint[i]; a.Space != epaxos.SpaceSession {
+			bytes += spanBytesMax(len(a.Key)) + spanBytesMax(len(a.End))
+		}
+	}
+	return bytes + spanBytesMax(len(payload))
+}
+
+const heapPageBytes = 8 << 10
+
+// spanBytesMax returns an upper bound for the pages that an object of this size shares with others. The figures are
+// from the size classes of Go's allocator.
+func spanBytesMax(size int) int {
+	switch {
+	case size == 0 || size > 4*heapPageBytes:
+		return 0
+	case size <= 1280:
+		return heapPageBytes
+	default:
+		return min(13*size, 10*heapPageBytes)
+	}
 }
 
 // evictWaiting cancels the reads of each restricted user that wait behind its first keptQueriesMax ones.

@@ -46,7 +46,7 @@ func TestFragmentationEvictsWaitingReads(t *testing.T) {
 		future := wire.ReadToken{HistoryID: members.HistoryID, Epoch: 1, Deps: epaxos.Dependencies{1 << 30}}
 		evicted := map[string]int{}
 		const limit = 256 << 20
-		const many, kept = 2 * windowInitial, limit / memoryPerKeptObject / 2 // half of many wait in the scheduler
+		const many, kept = 2 * windowInitial, limit / keptMemoryDivisor / (2 * heapPageBytes) // half of many wait in the scheduler
 		for user, count := range map[string]int{"heavy": many, "admin": many, "light": kept} {
 			for range count {
 				read := &replica.Read{
@@ -85,4 +85,20 @@ func TestEvictedLongReadsReleaseTheirMemory(t *testing.T) {
 		require.Zero(t, q.memory.Total())
 		require.Empty(t, q.pinned)
 	})
+}
+
+func TestKeptCallsPinLittleMemory(t *testing.T) {
+	const keptBytes = 8 << 20
+	for size, spanBytes := range map[int]int{64: 8 << 10, 1281: 16 << 10, 6912: 48 << 10, 27264: 80 << 10} {
+		calls, payload := callTable{open: map[epaxos.ProposalID]*call{}}, make([]byte, size)
+		for id := range epaxos.ProposalID(2000) {
+			calls.open[id] = &call{id: id, request: epaxos.Request{User: "eve", Payload: payload}}
+		}
+		calls.evictOlderThan(1, keptBytes, func(string) bool { return false })
+		require.False(t, calls.open[50].evicted)
+		require.True(t, calls.open[epaxos.ProposalID(keptBytes/spanBytes)].evicted, "payloads of %d bytes", size)
+
+		calls.evictOlderThan(1, 0, func(string) bool { return false })
+		require.False(t, calls.open[0].evicted, "the oldest call must make progress")
+	}
 }

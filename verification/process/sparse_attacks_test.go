@@ -2,9 +2,11 @@ package process
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -12,8 +14,8 @@ import (
 // (rule U23).
 func init() {
 	load := []flood{
-		allShares[1].atOthers(), largeTxns.atOthers(), unread.atFirst(),
-		commands(64, func(*rawConn) wire.Op { return put(randomLongKey(), 1900) }).atOthers(),
+		allShares[1].atOthers(), largeTxns.atOthers(),
+		commands(64, func(*rawConn) wire.Op { return put(randomLongKey(), 1900) }).atOthers(), unread.atFirst(),
 		flood{conns: 80, run: (*attacker).pingBytewise}.atFirst().during(22*time.Second, time.Hour),
 	}
 	puts := func(_ *rawConn, a, b string) wire.ClientRequest {
@@ -27,7 +29,14 @@ func init() {
 	spread := func(request keyHolder) func(*rawConn) {
 		return func(c *rawConn) { putLargeValue(c); spreadKeys(c, request) }
 	}
+	moreLoad := append(load[:3:3],
+		flood{conns: 1, run: (*attacker).holdSessions}.atSecond().during(0, 22*time.Second), allShares[4],
+		longKeepAlives.atOthers().during(24*time.Second, time.Hour), unread.atFirst().during(26*time.Second, time.Hour),
+		flood{conns: 80, run: (*attacker).pingBytewise}.atFirst().during(26*time.Second, time.Hour),
+		stalledChains.atFirst().during(32*time.Second, time.Hour),
+	)
 	attacks = append(attacks,
+		attack{"sparse-payloads", spreadPayloads, moreLoad}, // it takes the most memory with -alone
 		attack{"sparse-reads", spread(waits), load},
 		attack{oneDown + "sparse-puts", spread(puts), load},
 	)
@@ -72,5 +81,47 @@ func spreadKeys(first *rawConn, request keyHolder) {
 			for orExit(c.receive()).ID != c.lastID {
 			}
 		}
+	}
+}
+
+// spreadPayloads leaves only 1,200 requests waiting, but in size classes whose objects share up to ten pages.
+func spreadPayloads(c *rawConn) {
+	putLargeValueAndPin(c)
+	for range 160 {
+		mustDo(c, allShares[1].request(c))
+	}
+	for range 5 {
+		mustDo(c, largeTxns.request(c))
+	}
+	pings := func(size, count int) []wire.ClientRequest {
+		return slices.Repeat([]wire.ClientRequest{{Kind: wire.RequestPing, Payload: make([]byte, size)}}, count)
+	}
+	reads := slices.Repeat([]wire.ClientRequest{read(wire.Stale, get("a/x"))}, 40) // garbage for the structs of a call
+	leave := func(waiting wire.ClientRequest, garbage ...[]wire.ClientRequest) {
+		round, id := slices.Concat([]wire.ClientRequest{waiting}, slices.Concat(garbage...), reads), c.lastID+1
+		orExit(0, c.send(round...))
+		for left := len(round) - 1; left > 0; {
+			if orExit(c.receive()).ID > id {
+				left--
+			}
+		}
+	}
+	fullWindow := read(wire.SessionConsistency, txn(4096, func(int) wire.Op { return get("a/x") }))
+	fullWindow.Token = futureReads.request(c).Token
+	leave(fullWindow)
+	snapshot := wire.AppendSnapshotID(nil, wire.SnapshotID{
+		HistoryID: c.hello.HistoryID, Instance: epaxos.InstanceID{Epoch: c.hello.Epoch, Replica: 1, Slot: 1 << 30},
+	})
+	for _, class := range []struct{ size, perSpan int }{{6912, 7}, {9472, 6}, {9728, 5}, {14336, 4}, {18432, 4}, {27264, 3}} {
+		for range 170 {
+			leave(wire.ClientRequest{Kind: wire.RequestSnapshotPart, Token: snapshot, Payload: make([]byte, class.size)},
+				pings(class.size, class.perSpan-1))
+		}
+	}
+	for n := range 204 {
+		from := fmt.Sprintf("a/p%04d", n) + strings.Repeat("x", 1400)
+		poll := wire.WatchRequest{From: []byte(from), End: []byte(from + strings.Repeat("x", 380)), WaitMillis: 30_000}
+		leave(wire.ClientRequest{Kind: wire.RequestWatch, Token: fullWindow.Token, Payload: wire.AppendWatchRequest(nil, &poll)},
+			pings(1408, 20), pings(1792, 16), pings(3456, 6))
 	}
 }
