@@ -17,10 +17,16 @@ func TestShortageOfMemoryIsMeasuredAgain(t *testing.T) {
 		if second >= shrinksAt {
 			live = 200
 		}
-		if m.update(time.Duration(second)*time.Second, live, limit) {
+		if m.update(time.Duration(second)*time.Second, live, 0, limit) {
 			collections = append(collections, second)
 		}
 		require.Equal(t, second < shrinksAt+4, m.short, "after %d seconds", second)
 	}
 	require.Equal(t, []int{2, 6, 14}, collections)
+}
+
+func TestFragmentationCountsForAShortage(t *testing.T) {
+	var m heapMonitor
+	m.update(0, 160, 41, 300)
+	require.True(t, m.short)
 }

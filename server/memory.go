@@ -27,15 +27,16 @@ type heapMonitor struct {
 	acceptedAge time.Duration // see measurementAgeMin
 }
 
-// update sets m.short, and reports whether the caller must start a collection.
-func (m *heapMonitor) update(now time.Duration, liveBytes, limit int64) (collect bool) {
+// update sets m.short, and reports whether the caller must start a collection. lostBytes is that of the
+// fragmentationMonitor.
+func (m *heapMonitor) update(now time.Duration, liveBytes, lostBytes, limit int64) (collect bool) {
 	if liveBytes != m.liveBytes {
 		m.liveBytes, m.measuredAt = liveBytes, now
 	}
 	if !m.short {
 		m.acceptedAge = measurementAgeMin
 	}
-	if liveBytes > limit/3*2 {
+	if liveBytes+lostBytes > limit/3*2 {
 		m.shortUntil = now + shortageMin
 		if collect = now-m.measuredAt >= m.acceptedAge; collect {
 			m.measuredAt, m.acceptedAge = now, min(2*m.acceptedAge, measurementAgeMax)
@@ -54,7 +55,7 @@ func (s *Server) checkMemory(now time.Duration) {
 	}
 	s.heap.nextCheckAt = now + heapCheckInterval
 	liveBytes := c.LiveHeapBytes()
-	if s.heap.update(now, liveBytes, c.MemoryBytes) {
+	if s.heap.update(now, liveBytes, s.fragmentation.lostBytes, c.MemoryBytes) {
 		go runtime.GC()
 	}
 	if c.UnusedHeapBytes != nil && s.fragmentation.update(now, liveBytes, c.UnusedHeapBytes(), c.MemoryBytes) {
