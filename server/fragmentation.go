@@ -32,19 +32,20 @@ type fragmentationMonitor struct {
 	// lostBytes is what was still unused at the end of the last cycle of the collector. Within a cycle, much more can be
 	// unused, but new objects fill it.
 	lostBytes int64
+	isHandled bool          // whether a defragmentation has followed this cycle
 	nextAt    time.Duration // see defragmentInterval
 }
 
 // update reports whether the caller must defragment.
 func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes, limit int64) bool {
 	if liveBytes != m.liveBytes { // a collection has ended
-		m.lostBytes = m.unusedBytes
+		m.lostBytes, m.isHandled = m.unusedBytes, false
 	}
 	m.liveBytes, m.unusedBytes, m.lostBytes = liveBytes, unusedBytes, min(m.lostBytes, unusedBytes)
-	if now < m.nextAt || m.lostBytes <= limit/6 || liveBytes+m.lostBytes <= limit/2 {
+	if m.isHandled || now < m.nextAt || m.lostBytes <= limit/6 || liveBytes+m.lostBytes <= limit/2 {
 		return false
 	}
-	m.nextAt, m.lostBytes = now+defragmentInterval, 0
+	m.nextAt, m.isHandled = now+defragmentInterval, true
 	return true
 }
 

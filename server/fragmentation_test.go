@@ -32,6 +32,7 @@ func TestOnlyLastingFragmentationCounts(t *testing.T) {
 		for i := range seconds * time.Second / heapCheckInterval {
 			if m.update(i*heapCheckInterval, test.live+int64(i/4%2), test.unused[i%4], limit) {
 				got++
+				require.Positive(t, m.lostBytes, "it must still count for a shortage")
 			}
 		}
 		require.Equal(t, test.want, got, name)
