@@ -251,6 +251,32 @@ func TestTransferOutlastsRenewals(t *testing.T) {
 	require.Less(t, c.awaitReturn(), uint64(2*400*valueBytes), "the transfer has started again")
 }
 
+// Rule U23 can cause renewals during the whole transfer.
+func TestVoterReturnsDespiteLastingFragmentation(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.transfer.BytesPerSecond = 30 * valueBytes
+	c.crash(0)
+	c.crash(1)
+	c.exchangeHellos()
+	c.isolate(3)
+	c.overwrite(400, 400)
+	c.drop = nil
+	epochsAfter := func(seconds int) []epaxos.Epoch {
+		for range seconds {
+			c.nodes[0].Defragment()
+			c.nodes[1].Defragment()
+			c.overwrite(2, 2)
+			c.runFor(800 * time.Millisecond)
+		}
+		return c.epochs()
+	}
+	before := c.epochs()[0]
+	epochs := epochsAfter(30)
+	require.Greater(t, epochs[0], before+3)
+	require.Equal(t, epochs[0], epochs[2], "violation of progress: the voter does not catch up")
+	require.Equal(t, epochs, epochsAfter(10), "the renewals do not end")
+}
+
 // The source fails for good while the voter returns. The cluster must continue with the voter.
 func TestSecondFailureDuringReturn(t *testing.T) {
 	c := newRenewingCluster(t, 3)
