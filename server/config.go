@@ -51,7 +51,7 @@ type Config struct {
 	// It is called up to 20 times per second, and must not block. While it stays at one high value, the replica calls
 	// runtime.GC at growing intervals. If it is nil, the replica never detects a shortage.
 	LiveHeapBytes func() int64
-	// UnusedHeapBytes should return /memory/classes/heap/unused:bytes of runtime/metrics. If this stays above a sixth of
+	// UnusedHeapBytes must return /memory/classes/heap/unused:bytes of runtime/metrics. If this stays above a sixth of
 	// MemoryBytes, the replica may drop caches and waiting requests (rule U23). It is called after each call of
 	// LiveHeapBytes. If either is nil, a user can exceed MemoryBytes by fragmenting the heap.
 	UnusedHeapBytes func() int64

@@ -11,7 +11,7 @@ import (
 
 // Go does not move objects, and only reuses a page of its heap for objects of the same size. So a user can make each
 // short key that we hold keep 8 KiB, by surrounding it with garbage. No share can count that. Instead, we measure it,
-// and release all such objects if it becomes too much (docs/protocol.md, rule U23).
+// and release most such objects if it becomes too much (docs/protocol.md, rule U23).
 
 const (
 	// defragmentInterval is the shortest time between two defragmentations.

@@ -240,8 +240,8 @@ const openCleanupTimeout = 5 * time.Second
 
 var errOpenStuck = errors.New("it does not stop, and stays locked until this process ends")
 
-// openManaged is badger.OpenManaged, but does not hang. If that fails, it first waits for its flushes, which it retries
-// forever, and for its compactions, which the compactionGuard blocks.
+// openManaged is badger.OpenManaged, but does not hang. Before Badger returns an error, it waits for its flushes, which
+// it retries forever, and for its compactions, which the compactionGuard blocks.
 func openManaged(o badger.Options, log *badgerLogger) (*badger.DB, error) {
 	var db *badger.DB
 	opened := make(chan error, 1)

@@ -53,7 +53,7 @@ func readMetric(name string) int64 {
 // collectorLimit returns the limit of the collector. If there would be little room for garbage, it gives up the
 // reserve, and then exceeds the limit by up to a sixth. Otherwise, collections would follow each other without a gap.
 // The replica would fall behind, and its backlog would take more memory than the garbage.
-// The unused parts of pages may be no room for garbage, so they can also take the reserve.
+// New objects may not fit into unusedBytes, so it also gives up as much of the reserve for these.
 func collectorLimit(limit, liveBytes, unusedBytes int64) int64 {
 	needed := liveBytes + liveBytes/2
 	return max(limit-min(limit/4, mappedReserveBytes), min(needed+unusedBytes, limit), min(needed, limit+limit/6))
