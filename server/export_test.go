@@ -21,7 +21,7 @@ func (s *Server) LoadOf(request epaxos.Request) (load int) {
 // ThrottleCount returns the value of epaxos_user_throttles_total.
 func (s *Server) ThrottleCount() float64 {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(s.throttleCounter)
+	registry.MustRegister(s.instruments.throttles)
 	families, _ := registry.Gather()
 	return families[0].GetMetric()[0].GetCounter().GetValue()
 }

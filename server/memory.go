@@ -69,7 +69,7 @@ func (s *Server) checkMemory(now time.Duration) {
 	}
 	s.gateway.SetShortOfMemory(short)
 	s.queries.setScarce(short)
-	s.shortageGauge.Set(oneIf(short))
+	s.instruments.shortOfMemory.Set(oneIf(short))
 	if short {
 		s.log.Warn("the replica is short of memory, so restricted users get smaller shares: raise limits.memory")
 	} else {

@@ -19,11 +19,9 @@ type collector struct{ server *Server }
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(to chan<- *prometheus.Desc) {
-	c.server.latency.vec.Describe(to)
-	c.server.phaseHistograms.vec.Describe(to)
-	c.server.failureCounter.Describe(to)
-	c.server.throttleCounter.Describe(to)
-	c.server.shortageGauge.Describe(to)
+	for _, one := range c.server.instruments.all() {
+		one.Describe(to)
+	}
 	for i := range metrics {
 		to <- metrics[i].desc
 	}
@@ -31,11 +29,9 @@ func (c collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	c.server.latency.vec.Collect(to)
-	c.server.phaseHistograms.vec.Collect(to)
-	c.server.failureCounter.Collect(to)
-	c.server.throttleCounter.Collect(to)
-	c.server.shortageGauge.Collect(to)
+	for _, one := range c.server.instruments.all() {
+		one.Collect(to)
+	}
 	status := c.server.Status()
 	for i := range metrics {
 		m := &metrics[i]
@@ -240,30 +236,41 @@ func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer
 	}
 }
 
-func newFailureCounter() *prometheus.CounterVec {
-	return prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "epaxos_request_failures_total",
-		Help: "Requests of clients that returned an error, by code.",
-	}, []string{"code"})
+// instruments holds the metrics that are updated when something happens, instead of being computed from the Status.
+type instruments struct {
+	latency       latencyHistograms
+	phases        phaseHistograms
+	failures      *prometheus.CounterVec
+	throttles     prometheus.Counter
+	shortOfMemory prometheus.Gauge
 }
 
-func newThrottleCounter() prometheus.Counter {
-	return prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "epaxos_user_throttles_total",
-		Help: "How often this replica has begun to slow down a user who made it slow for others. The log names the user.",
-	})
+func newInstruments() instruments {
+	return instruments{
+		latency: newLatencyHistograms(),
+		phases:  newPhaseHistograms(),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "epaxos_request_failures_total",
+			Help: "Requests of clients that returned an error, by code.",
+		}, []string{"code"}),
+		throttles: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "epaxos_user_throttles_total",
+			Help: "How often this replica has begun to slow down a user who made it slow for others. The log names the user.",
+		}),
+		shortOfMemory: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "epaxos_short_of_memory",
+			Help: "Whether restricted users get smaller shares, because the heap has exceeded two thirds of limits.memory.",
+		}),
+	}
 }
 
-func newShortageGauge() prometheus.Gauge {
-	return prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "epaxos_short_of_memory",
-		Help: "Whether restricted users get smaller shares, because the heap has exceeded two thirds of limits.memory.",
-	})
+func (i *instruments) all() []prometheus.Collector {
+	return []prometheus.Collector{i.latency.vec, i.phases.vec, i.failures, i.throttles, i.shortOfMemory}
 }
 
 // withMetrics wraps done so that it also records the latency of the request, counts a failure and calls audit.
 func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(gateway.Answer) {
-	duration, began := s.latency.histogramFor(r), time.Now()
+	duration, began := s.instruments.latency.histogramFor(r), time.Now()
 	return func(a gateway.Answer) {
 		if duration != nil {
 			duration.Observe(time.Since(began).Seconds())
@@ -277,5 +284,5 @@ func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func
 }
 
 func (s *Server) countFailure(code wire.Code) {
-	s.failureCounter.WithLabelValues(clients.Code(code).String()).Inc()
+	s.instruments.failures.WithLabelValues(clients.Code(code).String()).Inc()
 }

@@ -20,10 +20,7 @@ var (
 // describeMetrics returns the names of all metrics, and a table that describes them.
 func describeMetrics(t *testing.T) (names map[string]bool, table string) {
 	all := make(chan *prometheus.Desc, 100)
-	collector{&Server{
-		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
-		throttleCounter: newThrottleCounter(), shortageGauge: newShortageGauge(),
-	}}.Describe(all)
+	collector{&Server{instruments: newInstruments()}}.Describe(all)
 	close(all)
 	names = map[string]bool{}
 	table = "| metric | labels | meaning |\n|---|---|---|\n"

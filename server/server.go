@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -69,8 +67,7 @@ type Server struct {
 
 	status          atomic.Pointer[Status]
 	users           atomic.Pointer[userTable]
-	latency         latencyHistograms
-	phaseHistograms phaseHistograms
+	instruments     instruments
 	slowLog         slowLog        // owned by the event loop
 	busyKeys        busyKeyCounter // owned by the event loop
 	localReadCount  uint64         // owned by the event loop
@@ -78,9 +75,6 @@ type Server struct {
 	lastExecuteTime time.Duration  // how long the last turn took after its save; owned by the event loop
 	stallMeter      stallMeter
 	lastStall       stall // owned by the event loop
-	failureCounter  *prometheus.CounterVec
-	throttleCounter prometheus.Counter
-	shortageGauge   prometheus.Gauge
 	cancel          context.CancelFunc
 	tasks           sync.WaitGroup // goroutines that serve clients, heal or scrub
 	stop            chan stopMode
@@ -108,9 +102,8 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		config: config, machine: machine, shortageGauge: newShortageGauge(),
-		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
-		throttleCounter: newThrottleCounter(), inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
+		config: config, machine: machine, instruments: newInstruments(),
+		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
 		stop: make(chan stopMode, 1), done: make(chan struct{}), hostCreated: make(chan struct{}),
 	}
 	if err := s.loadIdentity(); err != nil {

@@ -236,7 +236,7 @@ func (s *Server) recordWriteMetrics(c *call, a *replica.Answer, executed time.Du
 	}
 	now := s.now()
 	ends := [...]time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt, max(p.syncedAt, a.Led.DecidedAt), executed, now}
-	for i, phase := range s.phaseHistograms.observers {
+	for i, phase := range s.instruments.phases.observers {
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
 	s.busyKeys.add(now, c.footprint)

@@ -442,7 +442,7 @@ func (s *Server) throttleUsers(now, busyTime, waitTime time.Duration) {
 		throttled = append(throttled, user)
 	}
 	for _, user := range throttled {
-		s.throttleCounter.Inc()
+		s.instruments.throttles.Inc()
 		s.log.Warn("a user is throttled, because its requests make the replica slow for others", "user", user)
 	}
 }
