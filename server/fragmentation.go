@@ -52,6 +52,7 @@ func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes,
 // defragment releases the small objects that users can make the replica keep.
 func (s *Server) defragment(now time.Duration) {
 	s.log.Warn("the heap is fragmented, so the replica drops caches and waiting requests: raise limits.memory")
+	s.instruments.defragmentations.Inc()
 	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
 	s.queries.evictWaiting()
 	s.node.Defragment()

@@ -238,11 +238,12 @@ func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer
 
 // instruments holds the metrics that are updated when something happens, instead of being computed from the Status.
 type instruments struct {
-	latency       latencyHistograms
-	phases        phaseHistograms
-	failures      *prometheus.CounterVec
-	throttles     prometheus.Counter
-	shortOfMemory prometheus.Gauge
+	latency          latencyHistograms
+	phases           phaseHistograms
+	failures         *prometheus.CounterVec
+	throttles        prometheus.Counter
+	shortOfMemory    prometheus.Gauge
+	defragmentations prometheus.Counter
 }
 
 func newInstruments() instruments {
@@ -261,11 +262,17 @@ func newInstruments() instruments {
 			Name: "epaxos_short_of_memory",
 			Help: "Whether restricted users get smaller shares, because the heap has exceeded two thirds of limits.memory.",
 		}),
+		defragmentations: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "epaxos_defragmentations_total",
+			Help: "How often this replica has dropped caches and waiting requests, because its heap was fragmented.",
+		}),
 	}
 }
 
 func (i *instruments) all() []prometheus.Collector {
-	return []prometheus.Collector{i.latency.vec, i.phases.vec, i.failures, i.throttles, i.shortOfMemory}
+	return []prometheus.Collector{
+		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.shortOfMemory, i.defragmentations,
+	}
 }
 
 // withMetrics wraps done so that it also records the latency of the request, counts a failure and calls audit.
