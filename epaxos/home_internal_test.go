@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/stretchr/testify/require"
 )
@@ -93,4 +94,9 @@ func TestPackedKeysKeepTheirUsage(t *testing.T) {
 	h := homeSelector{keys: want}
 	h.packKeys()
 	require.Equal(t, want, h.keys)
+	for old := range want {
+		for packed := range h.keys {
+			require.False(t, old != "" && unsafe.StringData(old) == unsafe.StringData(packed), "%q keeps its allocation", old)
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unsafe"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -515,6 +516,8 @@ func TestDefragmentKeepsTheHoldersOfSessions(t *testing.T) {
 	}
 	s.Defragment()
 	for i, holder := range holders {
-		require.Equal(t, holder, s.windows[epaxos.SessionID{byte(i)}].session.Holder)
+		packed := s.windows[epaxos.SessionID{byte(i)}].session.Holder
+		require.Equal(t, holder, packed)
+		require.False(t, holder != "" && unsafe.StringData(holder) == unsafe.StringData(packed), "it keeps its allocation")
 	}
 }
