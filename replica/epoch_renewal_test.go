@@ -231,13 +231,20 @@ func TestChangesAreInstalledInOneSave(t *testing.T) {
 	require.Less(t, c.awaitReturn(), uint64(10*valueBytes), "it has received a full state")
 }
 
-// The transfer is three times as fast as the writes, but takes much longer than an epoch lasts.
-func TestTransferOutlastsRenewals(t *testing.T) {
+// newSlowTransferCluster returns three renewing voters, of which the first two transfer 30 values per second.
+func newSlowTransferCluster(t *testing.T) *testCluster {
+	t.Helper()
 	c := newRenewingCluster(t, 3)
 	c.transfer.BytesPerSecond = 30 * valueBytes
 	c.crash(0)
 	c.crash(1)
 	c.exchangeHellos()
+	return c
+}
+
+// The transfer is three times as fast as the writes, but takes much longer than an epoch lasts.
+func TestTransferOutlastsRenewals(t *testing.T) {
+	c := newSlowTransferCluster(t)
 	c.isolate(3)
 	c.overwrite(1600, 400)
 	before := c.epochs()[0]
@@ -253,11 +260,7 @@ func TestTransferOutlastsRenewals(t *testing.T) {
 
 // Rule U23 can cause renewals during the whole transfer.
 func TestVoterReturnsDespiteLastingFragmentation(t *testing.T) {
-	c := newRenewingCluster(t, 3)
-	c.transfer.BytesPerSecond = 30 * valueBytes
-	c.crash(0)
-	c.crash(1)
-	c.exchangeHellos()
+	c := newSlowTransferCluster(t)
 	c.isolate(3)
 	c.overwrite(400, 400)
 	c.drop = nil
