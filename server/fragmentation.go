@@ -3,10 +3,12 @@ package server
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 )
 
 // Go does not move objects, and only reuses a page of its heap for objects of the same size. So a user can make each
@@ -16,15 +18,19 @@ import (
 const (
 	// defragmentInterval is the shortest time between two defragmentations.
 	defragmentInterval = time.Second
-	// evictedAgeMin is the age below which a call is never evicted.
+	// evictedAgeMin is the age below which a call in the callTable is never evicted.
 	evictedAgeMin = 500 * time.Millisecond
 	// The older calls of a user may keep this part of the memory in the worst case.
 	keptMemoryDivisor = 32
-	// keptQueriesMax is how many queued long reads of a user are not evicted.
-	keptQueriesMax = 16
+	// Its long reads may keep this part.
+	keptQueryMemoryDivisor = 16
+	// After oversizedQueriesMax reads of a user have not fit, we do not spend time on its later ones.
+	oversizedQueriesMax = 8
+	// preparedScanBytesMax is the worst case for the keys that state.PrepareQuery keeps for a long read.
+	preparedScanBytesMax = 1 << 20
 )
 
-var errEvicted = errors.New("the replica needs the memory of this waiting request: send it again")
+var errEvicted = errors.New("the replica needs the memory of this request: send it again")
 
 // fragmentationMonitor decides when the replica defragments its heap. Only the event loop uses it.
 type fragmentationMonitor struct {
@@ -54,7 +60,7 @@ func (s *Server) defragment(now time.Duration) {
 	s.log.Warn("the heap is fragmented, so the replica drops caches and waiting requests: raise limits.memory")
 	s.instruments.defragmentations.Inc()
 	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
-	s.queries.evictWaiting()
+	s.queries.evict(int(s.config.MemoryBytes / keptQueryMemoryDivisor))
 	s.node.Defragment()
 	s.store.ShrinkCaches()
 	go s.gateway.Defragment()
@@ -101,10 +107,20 @@ func (c *call) pinnedBytesMax() int {
 	return bytes + spanBytesMax(len(payload))
 }
 
-const heapPageBytes = 8 << 10
+// unsavedBytesMax is like pinnedBytesMax for unsaved writes, whose keys and values are separate objects.
+func unsavedBytesMax(u state.Unsaved) int {
+	objects := 2 * len(u)
+	return min(objects*heapPageBytes+spanFactorMax*u.Bytes(), objects*largestSpanBytes)
+}
 
-// spanBytesMax returns an upper bound for the pages that an object of this size shares with others. The figures are
-// from the size classes of Go's allocator.
+// These figures are from the size classes of Go's allocator. A span is a run of pages with objects of one size.
+const (
+	heapPageBytes    = 8 << 10
+	largestSpanBytes = 10 * heapPageBytes
+	spanFactorMax    = 13 // how much larger than one of its objects a span of several pages can be
+)
+
+// spanBytesMax returns an upper bound for the pages that an object of this size shares with others.
 func spanBytesMax(size int) int {
 	switch {
 	case size == 0 || size > 4*heapPageBytes:
@@ -112,25 +128,51 @@ func spanBytesMax(size int) int {
 	case size <= 1280:
 		return heapPageBytes
 	default:
-		return min(13*size, 10*heapPageBytes)
+		return min(spanFactorMax*size, largestSpanBytes)
 	}
 }
 
-// evictWaiting cancels the reads of each restricted user that wait behind its first keptQueriesMax ones.
-func (q *queryPool) evictWaiting() {
-	var evicted []queuedQuery
-	counts := map[string]int{}
+// evict ends long reads of restricted users, whether they wait or run. Each user keeps the oldest ones that fit into
+// keptBytes. These release the unsaved writes that they do not need.
+func (q *queryPool) evict(keptBytes int) {
 	q.mu.Lock()
-	q.waiting.DeleteFunc(func(query queuedQuery) bool {
-		if counts[query.user]++; query.admin || counts[query.user] <= keptQueriesMax {
+	pinned := map[string]int{}
+	byArrival := func(a, b *query) int { return cmp.Compare(a.call.id, b.call.id) }
+	for _, one := range slices.SortedFunc(maps.Keys(q.open), byArrival) {
+		user, bytes := one.call.user(), preparedScanBytesMax
+		if pinned[user]+bytes <= keptBytes {
+			q.narrowWrites(one)
+			bytes += one.call.pinnedBytesMax() + unsavedBytesMax(one.writes.unsaved)
+		}
+		if pinned[user]+bytes > keptBytes {
+			one.evicted.Store(!one.admin && user != "")
+			bytes = keptBytes / oversizedQueriesMax
+		}
+		pinned[user] += bytes
+	}
+	var cancelled []*query
+	q.waiting.DeleteFunc(func(one *query) bool {
+		if !one.evicted.Load() {
 			return false
 		}
-		q.releaseMemory(query.user, query.writes)
-		evicted = append(evicted, query)
+		q.remove(one)
+		cancelled = append(cancelled, one)
 		return true
 	})
 	q.mu.Unlock()
-	for _, query := range evicted {
-		query.cancel()
+	for _, one := range cancelled {
+		one.refuse(errEvicted)
 	}
+}
+
+// narrowWrites makes a read keep only the unsaved writes that it needs. This also frees the others if it runs, because
+// state.Query does not keep them. mu must be held.
+func (q *queryPool) narrowWrites(one *query) {
+	narrowed := one.narrow(one.writes.unsaved)
+	if len(narrowed) == len(one.writes.unsaved) {
+		return
+	}
+	q.releaseWrites(one)
+	one.writes = &pinnedUnsavedWrites{unsaved: narrowed, bytes: narrowed.Bytes(), readCount: 1}
+	q.memory.Add(one.call.user(), one.writes.bytes)
 }

@@ -1,16 +1,23 @@
 package server
 
 import (
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // These tests cover rule U23.
@@ -71,20 +78,92 @@ func TestFragmentationEvictsWaitingReads(t *testing.T) {
 	})
 }
 
-func TestEvictedLongReadsReleaseTheirMemory(t *testing.T) {
+// endlessSnapshot is a state with scans that only end if their read must.
+type endlessSnapshot struct {
+	slowSnapshot
+
+	yield func() error
+}
+
+func (s *endlessSnapshot) SetYield(yield func() error) { s.yield = yield }
+
+func (s *endlessSnapshot) ScanHeads(_, _ []byte, _ storage.HeadVisitor) (err error) {
+	for ; err == nil; err = s.yield() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return err
+}
+
+// unsavedPuts returns count writes with the prefix "h", one with the prefix "l", and a pointer to one of the former.
+func unsavedPuts(count int) (state.Unsaved, weak.Pointer[byte]) {
+	s, value := state.New(&busySnapshot{}), make([]byte, 64)
+	for i := range count {
+		s.Put(epaxos.SpaceState, fmt.Sprint("h", i), value)
+	}
+	s.Put(epaxos.SpaceState, "l", nil)
+	return s.Unsaved(), weak.Make(&value[0])
+}
+
+func TestFragmentationEvictsLongReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, end, cancelled := newQueryPool(queriesMax), make(chan struct{}), map[string]int{}
-		for user, count := range map[string]int{"heavy": 100, "admin": 100, "light": keptQueriesMax} {
+		s := openIdleServer(t)
+		var (
+			mu       sync.Mutex
+			evicted  = map[string]int{}
+			states   atomic.Int64
+			hasEnded atomic.Bool
+			value    weak.Pointer[byte]
+		)
+		defer hasEnded.Store(true)
+		start := func(user string, count int, unsaved state.Unsaved) {
+			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange, Key: []byte(user[:1]), End: []byte(user)})
+			footprint, err := s.machine.Footprint(payload)
+			assert.NoError(t, err)
 			for range count {
-				q.add(user, user == "admin", nil, nil, func(state.Unsaved) { <-end }, func() { cancelled[user]++ })
+				c := &call{read: &replica.Read{User: user, Payload: payload, Footprint: footprint}, clientNotReading: hasEnded.Load}
+				c.id = epaxos.ProposalID(states.Add(1))
+				c.done = func(reply Reply, err error) {
+					mu.Lock()
+					defer mu.Unlock()
+					if a := answerOf(reply, err); a.Code == wire.CodeOverloaded && a.Retry && reply.Outcome == NotApplied {
+						evicted[user]++
+					}
+				}
+				snapshot := &endlessSnapshot{slowSnapshot: slowSnapshot{openCount: &states}}
+				s.startQuery(c, &replica.Answer{Snapshot: snapshot, Unsaved: unsaved}, Reply{})
 			}
 		}
-		q.evictWaiting()
-		require.Equal(t, map[string]int{"heavy": 100 - keptQueriesMax - q.running.Held("heavy")}, cancelled)
-		close(end)
+		s.inbox.runOnLoop(func() {
+			var unsaved state.Unsaved
+			unsaved, value = unsavedPuts(1500)
+			start("heavy", 2, unsaved)  // both run
+			start("light", 10, unsaved) // some run, and some wait
+			start("many", 20, nil)
+			start("heavy", 1, nil)
+			start("admin", 1, unsaved)
+			start("admin", 20, nil)
+		})
+		time.Sleep(time.Second)
+		runtime.GC()
+		require.NotNil(t, value.Value())
+		s.inbox.runOnLoop(func() {
+			s.config.MemoryBytes = 256 << 20
+			s.defragment(s.now())
+		})
+		time.Sleep(time.Second)
+		runtime.GC()
+		mu.Lock()
+		assert.Equal(t, map[string]int{"heavy": 2, "many": 5}, evicted, "violation of boundedness: long reads")
+		mu.Unlock()
+		assert.Nil(t, value.Value(), "violation of boundedness: reads keep the writes of another user")
+
+		hasEnded.Store(true)
+		time.Sleep(time.Minute)
 		synctest.Wait()
-		require.Zero(t, q.memory.Total())
-		require.Empty(t, q.pinned)
+		require.Zero(t, states.Load())
+		require.Zero(t, s.queries.memory.Total())
+		require.Empty(t, s.queries.pinned)
+		require.Empty(t, s.queries.open)
 	})
 }
 

@@ -78,10 +78,10 @@ func TestUsersShareTheQueryPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, end := newQueryPool(queriesMax), make(chan struct{})
 		defer close(end)
-		for q.add("greedy", false, nil, nil, func(state.Unsaved) { <-end }, nil) {
+		for q.add(queryOf("greedy", nil, func(state.Unsaved) { <-end }), nil) {
 		}
 		var ran atomic.Bool
-		q.add("modest", false, nil, nil, func(state.Unsaved) { ran.Store(true) }, nil)
+		q.add(queryOf("modest", nil, func(state.Unsaved) { ran.Store(true) }), nil)
 		if synctest.Wait(); !ran.Load() {
 			t.Error("violation of progress: a read waits for the reads of another user")
 		}
@@ -94,11 +94,11 @@ func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			q, endShort, endLong := newQueryPool(64<<20), make(chan struct{}), make(chan struct{})
 			unsaved := make(state.Unsaved, 4096)
-			q.add("greedy", false, nil, nil, func(state.Unsaved) { <-endLong }, nil)
-			q.add(payer, false, unsaved, nil, func(state.Unsaved) { <-endShort }, nil)
-			q.add("greedy", false, unsaved, nil, func(state.Unsaved) { <-endLong }, nil)
-			q.add("greedy", false, make(state.Unsaved, 1), nil, func(state.Unsaved) { <-endShort }, nil) // a narrowed copy
-			q.add("greedy", false, unsaved, nil, func(state.Unsaved) { <-endLong }, nil)
+			q.add(queryOf("greedy", nil, func(state.Unsaved) { <-endLong }), nil)
+			q.add(queryOf(payer, nil, func(state.Unsaved) { <-endShort }), unsaved)
+			q.add(queryOf("greedy", nil, func(state.Unsaved) { <-endLong }), unsaved)
+			q.add(queryOf("greedy", nil, func(state.Unsaved) { <-endShort }), make(state.Unsaved, 1)) // a narrowed copy
+			q.add(queryOf("greedy", nil, func(state.Unsaved) { <-endLong }), unsaved)
 			close(endShort)
 			synctest.Wait()
 			if held, want := q.memory.Held("greedy"), 3*q.pinnedStateBytes+unsaved.Bytes(); held != want {
@@ -119,7 +119,7 @@ func TestWritesOfOthersRefuseNoList(t *testing.T) {
 	q, got := newQueryPool(16<<20), make(chan state.Unsaved)
 	own := epaxos.Footprint{{Key: "m", End: "n", Range: true}}
 	for range lists { // each in another turn
-		added := q.add("modest", false, slices.Clone(s.Unsaved()), own, func(u state.Unsaved) { got <- u }, nil)
+		added := q.add(queryOf("modest", own, func(u state.Unsaved) { got <- u }), slices.Clone(s.Unsaved()))
 		require.True(t, added, "violation of progress: a list is refused")
 	}
 	writes := 0
@@ -248,4 +248,8 @@ func TestLongReadsOfAUserLeaveHalfOfTheProcessors(t *testing.T) {
 		require.InDelta(t, 1, rounds(processors, "greedy", "modest"), 0.2, "users must not wait for each other")
 		require.InDelta(t, 1, rounds(3*processors, "root"), 0.2)
 	})
+}
+
+func queryOf(user string, footprint epaxos.Footprint, run func(state.Unsaved)) *query {
+	return &query{call: &call{read: &replica.Read{User: user, Footprint: footprint}}, admin: user == "admin", run: run}
 }

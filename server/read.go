@@ -100,7 +100,8 @@ type queryPool struct {
 	savedBytes       atomic.Uint64 // replica.Node.SavedBytes after the last turn
 
 	mu      sync.Mutex
-	waiting share.Queue[queuedQuery]
+	waiting share.Queue[*query]
+	open    map[*query]struct{} // those that wait or run
 	running *share.Pool
 	memory  *share.Pool
 	pinned  map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
@@ -113,29 +114,30 @@ type pinnedUnsavedWrites struct {
 	readCount int
 }
 
-type queuedQuery struct {
-	user   string
+// query is a long read in a queryPool.
+type query struct {
+	call   *call
 	admin  bool
-	writes *pinnedUnsavedWrites
-	run    func(state.Unsaved)
-	cancel func()
+	run    func(state.Unsaved) // it must end soon after evicted is set
+	refuse func(error)         // called instead of run if the read is evicted while it waits
+
+	writes  *pinnedUnsavedWrites // guarded by queryPool.mu
+	evicted atomic.Bool
 }
 
 func newQueryPool(bytes int) *queryPool {
 	return &queryPool{
 		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
-		pinned: make(map[string][]*pinnedUnsavedWrites),
+		open: make(map[*query]struct{}), pinned: make(map[string][]*pinnedUnsavedWrites),
 	}
 }
 
-// add calls run in another goroutine when it is the turn of the user, unless evictWaiting calls cancel first. It
-// returns false if the user has no room.
+// add runs a read in another goroutine when it is the turn of its user. It returns false if the user has no room.
 //
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
 // footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
-func (q *queryPool) add(
-	user string, admin bool, unsaved state.Unsaved, footprint epaxos.Footprint, run func(state.Unsaved), cancel func(),
-) bool {
+func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
+	user, admin := one.call.user(), one.admin
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
@@ -144,7 +146,7 @@ func (q *queryPool) add(
 		writes = q.pinned[user][i]
 	} else if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
 		if writes.bytes = unsaved.Bytes(); writes.bytes > q.memory.Room(user, admin)/2 {
-			writes.unsaved = unsaved.Narrow(footprint, narrowedBytesMax)
+			writes.unsaved = one.narrow(unsaved)
 			writes.bytes = writes.unsaved.Bytes()
 		}
 		bytes += writes.bytes
@@ -155,9 +157,16 @@ func (q *queryPool) add(
 	if writes.readCount++; writes.readCount == 1 {
 		q.pinned[user] = append(q.pinned[user], writes)
 	}
-	q.waiting.Push(user, queuedQuery{user, admin, writes, run, cancel})
+	one.writes, q.open[one] = writes, struct{}{}
+	q.waiting.Push(user, one)
 	q.startWaiting()
 	return true
+}
+
+// narrow returns the writes that the read needs, or all if these exceed narrowedBytesMax.
+func (q *query) narrow(unsaved state.Unsaved) state.Unsaved {
+	footprint, _ := q.call.footprintAndPayload()
+	return unsaved.Narrow(footprint, narrowedBytesMax)
 }
 
 // setScarce sets whether restricted users get smaller shares (rule U19).
@@ -172,30 +181,40 @@ func (q *queryPool) setScarce(scarce bool) {
 // startWaiting starts the reads that may run. mu must be held.
 func (q *queryPool) startWaiting() {
 	for {
-		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, next.admin) > 0 })
+		next, ok := q.waiting.Pop(func(next *query) bool { return q.running.Room(next.call.user(), next.admin) > 0 })
 		if !ok {
 			return
 		}
-		q.running.Add(next.user, 1)
-		go func() {
-			next.run(next.writes.unsaved)
-			q.finish(next.user, next.writes)
-		}()
+		q.running.Add(next.call.user(), 1)
+		go q.run(next)
 	}
 }
 
-// finish releases what a read has held, and starts further ones.
-func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
+// run runs a read, releases what it has held, and starts further ones.
+func (q *queryPool) run(one *query) {
+	q.mu.Lock()
+	user, unsaved := one.call.user(), one.writes.unsaved
+	q.mu.Unlock()
+
+	one.run(unsaved)
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.running.Add(user, -1)
-	q.releaseMemory(user, writes)
+	q.remove(one)
 	q.startWaiting()
 }
 
-// releaseMemory releases what add has counted for a read. mu must be held.
-func (q *queryPool) releaseMemory(user string, writes *pinnedUnsavedWrites) {
-	q.memory.Add(user, -q.pinnedStateBytes)
+// remove releases what add has counted for a read. mu must be held.
+func (q *queryPool) remove(one *query) {
+	delete(q.open, one)
+	q.memory.Add(one.call.user(), -q.pinnedStateBytes)
+	q.releaseWrites(one)
+}
+
+// releaseWrites ends the use of one.writes by this read. mu must be held.
+func (q *queryPool) releaseWrites(one *query) {
+	user, writes := one.call.user(), one.writes
 	if writes.readCount--; writes.readCount == 0 {
 		q.memory.Add(user, -writes.bytes)
 		q.pinned[user] = slices.DeleteFunc(q.pinned[user], func(w *pinnedUnsavedWrites) bool { return w == writes })
@@ -209,8 +228,10 @@ func (q *queryPool) releaseMemory(user string, writes *pinnedUnsavedWrites) {
 // refuses the call if the user has no room in the pool.
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	began, snapshot, savedBefore := s.now(), a.Snapshot, s.queries.savedBytes.Load()
-	run := func(unsaved state.Unsaved) {
+	one := &query{call: c, admin: s.isAdmin(c.user())}
+	one.run = func(unsaved state.Unsaved) {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
+		reader.isEvicted = one.evicted.Load
 		reader.pinsTooMuch = func() bool { return s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax }
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
@@ -222,17 +243,16 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 		reply.Result = result
 		c.done(reply, nil)
 	}
-	user := c.user()
 	footprint, _ := c.footprintAndPayload()
 	state.PrepareQuery(snapshot, footprint)
-	refuse := func() {
+	one.refuse = func(reason error) {
 		snapshot.Close()
-		c.refuse(replica.ErrTooManyReads)
+		c.refuse(reason)
 	}
-	if !s.queries.add(user, s.isAdmin(user), a.Unsaved, footprint, run, refuse) {
-		refuse()
+	if !s.queries.add(one, a.Unsaved) {
+		one.refuse(replica.ErrTooManyReads)
 	}
-	s.scheduler.throttle.Charge(user, s.now()-began)
+	s.scheduler.throttle.Charge(c.user(), s.now()-began)
 }
 
 func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
@@ -267,11 +287,12 @@ func (s semaphore) release() {
 }
 
 // yieldingReader reads a state. It regularly yields to other goroutines, sleeps if its user is throttled, and stops if
-// the client is no longer waiting or the state keeps too much disk space.
+// the client is no longer waiting, or the read keeps too much disk space or memory.
 type yieldingReader struct {
 	storage.Snapshot
 	call        *call
 	pinsTooMuch func() bool // see pinnedDiskBytesMax; may be nil
+	isEvicted   func() bool // see queryPool.evict; may be nil
 	throttle    *throttle
 	processors  semaphore     // see throttle.readProcessors
 	gosched     func()        // runtime.Gosched, except in tests
@@ -320,6 +341,8 @@ func (r *yieldingReader) yield() error {
 		return errClientNotReading
 	case r.pinsTooMuch != nil && r.pinsTooMuch():
 		return errReadTooSlow
+	case r.isEvicted != nil && r.isEvicted():
+		return errEvicted
 	case time.Since(r.resumedAt) < r.timeSlice:
 		return nil
 	}
@@ -390,6 +413,8 @@ func queryError(err error, c *call) error {
 		return c.abortReason()
 	case errors.Is(err, errReadTooSlow):
 		return errReadTooSlow
+	case errors.Is(err, errEvicted):
+		return errEvicted
 	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -35,7 +36,15 @@ func init() {
 		flood{conns: 80, run: (*attacker).pingBytewise}.atFirst().during(26*time.Second, time.Hour),
 		stalledChains.atFirst().during(32*time.Second, time.Hour),
 	)
+	lateLoad := append(load[:3:3],
+		flood{conns: 1, depth: 64, request: longKeyReads.request}.atFirst().after(3*time.Second),
+		longKeepAlives.atOthers().after(2*time.Second), unread.atFirst().after(6*time.Second),
+		flood{conns: 80, run: (*attacker).pingBytewise}.atFirst().after(6*time.Second),
+		stalledChains.atFirst().after(10*time.Second), flood{conns: 2, run: (*attacker).holdSessions}.atSecond(),
+		flood{conns: 1, depth: 1000, request: largeTokens.request}.atFirst(),
+	)
 	attacks = append(attacks,
+		attack{"sparse-unsaved", spreadUnsavedKeys, lateLoad},
 		attack{"sparse-payloads", spreadPayloads, moreLoad}, // it takes the most memory with -alone
 		attack{"sparse-reads", spread(waits), load},
 		attack{oneDown + "sparse-puts", spread(puts), load},
@@ -55,6 +64,15 @@ func (f flood) atOthers() flood {
 		}
 		a.runOnce(f, addr)
 	}}
+}
+
+// after returns a flood that begins this long after the preparation has ended.
+func (f flood) after(delay time.Duration) flood {
+	wait := sync.OnceFunc(func() { time.Sleep(delay) })
+	delayed := f.during(0, time.Hour)
+	run := delayed.run
+	delayed.run = func(a *attacker, addr string) { wait(); run(a, addr) }
+	return delayed
 }
 
 // keyHolder returns a request that makes a replica keep two keys, of which a is the lower one.
@@ -124,4 +142,60 @@ func spreadPayloads(c *rawConn) {
 		leave(wire.ClientRequest{Kind: wire.RequestWatch, Token: fullWindow.Token, Payload: wire.AppendWatchRequest(nil, &poll)},
 			pings(1408, 20), pings(1792, 16), pings(3456, 6))
 	}
+}
+
+// spreadUnsavedKeys queues 16 long reads, each of which keeps 1,500 unsaved keys that are alone in their pages.
+func spreadUnsavedKeys(c *rawConn) {
+	const pageBytes, keysPerRead = 8192, 30
+	putLargeValue(c)
+	reader := blockLongReads(c)
+	for n, size := range []int{112, 128, 144, 160, 176, 192, 208, 224, 240, 256, 288, 320, 352, 384, 416, 448} {
+		prefix, count := fmt.Sprintf("a/u%02d", n), min(1560, 500_000/size/60*60)
+		key := func(i int) string { return fmt.Sprintf("%s%04d", prefix, i) + strings.Repeat("x", size-11) }
+		compare := func(i int) []wire.Compare {
+			return []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal, Key: []byte(key(i))}}
+		}
+		garbage := slices.Repeat(compare(9999), pageBytes/size-3)
+		for first := 0; first < count; first += keysPerRead { // the puts reuse the keys that these reads have cached
+			op := wire.Op{Kind: wire.OpTxn}
+			for i := range keysPerRead {
+				op.Compares = slices.Concat(op.Compares, compare(first+i), garbage)
+			}
+			mustDo(c, read(wire.Stale, op))
+		}
+		mustDo(c, command(txn(count, func(i int) wire.Op { return put(key(i), 0) })))
+		list := wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(prefix + "~"), Limit: 1}
+		orExit(0, reader.send(read(wire.Stale, list)))
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// blockLongReads fills the user's share of running long reads with scans of a snapshot, which must skip many newer
+// versions. It returns their connection.
+func blockLongReads(c *rawConn) *rawConn {
+	overwrite := command(txn(64, func(i int) wire.Op {
+		return put(fmt.Sprintf("a/d/%02d%s", i, randomValue()[i:][:1000]), 1900)
+	}))
+	mustDo(c, overwrite)
+	scans := txn(wire.RangesMax, func(int) wire.Op {
+		return wire.Op{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount}
+	})
+	scans.Compares = slices.Repeat(countAndPut("", 0).Compares[:1], wire.RangesMax)
+	slow := read(wire.SnapshotConsistency, scans)
+	slow.Token = orExit(c.call(snapshotRequest(time.Hour)))
+	var running sync.WaitGroup
+	for _, addr := range c.profile.Endpoints[:3] {
+		running.Go(func() {
+			writer := orExit(dialRaw(c.profile, addr, attackerIP))
+			defer writer.close()
+			for range 260 { // many more versions would end the snapshot
+				mustDo(writer, overwrite)
+				_ = writer.do(snapshotRequest(time.Millisecond)) // it causes a save, unless the user has too many
+			}
+		})
+	}
+	running.Wait()
+	reader := orExit(dialRaw(c.profile, c.addr, attackerIP))
+	orExit(0, reader.send(slices.Repeat([]wire.ClientRequest{slow}, 6)...))
+	return reader
 }
