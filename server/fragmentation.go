@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Go does not move objects, and only reuses a page of its heap for objects of the same size. So a user can make each
@@ -84,7 +85,9 @@ func (c *callTable) evictOlderThan(at time.Duration, keptBytes int, isAdmin func
 	for _, one := range old {
 		a := account{one.user(), one.poll != nil}
 		isOldest := pinned[a] == 0
-		pinned[a] += one.pinnedBytesMax()
+		if pinned[a] <= keptBytes { // the estimate can be slow
+			pinned[a] += one.pinnedBytesMax()
+		}
 		one.evicted = !isOldest && pinned[a] > keptBytes
 	}
 }
@@ -96,7 +99,7 @@ func (c *call) pinnedBytesMax() int {
 		r := &c.poll.Request
 		// The bounds and the token are also in the payload, and the index has a prefix.
 		return bytes + heapPageBytes + spanBytesMax(len(r.From)) + spanBytesMax(len(r.End)) + spanBytesMax(len(r.Token)) +
-			spanBytesMax(len(r.From)+len(r.End)+len(r.Token))
+			spanBytesMax(len(r.From)+len(r.End)+len(r.Token)) + decodedTokenBytesMax(r.Token)
 	}
 	footprint, payload := cmp.Or(c.confirmsFor, c).footprintAndPayload()
 	for i := range footprint {
@@ -105,6 +108,20 @@ func (c *call) pinnedBytesMax() int {
 		}
 	}
 	return bytes + spanBytesMax(len(payload))
+}
+
+// decodedTokenBytesMax is like pinnedBytesMax for the objects whose number and sizes a watch token determines.
+func decodedTokenBytesMax(encoded []byte) int {
+	const runBytes = 16
+	token, err := wire.DecodeWatchToken(encoded)
+	if err != nil {
+		return 0 // a new watch has no token
+	}
+	bytes := spanBytesMax(len(token.Cursor))
+	for _, column := range token.Delivered.Columns {
+		bytes += spanBytesMax(cap(column.Above) * runBytes)
+	}
+	return bytes
 }
 
 // unsavedBytesMax is like pinnedBytesMax for unsaved writes, whose keys and values are separate objects.

@@ -182,3 +182,16 @@ func TestKeptCallsPinLittleMemory(t *testing.T) {
 		require.False(t, calls.open[0].evicted, "the oldest call must make progress")
 	}
 }
+
+func TestColumnsOfAWatchTokenCountAsPages(t *testing.T) {
+	token := wire.WatchToken{Delivered: wire.InstanceSet{Epoch: 1}}
+	pinnedBytes := func() int {
+		return (&call{poll: &replica.Poll{Request: wire.WatchRequest{Token: wire.AppendWatchToken(nil, &token)}}}).pinnedBytesMax()
+	}
+	before := pinnedBytes()
+	for id := range epaxos.ReplicaID(7) {
+		column := wire.InstanceColumn{Replica: id + 1, Above: []wire.InstanceRun{{First: 5, Last: 5}}}
+		token.Delivered.Columns = append(token.Delivered.Columns, column)
+	}
+	require.Equal(t, before+7*heapPageBytes, pinnedBytes())
+}
