@@ -124,11 +124,7 @@ func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, ke
 		return false
 	}
 	e.resultBytes += size + wire.PairOverhead
-	if len(e.copyBuffer)+size > cap(e.copyBuffer) {
-		e.copyBuffer = make([]byte, 0, max(size, copyBufferBytes))
-	}
-	e.copyBuffer = append(append(e.copyBuffer, key...), value...)
-	both := e.copyBuffer[len(e.copyBuffer)-size:]
+	both := e.copyToBuffer(key, value)
 	pair := wire.Pair{Key: both[:len(key):len(key)], Version: rec.version}
 	if value != nil {
 		pair.Value = both[len(key):]
@@ -139,6 +135,16 @@ func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, ke
 	}
 	result.Pairs = append(result.Pairs, pair)
 	return true
+}
+
+// copyToBuffer returns a copy of a key that is followed by a value. It is never nil.
+func (e *executor) copyToBuffer(key string, value []byte) []byte {
+	size := len(key) + len(value)
+	if e.copyBuffer == nil || len(e.copyBuffer)+size > cap(e.copyBuffer) {
+		e.copyBuffer = make([]byte, 0, max(size, copyBufferBytes))
+	}
+	e.copyBuffer = append(append(e.copyBuffer, key...), value...)
+	return e.copyBuffer[len(e.copyBuffer)-size:]
 }
 
 // deleteRange deletes as many keys as possible within the limits.

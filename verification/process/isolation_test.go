@@ -119,6 +119,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"down-sparse-puts":      {seconds: 40},
 	"sparse-payloads":       {seconds: 38},
 	"sparse-reads":          {seconds: 40},
+	"sparse-results":        {seconds: 30},
 	"sparse-unsaved":        {seconds: 30},
 	"spanning-table":        {seconds: 300},
 	"timeout-bursts":        {seconds: 15},

@@ -44,6 +44,7 @@ func init() {
 		flood{conns: 1, depth: 1000, request: largeTokens.request}.atFirst(),
 	)
 	attacks = append(attacks,
+		attack{"sparse-results", spreadResults, lateLoad},
 		attack{"sparse-unsaved", spreadUnsavedKeys, lateLoad},
 		attack{"sparse-payloads", spreadPayloads, moreLoad}, // it takes the most memory with -alone
 		attack{"sparse-reads", spread(waits), load},
@@ -170,19 +171,47 @@ func spreadUnsavedKeys(c *rawConn) {
 	}
 }
 
-// blockLongReads fills the user's share of running long reads with scans of a snapshot, which must skip many newer
-// versions. It returns their connection.
+// blockLongReads fills the user's share of running long reads, and returns their connection.
 func blockLongReads(c *rawConn) *rawConn {
+	scans := wire.Op{Kind: wire.OpTxn, Then: slowSnapshotScans}
+	scans.Compares = slices.Repeat(countAndPut("", 0).Compares[:1], wire.RangesMax)
+	slow := read(wire.SnapshotConsistency, scans)
+	slow.Token = takeSlowSnapshot(c)
+	reader := orExit(dialRaw(c.profile, c.addr, attackerIP))
+	orExit(0, reader.send(slices.Repeat([]wire.ClientRequest{slow}, 6)...))
+	return reader
+}
+
+// spreadResults starts six reads that get one key thousands of times, and then scan slowly. Each get has its own copy
+// of the value, between garbage copies of the key, which has the same size class.
+func spreadResults(c *rawConn) {
+	putLargeValue(c)
+	var gets [][]wire.Op
+	for _, size := range []int{288, 320, 352, 384, 416, 448} {
+		key, valueBytes := "a/r"+strings.Repeat("x", size-33), size-28
+		mustDo(c, command(put(key, valueBytes)))
+		gets = append(gets, slices.Repeat([]wire.Op{get(key)}, min(wire.OpsMax-wire.RangesMax, wire.ReadResultMax/valueBytes)))
+	}
+	token := takeSlowSnapshot(c)
+	for _, ops := range gets {
+		slow := read(wire.SnapshotConsistency, wire.Op{Kind: wire.OpTxn, Then: slices.Concat(ops, slowSnapshotScans)})
+		slow.Token = token
+		orExit(0, orExit(dialRaw(c.profile, c.addr, attackerIP)).send(slow))
+		time.Sleep(400 * time.Millisecond)
+	}
+}
+
+var slowSnapshotScans = slices.Repeat([]wire.Op{
+	{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount},
+}, wire.RangesMax)
+
+// takeSlowSnapshot returns the token of a snapshot in which slowSnapshotScans must skip many newer versions.
+func takeSlowSnapshot(c *rawConn) []byte {
 	overwrite := command(txn(64, func(i int) wire.Op {
 		return put(fmt.Sprintf("a/d/%02d%s", i, randomValue()[i:][:1000]), 1900)
 	}))
 	mustDo(c, overwrite)
-	scans := txn(wire.RangesMax, func(int) wire.Op {
-		return wire.Op{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount}
-	})
-	scans.Compares = slices.Repeat(countAndPut("", 0).Compares[:1], wire.RangesMax)
-	slow := read(wire.SnapshotConsistency, scans)
-	slow.Token = orExit(c.call(snapshotRequest(time.Hour)))
+	token := orExit(c.call(snapshotRequest(time.Hour)))
 	var running sync.WaitGroup
 	for _, addr := range c.profile.Endpoints[:3] {
 		running.Go(func() {
@@ -195,7 +224,5 @@ func blockLongReads(c *rawConn) *rawConn {
 		})
 	}
 	running.Wait()
-	reader := orExit(dialRaw(c.profile, c.addr, attackerIP))
-	orExit(0, reader.send(slices.Repeat([]wire.ClientRequest{slow}, 6)...))
-	return reader
+	return token
 }
