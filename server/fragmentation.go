@@ -151,18 +151,27 @@ func spanBytesMax(size int) int {
 
 // evict ends long reads of restricted users, whether they wait or run. Each user keeps the oldest ones that fit into
 // keptBytes. These release the unsaved writes that they do not need.
+//
+// We cannot count what the state machine and the store allocate for a running read. So it also ends if it was already
+// running at the last call, which has evidently not released enough.
 func (q *queryPool) evict(keptBytes int) {
 	q.mu.Lock()
 	pinned := map[string]int{}
 	byArrival := func(a, b *query) int { return cmp.Compare(a.call.id, b.call.id) }
 	for _, one := range slices.SortedFunc(maps.Keys(q.open), byArrival) {
 		user, bytes := one.call.user(), preparedScanBytesMax
+		isRestricted := !one.admin && user != ""
+		if isRestricted && one.wasRunning {
+			one.evicted.Store(true)
+			continue
+		}
+		one.wasRunning = one.isRunning
 		if pinned[user]+bytes <= keptBytes {
 			q.narrowWrites(one)
 			bytes += one.call.pinnedBytesMax() + unsavedBytesMax(one.writes.unsaved)
 		}
 		if pinned[user]+bytes > keptBytes {
-			one.evicted.Store(!one.admin && user != "")
+			one.evicted.Store(isRestricted)
 			bytes = keptBytes / oversizedQueriesMax
 		}
 		pinned[user] += bytes
@@ -182,8 +191,8 @@ func (q *queryPool) evict(keptBytes int) {
 	}
 }
 
-// narrowWrites makes a read keep only the unsaved writes that it needs. This also frees the others if it runs, because
-// state.Query does not keep them. mu must be held.
+// narrowWrites makes a read keep only the unsaved writes that it needs. A running read releases the others when it
+// calls state.Query. mu must be held.
 func (q *queryPool) narrowWrites(one *query) {
 	narrowed := one.narrow(one.writes.unsaved)
 	if len(narrowed) == len(one.writes.unsaved) {

@@ -146,6 +146,9 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		time.Sleep(time.Second)
 		runtime.GC()
 		require.NotNil(t, value.Value())
+		s.queries.mu.Lock()
+		ranAtFirst := map[string]int{"light": s.queries.running.Held("light"), "many": s.queries.running.Held("many")}
+		s.queries.mu.Unlock()
 		s.inbox.runOnLoop(func() {
 			s.config.MemoryBytes = 256 << 20
 			s.defragment(s.now())
@@ -156,6 +159,13 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		assert.Equal(t, map[string]int{"heavy": 2, "many": 5}, evicted, "violation of boundedness: long reads")
 		mu.Unlock()
 		assert.Nil(t, value.Value(), "violation of boundedness: reads keep the writes of another user")
+
+		s.inbox.runOnLoop(func() { s.defragment(s.now()) })
+		time.Sleep(time.Second)
+		mu.Lock()
+		want := map[string]int{"heavy": 2, "light": ranAtFirst["light"], "many": 5 + ranAtFirst["many"]}
+		assert.Equal(t, want, evicted, "violation of boundedness: reads that run during two defragmentations")
+		mu.Unlock()
 
 		hasEnded.Store(true)
 		time.Sleep(time.Minute)

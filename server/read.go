@@ -121,8 +121,12 @@ type query struct {
 	run    func(state.Unsaved) // it must end soon after evicted is set
 	refuse func(error)         // called instead of run if the read is evicted while it waits
 
-	writes  *pinnedUnsavedWrites // guarded by queryPool.mu
 	evicted atomic.Bool
+
+	// queryPool.mu guards these.
+	writes     *pinnedUnsavedWrites
+	isRunning  bool
+	wasRunning bool // isRunning at the last call of queryPool.evict
 }
 
 func newQueryPool(bytes int) *queryPool {
@@ -186,6 +190,7 @@ func (q *queryPool) startWaiting() {
 			return
 		}
 		q.running.Add(next.call.user(), 1)
+		next.isRunning = true
 		go q.run(next)
 	}
 }
@@ -231,8 +236,15 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	one := &query{call: c, admin: s.isAdmin(c.user())}
 	one.run = func(unsaved state.Unsaved) {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
-		reader.isEvicted = one.evicted.Load
-		reader.pinsTooMuch = func() bool { return s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax }
+		reader.checkLimits = func() error {
+			switch {
+			case s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
+				return errReadTooSlow
+			case one.evicted.Load():
+				return errEvicted
+			}
+			return nil
+		}
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		reader.finish()
@@ -291,8 +303,7 @@ func (s semaphore) release() {
 type yieldingReader struct {
 	storage.Snapshot
 	call        *call
-	pinsTooMuch func() bool // see pinnedDiskBytesMax; may be nil
-	isEvicted   func() bool // see queryPool.evict; may be nil
+	checkLimits func() error // fails if the read keeps too much
 	throttle    *throttle
 	processors  semaphore     // see throttle.readProcessors
 	gosched     func()        // runtime.Gosched, except in tests
@@ -306,6 +317,7 @@ type yieldingReader struct {
 func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldingReader {
 	r := &yieldingReader{
 		Snapshot: snapshot, call: c, throttle: t, processors: t.readProcessors(c.user()), gosched: runtime.Gosched,
+		checkLimits: func() error { return nil },
 	}
 	r.processors.acquire()
 	r.resumedAt = time.Now()
@@ -336,14 +348,13 @@ func (r *yieldingReader) beginKey() error {
 
 // yield lets other goroutines run if the time slice has ended. It fails if the read must end.
 func (r *yieldingReader) yield() error {
-	switch {
-	case r.call.abandoned():
+	if r.call.abandoned() {
 		return errClientNotReading
-	case r.pinsTooMuch != nil && r.pinsTooMuch():
-		return errReadTooSlow
-	case r.isEvicted != nil && r.isEvicted():
-		return errEvicted
-	case time.Since(r.resumedAt) < r.timeSlice:
+	}
+	if err := r.checkLimits(); err != nil {
+		return err
+	}
+	if time.Since(r.resumedAt) < r.timeSlice {
 		return nil
 	}
 	r.releaseAndPace(time.Millisecond) // shorter sleeps are not exact

@@ -44,6 +44,7 @@ func init() {
 		flood{conns: 1, depth: 1000, request: largeTokens.request}.atFirst(),
 	)
 	attacks = append(attacks,
+		attack{"sparse-gaps", spreadGaps, lateLoad},
 		attack{"sparse-results", spreadResults, lateLoad},
 		attack{"sparse-unsaved", spreadUnsavedKeys, lateLoad},
 		attack{"sparse-payloads", spreadPayloads, moreLoad}, // it takes the most memory with -alone
@@ -196,6 +197,30 @@ func spreadResults(c *rawConn) {
 	for _, ops := range gets {
 		slow := read(wire.SnapshotConsistency, wire.Op{Kind: wire.OpTxn, Then: slices.Concat(ops, slowSnapshotScans)})
 		slow.Token = token
+		orExit(0, orExit(dialRaw(c.profile, c.addr, attackerIP)).send(slow))
+		time.Sleep(400 * time.Millisecond)
+	}
+}
+
+// spreadGaps starts six reads that find thousands of runs of newer keys, and then scan slowly. The store remembers each
+// run in a tree, whose updates leave garbage between its nodes.
+func spreadGaps(c *rawConn) {
+	const batches, keysPerBatch = 80, 100
+	putKeys := func(suffix string) {
+		for n := range batches {
+			mustDo(c, command(txn(keysPerBatch, func(i int) wire.Op {
+				return put(fmt.Sprintf("a/g/%0180d%s", n*keysPerBatch+i, suffix), 0)
+			})))
+		}
+	}
+	putLargeValue(c)
+	putKeys("")
+	count := wire.Op{Kind: wire.OpRange, Key: []byte("a/g/"), End: []byte("a/g0"), Options: wire.RangeCount}
+	slow := read(wire.SnapshotConsistency, wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{count}, slowSnapshotScans[1:]...)})
+	slow.Token = takeSlowSnapshot(c)
+	putKeys(strings.Repeat("x", 3850))
+	time.Sleep(time.Second) // until the keys are saved
+	for range 6 {
 		orExit(0, orExit(dialRaw(c.profile, c.addr, attackerIP)).send(slow))
 		time.Sleep(400 * time.Millisecond)
 	}
