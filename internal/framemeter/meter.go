@@ -90,6 +90,7 @@ type Meter struct {
 	refused        bool  // whether limit has returned false
 	readOffset     int64 // how much of the stream was read
 	highestOffset  int64 // the end of the highest frame
+	oldOffset      int64 // highestOffset at the last call of AgeFrames
 	runs           []run // the unread short frames, in the order of their arrival
 	count, bytes   int   // their number and memory
 	peakCount      int
@@ -205,6 +206,20 @@ func (m *Meter) AwaitAck(done <-chan struct{}) bool {
 	case <-done:
 		return false
 	}
+}
+
+// AgeFrames estimates the number of stream frames, in both directions, that quic-go has kept since the previous call.
+func (m *Meter) AgeFrames() (oldCount int) {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if unread := m.oldOffset - m.readOffset; unread > 0 {
+		oldCount = m.count + int(unread/longFrameMin)
+	}
+	m.oldOffset = m.highestOffset
+	return oldCount + m.sent.ageFrames()
 }
 
 // Reader returns a reader for the stream of the connection. Frames count until they are read through it.
@@ -346,6 +361,9 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 			m.tooLarge = true
 		}
 		m.numberTooHigh = m.numberTooHigh || e.Header.PacketNumber > packetNumberMax
+		if e.Header.PacketType == qlog.PacketType1RTT && slices.ContainsFunc(e.Frames, isCrypto) {
+			m.cryptoCount += cryptoFramesMax // a client has nothing more to say to TLS (RFC 9001, sections 4.4 and 6)
+		}
 		cost, ok := m.noteFrames(e.Frames)
 		return packetWork + cost, ok
 	case qlog.KeyUpdated:
@@ -376,6 +394,11 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 		m.checkLimit()
 	}
 	return 0, true
+}
+
+func isCrypto(frame qlog.Frame) bool {
+	_, ok := frame.Frame.(*qlog.CryptoFrame)
+	return ok
 }
 
 // RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection,

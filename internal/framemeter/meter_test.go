@@ -80,8 +80,11 @@ func TestCryptoFramesAreLimited(t *testing.T) {
 				Header: qlog.PacketHeader{PacketType: kind},
 				Frames: slices.Repeat([]qlog.Frame{{Frame: &qlog.CryptoFrame{Offset: 1, Length: 1}}}, cryptoFramesMax),
 			}
-			m.RecordEvent(packet)
-			require.Zero(t, time.Since(began))
+			if kind == qlog.PacketTypeInitial {
+				m.RecordEvent(packet)
+				require.Zero(t, time.Since(began))
+			}
+			packet.Frames = packet.Frames[:1]
 			m.RecordEvent(packet)
 			require.Equal(t, delay, time.Since(began))
 			m.SetLimit(func(bytes int) bool { return bytes < 1<<29 })
@@ -312,4 +315,19 @@ func TestPacketNumbersAreLimited(t *testing.T) {
 		m.RecordEvent(qlog.PacketReceived{Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: number}})
 	}
 	require.Equal(t, Abusive, *held, "violation of progress: the client can go on until quic-go panics")
+}
+
+func TestOnlyFramesThatStayAreOld(t *testing.T) {
+	m, _ := limitedMeter()
+	receive(m, 0, 5, 1)
+	receive(m, 5, 20, longFrameMin)
+	send(m, 0, 100)
+	require.Zero(t, m.AgeFrames())
+	require.Equal(t, 125, m.AgeFrames())
+
+	receive(m, m.highestOffset, 5, 1)
+	m.noteRead(5 + 20*longFrameMin)
+	send(m, 100, 7)
+	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: 1, Largest: 1}}})
+	require.Zero(t, m.AgeFrames())
 }

@@ -54,6 +54,7 @@ type sentPacket struct {
 	// A timeout gives up the oldest packets without an event, except for MTU probes and those that elicit no ACK. An
 	// ACK frame for a packet that was given up starts no loss detection, so it does not show that these are gone.
 	survivesTimeouts bool
+	isOld            bool // whether ageFrames has seen it
 }
 
 func (s *sentHistory) noteSent(e *qlog.PacketSent, now time.Duration) {
@@ -153,6 +154,17 @@ func (s *sentHistory) spanUpTo(number qlog.PacketNumber) int {
 
 func (s *sentHistory) isOverdue(now time.Duration) bool {
 	return len(s.packets) > 0 && now-s.packets[0].sentAt > packetAgeMax
+}
+
+// ageFrames returns the frames that were already in flight at the previous call, and those that are lost.
+func (s *sentHistory) ageFrames() (oldCount int) {
+	for i := range s.packets {
+		if s.packets[i].isOld {
+			oldCount += int(s.packets[i].frames)
+		}
+		s.packets[i].isOld = true
+	}
+	return oldCount + s.lostFrames
 }
 
 // hasLittleData reports whether little data waits for its acknowledgement.

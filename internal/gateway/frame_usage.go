@@ -21,6 +21,9 @@ const writePartBytes = 32 << 10
 // wait, and a shortage of memory can put thousands above the limit.
 const evictionsMax = 16
 
+// oldFrameBytes is what a frame counts in evictOldFrames. It consists of several objects, each of which can keep a page.
+const oldFrameBytes = 32 << 10
+
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
 // far below the limit. We cannot prevent the other frames, so at the limit we close a connection: the largest one
 // of the user who has the most. A client can delay the end of this connection. Meanwhile, it counts for a separate
@@ -62,6 +65,26 @@ func (c *conn) limitFrames(bytes int) bool {
 			"more than those of any other user: send less", worst.user.name, f.byUser[worst.user]))
 	}
 	return !c.evicted
+}
+
+// evictOldFrames closes connections whose frames have outlasted a defragmentation (rule U23). Each restricted user keeps
+// those with the fewest, within Config.QUICFrameBytesMax.
+func (g *Gateway) evictOldFrames(conns []*conn) {
+	oldCounts := map[*conn]int{}
+	for _, c := range conns { // before the lock, which a meter takes while it holds its own
+		if count := framemeter.Of(c.quic).AgeFrames(); count > 0 && !g.config.IsAdmin(c.user.name) {
+			oldCounts[c] = count
+		}
+	}
+	conns = slices.SortedFunc(maps.Keys(oldCounts), func(a, b *conn) int { return oldCounts[a] - oldCounts[b] })
+	f, byUser := &g.frameUsage, map[*user]int{}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, c := range conns {
+		if byUser[c.user] += oldCounts[c]; byUser[c.user] > g.config.QUICFrameBytesMax/oldFrameBytes && !c.evicted {
+			f.evict(c, "the replica needs the memory of packets that have long been unread or unacknowledged: connect again")
+		}
+	}
 }
 
 // releaseFrames stops counting a connection that has ended.

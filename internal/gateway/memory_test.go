@@ -224,3 +224,34 @@ func TestLossDoesNotDisconnectAClient(t *testing.T) {
 		}
 	})
 }
+
+// Rule U23.
+func TestDefragmentClosesConnectionsWithManyOldFrames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		blocked := make(chan struct{})
+		defer close(blocked)
+		r := newFixture(t, gateway.Config{
+			QUICFrameBytesMax: 1 << 20, // 32 old frames
+			Status:            func() []byte { <-blocked; return nil },
+			IsAdmin:           func(user string) bool { return user == "admin" },
+		})
+		leaveUnread := func(user string, frames uint64) *rawClient {
+			c := r.asUser(user).handshake()
+			for id := range 1 + frames { // the first one blocks the reader
+				c.sendRequest(wire.ClientRequest{ID: 1 + id, Kind: wire.RequestStatus})
+				time.Sleep(10 * ms)
+			}
+			return c
+		}
+		largest := leaveUnread("greedy", 25)
+		kept := []*rawClient{leaveUnread("greedy", 15), leaveUnread("modest", 25), leaveUnread("admin", 100)}
+		for _, isClosed := range []bool{false, true} {
+			r.gateway.Defragment()
+			time.Sleep(time.Second)
+			require.Equal(t, isClosed, largest.conn.Context().Err() != nil, "violation of boundedness: old frames")
+		}
+		for _, c := range kept {
+			require.NoError(t, c.conn.Context().Err())
+		}
+	})
+}

@@ -80,6 +80,7 @@ func (c *conn) enqueueFrame(o outgoingFrame) {
 }
 
 // Defragment combines the small responses that clients have not read into large objects (rule U23).
+// It also closes the connections of restricted users who have kept many QUIC frames since the previous call.
 func (g *Gateway) Defragment() {
 	g.mu.Lock()
 	conns := g.connList()
@@ -87,6 +88,7 @@ func (g *Gateway) Defragment() {
 	for _, c := range conns {
 		c.packOutbox()
 	}
+	g.evictOldFrames(conns)
 }
 
 func (c *conn) packOutbox() {

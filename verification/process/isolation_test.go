@@ -117,6 +117,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"silent-sessions":       {memoryMiB: 1024},
 	"slow-folders":          {thousandsListed: 15},
 	"down-sparse-puts":      {seconds: 40},
+	"sparse-frames":         {seconds: 30},
 	"sparse-gaps":           {seconds: 30},
 	"sparse-payloads":       {seconds: 38},
 	"sparse-reads":          {seconds: 40},

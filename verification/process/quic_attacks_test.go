@@ -25,6 +25,7 @@ const (
 	paddingFrame       = 0x00
 	pingFrame          = 0x01
 	ackFrame           = 0x02
+	streamFrame        = 0x0e // with an offset and a length
 	retireIDFrame      = 0x19
 	pathChallengeFrame = 0x1a
 	pathResponseFrame  = 0x1b

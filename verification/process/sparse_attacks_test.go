@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quic-go/quic-go/quicvarint"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -44,6 +46,7 @@ func init() {
 		flood{conns: 1, depth: 1000, request: largeTokens.request}.atFirst(),
 	)
 	attacks = append(attacks,
+		attack{"sparse-frames", spreadFrames, lateLoad},
 		attack{"sparse-gaps", spreadGaps, lateLoad},
 		attack{"sparse-results", spreadResults, lateLoad},
 		attack{"sparse-unsaved", spreadUnsavedKeys, lateLoad},
@@ -250,4 +253,43 @@ func takeSlowSnapshot(c *rawConn) []byte {
 	}
 	running.Wait()
 	return token
+}
+
+// spreadFrames leaves short QUIC frames behind a hole in their streams. Repetitions of what the replica has already read
+// fill the rest of their pages with garbage.
+func spreadFrames(first *rawConn) {
+	const pageBytes, packetBytes, connsPerSize, framesPerConn = 8192, 1200, 10, 500
+	putLargeValue(first)
+	for range 5 { // a larger heap lets the collector allow more garbage
+		mustDo(first, largeTxns.request(first))
+	}
+	a := attacker{profile: *first.profile}
+	for _, size := range []int{80, 96, 112, 127} {
+		frameAt := func(offset int) []byte {
+			header := quicvarint.Append(quicvarint.Append([]byte{streamFrame, 0}, uint64(offset)), uint64(size))
+			return append(header, make([]byte, size)...)
+		}
+		perPacket := packetBytes / len(frameAt(0))
+		garbage := slices.Repeat(frameAt(0), perPacket)
+		for range connsPerSize {
+			c := a.dialTapped(first.addr, 0)
+			orExit(0, (&rawConn{stream: c.stream}).send(wire.ClientRequest{Kind: wire.RequestPing, Payload: make([]byte, size)}))
+			time.Sleep(100 * time.Millisecond)
+			c.muted.Store(true)
+			for n := range framesPerConn {
+				c.sendFrames(frameAt(1000 + n*size)...)
+				for range pageBytes / size / perPacket {
+					c.sendFrames(garbage...)
+				}
+				if n%2 == 0 {
+					time.Sleep(time.Millisecond)
+				}
+			}
+			go func() {
+				for range time.Tick(time.Second) {
+					c.sendFrames(pingFrame)
+				}
+			}()
+		}
+	}
 }
