@@ -25,6 +25,8 @@ const (
 // voter that is down or stuck, which must then catch up by a state transfer. The next Tick proposes this renewal.
 func (n *Node) Defragment() {
 	n.state.Defragment()
+	n.sessions.Defragment()
+	n.timers.Defragment()
 	if n.core != nil {
 		n.epaxos.Defragment()
 		n.isFragmented = true

@@ -369,12 +369,14 @@ func (s *State) evictAbove(bytes int) {
 // called during a command.
 func (s *State) Defragment() {
 	s.evictAbove(0)
-	holders := make([]*string, 0, len(s.windows))
+	block, texts := make([]recordWindow, 0, len(s.windows)), make([]*string, 0, 2*len(s.windows))
 	//lint:ordered only the addresses of the copies depend on the order
-	for _, w := range s.windows {
-		holders = append(holders, &w.session.Holder)
+	for id, old := range s.windows {
+		block = append(block, *old)
+		w := &block[len(block)-1]
+		s.windows[id], texts = w, append(texts, &w.session.Holder, &w.session.User)
 	}
-	packStrings(holders)
+	packStrings(texts)
 }
 
 // packStrings replaces strings by copies that share one allocation.

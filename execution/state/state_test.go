@@ -514,7 +514,9 @@ func TestDefragmentKeepsTheHoldersOfSessions(t *testing.T) {
 		w := &recordWindow{}
 		w.session.Holder, s.windows[epaxos.SessionID{byte(i)}] = holder, w
 	}
+	first := s.windows[epaxos.SessionID{}]
 	s.Defragment()
+	require.NotSame(t, first, s.windows[epaxos.SessionID{}])
 	for i, holder := range holders {
 		packed := s.windows[epaxos.SessionID{byte(i)}].session.Holder
 		require.Equal(t, holder, packed)

@@ -85,3 +85,23 @@ func (t *sessionTimer) unschedule() {
 		heap.Remove(t.queue, t.position)
 	}
 }
+
+// Defragment moves the timers into large objects, because each could keep a page of the heap (rule U23).
+func (t *Tracker) Defragment() {
+	for _, u := range t.expiries {
+		for _, q := range [...]*expiryQueue{&u.small, &u.large} {
+			block := make([]sessionTimer, len(q.timers))
+			for i, old := range q.timers {
+				block[i] = *old
+				block[i].user, q.timers[i], t.open[old.id] = u.user, &block[i], &block[i]
+			}
+		}
+		for _, proposed := range [...][]*sessionTimer{u.small.proposed, u.large.proposed} {
+			for i, old := range proposed {
+				if old.queue != nil {
+					proposed[i] = t.open[old.id]
+				}
+			}
+		}
+	}
+}

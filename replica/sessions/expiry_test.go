@@ -44,6 +44,10 @@ func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 	}
 	require.Equal(t, want[:perScan], scanAt(2*time.Second))
 	require.Empty(t, scanAt(3*time.Second), "violation of boundedness: the first ones are still in flight")
+	before := tracker.open[want[0]]
+	tracker.Defragment() // the proposals in flight must follow their timers
+	require.NotSame(t, before, tracker.open[want[0]])
+	require.Equal(t, *before, *tracker.open[want[0]])
 	for _, id := range want[:perScan] {
 		tracker.open[id].unschedule()
 	}

@@ -86,6 +86,8 @@ func (ts *Timers) endBatches(matches func(*expiryBatch) bool) {
 		for _, t := range b.timers {
 			if ts.root.find(t.Key) == t {
 				ts.setBatched(t, false)
+			} else {
+				*t = timer{} // see release
 			}
 		}
 		return true

@@ -49,6 +49,10 @@ func TestKeyArenaKeepsAllKeysInFewBlocks(t *testing.T) {
 			timer.TTLMillis, model[key] = 1, true
 		}
 		ts.set(0, 0, "eve", false, timer)
+		if step%300 == 0 {
+			ts.Defragment()
+			ts.continuePacking()
+		}
 		peakBytes = max(peakBytes, ts.memory.all.Total())
 		if step%500 != 0 {
 			continue

@@ -42,6 +42,7 @@ type Timers struct {
 	unbatched timersByUser
 	count     int
 	memory    timerMemory
+	packer    *timerPacker // nil unless a defragmentation is under way
 
 	owners    keyOwners
 	unloaded  []keyRange   // ascending; the timers of all other keys are in the tree
@@ -84,6 +85,7 @@ func (ts *Timers) Tick(
 	ts.batchBacklog(now, rank, throttle, isHeld)
 	ts.ProposeBatches(propose)
 	ts.keys.compact()
+	ts.continuePacking()
 	ts.progress++
 	return nil
 }
@@ -170,12 +172,14 @@ func (ts *Timers) set(now, start time.Duration, user string, wasLoaded bool, to 
 func (ts *Timers) release(t *timer) {
 	if ts.keys.remove(t); t.batched {
 		t.Key, t.left, t.right = strings.Clone(t.Key), nil, nil
+	} else {
+		*t = timer{} // it may be in a block that stays, see Defragment
 	}
 }
 
 // Quiet reports whether the timers can do without frequent ticks.
 func (ts *Timers) Quiet(now time.Duration) bool {
-	return ts.loaded() && ts.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
+	return ts.loaded() && ts.packer == nil && ts.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
 }
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.

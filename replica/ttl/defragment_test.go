@@ -1,0 +1,46 @@
+package ttl
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+	"weak"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+func TestDefragmentMovesTimers(t *testing.T) {
+	const count = 3 * blocksPerTick * timersPerBlock
+	ts := NewTimers(Config{}, nil, nil, nil)
+	set := func(i int, ttlMillis uint64) {
+		ts.set(0, 0, strings.Clone("eve"), false, wire.Timer{Key: fmt.Sprint(i), TTLMillis: ttlMillis})
+	}
+	var originals []weak.Pointer[timer]
+	for i := range count {
+		set(i, uint64(1+i))
+		originals = append(originals, weak.Make(ts.root.find(fmt.Sprint(i))))
+	}
+	require.True(t, ts.addToBatch(batchOwner{}, 1, ts.root.find("0")))
+	ts.batches[0].proposal = 1
+
+	ts.Defragment()
+	for tick := range 4 {
+		require.NoError(t, ts.tickWithoutState())
+		require.Equal(t, tick == 3, ts.packer == nil, "violation of boundedness: the work of tick %d", tick)
+		set(count+tick, 2*count) // the tree changes meanwhile
+	}
+	runtime.GC()
+	for _, original := range originals[1:] {
+		require.Nil(t, original.Value(), "violation of boundedness: a timer has not moved")
+	}
+
+	ts.AbortProposals()
+	for i := range count {
+		require.Equal(t, fmt.Sprint(i), ts.root.findEarliest(unbatchedTimers).Key)
+		require.Same(t, ts.root.find(fmt.Sprint(i)), (*ts.unbatched["eve"])[0])
+		set(i, 0)
+	}
+}
