@@ -41,12 +41,16 @@ func newSpaceIndex(columns int) spaceIndex {
 	return spaceIndex{columnCount: columns, keys: make(map[string]*entry), ranges: make(map[keyRange]*entry)}
 }
 
+// insert adds an access of an instance. An existing entry and its map switch to the strings of this access. Otherwise,
+// a user could keep the first ones and their pages of the heap forever, just by using the key (rule U23).
 func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access) {
 	switch {
 	case !access.Range:
 		e := s.lookupKey(access.Key)
 		if e == nil {
 			e = s.addKey(access.Key)
+		} else {
+			e.key, s.keys[access.Key] = access.Key, e
 		}
 		e.insert(column, slot, access.Mode)
 		if s.sorted {
@@ -59,6 +63,8 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		e := s.ranges[keyRange{access.Key, access.End}]
 		if e == nil {
 			e = s.addRange(access.Key, access.End)
+		} else {
+			e.key, *e.end, s.ranges[keyRange{access.Key, access.End}] = access.Key, access.End, e
 		}
 		e.insert(column, slot, access.Mode)
 		s.sortedRanges.noteInstance(e, column, slot, access.Mode)

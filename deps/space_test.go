@@ -1,0 +1,34 @@
+package deps
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+	"unsafe"
+	"weak"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Rule U23.
+func TestIndexOnlyKeepsTheLatestCopyOfAKey(t *testing.T) {
+	x := New(3)
+	var copies []weak.Pointer[byte]
+	newKey := func(letter string) string {
+		key := strings.Repeat(letter, 100)
+		copies = append(copies, weak.Make(unsafe.StringData(key)))
+		return key
+	}
+	for slot := range epaxos.Slot(2) {
+		x.Insert(0, 1+slot, epaxos.Footprint{
+			{Key: newKey("a"), Mode: epaxos.Write}, {Key: newKey("b"), End: newKey("c"), Range: true, Mode: epaxos.Read},
+		})
+	}
+	runtime.GC()
+	for i, key := range copies {
+		require.Equal(t, i >= 3, key.Value() != nil, "violation of boundedness: key %d", i)
+	}
+	runtime.KeepAlive(x)
+}
