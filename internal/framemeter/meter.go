@@ -93,6 +93,7 @@ type Meter struct {
 	oldOffset      int64 // highestOffset at the last call of AgeFrames
 	runs           []run // the unread short frames, in the order of their arrival
 	count, bytes   int   // their number and memory
+	oldCountMax    int   // count at the last call of AgeFrames
 	peakCount      int
 	cryptoCount    int   // all CRYPTO frames so far
 	cryptoOffset   int64 // the end of the highest one
@@ -216,9 +217,9 @@ func (m *Meter) AgeFrames() (oldCount int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if unread := m.oldOffset - m.readOffset; unread > 0 {
-		oldCount = m.count + int(unread/longFrameMin)
+		oldCount = min(m.count, m.oldCountMax) + int(unread/longFrameMin)
 	}
-	m.oldOffset = m.highestOffset
+	m.oldOffset, m.oldCountMax = m.highestOffset, m.count
 	return oldCount + m.sent.ageFrames()
 }
 

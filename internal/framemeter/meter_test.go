@@ -319,15 +319,20 @@ func TestPacketNumbersAreLimited(t *testing.T) {
 
 func TestOnlyFramesThatStayAreOld(t *testing.T) {
 	m, _ := limitedMeter()
-	receive(m, 0, 5, 1)
-	receive(m, 5, 20, longFrameMin)
+	receive(m, 0, runFrames, 1)
+	receive(m, runFrames, 20, longFrameMin)
 	send(m, 0, 100)
 	require.Zero(t, m.AgeFrames())
-	require.Equal(t, 125, m.AgeFrames())
+	require.Equal(t, runFrames+20+100, m.AgeFrames())
 
 	receive(m, m.highestOffset, 5, 1)
-	m.noteRead(5 + 20*longFrameMin)
+	m.noteRead(runFrames + 20*longFrameMin)
 	send(m, 100, 7)
 	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: 1, Largest: 1}}})
 	require.Zero(t, m.AgeFrames())
+
+	receive(m, m.highestOffset, 50, 1)
+	m.sent.noteMigration()
+	require.Equal(t, 5, m.AgeFrames(), "new frames and losses count")
+	require.Equal(t, 5+50+7, m.AgeFrames())
 }

@@ -44,6 +44,7 @@ type sentHistory struct {
 	retransmitting  bool
 	framesAtNewData int
 	lostFrames      int // reported as lost and not sent again yet, which can take long if quic-go paces its packets
+	oldLostFrames   int // lostFrames at the last call of ageFrames
 }
 
 type sentPacket struct {
@@ -156,7 +157,7 @@ func (s *sentHistory) isOverdue(now time.Duration) bool {
 	return len(s.packets) > 0 && now-s.packets[0].sentAt > packetAgeMax
 }
 
-// ageFrames returns the frames that were already in flight at the previous call, and those that are lost.
+// ageFrames returns the frames that were already in flight or lost at the previous call, and still are.
 func (s *sentHistory) ageFrames() (oldCount int) {
 	for i := range s.packets {
 		if s.packets[i].isOld {
@@ -164,7 +165,9 @@ func (s *sentHistory) ageFrames() (oldCount int) {
 		}
 		s.packets[i].isOld = true
 	}
-	return oldCount + s.lostFrames
+	oldCount += min(s.lostFrames, s.oldLostFrames)
+	s.oldLostFrames = s.lostFrames
+	return oldCount
 }
 
 // hasLittleData reports whether little data waits for its acknowledgement.

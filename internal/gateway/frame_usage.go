@@ -80,8 +80,8 @@ func (g *Gateway) evictOldFrames(conns []*conn) {
 	f, byUser := &g.frameUsage, map[*user]int{}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, c := range conns {
-		if byUser[c.user] += oldCounts[c]; byUser[c.user] > g.config.QUICFrameBytesMax/oldFrameBytes && !c.evicted {
+	for _, c := range slices.DeleteFunc(conns, func(c *conn) bool { return c.evicted }) {
+		if byUser[c.user] += oldCounts[c]; byUser[c.user] > g.config.QUICFrameBytesMax/oldFrameBytes {
 			f.evict(c, "the replica needs the memory of packets that have long been unread or unacknowledged: connect again")
 		}
 	}

@@ -108,7 +108,7 @@ type Config struct {
 	UnsentBytesMax int
 	// QUICFrameBytesMax limits the memory for the unread short frames and the unacknowledged responses of all clients,
 	// see package framemeter. Above an eighth of it, responses wait. If all of it is exceeded, clients of the user with
-	// the most are disconnected. The default is 128 MiB.
+	// the most are disconnected. It also determines how many old frames Defragment spares. The default is 128 MiB.
 	QUICFrameBytesMax int
 	HelloTimeout      time.Duration // time from the connection to the hello; default 5 s
 	WriteTimeout      time.Duration // a client that reads nothing for this long is disconnected; default 30 s

@@ -85,10 +85,10 @@ func (g *Gateway) Defragment() {
 	g.mu.Lock()
 	conns := g.connList()
 	g.mu.Unlock()
+	g.evictOldFrames(conns)
 	for _, c := range conns {
 		c.packOutbox()
 	}
-	g.evictOldFrames(conns)
 }
 
 func (c *conn) packOutbox() {

@@ -361,7 +361,8 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 // Rule U23.
 func TestPackedOutboxSendsTheSameBytes(t *testing.T) {
 	c := &conn{user: &user{}, gateway: &Gateway{config: Config{OutboxBytesMax: 1 << 30}}}
-	c.gateway.conns = map[*quic.Conn]*conn{nil: c}
+	c.quic = &quic.Conn{}
+	c.gateway.conns = map[*quic.Conn]*conn{c.quic: c}
 	var want, got []byte
 	for i := range 5000 {
 		frame := outgoingFrame{response: wire.ClientResponse{ID: uint64(i), Result: make([]byte, i%300)}}
