@@ -153,7 +153,7 @@ func spanBytesMax(size int) int {
 // keptBytes. These release the unsaved writes that they do not need.
 //
 // We cannot count what the state machine and the store allocate for a running read. So it also ends if it was already
-// running at the last call, which has evidently not released enough.
+// running at the last call.
 func (q *queryPool) evict(keptBytes int) {
 	q.mu.Lock()
 	pinned := map[string]int{}

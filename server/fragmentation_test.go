@@ -149,6 +149,7 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		s.queries.mu.Lock()
 		ranAtFirst := map[string]int{"light": s.queries.running.Held("light"), "many": s.queries.running.Held("many")}
 		s.queries.mu.Unlock()
+		require.Positive(t, ranAtFirst["light"])
 		s.inbox.runOnLoop(func() {
 			s.config.MemoryBytes = 256 << 20
 			s.defragment(s.now())
