@@ -365,7 +365,7 @@ func (s *State) evictAbove(bytes int) {
 	}
 }
 
-// Defragment releases the small objects whose sizes users choose (rule U23). It changes no result. It must not be
+// Defragment releases the small objects that users can make it keep (rule U23). It changes no result. It must not be
 // called during a command.
 func (s *State) Defragment() {
 	s.evictAbove(0)

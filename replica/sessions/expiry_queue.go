@@ -86,15 +86,16 @@ func (t *sessionTimer) unschedule() {
 	}
 }
 
-// Defragment moves the timers into large objects, because each could keep a page of the heap (rule U23).
+// Defragment moves the timers into one large object, because each could keep a page of the heap (rule U23).
 func (t *Tracker) Defragment() {
+	block := make([]sessionTimer, len(t.open))
 	for _, u := range t.expiries {
 		for _, q := range [...]*expiryQueue{&u.small, &u.large} {
-			block := make([]sessionTimer, len(q.timers))
 			for i, old := range q.timers {
 				block[i] = *old
 				block[i].user, q.timers[i], t.open[old.id] = u.user, &block[i], &block[i]
 			}
+			block = block[len(q.timers):]
 		}
 		for _, proposed := range [...][]*sessionTimer{u.small.proposed, u.large.proposed} {
 			for i, old := range proposed {
