@@ -193,16 +193,18 @@ func (s *spaceIndex) rangeWeight() int { return 2 * modesMax * s.columnCount }
 // truncate removes the instances up to floor from an entry in use, and the entry as well if it has no others. It
 // returns this work, see Index.Weight.
 func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) (weight int) {
-	if weight = 1; !e.keyInstances.truncate(floor) {
-		return weight
-	}
-	if e.end != nil {
+	if weight = 1; e.end != nil { // even if the range stays, other columns and modes must release their old strings
 		weight = s.rangeWeight()
-		s.sortedRanges.remove(e)
 		for i := range s.rangeSlots {
 			s.rangeSlots[i].joinAt(e.key, floor[i%s.columnCount])
 			s.rangeSlots[i].joinAt(*e.end, floor[i%s.columnCount])
 		}
+	}
+	if !e.keyInstances.truncate(floor) {
+		return weight
+	}
+	if e.end != nil {
+		s.sortedRanges.remove(e)
 		delete(s.ranges, keyRange{e.key, *e.end})
 	} else {
 		if s.sorted {

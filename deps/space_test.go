@@ -21,14 +21,15 @@ func TestIndexOnlyKeepsTheLatestCopyOfAKey(t *testing.T) {
 		copies = append(copies, weak.Make(unsafe.StringData(key)))
 		return key
 	}
-	for slot := range epaxos.Slot(2) {
-		x.Insert(0, 1+slot, epaxos.Footprint{
+	for i, column := range []int{0, 1, 1} {
+		x.Insert(column, epaxos.Slot(1+i), epaxos.Footprint{
 			{Key: newKey("a"), Mode: epaxos.Write}, {Key: newKey("b"), End: newKey("c"), Range: true, Mode: epaxos.Read},
 		})
 	}
+	require.True(t, x.Truncate(epaxos.Dependencies{1, 0, 0}, 1000))
 	runtime.GC()
 	for i, key := range copies {
-		require.Equal(t, i >= 3, key.Value() != nil, "violation of boundedness: key %d", i)
+		require.Equal(t, i >= 6, key.Value() != nil, "violation of boundedness: key %d", i)
 	}
 	runtime.KeepAlive(x)
 }
