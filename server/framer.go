@@ -142,6 +142,7 @@ func (f *framer) flush() {
 	for i := range f.sharedFrames {
 		f.send(&f.sharedFrames[i])
 	}
+	//lint:retained their short buffers are reused
 	f.sharedFrames = f.sharedFrames[:0]
 	if cap(f.buffer) > encodeBufferBytesMax {
 		f.buffer = nil

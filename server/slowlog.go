@@ -473,6 +473,7 @@ func (b *busyKeyCounter) rotate(now time.Duration) {
 	slices.SortFunc(b.previousBusiest, func(a, c BusyKey) int {
 		return cmp.Or(cmp.Compare(c.Rate, a.Rate), cmp.Compare(a.Key, c.Key))
 	})
+	clear(b.counts)
 	b.periodStart, b.totalWrites, b.counts, b.index = now, 0, b.counts[:0], map[string]int{}
 }
 

@@ -267,6 +267,7 @@ func (q *queue) endTurn(at int) {
 	ended := q.flows[at]
 	q.flows = slices.Delete(q.flows, at, at+1)
 	var buffer [classCount]fifo
+	//lint:retained all flows are appended again
 	moved, kept := buffer[:0], q.flows[:0]
 	for _, f := range q.flows {
 		if ended.sharesTurnsWith(f) && q.split.hasRoom(&f) {

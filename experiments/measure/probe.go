@@ -86,6 +86,7 @@ func (l *probedLog) Peek() *graph.Vertex {
 	for _, c := range l.probe.chosen {
 		l.probe.OnCommit(c.Proposals, Commit{})
 	}
+	clear(l.probe.chosen)
 	l.probe.chosen = l.probe.chosen[:0]
 	return l.Order.Peek()
 }

@@ -274,10 +274,15 @@ func (s *Store) transactAt(version uint64, writes []storedWrite, fill func(w *tx
 	}
 	txn := s.db.NewTransactionAt(newestVersion, true)
 	defer txn.Discard()
-	if err := fill(s.newWriter(txn, writes)); err != nil {
+	w := s.newWriter(txn, writes)
+	if err := fill(w); err != nil {
 		return err
 	}
-	return s.commitSynced(txn, version)
+	if err := s.commitSynced(txn, version); err != nil {
+		return err // Badger may still use the entries
+	}
+	clear(w.entries) // or they would keep replaced buffers, and Badger's copies of the keys
+	return nil
 }
 
 func (s *Store) runStepHook() error {
@@ -333,6 +338,7 @@ func (s *Store) newWriter(txn *badger.Txn, writes []storedWrite) *txnWriter {
 	if cap(s.entries) < len(writes) {
 		s.entries = make([]badger.Entry, 0, len(writes))
 	}
+	//lint:retained transactAt clears the entries
 	return &txnWriter{txn: txn, cache: &s.cache, buffer: s.buffer[:0], entries: s.entries[:0]}
 }
 

@@ -82,7 +82,7 @@ func isText(base string) bool {
 // Check applies all rules to the sources and returns the findings, ordered by file and line. It uses resolve to find
 // the types of imported packages; see NewResolver.
 func Check(sources []Source, resolve Resolver) []Finding {
-	c := &checker{fset: token.NewFileSet(), ruleIDs: definedRules(sources)}
+	c := &checker{fset: token.NewFileSet(), ruleIDs: definedRules(sources), packages: map[string][]goFile{}}
 	for _, source := range sources {
 		c.checkText(source)
 		if path.Ext(source.Name) == ".go" {
@@ -97,10 +97,10 @@ func Check(sources []Source, resolve Resolver) []Finding {
 }
 
 type checker struct {
-	fset      *token.FileSet
-	ruleIDs   map[string]bool // IDs of the rules that docs/protocol.md defines
-	pureFiles []goFile
-	findings  []Finding
+	fset     *token.FileSet
+	ruleIDs  map[string]bool     // IDs of the rules that docs/protocol.md defines
+	packages map[string][]goFile // by directory, without tests
+	findings []Finding
 }
 
 type goFile struct {
@@ -121,8 +121,11 @@ func (c *checker) checkGoFile(source Source) {
 		dir: path.Dir(source.Name), isTest: strings.HasSuffix(source.Name, "_test.go"),
 	}
 	c.checkCitations(f)
-	if slices.Contains(purePackages, f.dir) && !f.isTest {
-		c.pureFiles = append(c.pureFiles, f)
+	if f.isTest || strings.HasPrefix(f.dir, "verification/") {
+		return
+	}
+	c.packages[f.dir] = append(c.packages[f.dir], f)
+	if slices.Contains(purePackages, f.dir) {
 		c.checkPurity(f)
 	}
 }

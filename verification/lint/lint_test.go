@@ -21,11 +21,7 @@ func root(t *testing.T) string {
 
 func resolver(t *testing.T) Resolver {
 	t.Helper()
-	packages := make([]string, len(purePackages))
-	for i, dir := range purePackages {
-		packages[i] = "./" + dir
-	}
-	resolve, err := NewResolver(root(t), packages...)
+	resolve, err := NewResolver(root(t), "./...")
 	require.NoError(t, err)
 	return resolve
 }
@@ -87,6 +83,8 @@ var lintCases = []lintCase{
 	{"net", "execution/x.go:3: purity", "transport", goSource("execution/x.go", `_ "net"`, "")},
 	{"reused field", "deps/x.go:6: reuse", "clear", goSource("deps/x.go", "",
 		"type T struct{ all []struct{ value []byte } }\nfunc (t *T) f() { t.all = t.all[:0] }")},
+	{"reused field in the shell", "server/x.go:6: reuse", "clear", goSource("server/x.go", "",
+		"type T struct{ all []*T }\nfunc (t *T) f() { t.all = t.all[:0] }")},
 	{"cleared field", "", "", goSource("deps/x.go", "",
 		"type T struct{ all []*T }\nfunc (t *T) f() { clear(t.all); t.all = t.all[:0] }")},
 	{"reused numbers", "", "", goSource("deps/x.go", "", "type T struct{ all []int }\nfunc (t *T) f() { t.all = t.all[:0] }")},

@@ -130,25 +130,21 @@ func (c *checker) checkSelector(f goFile, n *ast.SelectorExpr, aliases map[strin
 // orderedDirective marks a range over a map if the result does not depend on the order. The reason must follow it.
 const orderedDirective = "//lint:ordered "
 
-// checkWithTypes applies the rules for the pure packages that need type information.
+// checkWithTypes applies the rules that need type information.
 func (c *checker) checkWithTypes(resolve Resolver) {
-	for _, dir := range purePackages {
+	for dir, sources := range c.packages {
 		var files []*ast.File
-		var sources []goFile
-		for _, f := range c.pureFiles {
-			if f.dir == dir {
-				files, sources = append(files, f.syntax), append(sources, f)
-			}
-		}
-		if len(files) == 0 {
-			continue
+		for _, f := range sources {
+			files = append(files, f.syntax)
 		}
 		info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 		// The compiler reports type errors, so we just check as much as possible.
 		conf := types.Config{Importer: resolve, Error: func(error) {}}
 		_, _ = conf.Check(Module+"/"+dir, c.fset, files, info)
 		for _, f := range sources {
-			c.checkRangeLoops(f, info)
+			if slices.Contains(purePackages, dir) {
+				c.checkRangeLoops(f, info)
+			}
 			c.checkReusedSlices(f, info)
 		}
 	}
