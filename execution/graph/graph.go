@@ -230,7 +230,7 @@ func (g *Graph) Pop() *Vertex {
 		return nil
 	}
 	if s := &g.sequences[0]; len(s.vertices) > 1 {
-		s.vertices = s.vertices[1:]
+		s.dropFirst()
 	} else {
 		g.sequences = slices.Delete(g.sequences, 0, 1)
 	}

@@ -105,6 +105,11 @@ func (t *keyTable) remove(v *vertex, k *keyEntry, access *epaxos.Access) {
 	}
 	delete(t.spaces[k.space], k.name)
 	k.name = ""
+	for i := range k.lists {
+		if cap(k.lists[i].vertices) > freeListCapMax {
+			k.lists[i].slotList = slotList{}
+		}
+	}
 	if len(t.free) < freeKeysMax {
 		t.free = append(t.free, k)
 	}
@@ -117,11 +122,6 @@ func (t *keyTable) allocate() *keyEntry {
 	}
 	k := t.free[n-1]
 	t.free = t.free[:n-1]
-	for i := range k.lists {
-		if cap(k.lists[i].vertices) > freeListCapMax {
-			k.lists[i].slotList = slotList{}
-		}
-	}
 	//lint:retained listFor reuses the memory of the lists, which are empty and small
 	k.lists = k.lists[:0]
 	return k

@@ -14,6 +14,18 @@ type sequence struct {
 	user     string   // the search queue whose commands it mainly holds
 	vertices []Vertex // never empty
 	hadTurn  bool     // whether Peek has returned one of them since the sequence was last moved to the end
+	// executedBytes estimates the commands that the array of vertices still keeps in memory before its first element.
+	executedBytes int
+}
+
+// dropFirst removes the first of several vertices. The caller of Pop still uses it, so we cannot clear it. Instead, we
+// copy the others when that takes little time compared to the executed commands.
+func (s *sequence) dropFirst() {
+	const executedBytesPerCopy = 1 << 10
+	s.executedBytes += s.vertices[0].Command.Size()
+	if s.vertices = s.vertices[1:]; s.executedBytes > executedBytesPerCopy*len(s.vertices) {
+		s.vertices, s.executedBytes = slices.Clone(s.vertices), 0
+	}
 }
 
 const (
@@ -158,7 +170,7 @@ func join(parts []sequence, last sequence) sequence {
 			all.user, longest = s.user, len(s.vertices)
 		}
 		if all.vertices == nil {
-			all.vertices = s.vertices
+			all.vertices, all.executedBytes = s.vertices, s.executedBytes
 		} else {
 			all.vertices = append(all.vertices, s.vertices...)
 		}
