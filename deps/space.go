@@ -187,7 +187,7 @@ func (s *spaceIndex) sortEntries() {
 	s.sortedRanges.build(ranges)
 }
 
-// rangeWeight returns the time for removing a range, relative to a key. It takes two searches in each of rangeSlots.
+// rangeWeight returns the time for truncating a range, relative to a key. It takes two searches in each of rangeSlots.
 func (s *spaceIndex) rangeWeight() int { return 2 * modesMax * s.columnCount }
 
 // truncate removes the instances up to floor from an entry in use, and the entry as well if it has no others. It
