@@ -21,7 +21,7 @@ const writePartBytes = 32 << 10
 // wait, and a shortage of memory can put thousands above the limit.
 const evictionsMax = 16
 
-// oldFrameBytes is what a frame counts in evictOldFrames. It consists of several objects, each of which can keep a page.
+// oldFrameBytes is what a frame counts in evictOldFrames. Each of its objects can keep a page.
 const oldFrameBytes = 32 << 10
 
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
@@ -67,8 +67,8 @@ func (c *conn) limitFrames(bytes int) bool {
 	return !c.evicted
 }
 
-// evictOldFrames closes connections whose frames have outlasted a defragmentation (rule U23). Each restricted user keeps
-// those with the fewest, within Config.QUICFrameBytesMax.
+// evictOldFrames closes connections whose frames have outlasted a defragmentation (rule U23). Each restricted user
+// keeps those with the fewest, within Config.QUICFrameBytesMax.
 func (g *Gateway) evictOldFrames(conns []*conn) {
 	oldCounts := map[*conn]int{}
 	for _, c := range conns { // before the lock, which a meter takes while it holds its own
