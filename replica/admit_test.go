@@ -163,7 +163,7 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
 	for _, user := range []string{"reader", "root"} {
 		c := newTestCluster(t, 1)
-		c.configs[0].Snapshots.VersionBytesMax = 10 << 10
+		c.configs[0].Snapshots.VersionBytesMax = 20 << 10
 		c.crash(0)
 		c.setUser(wire.User{Name: user, Read: []string{"r"}, Admin: user == "root"})
 		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
@@ -178,7 +178,7 @@ func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
 		sameKey := func(int) string { return "k" }
 		require.NoError(t, write(50, func(i int) string { return fmt.Sprint(i) }))
 		require.NoError(t, write(5, sameKey))
-		require.ErrorIs(t, write(30, sameKey), snapshots.ErrGone, "violation of boundedness: the snapshot of %s", user)
+		require.ErrorIs(t, write(60, sameKey), snapshots.ErrGone, "violation of boundedness: the snapshot of %s", user)
 	}
 }
 

@@ -145,9 +145,9 @@ func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 // NoteSaved counts a saved batch towards Config.SavedBytesMax and Config.VersionBytesMax.
 func (r *Registry) NoteSaved(batch *storage.Batch) {
 	r.savedBytes += uint64(batch.Bytes())
-	r.versions.noteSaved(batch.Writes)
+	r.versions.noteSaved(batch)
 	if len(r.pinnedSnapshots) > 0 {
-		r.restrictedVersions.noteSaved(batch.Writes)
+		r.restrictedVersions.noteSaved(batch)
 	}
 }
 

@@ -19,16 +19,21 @@ const (
 // the sum of the largest counters of all periods. So no key has grown by more than the difference of two readings and
 // one period.
 type VersionMeter struct {
-	bytesMax     int
-	hashKey      func(key []byte) uint64
-	counters     [versionCounters]int // of this period
-	largest      int                  // the largest of them
-	earlierPeaks uint64               // the sum of largest for the earlier periods
+	bytesMax      int
+	hashKey       func(key []byte) uint64
+	counters      [versionCounters]int // of this period
+	metadataBytes int                  // the counter for the store's own key, which each save of the state writes
+	largest       int                  // the largest of them
+	earlierPeaks  uint64               // the sum of largest for the earlier periods
 }
 
 // noteSaved counts the versions that were saved.
-func (m *VersionMeter) noteSaved(writes []storage.Write) {
-	for _, w := range writes {
+func (m *VersionMeter) noteSaved(batch *storage.Batch) {
+	if batch.ChangesState() {
+		m.metadataBytes += storage.WriteBytesOverhead
+		m.largest = max(m.largest, m.metadataBytes)
+	}
+	for _, w := range batch.Writes {
 		if len(w.Value) >= storage.LargeValueBytesMin { // the rest is not in the table
 			w.Value = w.Value[:storage.HeadBytes]
 		}
@@ -37,7 +42,7 @@ func (m *VersionMeter) noteSaved(writes []storage.Write) {
 		m.largest = max(m.largest, *counter)
 	}
 	if m.largest >= m.bytesMax/periodsPerLimit {
-		m.earlierPeaks, m.largest = m.Reading(), 0
+		m.earlierPeaks, m.largest, m.metadataBytes = m.Reading(), 0, 0
 		clear(m.counters[:])
 	}
 }

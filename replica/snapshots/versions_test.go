@@ -1,6 +1,7 @@
 package snapshots
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -39,4 +40,14 @@ func TestRestrictedUsersPinOneTableOfVersions(t *testing.T) {
 		overwrite("key", limit*4/10)
 		require.Empty(t, r.Status(0), "violation of boundedness: admin is %t", admin)
 	}
+}
+
+func TestSavesCountAsVersionsOfOneKey(t *testing.T) {
+	const saves = 100
+	r := NewRegistry(pinStore{}, Config{VersionBytesMax: saves * storage.WriteBytesOverhead})
+	for i := range saves {
+		r.NoteSaved(&storage.Batch{Writes: []storage.Write{{Key: fmt.Append(nil, i)}}})
+		r.NoteSaved(&storage.Batch{Group: []byte("only for the log")})
+	}
+	require.InDelta(t, 1, r.Versions().UsedSince(0), 0.01, "violation of boundedness: versions of the metadata")
 }
