@@ -15,6 +15,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -205,4 +206,24 @@ func TestColumnsOfAWatchTokenCountAsPages(t *testing.T) {
 		token.Delivered.Columns = append(token.Delivered.Columns, column)
 	}
 	require.Equal(t, before+7*heapPageBytes, pinnedBytes())
+}
+
+func TestWaitingKeepAliveKeepsNothingOfItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, blocked := openIdleServer(t), make(chan struct{})
+		defer close(blocked)
+		go s.inbox.runOnLoop(func() { <-blocked })
+		time.Sleep(time.Second)
+		op := wire.SessionOp{Kind: wire.SessionKeepAlive, Holder: "a text that the replica does not need"}
+		r := gateway.Request{
+			Kind: wire.RequestSession, Session: epaxos.SessionID{1}, Payload: wire.AppendSessionOp(nil, &op),
+			Token: make([]byte, 100),
+		}
+		payload, token := weak.Make(&r.Payload[0]), weak.Make(&r.Token[0])
+		proposer{s}.Propose(r, func(gateway.Answer) {})
+		runtime.GC()
+		require.Nil(t, payload.Value())
+		require.Nil(t, token.Value())
+		require.NotContains(t, string(s.inbox.waiting.calls[0].request.Payload), op.Holder)
+	})
 }

@@ -36,6 +36,7 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	case wire.RequestSnapshotPart:
 		p.server.submitSnapshotPart(&request, answered)
 	case wire.RequestSession:
+		request.Payload, request.Token = nil, nil // done would keep them, and rule U23 cannot evict a keep-alive
 		p.server.submitSession(r, request.Client, request.Deadline, answered)
 	case wire.RequestRead:
 		p.server.submitRead(&request, answered)

@@ -488,6 +488,7 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		return
 	}
 	c := &call{request: request, deadline: deadline, done: done, class: classSession}
+	op.Holder = "" // the client must not choose the size of the payload
 	switch op.Kind {
 	case wire.SessionOpen, wire.SessionGrantLease:
 		op.Holder = holder
