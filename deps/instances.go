@@ -63,6 +63,12 @@ func (k *keyInstances) above(
 	return found
 }
 
+// hasListUpTo reports whether truncate would remove a whole list. k must not be empty.
+func (k *keyInstances) hasListUpTo(floor epaxos.Dependencies) bool {
+	isCovered := func(l slotList) bool { return l.last <= slotAt(floor, int(l.column)) }
+	return isCovered(k.firstList) || slices.ContainsFunc(k.otherLists, isCovered)
+}
+
 // truncate removes the instances up to floor and reports whether none are left.
 func (k *keyInstances) truncate(floor epaxos.Dependencies) (empty bool) {
 	kept := k.otherLists[:0]

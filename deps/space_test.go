@@ -42,3 +42,12 @@ func TestTruncationFreesTheSlotsOfABurst(t *testing.T) {
 	require.Nil(t, burst.Value(), "violation of boundedness")
 	require.Equal(t, []epaxos.Slot{4}, l.older)
 }
+
+func TestSweepDoesNotSearchForUntruncatedRanges(t *testing.T) {
+	x := New(3)
+	for i := range 100 {
+		key := strings.Repeat("a", 1+i)
+		x.Insert(0, 1, epaxos.Footprint{{Key: key, End: key + "z", Range: true, Mode: epaxos.Read}})
+	}
+	require.True(t, x.Truncate(epaxos.Dependencies{0, 1, 1}, 200))
+}
