@@ -132,3 +132,19 @@ func TestInstalledStateEndsOldTimers(t *testing.T) {
 	tt.load()
 	require.Empty(t, tt.scan(2*time.Second))
 }
+
+// Rule U23. The queues share one block, and a proposal may belong to a session that has ended.
+func TestDefragmentKeepsTheTimersOfAllUsers(t *testing.T) {
+	tt := newTrackerTest(t)
+	ended := tt.openLease("a", time.Second)
+	ids := []epaxos.SessionID{tt.openLease("a", time.Hour), tt.openLease("z", 3*time.Second)}
+	tt.scan(1)
+	require.Equal(t, map[string]int{"a": 1}, tt.scan(2*time.Second))
+	tt.open[ended].unschedule()
+	delete(tt.open, ended)
+	tt.Defragment()
+	for _, id := range ids {
+		require.Equal(t, id, tt.open[id].id, "violation of safety: two sessions share a timer")
+	}
+	require.Equal(t, map[string]int{"z": 1}, tt.scan(4*time.Second))
+}
