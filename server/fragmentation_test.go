@@ -137,6 +137,7 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		s.inbox.runOnLoop(func() {
 			var unsaved state.Unsaved
 			unsaved, value = unsavedPuts(1500)
+			start("admin", 1, nil)      // runs
 			start("heavy", 2, unsaved)  // both run
 			start("light", 10, unsaved) // some run, and some wait
 			start("many", 20, nil)

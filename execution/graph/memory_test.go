@@ -26,3 +26,25 @@ func TestBacklogKeepsNoLargeExecutedCommands(t *testing.T) {
 	}
 	runtime.KeepAlive(g)
 }
+
+func TestJoinedSequenceCountsItsExecutedCommands(t *testing.T) {
+	joined := join([]sequence{{vertices: make([]Vertex, 2), executedBytes: 100}}, sequence{vertices: make([]Vertex, 1)})
+	require.Equal(t, 100, joined.executedBytes, "violation of boundedness: the array still keeps these commands")
+}
+
+func TestUnusedKeysKeepNoLongLists(t *testing.T) {
+	const count = 4 * freeListCapMax
+	g := New(threeVoters())
+	for slot := range count {
+		g.Commit(id(1, 1+slot), &epaxos.Command{Footprint: epaxos.Footprint{{Key: "k", Mode: epaxos.Write}}}, nil)
+	}
+	g.keys.flush()
+	for range count {
+		g.Peek()
+		g.Pop()
+	}
+	require.Len(t, g.keys.free, 1)
+	for _, list := range g.keys.free[0].lists {
+		require.LessOrEqual(t, cap(list.vertices), freeListCapMax, "violation of boundedness")
+	}
+}

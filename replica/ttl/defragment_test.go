@@ -44,3 +44,16 @@ func TestDefragmentMovesTimers(t *testing.T) {
 		set(i, 0)
 	}
 }
+
+func TestBlockKeepsNoKeyOfAReplacedTimer(t *testing.T) {
+	ts := NewTimers(Config{}, nil, nil, nil)
+	ts.set(0, 0, "eve", false, wire.Timer{Key: "k", TTLMillis: 1})
+	ts.Defragment()
+	require.NoError(t, ts.tickWithoutState())
+	packed := ts.root.find("k")
+	require.True(t, ts.addToBatch(batchOwner{}, 1, packed))
+	ts.batches[0].proposal = 1
+	ts.set(0, 0, "eve", false, wire.Timer{Key: "k"})
+	ts.NoteExecuted(1)
+	require.Empty(t, packed.Key, "violation of boundedness")
+}
