@@ -23,11 +23,7 @@ import (
 const (
 	// lingerTimeout is how long a closing connection waits until the client has read all responses.
 	lingerTimeout = 500 * time.Millisecond
-	// writeBytesMax limits the responses that are encoded together, unless a single one is larger.
-	writeBytesMax = 128 << 10
-	// reusedBufferMax is the capacity of the largest write buffer that is reused.
-	reusedBufferMax = 256 << 10
-	// frameOverheadBytes is an upper bound for the size of a response's frame without result and detail.
+	// frameOverheadBytes is an upper bound for the size of a response's frame without result, detail and token.
 	frameOverheadBytes = 128
 )
 
@@ -59,13 +55,12 @@ type conn struct {
 	mu               sync.Mutex
 	state            connState
 	openRequests     map[uint64]*request
-	openRequestsPeak int             // the largest size that this map has had
-	earliestDeadline time.Time       // no open request has an earlier deadline; zero if there is none
-	outbox           []outgoingFrame // frames for the writer
-	takenFrames      int             // the writer has taken and cleared this many at the start of outbox
-	writeStartedAt   time.Time       // start of the write in progress; zero if there is none
-	closeReason      error           // only scheduleClose sets it; checkTimeouts then closes the connection
-	cancelWrites     func()          // makes the writes of writeLoop fail; nil until that has begun
+	openRequestsPeak int       // the largest size that this map has had
+	earliestDeadline time.Time // no open request has an earlier deadline; zero if there is none
+	outbox           [][]byte  // chunks of frames for the writer
+	writeStartedAt   time.Time // start of the write in progress; zero if there is none
+	closeReason      error     // only scheduleClose sets it; checkTimeouts then closes the connection
+	cancelWrites     func()    // makes the writes of writeLoop fail; nil until that has begun
 	lingerTimer      *time.Timer
 
 	unsentBytes atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
@@ -209,7 +204,7 @@ func (c *conn) sendFirstHello(format uint32) {
 	if c.state == connAwaitingHello {
 		c.state = connOpen
 	}
-	c.enqueueFrame(outgoingFrame{hello: &hello})
+	c.enqueueHello(&hello)
 	c.mu.Unlock()
 	c.flush()
 }
@@ -221,7 +216,7 @@ func (c *conn) resendHello() {
 	hello := c.gateway.hello(c.format)
 	c.mu.Lock()
 	if c.state == connOpen {
-		c.enqueueFrame(outgoingFrame{hello: &hello})
+		c.enqueueHello(&hello)
 	}
 	c.mu.Unlock()
 	c.flush()

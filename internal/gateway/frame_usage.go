@@ -21,7 +21,7 @@ const writePartBytes = 32 << 10
 // wait, and a shortage of memory can put thousands above the limit.
 const evictionsMax = 16
 
-// oldFrameBytes is what a frame counts in evictOldFrames. Each of its objects can keep a page.
+// oldFrameBytes is what a frame counts in Defragment. Each of its objects can keep a page.
 const oldFrameBytes = 32 << 10
 
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
@@ -67,9 +67,12 @@ func (c *conn) limitFrames(bytes int) bool {
 	return !c.evicted
 }
 
-// evictOldFrames closes connections whose frames have outlasted a defragmentation (rule U23). Each restricted user
+// Defragment closes connections whose QUIC frames have outlasted the previous call (rule U23). Each restricted user
 // keeps those with the fewest, within Config.QUICFrameBytesMax.
-func (g *Gateway) evictOldFrames(conns []*conn) {
+func (g *Gateway) Defragment() {
+	g.mu.Lock()
+	conns := g.connList()
+	g.mu.Unlock()
 	oldCounts := map[*conn]int{}
 	for _, c := range conns { // before the lock, which a meter takes while it holds its own
 		if count := framemeter.Of(c.quic).AgeFrames(); count > 0 && !g.config.IsAdmin(c.user.name) {

@@ -58,11 +58,7 @@ func FuzzReadRequests(f *testing.F) {
 		if held := g.shares.held("", requestBytes); held != 0 || len(c.openRequests) != 0 || g.OpenRequestCount() != 0 {
 			t.Fatalf("violation of once: after all answers, %d bytes are held, and %d and %d open", held, len(c.openRequests), g.OpenRequestCount())
 		}
-		var sent []byte
-		for i := range c.outbox {
-			sent = c.outbox[i].append(sent)
-		}
-		checkOutbox(t, stream, sent)
+		checkOutbox(t, stream, bytes.Join(c.outbox, nil))
 	})
 }
 

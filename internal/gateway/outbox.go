@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -17,31 +16,21 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// outgoingFrame is a frame to be sent to the client. The writer encodes it, because the caller may be the replica's
-// event loop.
-type outgoingFrame struct {
-	response wire.ClientResponse
-	hello    *wire.ServerHello // if set, sent instead of response
-	encoded  []byte            // if set, several frames that are sent instead of response
-}
+// The outbox of a connection holds encoded frames. So it keeps nothing of an Answer, whose result may be part of a much
+// larger array, and it has no small objects that could fragment the heap (rule U23).
+//
+// It consists of chunks. Each begins as a buffer from chunkPool, and ends with the first frame that does not fit into it.
+// Only the last chunk and the one that is being written can have much unused room, which is part of ConnBytes.
 
-// outgoingOverheadBytes is the approximate memory that is required for a frame in addition to its result and detail.
-const outgoingOverheadBytes = 256
+const chunkBytes = 32 << 10
 
-func (o *outgoingFrame) size() int {
-	return outgoingOverheadBytes + len(o.response.Result) + len(o.response.Detail) + len(o.response.Token) + len(o.encoded)
-}
+var chunkPool = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 
-func (o *outgoingFrame) append(buf []byte) []byte {
-	if o.encoded != nil {
-		return append(buf, o.encoded...)
+// releaseChunk allows the memory of a chunk to be used again.
+func releaseChunk(chunk []byte) {
+	if cap(chunk) == chunkBytes {
+		chunkPool.Put((*[chunkBytes]byte)(chunk[:chunkBytes]))
 	}
-	return clientproto.AppendFrame(buf, func(buf []byte) []byte {
-		if o.hello != nil {
-			return wire.AppendServerHello(buf, o.hello)
-		}
-		return wire.AppendClientResponse(buf, &o.response)
-	})
 }
 
 // enqueueResponse adds a response to the outbox. mu must be held, and the caller must call flush after unlocking it.
@@ -53,8 +42,7 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 		Home: answer.Home, Local: answer.Local, Token: answer.Token, AgeMicros: answer.Age,
 	}
 	if len(response.Detail) > wire.DetailMax {
-		// The copy frees the rest of the text, which the size of the frame does not count.
-		response.Detail = strings.ToValidUTF8(strings.Clone(response.Detail[:wire.DetailMax]), "")
+		response.Detail = strings.ToValidUTF8(response.Detail[:wire.DetailMax], "")
 	}
 	if len(response.Result) > wire.ClientFrameMax-wire.DetailMax-frameOverheadBytes {
 		// The request took effect, but its result cannot be returned.
@@ -62,61 +50,35 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 		response.Detail = fmt.Sprintf("the result of %d bytes is too large for a response: read less at a time",
 			len(answer.Result))
 	}
-	if n := len(response.Result); cap(response.Result) > n+n/4+outgoingOverheadBytes {
-		response.Result = bytes.Clone(response.Result) // frees the spare capacity, which does not count either
-	}
-	c.enqueueFrame(outgoingFrame{response: response})
+	sizeMax := frameOverheadBytes + len(response.Result) + len(response.Detail) + len(response.Token)
+	c.enqueueFrame(sizeMax, func(buf []byte) []byte { return wire.AppendClientResponse(buf, &response) })
 }
 
-func (c *conn) enqueueFrame(o outgoingFrame) {
+// enqueueHello is like enqueueResponse for our hello.
+func (c *conn) enqueueHello(hello *wire.ServerHello) {
+	body := wire.AppendServerHello(nil, hello)
+	c.enqueueFrame(frameOverheadBytes+len(body), func(buf []byte) []byte { return append(buf, body...) })
+}
+
+// enqueueFrame adds a frame of at most sizeMax bytes, whose body encode appends. mu must be held.
+func (c *conn) enqueueFrame(sizeMax int, encode func([]byte) []byte) {
 	if c.state == connClosed || c.closeReason != nil {
 		return
 	}
-	c.outbox = append(c.outbox, o)
-	c.addUnsent(o.size())
+	if len(c.outbox) == 0 || cap(c.outbox[len(c.outbox)-1]) > chunkBytes {
+		c.outbox = append(c.outbox, chunkPool.Get().(*[chunkBytes]byte)[:0])
+	}
+	last := len(c.outbox) - 1
+	chunk := c.outbox[last]
+	if len(chunk)+sizeMax > chunkBytes {
+		chunk = append(make([]byte, 0, len(chunk)+sizeMax), chunk...)
+		releaseChunk(c.outbox[last])
+	}
+	c.outbox[last] = clientproto.AppendFrame(chunk, encode)
+	c.addUnsent(len(c.outbox[last]) - len(chunk))
 	if unsent := c.unsentBytes.Load(); unsent > int64(c.gateway.config.OutboxBytesMax) {
 		c.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
-}
-
-// Defragment combines the small responses that clients have not read into large objects (rule U23).
-// It also closes the connections of restricted users who have kept many QUIC frames since the previous call.
-func (g *Gateway) Defragment() {
-	g.mu.Lock()
-	conns := g.connList()
-	g.mu.Unlock()
-	g.evictOldFrames(conns)
-	for _, c := range conns {
-		c.packOutbox()
-	}
-}
-
-func (c *conn) packOutbox() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var packed []outgoingFrame
-	for rest := c.outbox[c.takenFrames:]; len(rest) > 0; {
-		count, size := 1, rest[0].size()
-		for ; count < len(rest) && size+rest[count].size() <= writeBytesMax; count++ {
-			size += rest[count].size()
-		}
-		frame := joinFrames(rest[:count])
-		packed, rest = append(packed, frame), rest[count:]
-		c.addUnsent(frame.size() - size)
-	}
-	c.outbox, c.takenFrames = packed, 0
-}
-
-// joinFrames returns one frame that sends the same as all of these.
-func joinFrames(frames []outgoingFrame) outgoingFrame {
-	if len(frames) == 1 {
-		return frames[0]
-	}
-	var encoded []byte
-	for i := range frames {
-		encoded = frames[i].append(encoded)
-	}
-	return outgoingFrame{encoded: bytes.Clone(encoded)} // without spare capacity, which does not count
 }
 
 // addUnsent counts bytes that the client has not read. mu must be held.
@@ -144,7 +106,7 @@ func (c *conn) discardOutbox() {
 	if c.cancelWrites != nil {
 		c.cancelWrites()
 	}
-	c.outbox, c.takenFrames = nil, 0
+	c.outbox = nil
 	c.addUnsent(-int(c.unsentBytes.Load()))
 }
 
@@ -223,68 +185,37 @@ func (c *conn) writeLoop() {
 	}
 }
 
-// writeBuffer is the memory for one write. Idle connections do not have one.
-type writeBuffer struct {
-	batch []outgoingFrame
-	bytes []byte
-}
-
-// spareBufferMax limits the unused part of a buffer. No share counts it, and a client can make a write wait.
-const spareBufferMax = 32 << 10
-
-var writeBuffers = sync.Pool{New: func() any { return &writeBuffer{} }}
-
 // writeOutbox writes until the outbox is empty, and returns the state at that time.
-func (c *conn) writeOutbox(ctx context.Context) (state connState, err error) {
-	w := writeBuffers.Get().(*writeBuffer)
+func (c *conn) writeOutbox(ctx context.Context) (connState, error) {
 	for {
-		if w.batch, state = c.takeFrames(w.batch); len(w.batch) == 0 {
-			writeBuffers.Put(w)
+		chunk, state := c.takeChunk()
+		if chunk == nil {
 			return state, nil
 		}
-		size := 0
-		for i := range w.batch {
-			size += w.batch[i].size()
-		}
-		if w.bytes = w.bytes[:0]; cap(w.bytes) < size || cap(w.bytes) > size+spareBufferMax {
-			w.bytes = make([]byte, 0, size)
-		}
-		for i := range w.batch {
-			w.bytes = w.batch[i].append(w.bytes)
-		}
-		clear(w.batch)
-		err = c.write(ctx, w.bytes)
-		c.finishWrite(size)
+		err := c.write(ctx, chunk)
+		c.finishWrite(len(chunk))
 		if err != nil {
 			return state, err
 		}
-		if cap(w.bytes) > reusedBufferMax {
-			w.bytes = nil
-		}
+		releaseChunk(chunk)
 	}
 }
 
-// takeFrames moves the next frames from the outbox to batch, until they reach writeBytesMax. It also returns the state
-// of the connection.
-func (c *conn) takeFrames(batch []outgoingFrame) ([]outgoingFrame, connState) {
+// takeChunk removes the first chunk from the outbox, or returns nil if that is empty. It also returns the state of the
+// connection.
+func (c *conn) takeChunk() ([]byte, connState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	first := c.takenFrames
-	for bytes := 0; c.takenFrames < len(c.outbox) && bytes < writeBytesMax; c.takenFrames++ {
-		bytes += c.outbox[c.takenFrames].size()
+	if len(c.outbox) == 0 {
+		return nil, c.state
 	}
-	batch = append(batch[:0], c.outbox[first:c.takenFrames]...)
-	clear(c.outbox[first:c.takenFrames])
-	if 2*c.takenFrames >= len(c.outbox) { // the event loop needs mu, so we must not move a long outbox for each write
-		c.outbox, c.takenFrames = slices.Delete(c.outbox, 0, c.takenFrames), 0
-		if cap(c.outbox) > 2*len(c.outbox)+writeBytesMax/outgoingOverheadBytes {
-			c.outbox = append([]outgoingFrame(nil), c.outbox...) // shrink it after a burst, since no limit counts its capacity
-		}
+	chunk := c.outbox[0]
+	c.outbox[0] = nil
+	if c.outbox = c.outbox[1:]; len(c.outbox) == 0 {
+		c.outbox = nil // frees the array of a burst
 	}
-	if len(batch) > 0 {
-		c.writeStartedAt = time.Now()
-	}
-	return batch, c.state
+	c.writeStartedAt = time.Now()
+	return chunk, c.state
 }
 
 func (c *conn) finishWrite(bytes int) {

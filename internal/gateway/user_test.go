@@ -295,36 +295,6 @@ func TestLargeFramesOfAUserArePacedTogether(t *testing.T) {
 	})
 }
 
-func TestLongOutboxIsRarelyMoved(t *testing.T) {
-	const frames = 100_000
-	c := &conn{outbox: make([]outgoingFrame, frames)}
-	for i := range c.outbox {
-		c.outbox[i].response.ID = uint64(i)
-	}
-	taken, moved := uint64(0), 0
-	for taken < frames {
-		batch, _ := c.takeFrames(nil)
-		require.NotEmpty(t, batch)
-		for i := range batch {
-			require.Equal(t, taken, batch[i].response.ID)
-			taken++
-		}
-		if len(c.outbox) > 0 && c.outbox[0].response.ID == taken {
-			moved += len(c.outbox)
-		}
-		require.LessOrEqual(t, cap(c.outbox), 4*int(frames-taken)+writeBytesMax/outgoingOverheadBytes)
-	}
-	require.LessOrEqual(t, moved, frames)
-}
-
-func TestSpareCapacityOfResultsIsFreed(t *testing.T) {
-	c := &conn{gateway: &Gateway{config: Config{}.withDefaults()}, user: newUser("greedy", nil)}
-	c.enqueueResponse(1, &Answer{Result: make([]byte, 10, 1<<20)})
-	if held := cap(c.outbox[0].response.Result); held > c.outbox[0].size() {
-		t.Errorf("violation of boundedness: a response holds %d bytes and counts %d", held, c.outbox[0].size())
-	}
-}
-
 // Rule U19.
 func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 	g := New(Config{RequestBytesMax: 16 << 20, WindowBytesMax: 8 << 20, IsAdmin: func(user string) bool { return user == "root" }})
@@ -356,30 +326,4 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 	if limit := g.shares.windowGrowthLimit("root"); limit != g.config.WindowBytesMax*3/4/windowGrowthDivisor {
 		t.Errorf("a receive window of an administrator may grow by %d bytes", limit)
 	}
-}
-
-// Rule U23.
-func TestPackedOutboxSendsTheSameBytes(t *testing.T) {
-	c := &conn{user: &user{}, gateway: &Gateway{config: Config{OutboxBytesMax: 1 << 30}}}
-	c.quic = &quic.Conn{}
-	c.gateway.conns = map[*quic.Conn]*conn{c.quic: c}
-	var want, got []byte
-	for i := range 5000 {
-		frame := outgoingFrame{response: wire.ClientResponse{ID: uint64(i), Result: make([]byte, i%300)}}
-		if i%2000 == 1999 {
-			frame.response.Result = make([]byte, 2*writeBytesMax)
-		}
-		c.enqueueFrame(frame)
-		want = frame.append(want)
-	}
-	for batch, _ := c.takeFrames(nil); len(batch) > 0; batch, _ = c.takeFrames(nil) {
-		c.gateway.Defragment() // during a write
-		require.Less(t, len(c.outbox), 30)
-		for i := range batch {
-			got = batch[i].append(got)
-			c.finishWrite(batch[i].size())
-		}
-	}
-	require.Equal(t, want, got)
-	require.Zero(t, c.user.unsentBytes.Load())
 }
