@@ -111,6 +111,8 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"nested-polls":          {seconds: 20},
 	"outage-sweep":          {seconds: 16, memoryMiB: 1024},
 	"rejoin-versions":       {seconds: 75},
+	"pack-pins":             {seconds: 20},
+	"pack-pins-held":        {seconds: 56},
 	"restart-timers":        {memoryMiB: 1024},
 	"session-backlog":       {memoryMiB: 1024},
 	"silent-largest":        {memoryMiB: 1024},
