@@ -63,10 +63,13 @@ func (k *keyInstances) above(
 	return found
 }
 
-// hasListUpTo reports whether truncate would remove a whole list. k must not be empty.
-func (k *keyInstances) hasListUpTo(floor epaxos.Dependencies) bool {
-	isCovered := func(l slotList) bool { return l.last <= slotAt(floor, int(l.column)) }
-	return isCovered(k.firstList) || slices.ContainsFunc(k.otherLists, isCovered)
+// hasSlotUpTo reports whether truncate would remove an instance. k must not be empty.
+func (k *keyInstances) hasSlotUpTo(floor epaxos.Dependencies) bool {
+	isReached := func(l slotList) bool {
+		slot := slotAt(floor, int(l.column))
+		return l.last <= slot || len(l.older) > 0 && l.older[0] <= slot
+	}
+	return isReached(k.firstList) || slices.ContainsFunc(k.otherLists, isReached)
 }
 
 // truncate removes the instances up to floor and reports whether none are left.

@@ -193,8 +193,8 @@ func (s *spaceIndex) rangeWeight() int { return 2 * modesMax * s.columnCount }
 // truncate removes the instances up to floor from an entry in use, and the entry as well if it has no others. It
 // returns this work, see Index.Weight.
 func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) (weight int) {
-	// Even if a range stays, a column and mode that no longer uses it must release its strings.
-	if weight = 1; e.end != nil && e.hasListUpTo(floor) {
+	// Even if a range stays, the strings of its truncated instances must be released.
+	if weight = 1; e.end != nil && e.hasSlotUpTo(floor) {
 		weight = s.rangeWeight()
 		for i := range s.rangeSlots {
 			s.rangeSlots[i].joinAt(e.key, floor[i%s.columnCount])

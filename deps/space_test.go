@@ -51,3 +51,29 @@ func TestSweepDoesNotSearchForUntruncatedRanges(t *testing.T) {
 	}
 	require.True(t, x.Truncate(epaxos.Dependencies{0, 1, 1}, 200))
 }
+
+// Rule U23. The ranges of a large footprint are merged, so its inner bounds replace no earlier ones.
+func TestTruncationReleasesTheBoundsOfRepeatedRanges(t *testing.T) {
+	for column := range 2 {
+		x := New(3)
+		readOf := func(bounds ...string) (f epaxos.Footprint) {
+			for _, b := range bounds {
+				f = append(f, epaxos.Access{Key: strings.Repeat(b[:1], 100), End: strings.Repeat(b[1:], 100), Range: true, Mode: epaxos.Read})
+			}
+			return f
+		}
+		if column > 0 {
+			x.Insert(0, 1, readOf("bc")) // so that the truncated list is not the first one
+		}
+		first := readOf("bc", "de", "fg", "hi")
+		bound := weak.Make(unsafe.StringData(first[0].Key))
+		x.Insert(column, 1, first)
+		x.Insert(column, 2, readOf("az", "bc", "de", "fg", "hi"))
+		floor := make(epaxos.Dependencies, 3)
+		floor[column] = 1
+		require.True(t, x.Truncate(floor, 1000))
+		runtime.GC()
+		require.True(t, bound.Value() == nil, "violation of boundedness: column %d", column)
+		runtime.KeepAlive(x)
+	}
+}
