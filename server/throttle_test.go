@@ -423,3 +423,15 @@ func TestSnapshotsOfLongPrefixesAreRarer(t *testing.T) {
 	scheduler.wantStarts(4*snapshotInterval, map[string]int{})
 	scheduler.wantStarts(5*snapshotInterval, map[string]int{"greedy": 1})
 }
+
+func TestTimeForCopyingALongResultIsCharged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, isCharged := openIdleServer(t), false
+		s.inbox.runOnLoop(func() {
+			c := &call{request: epaxos.Request{User: "eve"}, done: func(Reply, error) { time.Sleep(time.Millisecond) }}
+			s.finishCall(c, Reply{Result: make([]byte, 1<<20)}, nil)
+			isCharged = s.scheduler.throttle.users["eve"] != nil
+		})
+		require.True(t, isCharged)
+	})
+}

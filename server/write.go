@@ -341,11 +341,23 @@ func (s *Server) respond(answers []replica.Answer) {
 		if a.Snapshot != nil {
 			s.startQuery(c, a, reply)
 		} else {
-			if c.done(reply, err); c.id == a.Proposal { // otherwise, done has submitted it again
+			if s.finishCall(c, reply, err); c.id == a.Proposal { // otherwise, done has submitted it again
 				s.recordWriteMetrics(c, a, executed)
 			}
 		}
 	}
+}
+
+// finishCall calls c.done. That copies the result, so the time for a long one counts for the user (rule U14).
+func (s *Server) finishCall(c *call, reply Reply, err error) {
+	const chargedBytesMin = 16 << 10 // shorter ones hardly take longer than measuring them
+	if len(reply.Result) < chargedBytesMin {
+		c.done(reply, err)
+		return
+	}
+	user, began := c.user(), s.now()
+	c.done(reply, err)
+	s.scheduler.throttle.Charge(user, s.now()-began)
 }
 
 // isWrite reports whether a call is a write, and not a read, a poll or an inspection.
