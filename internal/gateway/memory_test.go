@@ -45,11 +45,11 @@ func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 // The responses to overdue requests can exceed the limit for all clients in the tick in which the write timeout of
 // their connection ends. The gateway must not keep choosing this connection, which would stop the event loop.
 func TestUnreadAnswersExceedTheLimitAtTheWriteTimeout(t *testing.T) {
-	const writeTimeout, resultBytes = time.Second, 900 << 10
+	const writeTimeout, resultBytes, resultPagesBytes = time.Second, 900 << 10, 904 << 10
 	for timeout := writeTimeout - 50*time.Millisecond; timeout <= writeTimeout; timeout += 5 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, gateway.Config{
-				WriteTimeout: writeTimeout, UnsentBytesMax: 2*resultBytes + 4<<10,
+				WriteTimeout: writeTimeout, UnsentBytesMax: 2*resultPagesBytes + 1<<10,
 				Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
 					if q.Kind == wire.RequestRead {
 						done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, resultBytes)})
@@ -68,6 +68,28 @@ func TestUnreadAnswersExceedTheLimitAtTheWriteTimeout(t *testing.T) {
 			require.ErrorContains(t, <-r.serveErrs, "the client has not read")
 		})
 	}
+}
+
+// Connections share a pool of buffers.
+func TestBlockedWriteKeepsItsBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const responses, resultBytes = 100, 20 << 10 // more than a receive window
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
+			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: []byte(strings.Repeat(q.User, resultBytes))})
+		})})
+		slow, fast := r.asUser("s").handshake(), r.asUser("f").handshake()
+		for id := range uint64(responses) {
+			slow.sendRequest(command(id + 1))
+			time.Sleep(10 * ms)
+			fast.sendRequest(command(id + 1))
+			fast.readResponse()
+		}
+		for id := range uint64(responses) {
+			got := slow.readResponse()
+			require.Equal(t, id+1, got.ID, "violation of integrity: the buffer was used again")
+			require.Equal(t, resultBytes, strings.Count(string(got.Result), "s"), "violation of integrity: the buffer was used again")
+		}
+	})
 }
 
 // TestReadsOfSlowClientsAreRejected checks that Request.ClientNotReading, on which the proposer rejects reads, is true

@@ -19,12 +19,43 @@ import (
 // The outbox of a connection holds encoded frames. So it keeps nothing of an Answer, whose result may be part of a much
 // larger array, and it has no small objects that could fragment the heap (rule U23).
 //
-// It consists of chunks. Each begins as a buffer from chunkPool, and ends with the first frame that does not fit into it.
-// Only the last chunk and the one that is being written can have much unused room, which is part of ConnBytes.
+// It consists of chunks, each of which ends with the frame that makes it larger than chunkBytes.
 
-const chunkBytes = 32 << 10
+const (
+	chunkBytes = 32 << 10
+	// A chunk takes its memory from chunkPool once it exceeds smallChunkBytes. If all did, a short frame for each
+	// connection would take many MiB.
+	smallChunkBytes = 1 << 10
+)
 
 var chunkPool = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
+
+// growChunk returns a chunk with the same frames, and room for n more bytes. The old one must no longer be used.
+func growChunk(chunk []byte, n int) []byte {
+	var grown []byte
+	switch size := len(chunk) + n; {
+	case size <= max(cap(chunk), smallChunkBytes):
+		return slices.Grow(chunk, n)
+	case size <= chunkBytes:
+		grown = chunkPool.Get().(*[chunkBytes]byte)[:0]
+	default:
+		grown = slices.Grow(grown, size) // unlike make, it includes the rest of the last page in the capacity
+	}
+	grown = append(grown, chunk...)
+	releaseChunk(chunk)
+	return grown
+}
+
+func isChunkComplete(chunk []byte) bool { return cap(chunk) > chunkBytes }
+
+// countedBytes returns what a chunk counts as unsent. The unused room of an incomplete one is part of ConnBytes: only
+// the last one and the one that is being written can have it.
+func countedBytes(chunk []byte) int {
+	if isChunkComplete(chunk) {
+		return cap(chunk)
+	}
+	return len(chunk)
+}
 
 // releaseChunk allows the memory of a chunk to be used again.
 func releaseChunk(chunk []byte) {
@@ -65,17 +96,13 @@ func (c *conn) enqueueFrame(sizeMax int, encode func([]byte) []byte) {
 	if c.state == connClosed || c.closeReason != nil {
 		return
 	}
-	if len(c.outbox) == 0 || cap(c.outbox[len(c.outbox)-1]) > chunkBytes {
-		c.outbox = append(c.outbox, chunkPool.Get().(*[chunkBytes]byte)[:0])
+	if len(c.outbox) == 0 || isChunkComplete(c.outbox[len(c.outbox)-1]) {
+		c.outbox = append(c.outbox, nil)
 	}
-	last := len(c.outbox) - 1
-	chunk := c.outbox[last]
-	if len(chunk)+sizeMax > chunkBytes {
-		chunk = append(make([]byte, 0, len(chunk)+sizeMax), chunk...)
-		releaseChunk(c.outbox[last])
-	}
-	c.outbox[last] = clientproto.AppendFrame(chunk, encode)
-	c.addUnsent(len(c.outbox[last]) - len(chunk))
+	last := &c.outbox[len(c.outbox)-1]
+	before := countedBytes(*last)
+	*last = clientproto.AppendFrame(growChunk(*last, sizeMax), encode)
+	c.addUnsent(countedBytes(*last) - before)
 	if unsent := c.unsentBytes.Load(); unsent > int64(c.gateway.config.OutboxBytesMax) {
 		c.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
@@ -193,7 +220,7 @@ func (c *conn) writeOutbox(ctx context.Context) (connState, error) {
 			return state, nil
 		}
 		err := c.write(ctx, chunk)
-		c.finishWrite(len(chunk))
+		c.finishWrite(countedBytes(chunk))
 		if err != nil {
 			return state, err
 		}

@@ -33,21 +33,20 @@ func TestOutboxCountsItsMemoryAndKeepsTheOrder(t *testing.T) {
 	sizes := []int{0, 300, chunkBytes / 2, 1, chunkBytes - frameOverheadBytes, 50, 3 * chunkBytes}
 	for id := range uint64(1000) {
 		r := wire.ClientResponse{
-			ID: id, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: bytes.Repeat([]byte{byte(id)}, sizes[id*id%11%7]),
+			ID: id, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: bytes.Repeat([]byte{byte(id)}, sizes[id%7]),
 		}
 		c.enqueueResponse(id, &Answer{Code: r.Code, Outcome: r.Outcome, Result: r.Result})
 		want = clientproto.AppendFrame(want, func(buf []byte) []byte { return wire.AppendClientResponse(buf, &r) })
 		held := 0
-		for _, chunk := range c.outbox {
-			require.GreaterOrEqual(t, cap(chunk), chunkBytes, "a small object can fragment the heap")
+		for i, chunk := range c.outbox {
+			require.True(t, cap(chunk) > chunkBytes || i == len(c.outbox)-1, "small objects can fragment the heap")
 			held += cap(chunk)
 		}
-		counted := int(c.unsentBytes.Load())
-		require.LessOrEqual(t, held, counted+counted/100+chunkBytes, "violation of boundedness")
+		require.LessOrEqual(t, held, int(c.unsentBytes.Load())+chunkBytes, "violation of boundedness")
 		for id%100 == 99 && len(c.outbox) > 0 {
 			chunk, _ := c.takeChunk()
 			got = append(got, chunk...)
-			c.finishWrite(len(chunk))
+			c.finishWrite(countedBytes(chunk))
 			releaseChunk(chunk)
 		}
 	}
@@ -61,5 +60,11 @@ func TestFrameOverheadIsAnUpperBound(t *testing.T) {
 	c.enqueueResponse(math.MaxUint64, &Answer{
 		Result: long, Token: long, Detail: string(long[:wire.DetailMax]), Age: math.MaxUint64, Home: math.MaxUint16,
 	})
-	require.Equal(t, frameOverheadBytes+2*len(long)+wire.DetailMax, cap(c.outbox[0]), "the chunk has grown again")
+	require.LessOrEqual(t, len(c.outbox[0]), frameOverheadBytes+2*len(long)+wire.DetailMax)
+}
+
+func TestShortFrameTakesLittleMemory(t *testing.T) {
+	c := connWithoutWriter()
+	c.enqueueResponse(1, &Answer{})
+	require.Less(t, cap(c.outbox[0]), smallChunkBytes)
 }

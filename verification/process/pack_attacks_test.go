@@ -203,7 +203,7 @@ func (a *attacker) dialDeaf(addr string) *rawConn {
 
 // pinPacks leaves about 54,000 unread responses, for each of which the replica has loaded another copy of a pack.
 func (a *attacker) pinPacks(addr string) {
-	const responseBytes, batch = 283, 380
+	const responseBytes, batch = 283, 380 // what a response counted when it kept its pack
 	pacer, next := orExit(dialRaw(&a.profile, addr, attackerIP)), 0
 	defer pacer.close()
 	for _, bytes := range append([]int{3900 << 10, 3900 << 10}, slices.Repeat([]int{212 << 10}, 33)...) {

@@ -16,8 +16,8 @@ func init() {
 	attacks = append(attacks, attack{"write-timeouts", putStuckValue, []flood{{conns: 1, run: (*attacker).alignTimeouts}}})
 }
 
-// With a limits.memory of 256 MiB, stuckConns unread responses are about 50 KiB below the limit for all clients.
-const stuckConns, stuckValueBytes = 81, 206_200
+// With a limits.memory of 256 MiB, stuckConns unread responses of 23 pages each are 8 KiB below the limit for all clients.
+const stuckConns, stuckValueBytes = 89, 184_000
 
 func putStuckValue(c *rawConn) { mustDo(c, command(put("a/stuck", stuckValueBytes))) }
 
