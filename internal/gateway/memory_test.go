@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -75,19 +76,18 @@ func TestBlockedWriteKeepsItsBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const responses, resultBytes = 100, 20 << 10 // more than a receive window
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
-			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: []byte(strings.Repeat(q.User, resultBytes))})
+			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: bytes.Repeat(q.Payload, resultBytes)})
 		})})
-		slow, fast := r.asUser("s").handshake(), r.asUser("f").handshake()
-		for id := range uint64(responses) {
-			slow.sendRequest(command(id + 1))
-			time.Sleep(10 * ms)
-			fast.sendRequest(command(id + 1))
+		slow, fast := r.handshake(), r.handshake()
+		for id := range byte(responses) {
+			slow.sendRequest(wire.ClientRequest{ID: 1 + uint64(id), Kind: wire.RequestCommand, Payload: []byte{id}})
+			time.Sleep(200 * ms) // each response has its own buffer, until one does not fit into the window
+			fast.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: []byte{responses}})
 			fast.readResponse()
 		}
-		for id := range uint64(responses) {
-			got := slow.readResponse()
-			require.Equal(t, id+1, got.ID, "violation of integrity: the buffer was used again")
-			require.Equal(t, resultBytes, strings.Count(string(got.Result), "s"), "violation of integrity: the buffer was used again")
+		for id := range byte(responses) {
+			got := bytes.Count(slow.readResponse().Result, []byte{id})
+			require.Equal(t, resultBytes, got, "violation of integrity: the buffer was used again")
 		}
 	})
 }
