@@ -119,7 +119,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 				return 0, err
 			}
 			s.unread = s.buffers[:count]
-			s.limiter.advance(time.Since(s.createdAt), s.busy())
+			s.limiter.advance(time.Since(s.createdAt), s.busy(), count < len(s.buffers))
 		}
 		from, to := &s.unread[0], &packets[n]
 		control := from.OOB[:from.NN]

@@ -96,6 +96,26 @@ func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 	require.Contains(t, string(packets[0].Buffers[0]), "short", "violation of boundedness: the reader ignores the rates")
 }
 
+func TestReaderReportsWhetherTheSocketIsEmpty(t *testing.T) {
+	socket := listen(t, "127.0.0.1:0")
+	defer socket.Close()
+	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}, neverBusy).(*datagramSplitter)
+	var drained [datagramsMax + 1]bool
+	want := [len(drained)]bool{datagramsMax: true}
+	for round := 0; drained != want; round++ { // a busy kernel may deliver a datagram after its write has returned
+		require.Less(t, round, 100, "violation of progress: the reader does not notice a backlog, or its end")
+		for i := range drained {
+			_, err := socket.WriteTo(fmt.Appendf(nil, "a packet with a short header %d %d", round, i), socket.LocalAddr())
+			require.NoError(t, err)
+		}
+		for i := range drained {
+			_, err := receiver.ReadBatch([]ipv4.Message{{Buffers: [][]byte{make([]byte, 100)}}}, 0)
+			require.NoError(t, err)
+			drained[i] = receiver.limiter.drained
+		}
+	}
+}
+
 func TestPacketsThatTheFilterRefusesTakeNoBuffer(t *testing.T) {
 	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.PacketFilter{}, framemeter.NewConnGroup(runtime.Gosched)
 	defer socket.Close()

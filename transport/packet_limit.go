@@ -32,29 +32,48 @@ var packetRates = [packetKindCount]packetRate{
 	smallPacket:          {interval: time.Second / 125_000, burst: 16 << 10}, // about what can wait in the socket
 }
 
-// busyHandshakeDivisor reduces the rates for handshakes while the replica is busy, when it admits fewer of them anyway.
-// At the full rate, refusing those of one address takes about a tenth of a processor, and causes much garbage.
-const busyHandshakeDivisor = 8
+const (
+	// overloadDivisor reduces the rates in two cases. While the replica is busy, it reduces those for handshakes: it admits
+	// fewer of them anyway, and refusing the full rate of one address takes about a tenth of a processor. While the reader
+	// of the socket is behind, it reduces all. Otherwise, a reader that is slower than a rate would never find an empty
+	// bucket, and the kernel would drop the packets of everybody.
+	overloadDivisor = 8
+	// socketBacklogMax is how long the socket may have waiting datagrams without a break before its reader is behind.
+	socketBacklogMax = 10 * time.Millisecond
+)
 
 // packetLimiter limits the packets of each IP address that cost much more than their bytes on the link. An
 // Initial packet makes quic-go build a connection. Any packet for a full queue or a closed connection makes it allocate
 // a new buffer of 1.5 KiB. It is not safe for concurrent use.
 type packetLimiter struct {
 	seed maphash.Seed
-	now  time.Duration
-	// handshakeClock replaces now for the packets of handshakes. It is slower while the replica is busy.
-	handshakeClock time.Duration
+	// The clocks of the buckets, which are slower during an overload.
+	smallPacketClock, handshakeClock time.Duration
+	// The time of the last read, and for how long reads have not emptied the socket.
+	readAt, backlog time.Duration
+	drained         bool // the last read has emptied the socket
 	// For each kind, the time at which its bucket is full again. Sources with the same hash share their buckets.
 	sources [4096][packetKindCount]time.Duration
 }
 
-// advance sets the time, which must never decrease. busy is the result of Config.Busy.
-func (l *packetLimiter) advance(now time.Duration, busy bool) {
-	elapsed := now - l.now
-	if busy {
-		elapsed /= busyHandshakeDivisor
+// advance must be called after each read of the socket. now must never decrease. busy is the result of Config.Busy, and
+// drained reports whether the read has emptied the socket.
+func (l *packetLimiter) advance(now time.Duration, busy, drained bool) {
+	elapsed := now - l.readAt
+	if l.backlog += elapsed; l.drained {
+		l.backlog = 0
 	}
-	l.now, l.handshakeClock = now, l.handshakeClock+elapsed
+	l.readAt, l.drained = now, drained
+	behind := l.backlog > socketBacklogMax
+	l.smallPacketClock += slowDown(elapsed, behind)
+	l.handshakeClock += slowDown(elapsed, behind || busy)
+}
+
+func slowDown(elapsed time.Duration, overloaded bool) time.Duration {
+	if overloaded {
+		return elapsed / overloadDivisor
+	}
+	return elapsed
 }
 
 // allow reports whether a packet is within the rate of its source, and counts it if so.
@@ -68,7 +87,7 @@ func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
 	case isLarge:
 		return true
 	}
-	source, now := addrPortOf(from).Addr(), l.now
+	source, now := addrPortOf(from).Addr(), l.smallPacketClock
 	if kind != smallPacket { // otherwise, a client could make us drop the votes of a member in its IPv6 network
 		source, now = sourceOf(from), l.handshakeClock
 	}

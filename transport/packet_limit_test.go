@@ -13,7 +13,7 @@ func TestPacketsOfASourceAreLimited(t *testing.T) {
 	const tries = 50_000
 	l := &packetLimiter{seed: maphash.MakeSeed()}
 	flood := func(now time.Duration, host byte, packet []byte) (allowed int) {
-		l.advance(now, false)
+		l.advance(now, false, true)
 		for port := range tries {
 			if l.allow(&net.UDPAddr{IP: net.IP{10, 0, 0, host}, Port: port}, packet) {
 				allowed++
@@ -48,9 +48,44 @@ func TestBusyReplicaOnlyLowersTheRatesOfHandshakes(t *testing.T) {
 			return allowed
 		}
 		flood()
-		l.advance(time.Millisecond, true)
+		l.advance(time.Millisecond, true, true)
 		require.Equal(t, want, flood())
 	}
+}
+
+// The test models a socket that receives a million packets per second, and a reader that only needs time for the
+// allowed ones. It can handle half of their rate.
+func TestSlowReaderKeepsUpWithAFlood(t *testing.T) {
+	const arrivalInterval, packetsPerRead = time.Microsecond, 512
+	for kind, first := range map[packetKind]byte{smallPacket: 0, smallHandshakePacket: longHeaderBit} {
+		l := &packetLimiter{seed: maphash.MakeSeed()}
+		from, cost := &net.UDPAddr{IP: net.IP{10, 0, 0, 1}}, 2*packetRates[kind].interval
+		var now, readUntil time.Duration // readUntil is the arrival of the last packet that was read
+		for now < time.Second {
+			now = max(now, readUntil+arrivalInterval)
+			count := min((now-readUntil)/arrivalInterval, packetsPerRead)
+			readUntil += count * arrivalInterval
+			l.advance(now, false, count < packetsPerRead)
+			for range count {
+				if l.allow(from, []byte{first}) {
+					now += cost
+				}
+			}
+		}
+		require.Less(t, now-readUntil, 3*socketBacklogMax, "violation of progress: the packets of others wait behind a flood")
+	}
+}
+
+func TestShortBacklogsDoNotLowerTheRates(t *testing.T) {
+	l := &packetLimiter{seed: maphash.MakeSeed()}
+	const readsPerBacklog = 4
+	var now time.Duration
+	for i := range 100 {
+		now += socketBacklogMax / readsPerBacklog
+		l.advance(now, false, i%readsPerBacklog == 0)
+	}
+	require.Equal(t, now, l.smallPacketClock)
+	require.Equal(t, now, l.handshakeClock)
 }
 
 func TestIPv6NetworkOnlySharesTheRatesOfHandshakes(t *testing.T) {
