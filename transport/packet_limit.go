@@ -10,6 +10,8 @@ import (
 type packetRate struct {
 	interval time.Duration
 	burst    int
+	// burstWhileBehind replaces burst while the reader is behind. Otherwise, each pulse of a flood would fill the socket.
+	burstWhileBehind int
 }
 
 // packetKind selects a rate. Each kind has its own bucket, so new handshakes do not keep others from finishing.
@@ -25,11 +27,12 @@ const (
 )
 
 // packetRates are well above what 400 handshakes per second need, because a lower rate is easier to use up with a
-// forged address. The bursts of handshakes fit into the queue of quic-go's listener, which all addresses share.
+// forged address. The burst of small packets is about what can wait in the socket.
+// The bursts of handshakes fit into the queue of quic-go's listener, which all addresses share.
 var packetRates = [packetKindCount]packetRate{
-	largeHandshakePacket: {interval: time.Second / 8000, burst: 512},
-	smallHandshakePacket: {interval: time.Second / 32_000, burst: 256},
-	smallPacket:          {interval: time.Second / 125_000, burst: 16 << 10}, // about what can wait in the socket
+	largeHandshakePacket: {interval: time.Second / 8000, burst: 512, burstWhileBehind: 512},
+	smallHandshakePacket: {interval: time.Second / 32_000, burst: 256, burstWhileBehind: 256},
+	smallPacket:          {interval: time.Second / 125_000, burst: 16 << 10, burstWhileBehind: 2 << 10},
 }
 
 const (
@@ -49,25 +52,26 @@ type packetLimiter struct {
 	seed maphash.Seed
 	// The clocks of the buckets, which are slower during an overload.
 	smallPacketClock, handshakeClock time.Duration
-	// The time of the last read, and for how long reads have not emptied the socket.
+	// The time of the last read, and for how long all reads have been full.
 	readAt, backlog time.Duration
-	drained         bool // the last read has emptied the socket
+	drained         bool // the last read was not full
 	// For each kind, the time at which its bucket is full again. Sources with the same hash share their buckets.
 	sources [4096][packetKindCount]time.Duration
 }
 
 // advance must be called after each read of the socket. now must never decrease. busy is the result of Config.Busy, and
-// drained reports whether the read has emptied the socket.
+// drained reports whether the read returned fewer datagrams than it had room for. Outside Linux, it always does.
 func (l *packetLimiter) advance(now time.Duration, busy, drained bool) {
 	elapsed := now - l.readAt
 	if l.backlog += elapsed; l.drained {
 		l.backlog = 0
 	}
 	l.readAt, l.drained = now, drained
-	behind := l.backlog > socketBacklogMax
-	l.smallPacketClock += slowDown(elapsed, behind)
-	l.handshakeClock += slowDown(elapsed, behind || busy)
+	l.smallPacketClock += slowDown(elapsed, l.isBehind())
+	l.handshakeClock += slowDown(elapsed, l.isBehind() || busy)
 }
+
+func (l *packetLimiter) isBehind() bool { return l.backlog > socketBacklogMax }
 
 func slowDown(elapsed time.Duration, overloaded bool) time.Duration {
 	if overloaded {
@@ -92,7 +96,11 @@ func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
 		source, now = sourceOf(from), l.handshakeClock
 	}
 	buckets := &l.sources[maphash.Comparable(l.seed, source.As16())%uint64(len(l.sources))]
-	return packetRates[kind].take(now, &buckets[kind])
+	rate := packetRates[kind]
+	if l.isBehind() {
+		rate.burst = rate.burstWhileBehind
+	}
+	return rate.take(now, &buckets[kind])
 }
 
 func (r packetRate) take(now time.Duration, fullAt *time.Duration) bool {

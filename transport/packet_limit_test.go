@@ -71,8 +71,8 @@ func TestSlowReaderKeepsUpWithAFlood(t *testing.T) {
 					now += cost
 				}
 			}
+			require.Less(t, now-readUntil, 100*time.Millisecond, "violation of progress: others wait behind a flood")
 		}
-		require.Less(t, now-readUntil, 3*socketBacklogMax, "violation of progress: the packets of others wait behind a flood")
 	}
 }
 
