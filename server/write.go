@@ -348,7 +348,7 @@ func (s *Server) respond(answers []replica.Answer) {
 	}
 }
 
-// finishCall calls c.done. That copies the result, so the time for a long one counts for the user (rule U14).
+// finishCall calls c.done, where the gateway copies the result. The time for a long one counts for the user (rule U14).
 func (s *Server) finishCall(c *call, reply Reply, err error) {
 	const chargedBytesMin = 16 << 10 // shorter ones hardly take longer than measuring them
 	if len(reply.Result) < chargedBytesMin {

@@ -63,7 +63,7 @@ type conn struct {
 	cancelWrites     func()    // makes the writes of writeLoop fail; nil until that has begun
 	lingerTimer      *time.Timer
 
-	unsentBytes atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
+	unsentBytes atomic.Int64 // the countedBytes of the outbox and the write in progress; changed under mu
 	discarding  atomic.Bool  // whether the connection no longer sends anything
 }
 
@@ -384,10 +384,15 @@ func (r *request) done(answer Answer) {
 		g.openRequestCount.Add(-1)
 		return
 	}
+	chunk := c.encodeLongResponse(r.id, &answer)
 	c.mu.Lock()
 	if c.openRequests[r.id] == r {
 		c.detachRequest(r)
-		c.enqueueResponse(r.id, &answer)
+		if chunk != nil {
+			c.enqueueChunk(chunk)
+		} else {
+			c.enqueueResponse(r.id, &answer)
+		}
 	}
 	c.shrinkOpenRequests()
 	g.openRequestCount.Add(-1) // after the response is queued, so that Drain does not return before that

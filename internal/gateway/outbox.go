@@ -17,15 +17,19 @@ import (
 )
 
 // The outbox of a connection holds encoded frames. So it keeps nothing of an Answer, whose result may be part of a much
-// larger array, and it has no small objects that could fragment the heap (rule U23).
+// larger array.
 //
-// It consists of chunks, each of which ends with the frame that makes it larger than chunkBytes.
+// It consists of chunks. A chunk is complete once its capacity exceeds chunkBytes. Only the last one and the one that is
+// being written can be smaller, so unread responses do not fragment the heap (rule U23).
 
 const (
 	chunkBytes = 32 << 10
 	// A chunk takes its memory from chunkPool once it exceeds smallChunkBytes. If all did, a short frame for each
 	// connection would take many MiB.
 	smallChunkBytes = 1 << 10
+	// A response with a result of longResultBytes or more is encoded without the mutex of its connection, for which the
+	// replica's event loop may be waiting.
+	longResultBytes = 256 << 10
 )
 
 var chunkPool = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
@@ -66,6 +70,26 @@ func releaseChunk(chunk []byte) {
 
 // enqueueResponse adds a response to the outbox. mu must be held, and the caller must call flush after unlocking it.
 func (c *conn) enqueueResponse(id uint64, answer *Answer) {
+	response := c.newResponse(id, answer)
+	c.enqueueFrame(frameBytesMax(&response), func(buf []byte) []byte { return wire.AppendClientResponse(buf, &response) })
+}
+
+// encodeLongResponse returns a complete chunk with a response for enqueueChunk, or nil if the result is short. mu need
+// not be held.
+func (c *conn) encodeLongResponse(id uint64, answer *Answer) []byte {
+	if len(answer.Result) < longResultBytes {
+		return nil
+	}
+	response := c.newResponse(id, answer)
+	chunk := growChunk(nil, max(frameBytesMax(&response), chunkBytes+1))
+	return clientproto.AppendFrame(chunk, func(buf []byte) []byte { return wire.AppendClientResponse(buf, &response) })
+}
+
+func frameBytesMax(r *wire.ClientResponse) int {
+	return frameOverheadBytes + len(r.Result) + len(r.Detail) + len(r.Token)
+}
+
+func (c *conn) newResponse(id uint64, answer *Answer) wire.ClientResponse {
 	response := wire.ClientResponse{
 		ID: id, Code: cmp.Or(answer.Code, wire.CodeInternal), Retryable: answer.Retry,
 		Outcome: cmp.Or(answer.Outcome, wire.OutcomeUnknown),
@@ -81,8 +105,7 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 		response.Detail = fmt.Sprintf("the result of %d bytes is too large for a response: read less at a time",
 			len(answer.Result))
 	}
-	sizeMax := frameOverheadBytes + len(response.Result) + len(response.Detail) + len(response.Token)
-	c.enqueueFrame(sizeMax, func(buf []byte) []byte { return wire.AppendClientResponse(buf, &response) })
+	return response
 }
 
 // enqueueHello is like enqueueResponse for our hello.
@@ -103,12 +126,32 @@ func (c *conn) enqueueFrame(sizeMax int, encode func([]byte) []byte) {
 	before := countedBytes(*last)
 	*last = clientproto.AppendFrame(growChunk(*last, sizeMax), encode)
 	c.addUnsent(countedBytes(*last) - before)
+	c.enforceOutboxLimit()
+}
+
+// enqueueChunk is like enqueueResponse for the result of encodeLongResponse.
+func (c *conn) enqueueChunk(chunk []byte) {
+	if c.state == connClosed || c.closeReason != nil {
+		return
+	}
+	if n := len(c.outbox); n > 0 && !isChunkComplete(c.outbox[n-1]) {
+		last := c.outbox[n-1]
+		c.outbox[n-1] = growChunk(last, chunkBytes+1-len(last))
+		c.addUnsent(countedBytes(c.outbox[n-1]) - len(last))
+	}
+	c.outbox = append(c.outbox, chunk)
+	c.addUnsent(countedBytes(chunk))
+	c.enforceOutboxLimit()
+}
+
+// enforceOutboxLimit enforces Config.OutboxBytesMax. mu must be held.
+func (c *conn) enforceOutboxLimit() {
 	if unsent := c.unsentBytes.Load(); unsent > int64(c.gateway.config.OutboxBytesMax) {
 		c.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
 }
 
-// addUnsent counts bytes that the client has not read. mu must be held.
+// addUnsent counts memory for responses that the client has not read. mu must be held.
 func (c *conn) addUnsent(bytes int) {
 	c.unsentBytes.Add(int64(bytes))
 	c.user.unsentBytes.Add(int64(bytes))

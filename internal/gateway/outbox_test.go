@@ -30,12 +30,19 @@ func TestUnreadResponseKeepsNothingOfItsAnswer(t *testing.T) {
 func TestOutboxCountsItsMemoryAndKeepsTheOrder(t *testing.T) {
 	c := connWithoutWriter()
 	var want, got []byte
-	sizes := []int{0, 300, chunkBytes / 2, 1, chunkBytes - frameOverheadBytes, 50, 3 * chunkBytes}
+	sizes := []int{0, 300, chunkBytes / 2, 1, chunkBytes - frameOverheadBytes, 50, 3 * chunkBytes, 7, longResultBytes}
 	for id := range uint64(1000) {
 		r := wire.ClientResponse{
-			ID: id, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: bytes.Repeat([]byte{byte(id)}, sizes[id%7]),
+			ID: id, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: bytes.Repeat([]byte{byte(id)}, sizes[id%9]),
 		}
-		c.enqueueResponse(id, &Answer{Code: r.Code, Outcome: r.Outcome, Result: r.Result})
+		answer := &Answer{Code: r.Code, Outcome: r.Outcome, Result: r.Result}
+		if chunk := c.encodeLongResponse(id, answer); chunk != nil {
+			c.enqueueChunk(chunk)
+			require.Same(t, &chunk[0], &c.outbox[len(c.outbox)-1][0], "a long result is copied while mu is held")
+		} else {
+			require.Less(t, len(r.Result), longResultBytes)
+			c.enqueueResponse(id, answer)
+		}
 		want = clientproto.AppendFrame(want, func(buf []byte) []byte { return wire.AppendClientResponse(buf, &r) })
 		held := 0
 		for i, chunk := range c.outbox {
