@@ -29,6 +29,7 @@ linters:
           list-mode: lax
           files:
             - ${base-path}/epaxos/**
+            - ${base-path}/internal/heapblock/**
             - ${base-path}/internal/share/**
             - "!$test"
           deny: &ours
@@ -46,6 +47,7 @@ linters:
           allow:
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/execution
+            - github.com/epaxos/epaxos/internal/heapblock
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/wire
         storage: # it handles bytes, not instances
@@ -68,6 +70,7 @@ linters:
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/execution
             - github.com/epaxos/epaxos/internal/events
+            - github.com/epaxos/epaxos/internal/heapblock
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/watch
             - github.com/epaxos/epaxos/internal/wire

@@ -288,6 +288,8 @@ func (n *Node) Tick(now time.Duration) {
 	}
 	n.peers.trackQuorum(n.now, n.role == Joining)
 	n.dropNewcomers()
+	n.state.ReplaceSparseBlock()
+	n.sessions.ReplaceSparseBlock()
 	n.snapshots.Expire(n.now)
 	n.releasePreviousEpoch()
 	n.stateReceiver.tick(n.now)

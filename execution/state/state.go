@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/heapblock"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -74,10 +75,11 @@ type State struct {
 	entries        map[string]*cacheEntry           // cached and unsaved entries, by storage key
 	keyBuffer      []byte                           // the last result of storageKey, whose memory is reused
 
-	windows   map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
-	historyID epaxos.HistoryID                   // the cluster's history; sessions of other ones are not usable
-	users     map[string]*wire.User              // cached rights, by user name
-	usage     usage
+	windows     map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
+	windowBlock heapblock.Usage
+	historyID   epaxos.HistoryID      // the cluster's history; sessions of other ones are not usable
+	users       map[string]*wire.User // cached rights, by user name
+	usage       usage
 
 	dirty        []*cacheEntry // entries written since TakeWrites, in the order of their first write
 	pendingBytes int
@@ -369,6 +371,19 @@ func (s *State) evictAbove(bytes int) {
 // called during a command.
 func (s *State) Defragment() {
 	s.evictAbove(0)
+	s.packWindows()
+}
+
+// ReplaceSparseBlock frees the large object of Defragment if much of it is no longer used. The caller must call it
+// regularly, but not during a command. It changes no result.
+func (s *State) ReplaceSparseBlock() {
+	if s.windowBlock.IsSparse() {
+		s.packWindows()
+	}
+}
+
+func (s *State) packWindows() {
+	s.windowBlock.NotePacked(len(s.windows))
 	block, texts := make([]recordWindow, 0, len(s.windows)), make([]*string, 0, 2*len(s.windows))
 	//lint:ordered only the addresses of the copies depend on the order
 	for id, old := range s.windows {

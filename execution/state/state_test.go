@@ -3,10 +3,12 @@ package state
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"unsafe"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -522,4 +524,24 @@ func TestDefragmentKeepsTheHoldersOfSessions(t *testing.T) {
 		require.Equal(t, holder, packed)
 		require.False(t, holder != "" && unsafe.StringData(holder) == unsafe.StringData(packed), "it keeps its allocation")
 	}
+}
+
+func TestSparseBlockOfWindowsIsFreed(t *testing.T) {
+	const count = 1000
+	s, idOf := New(newFakeStore()), func(i int) epaxos.SessionID { return epaxos.SessionID{byte(i), byte(i >> 8), 1} }
+	s.windows = map[epaxos.SessionID]*recordWindow{}
+	for i := range count {
+		s.windows[idOf(i)] = &recordWindow{}
+	}
+	s.Defragment()
+	survivor := weak.Make(s.windows[idOf(count-1)])
+	for i := range count / 2 {
+		s.Delete(epaxos.SpaceSession, idOf(i).Key())
+	}
+	s.ReplaceSparseBlock()
+	runtime.GC()
+	require.Nil(t, survivor.Value(), "violation of boundedness: the block keeps ended sessions")
+	packed := s.windows[idOf(count-1)]
+	s.ReplaceSparseBlock()
+	require.Same(t, packed, s.windows[idOf(count-1)], "the windows move at each call")
 }

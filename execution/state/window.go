@@ -91,6 +91,11 @@ func (s *State) window(id epaxos.SessionID) (*recordWindow, error) {
 	return w, nil
 }
 
+func (s *State) dropWindow(id epaxos.SessionID) {
+	delete(s.windows, id)
+	s.windowBlock.NoteRemoved()
+}
+
 // sessionKeyBytes is the length of SessionID.Key.
 const sessionKeyBytes = 16
 
@@ -107,7 +112,7 @@ func (s *State) updateWindow(key string, value []byte, found bool) {
 	}
 	if len(key) > sessionKeyBytes {
 		if w.applyWrite(key[sessionKeyBytes:], value, found) != nil {
-			delete(s.windows, id)
+			s.dropWindow(id)
 		}
 		return
 	}
@@ -116,7 +121,7 @@ func (s *State) updateWindow(key string, value []byte, found bool) {
 		session, err = wire.DecodeSession(value)
 	}
 	if !found || err != nil || session.Floor < w.session.Floor || session.Floor-w.session.Floor > SessionWindow {
-		delete(s.windows, id)
+		s.dropWindow(id)
 		return
 	}
 	for ; w.session.Floor < session.Floor; w.session.Floor++ {

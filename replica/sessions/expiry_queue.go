@@ -86,9 +86,17 @@ func (t *sessionTimer) unschedule() {
 	}
 }
 
+// ReplaceSparseBlock repeats Defragment if many sessions have ended since.
+func (t *Tracker) ReplaceSparseBlock() {
+	if t.block.IsSparse() {
+		t.Defragment()
+	}
+}
+
 // Defragment moves the timers into one large object, because each could keep a page of the heap (rule U23).
 func (t *Tracker) Defragment() {
 	block := make([]sessionTimer, len(t.open))
+	t.block.NotePacked(len(block))
 	for _, u := range t.expiries {
 		for _, q := range [...]*expiryQueue{&u.small, &u.large} {
 			for i, old := range q.timers {

@@ -2,8 +2,10 @@ package sessions
 
 import (
 	"encoding/binary"
+	"runtime"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 
@@ -147,4 +149,26 @@ func TestDefragmentKeepsTheTimersOfAllUsers(t *testing.T) {
 		require.Equal(t, id, tt.open[id].id, "violation of safety: two sessions share a timer")
 	}
 	require.Equal(t, map[string]int{"z": 1}, tt.scan(4*time.Second))
+}
+
+func TestSparseBlockOfSessionsIsFreed(t *testing.T) {
+	tt := newTrackerTest(t)
+	kept := tt.openLease("z", time.Hour)
+	var ending []epaxos.SessionID
+	for range 1000 {
+		ending = append(ending, tt.openLease("a", time.Second))
+	}
+	tt.scan(1)
+	tt.Defragment()
+	survivor := weak.Make(tt.open[kept])
+	require.NotEmpty(t, tt.scan(2*time.Second)) // the proposals refer to the block, too
+	for _, id := range ending {
+		tt.state.Delete(epaxos.SpaceSession, id.Key())
+		require.NoError(t, tt.updateSession(0, id, wire.SessionClose))
+	}
+	tt.ReplaceSparseBlock()
+	tt.scan(3 * time.Second)
+	runtime.GC()
+	require.Nil(t, survivor.Value(), "violation of boundedness: the block keeps ended sessions")
+	require.Equal(t, kept, tt.open[kept].id)
 }

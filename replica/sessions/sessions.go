@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/heapblock"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
@@ -68,7 +69,8 @@ type Tracker struct {
 	listBytes      map[string]int // bytes in the lists of leases by user
 
 	open        map[epaxos.SessionID]*sessionTimer
-	sessionPool *share.Pool // counts the open sessions that are not leases
+	block       heapblock.Usage // of the timers in open
+	sessionPool *share.Pool     // counts the open sessions that are not leases
 	leasePool   *share.Pool
 	expiries    []*userExpiryQueues  // sorted by user
 	rank        int                  // of this replica at the last scan
@@ -210,6 +212,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		t.addRecordedBytes(timer, -timer.recordedBytes)
 		t.setListBytes(timer, &wire.Session{})
 		delete(t.open, id)
+		t.block.NoteRemoved()
 		timer.unschedule()
 		t.dropEndedChecks(timer)
 		return nil

@@ -14,15 +14,19 @@ type timerPacker struct {
 }
 
 // Defragment lets the next ticks move all timers into large objects, because each could keep a page of the heap (rule
-// U23). A block stays in memory until its last timer ends or moves again.
+// U23). A block stays in memory until its last timer ends or moves again, so this repeats when many have ended.
 func (ts *Timers) Defragment() {
 	if ts.packer == nil {
 		ts.packer = &timerPacker{users: map[string]string{}}
+		ts.blocks.NotePacked(ts.count)
 	}
 }
 
 // continuePacking does the work of Defragment for one tick.
 func (ts *Timers) continuePacking() {
+	if ts.blocks.IsSparse() {
+		ts.Defragment()
+	}
 	for i := 0; i < blocksPerTick && ts.packer != nil; i++ {
 		ts.packer.room = make([]timer, timersPerBlock)
 		if ts.root = ts.packTree(ts.root); len(ts.packer.room) > 0 {

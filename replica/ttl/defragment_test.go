@@ -57,3 +57,28 @@ func TestBlockKeepsNoKeyOfAReplacedTimer(t *testing.T) {
 	ts.NoteExecuted(1)
 	require.Empty(t, packed.Key, "violation of boundedness")
 }
+
+func TestSparseBlocksOfTimersAreFreed(t *testing.T) {
+	const count = 4 * timersPerBlock
+	ts := NewTimers(Config{}, nil, nil, nil)
+	set := func(i int, ttlMillis uint64) {
+		ts.set(0, 0, "eve", false, wire.Timer{Key: fmt.Sprintf("%04d", i), TTLMillis: ttlMillis})
+	}
+	for i := range count {
+		set(i, 1)
+	}
+	ts.Defragment()
+	require.NoError(t, ts.tickWithoutState())
+	survivor := weak.Make(ts.root.find("0000"))
+	for i := range count {
+		if i%timersPerBlock != 0 {
+			set(i, 2)
+		}
+	}
+	require.NoError(t, ts.tickWithoutState())
+	runtime.GC()
+	require.Nil(t, survivor.Value(), "violation of boundedness: one timer keeps its block")
+	packed := ts.root.find("0000")
+	require.NoError(t, ts.tickWithoutState())
+	require.Same(t, packed, ts.root.find("0000"), "the timers move in each tick")
+}

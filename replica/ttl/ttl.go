@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/heapblock"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -43,6 +44,7 @@ type Timers struct {
 	count     int
 	memory    timerMemory
 	packer    *timerPacker // nil unless a defragmentation is under way
+	blocks    heapblock.Usage
 
 	owners    keyOwners
 	unloaded  []keyRange   // ascending; the timers of all other keys are in the tree
@@ -165,6 +167,7 @@ func (ts *Timers) set(now, start time.Duration, user string, wasLoaded bool, to 
 	}
 	if old != nil {
 		ts.release(old)
+		ts.blocks.NoteRemoved()
 	}
 }
 
