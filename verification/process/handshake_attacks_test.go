@@ -54,8 +54,7 @@ var (
 		}), []byte("{}\n"), 0)
 	}}
 	stalledChains = flood{conns: 640, firstOnly: true, run: func(a *attacker, addr string) {
-		a.call(addr, withChain(a.profile.TLS, func([][]byte) [][]byte { return [][]byte{randomValue()[:255<<10]} }),
-			nil, 240<<10)
+		a.stallChain(attackerIP, addr)
 	}}
 	longCall  = []byte(`{"kind":"describe"` + strings.Repeat(`,"plan":{}`, 13_000) + "}\n")
 	longCalls = flood{conns: 16, run: func(a *attacker, addr string) { a.call(addr, a.profile.TLS, longCall, 0) }}
@@ -146,9 +145,19 @@ func (r burstReader) Read(p []byte) (int, error) {
 	return r.rest.Read(p)
 }
 
+// stallChain sends most of a huge certificate, and waits for the end of the handshake.
+func (a *attacker) stallChain(from net.IP, addr string) {
+	config := withChain(a.profile.TLS, func([][]byte) [][]byte { return [][]byte{randomValue()[:255<<10]} })
+	a.callFrom(from, addr, config, nil, 240<<10)
+}
+
 // call makes one call, and waits for its end. If stallAfter is not 0, it only sends that many bytes.
 func (a *attacker) call(addr string, config *tls.Config, request []byte, stallAfter int64) {
-	var socket net.PacketConn = orExit(listenNear(addr, attackerIP))
+	a.callFrom(attackerIP, addr, config, request, stallAfter)
+}
+
+func (a *attacker) callFrom(from net.IP, addr string, config *tls.Config, request []byte, stallAfter int64) {
+	var socket net.PacketConn = orExit(listenNear(addr, from))
 	defer socket.Close()
 	if stallAfter > 0 {
 		stalling := &stallingSocket{PacketConn: socket}

@@ -77,8 +77,12 @@ func isSelected(attack string) bool {
 	return *attackFlag == "" || slices.Contains(strings.Split(*attackFlag, ","), attack)
 }
 
-// attackNeeds holds the least time, limits.memory and -victim-list with which some attacks have their effect.
-var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
+// attackNeeds holds the least time, limits.memory and -victim-list with which some attacks have their effect, and
+// whether they need -alone.
+var attackNeeds = map[string]struct {
+	seconds, memoryMiB, thousandsListed int
+	alone                               bool
+}{
 	"ack-history":           {seconds: 20},
 	"all-shares":            {seconds: 45},
 	"announced-keep-alives": {seconds: 20},
@@ -119,6 +123,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"silent-sessions":       {memoryMiB: 1024},
 	"slow-folders":          {thousandsListed: 15},
 	"down-sparse-puts":      {seconds: 40},
+	"sparse-blocks":         {seconds: 14, alone: true},
 	"sparse-frames":         {seconds: 30},
 	"sparse-gaps":           {seconds: 30},
 	"sparse-payloads":       {seconds: 38},
@@ -138,6 +143,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 
 func measureAttack(t *testing.T, name string) {
 	needs := attackNeeds[name]
+	alone := *aloneFlag || needs.alone
 	length, memoryMiB := max(*isolationFlag, time.Duration(needs.seconds)*time.Second), max(*memoryFlag, needs.memoryMiB)
 	o := cluster.Options{ReplicaCount: *votersFlag, Flags: []string{"--limits-memory", fmt.Sprint(memoryMiB, "MiB")}}
 	if *rttFlag > 0 {
@@ -156,7 +162,7 @@ func measureAttack(t *testing.T, name string) {
 	}
 	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v"} {
 		args := []string{"access", "add", user, "--write", prefix}
-		if user == "victim" && *aloneFlag {
+		if user == "victim" && alone {
 			args = []string{"access", "add", user, "--admin"}
 		}
 		if user == "attacker" && strings.HasPrefix(name, asReader) {
@@ -212,7 +218,7 @@ func measureAttack(t *testing.T, name string) {
 	worst := worstCase{startedAt: time.Now()}
 	for i, r := range replicas {
 		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
-		if *aloneFlag {
+		if alone {
 			continue
 		}
 		dial := func() *rawConn {
