@@ -19,8 +19,8 @@ import (
 // The outbox of a connection holds encoded frames. So it keeps nothing of an Answer, whose result may be part of a much
 // larger array.
 //
-// It consists of chunks. A chunk is complete once its capacity exceeds chunkBytes. Only the last one and the one that is
-// being written can be smaller, so unread responses do not fragment the heap (rule U23).
+// It consists of chunks. A chunk is complete once its capacity exceeds chunkBytes. Only the last one and the one that
+// is being written can be smaller, so unread responses do not fragment the heap (rule U23).
 
 const (
 	chunkBytes = 32 << 10
@@ -74,10 +74,10 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 	c.enqueueFrame(frameBytesMax(&response), func(buf []byte) []byte { return wire.AppendClientResponse(buf, &response) })
 }
 
-// encodeLongResponse returns a complete chunk with a response for enqueueChunk, or nil if the result is short. mu need
-// not be held.
+// encodeLongResponse returns a complete chunk with a response for enqueueChunk, or nil if the result is short or
+// will not be sent. mu need not be held.
 func (c *conn) encodeLongResponse(id uint64, answer *Answer) []byte {
-	if len(answer.Result) < longResultBytes {
+	if len(answer.Result) < longResultBytes || c.discarding.Load() {
 		return nil
 	}
 	response := c.newResponse(id, answer)

@@ -75,3 +75,13 @@ func TestShortFrameTakesLittleMemory(t *testing.T) {
 	c.enqueueResponse(1, &Answer{})
 	require.Less(t, cap(c.outbox[0]), smallChunkBytes)
 }
+
+func TestClosingConnectionEncodesNoLongResponse(t *testing.T) {
+	c, answer := connWithoutWriter(), &Answer{Result: make([]byte, longResultBytes)}
+	chunk := c.encodeLongResponse(1, answer)
+	c.closeReason = errStopping
+	c.discardOutbox()
+	c.enqueueChunk(chunk)
+	require.Empty(t, c.outbox, "violation of boundedness")
+	require.Nil(t, c.encodeLongResponse(2, answer), "violation of boundedness: memory that nothing counts")
+}
