@@ -27,8 +27,7 @@ const (
 )
 
 // packetRates are well above what 400 handshakes per second need, because a lower rate is easier to use up with a
-// forged address. The burst of small packets is about what can wait in the socket.
-// The bursts of handshakes fit into the queue of quic-go's listener, which all addresses share.
+// forged address. The bursts of handshakes fit into the queue of quic-go's listener, which all addresses share.
 var packetRates = [packetKindCount]packetRate{
 	largeHandshakePacket: {interval: time.Second / 8000, burst: 512, burstWhileBehind: 512},
 	smallHandshakePacket: {interval: time.Second / 32_000, burst: 256, burstWhileBehind: 256},
@@ -36,10 +35,10 @@ var packetRates = [packetKindCount]packetRate{
 }
 
 const (
-	// overloadDivisor reduces the rates in two cases. While the replica is busy, it reduces those for handshakes: it admits
-	// fewer of them anyway, and refusing the full rate of one address takes about a tenth of a processor. While the reader
-	// of the socket is behind, it reduces all. Otherwise, a reader that is slower than a rate would never find an empty
-	// bucket, and the kernel would drop the packets of everybody.
+	// overloadDivisor reduces the rates in two cases. While the replica is busy, it reduces those for handshakes: it
+	// admits fewer of them anyway, and refusing the full rate of one address takes about a tenth of a processor. While
+	// the reader of the socket is behind, it reduces all. Otherwise, a reader that is slower than a rate would never
+	// find an empty bucket, and the kernel would drop the packets of everybody.
 	overloadDivisor = 8
 	// socketBacklogMax is how long the socket may have waiting datagrams without a break before its reader is behind.
 	socketBacklogMax = 10 * time.Millisecond
