@@ -288,8 +288,10 @@ func (n *Node) Tick(now time.Duration) {
 	}
 	n.peers.trackQuorum(n.now, n.role == Joining)
 	n.dropNewcomers()
-	n.state.ReplaceSparseBlock()
-	n.sessions.ReplaceSparseBlock()
+	if n.shortOfMemory { // otherwise, the copies are not worth a long turn (rule U23)
+		n.state.ReplaceSparseBlock()
+		n.sessions.ReplaceSparseBlock()
+	}
 	n.snapshots.Expire(n.now)
 	n.releasePreviousEpoch()
 	n.stateReceiver.tick(n.now)

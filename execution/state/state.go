@@ -76,9 +76,9 @@ type State struct {
 	keyBuffer      []byte                           // the last result of storageKey, whose memory is reused
 
 	windows     map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
-	windowBlock heapblock.Usage
-	historyID   epaxos.HistoryID      // the cluster's history; sessions of other ones are not usable
-	users       map[string]*wire.User // cached rights, by user name
+	windowBlock heapblock.Usage                    // of the array from packWindows
+	historyID   epaxos.HistoryID                   // the cluster's history; sessions of other ones are not usable
+	users       map[string]*wire.User              // cached rights, by user name
 	usage       usage
 
 	dirty        []*cacheEntry // entries written since TakeWrites, in the order of their first write
@@ -374,8 +374,8 @@ func (s *State) Defragment() {
 	s.packWindows()
 }
 
-// ReplaceSparseBlock frees the large object of Defragment if much of it is no longer used. The caller must call it
-// regularly, but not during a command. It changes no result.
+// ReplaceSparseBlock frees the large object of Defragment if much of it is no longer used. It changes no result. It
+// must not be called during a command.
 func (s *State) ReplaceSparseBlock() {
 	if s.windowBlock.IsSparse() {
 		s.packWindows()
@@ -383,6 +383,7 @@ func (s *State) ReplaceSparseBlock() {
 }
 
 func (s *State) packWindows() {
+	s.windowBlock.Reset()
 	s.windowBlock.NotePacked(len(s.windows))
 	block, texts := make([]recordWindow, 0, len(s.windows)), make([]*string, 0, 2*len(s.windows))
 	//lint:ordered only the addresses of the copies depend on the order
@@ -396,7 +397,12 @@ func (s *State) packWindows() {
 
 // packStrings replaces strings by copies that share one allocation.
 func packStrings(all []*string) {
+	size := 0
+	for _, s := range all {
+		size += len(*s)
+	}
 	var block strings.Builder
+	block.Grow(size)
 	for _, s := range all {
 		block.WriteString(*s)
 	}

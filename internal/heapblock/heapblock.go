@@ -1,26 +1,29 @@
 // Package heapblock limits the memory that is wasted in blocks: the arrays into which a defragmentation copies small
-// objects (docs/protocol.md, rule U23). Go keeps a whole array for as long as one of its elements is in use, and no share
-// counts the others.
+// objects (docs/protocol.md, rule U23). Go keeps a whole array for as long as one of its elements is in use, and no
+// share counts the others.
 package heapblock
 
 const (
 	// packedMin is the number of objects below which the waste does not matter.
 	packedMin = 512
-	// wasteDivisor makes an eighth the largest part that is wasted. A removal thus costs up to eight copies.
+	// Blocks are sparse when more than this part of their objects may be gone.
 	wasteDivisor = 8
 )
 
-// Usage tells when a set of objects must be copied into new blocks. The zero value is for a set without blocks. It is not
-// safe for concurrent use.
+// Usage tells when a set of objects must be copied into new blocks. The zero value is for a set without blocks. It is
+// not safe for concurrent use.
 type Usage struct {
 	packedCount, removedCount int
 }
 
-// NotePacked records that all count objects of the set are being copied into new blocks.
-func (u *Usage) NotePacked(count int) { *u = Usage{packedCount: count} }
+// NotePacked records that count further objects have been copied into blocks.
+func (u *Usage) NotePacked(count int) { u.packedCount += count }
 
 // NoteRemoved records that an object has left the set or was replaced, whether or not it was in a block.
 func (u *Usage) NoteRemoved() { u.removedCount++ }
+
+// Reset forgets the blocks, which the owner is about to replace.
+func (u *Usage) Reset() { *u = Usage{} }
 
 // IsSparse reports whether the blocks may have too many unused elements.
 func (u *Usage) IsSparse() bool {

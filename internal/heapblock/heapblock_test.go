@@ -10,6 +10,7 @@ func TestOnlyLargeBlocksBecomeSparse(t *testing.T) {
 	for _, packed := range []int{0, packedMin - 1, packedMin, 100 * packedMin} {
 		var u Usage
 		u.NoteRemoved() // before the blocks exist
+		u.Reset()
 		u.NotePacked(packed)
 		for range packed / wasteDivisor {
 			u.NoteRemoved()

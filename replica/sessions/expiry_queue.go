@@ -86,7 +86,7 @@ func (t *sessionTimer) unschedule() {
 	}
 }
 
-// ReplaceSparseBlock repeats Defragment if many sessions have ended since.
+// ReplaceSparseBlock repeats Defragment if many sessions have ended after the last call.
 func (t *Tracker) ReplaceSparseBlock() {
 	if t.block.IsSparse() {
 		t.Defragment()
@@ -96,6 +96,7 @@ func (t *Tracker) ReplaceSparseBlock() {
 // Defragment moves the timers into one large object, because each could keep a page of the heap (rule U23).
 func (t *Tracker) Defragment() {
 	block := make([]sessionTimer, len(t.open))
+	t.block.Reset()
 	t.block.NotePacked(len(block))
 	for _, u := range t.expiries {
 		for _, q := range [...]*expiryQueue{&u.small, &u.large} {

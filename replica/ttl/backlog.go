@@ -56,11 +56,17 @@ func (ts *Timers) batchDue(user string, dueBy time.Duration, batchesMax int) (ad
 	return added
 }
 
-// setBatched changes t.batched for a timer of the tree.
-func (ts *Timers) setBatched(t *timer, batched bool) {
-	ts.unbatched.remove(t)
-	t.batched = batched
+// markBatched replaces an unbatched timer by a batched copy, and returns that. The original may be in a block (see
+// Defragment), which a batch must not keep.
+func (ts *Timers) markBatched(old *timer) *timer {
+	ts.unbatched.remove(old)
+	t := new(*old)
+	t.batched = true
+	ts.keys.replace(old, t)
 	ts.put(t)
+	ts.release(old)
+	ts.blocks.NoteRemoved()
+	return t
 }
 
 // put adds a timer that is new, or that has been removed from ts.unbatched and then changed.

@@ -35,7 +35,7 @@ type ProposeFunc func(user string, c *wire.Control) (epaxos.ProposalID, bool)
 
 // addToBatch adds a timer to a batch that is not proposed yet. It returns false if the owner would have more than
 // batchesMax. There is always room for one batch of each user, because the batches of another one may wait for its slow
-// commands.
+// commands. If it returns true, t is no longer valid.
 func (ts *Timers) addToBatch(owner batchOwner, batchesMax int, t *timer) bool {
 	var last *expiryBatch
 	room := batchesMax
@@ -54,8 +54,8 @@ func (ts *Timers) addToBatch(owner batchOwner, batchesMax int, t *timer) bool {
 		last = &expiryBatch{owner: owner}
 		ts.batches = append(ts.batches, last)
 	}
+	t = ts.markBatched(t)
 	last.timers, last.keyBytes = append(last.timers, t), last.keyBytes+len(t.Key)
-	ts.setBatched(t, true)
 	return true
 }
 
@@ -85,9 +85,8 @@ func (ts *Timers) endBatches(matches func(*expiryBatch) bool) {
 		}
 		for _, t := range b.timers {
 			if ts.root.find(t.Key) == t {
-				ts.setBatched(t, false)
-			} else {
-				*t = timer{} // see release
+				t.batched = false
+				ts.put(t)
 			}
 		}
 		return true

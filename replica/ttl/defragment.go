@@ -18,7 +18,7 @@ type timerPacker struct {
 func (ts *Timers) Defragment() {
 	if ts.packer == nil {
 		ts.packer = &timerPacker{users: map[string]string{}}
-		ts.blocks.NotePacked(ts.count)
+		ts.blocks.Reset()
 	}
 }
 
@@ -42,7 +42,7 @@ func (ts *Timers) packTree(t *timer) *timer {
 		return t
 	}
 	if t.Key >= p.lastKey {
-		// A batch refers to its timers, but these are about to end.
+		// A batch refers to its timers, which are in no block.
 		if t.left = ts.packTree(t.left); len(p.room) > 0 && !t.batched {
 			t = ts.moveToBlock(t)
 		}
@@ -63,5 +63,6 @@ func (ts *Timers) moveToBlock(old *timer) *timer {
 	(*ts.unbatched[t.user])[t.heapIndex] = t
 	ts.keys.replace(old, t)
 	ts.release(old)
+	ts.blocks.NotePacked(1)
 	return t
 }

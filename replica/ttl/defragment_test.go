@@ -82,3 +82,34 @@ func TestSparseBlocksOfTimersAreFreed(t *testing.T) {
 	require.NoError(t, ts.tickWithoutState())
 	require.Same(t, packed, ts.root.find("0000"), "the timers move in each tick")
 }
+
+func TestBatchKeepsNoBlock(t *testing.T) {
+	ts := NewTimers(Config{}, nil, nil, nil)
+	for _, key := range []string{"a", "b"} {
+		ts.set(0, 0, "eve", false, wire.Timer{Key: key, TTLMillis: 1})
+	}
+	ts.Defragment()
+	ts.continuePacking()
+	inBlock := weak.Make(ts.root.find("a"))
+	require.True(t, ts.addToBatch(batchOwner{}, 1, ts.root.find("b")))
+	require.Same(t, ts.root.find("b"), ts.batches[0].timers[0])
+	ts.Defragment()
+	ts.continuePacking()
+	runtime.GC()
+	require.Nil(t, inBlock.Value(), "violation of boundedness: the old block stays")
+	require.Equal(t, "b", ts.batches[0].timers[0].Key)
+}
+
+func TestTimersThatArriveDuringADefragmentationCount(t *testing.T) {
+	ts := NewTimers(Config{}, nil, nil, nil)
+	setAll := func(ttlMillis uint64) {
+		for i := range timersPerBlock {
+			ts.set(0, 0, "eve", false, wire.Timer{Key: fmt.Sprint(i), TTLMillis: ttlMillis})
+		}
+	}
+	ts.Defragment()
+	setAll(1)
+	ts.continuePacking()
+	setAll(2)
+	require.True(t, ts.blocks.IsSparse(), "violation of boundedness")
+}
