@@ -57,7 +57,7 @@ func (ts *Timers) batchDue(user string, dueBy time.Duration, batchesMax int) (ad
 }
 
 // markBatched replaces an unbatched timer by a batched copy, and returns that. The original may be in a block (see
-// Defragment), which a batch must not keep.
+// Defragment), which a batch must not keep. It only counts as removed from there when the overdue copy ends.
 func (ts *Timers) markBatched(old *timer) *timer {
 	ts.unbatched.remove(old)
 	t := new(*old)
@@ -65,7 +65,6 @@ func (ts *Timers) markBatched(old *timer) *timer {
 	ts.keys.replace(old, t)
 	ts.put(t)
 	ts.release(old)
-	ts.blocks.NoteRemoved()
 	return t
 }
 

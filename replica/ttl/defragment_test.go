@@ -113,3 +113,17 @@ func TestTimersThatArriveDuringADefragmentationCount(t *testing.T) {
 	setAll(2)
 	require.True(t, ts.blocks.IsSparse(), "violation of boundedness")
 }
+
+func TestRefusedBatchesDoNotRepeatADefragmentation(t *testing.T) {
+	ts := NewTimers(Config{}, nil, nil, nil)
+	for i := range timersPerBlock {
+		ts.set(0, 0, "eve", false, wire.Timer{Key: fmt.Sprint(i), TTLMillis: 1})
+	}
+	ts.Defragment()
+	ts.continuePacking()
+	for range timersPerBlock {
+		require.True(t, ts.addToBatch(batchOwner{}, 1, ts.root.find("0")))
+		ts.AbortProposals()
+	}
+	require.False(t, ts.blocks.IsSparse())
+}
