@@ -13,8 +13,9 @@ import (
 
 // CompactionConfig configures when old log groups are deleted (rule K7 in docs/protocol.md).
 type CompactionConfig struct {
-	GroupsMin int // delete once this many of the oldest groups are obsolete
-	BytesMin  int // or once they have this many bytes
+	// The oldest groups are deleted once GroupsMin of them are obsolete, or once these have BytesMin. A deletion saves a
+	// group itself. So if GroupsMin and SegmentGroups are both 1, each deletion causes the next one.
+	GroupsMin, BytesMin int
 	// SegmentGroups is the number of consecutive groups to be tracked and deleted together.
 	SegmentGroups int
 }

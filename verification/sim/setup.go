@@ -267,6 +267,9 @@ func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		s.compaction = replica.CompactionConfig{GroupsMin: 1, SegmentGroups: 1}
 	}
+	if s.compaction.SegmentGroups == 1 {
+		s.compaction.GroupsMin = max(s.compaction.GroupsMin, 2) // or an idle replica never stops saving
+	}
 	if r.IntN(2) == 0 {
 		s.timing.Gossip = randomDuration(r, 20*time.Millisecond, 100*time.Millisecond)
 	}
