@@ -76,7 +76,7 @@ type State struct {
 	keyBuffer      []byte                           // the last result of storageKey, whose memory is reused
 
 	windows     map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
-	windowBlock heapblock.Usage                    // of the array from packWindows
+	windowBlock heapblock.Occupancy                // of the array from packWindows
 	historyID   epaxos.HistoryID                   // the cluster's history; sessions of other ones are not usable
 	users       map[string]*wire.User              // cached rights, by user name
 	usage       usage

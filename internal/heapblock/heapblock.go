@@ -10,22 +10,22 @@ const (
 	wasteDivisor = 8
 )
 
-// Usage tells when a set of objects must be copied into new blocks. The zero value is for a set without blocks. It is
-// not safe for concurrent use.
-type Usage struct {
+// Occupancy estimates how many elements of some blocks are still in use. The zero value is for a set of objects without
+// blocks. It is not safe for concurrent use.
+type Occupancy struct {
 	packedCount, removedCount int
 }
 
 // NotePacked records that count further objects have been copied into blocks.
-func (u *Usage) NotePacked(count int) { u.packedCount += count }
+func (o *Occupancy) NotePacked(count int) { o.packedCount += count }
 
 // NoteRemoved records that an object has left the set or was replaced, whether or not it was in a block.
-func (u *Usage) NoteRemoved() { u.removedCount++ }
+func (o *Occupancy) NoteRemoved() { o.removedCount++ }
 
 // Reset forgets the blocks, which the owner is about to replace.
-func (u *Usage) Reset() { *u = Usage{} }
+func (o *Occupancy) Reset() { *o = Occupancy{} }
 
 // IsSparse reports whether the blocks may have too many unused elements.
-func (u *Usage) IsSparse() bool {
-	return u.packedCount >= packedMin && u.removedCount > u.packedCount/wasteDivisor
+func (o *Occupancy) IsSparse() bool {
+	return o.packedCount >= packedMin && o.removedCount > o.packedCount/wasteDivisor
 }

@@ -8,7 +8,7 @@ import (
 
 func TestOnlyLargeBlocksBecomeSparse(t *testing.T) {
 	for _, packed := range []int{0, packedMin - 1, packedMin, 100 * packedMin} {
-		var u Usage
+		var u Occupancy
 		u.NoteRemoved() // before the blocks exist
 		u.Reset()
 		u.NotePacked(packed)

@@ -69,8 +69,8 @@ type Tracker struct {
 	listBytes      map[string]int // bytes in the lists of leases by user
 
 	open        map[epaxos.SessionID]*sessionTimer
-	block       heapblock.Usage // of the timers in open
-	sessionPool *share.Pool     // counts the open sessions that are not leases
+	block       heapblock.Occupancy // of the timers in open
+	sessionPool *share.Pool         // counts the open sessions that are not leases
 	leasePool   *share.Pool
 	expiries    []*userExpiryQueues  // sorted by user
 	rank        int                  // of this replica at the last scan

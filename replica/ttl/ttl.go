@@ -44,7 +44,7 @@ type Timers struct {
 	count     int
 	memory    timerMemory
 	packer    *timerPacker // nil unless a defragmentation is under way
-	blocks    heapblock.Usage
+	blocks    heapblock.Occupancy
 
 	owners    keyOwners
 	unloaded  []keyRange   // ascending; the timers of all other keys are in the tree
