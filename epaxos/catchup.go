@@ -101,6 +101,12 @@ func (r *Replica) onTryRecover(from int, m TryRecover) bool {
 // one may have been lost.
 const idleGossipFactor = 8
 
+// IdleGossipInterval returns the time between two Gossip messages of a voter that has nothing new to report.
+func (r *Replica) IdleGossipInterval() time.Duration { return idleGossipFactor * r.timing.Gossip }
+
+// SetDiskLevel sets Gossip.DiskLevel, which the protocol does not interpret. A change causes gossip at the next Tick.
+func (r *Replica) SetDiskLevel(level uint8) { r.diskLevel = level }
+
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
 	last, self, scans := &r.lastGossip, &r.peers[r.column], r.admission.longScans.Running
@@ -111,12 +117,12 @@ func (r *Replica) gossip() {
 		len(last.LongScans)+len(scans) > 0 || last.WriteRateMax > 0 || writeRateMax > 0 || len(last.DelayedUsers) > 0
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
-		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
+		due = r.gossipedAt + r.IdleGossipInterval()
 	}
 	if r.now >= self.delayedUntil {
 		self.delayedUsers = nil
 	}
-	if r.now < due && slices.Equal(self.delayedUsers, last.DelayedUsers) {
+	if r.now < due && slices.Equal(self.delayedUsers, last.DelayedUsers) && r.diskLevel == last.DiskLevel {
 		return
 	}
 	r.gossipedAt = r.now
@@ -124,7 +130,7 @@ func (r *Replica) gossip() {
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, WriteRateMax: writeRateMax,
 		LongScans: scans[:min(len(scans), GossipUsersMax)], HeaviestUser: self.heaviestUser, DelayedUsers: self.delayedUsers,
-		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
+		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: self.typicalStall, DiskLevel: r.diskLevel,
 	}
 	r.broadcast(0, r.lastGossip)
 }

@@ -179,6 +179,7 @@ type Gossip struct {
 	LongScans    []string        // up to GossipUsersMax users whose scans are running at the sender (rule X16)
 	HeaviestUser string          // empty unless the sender is both behind and short of memory (rule U19)
 	DelayedUsers []string        // up to GossipUsersMax users whose requests have waited long at the sender (rule U22)
+	DiskLevel    uint8           // how full the disk of the sender is; 0 means that it has ample space (rule U10)
 }
 
 // GossipUsersMax limits the length of each list of users in Gossip.

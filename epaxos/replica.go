@@ -126,6 +126,7 @@ type Replica struct {
 	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
 	peers              []peer                     // all voters, by column
 	lastGossip         Gossip                     // the last Gossip that was sent
+	diskLevel          uint8                      // see SetDiskLevel
 	gossipedAt         time.Duration
 	slotsAtLastTick    Dependencies // highestSlots at the last tick
 	tickedAt           time.Duration

@@ -10,18 +10,19 @@ import (
 // U7).
 func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 	u, err := n.state.User(request.User)
+	space := n.quorumDiskSpace()
 	switch {
 	case err != nil:
 		n.fatalErr = err
 		return err
-	case !u.Admin && !n.diskSpace.allowsUser(request, f):
+	case !u.Admin && !space.allowsUser(request, f):
 		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
 		return n.sessions.Admit(u, request)
 	case createsSnapshot(request, f):
 		return n.snapshots.Admit(u)
 	}
-	full := cmp.Or(n.checkStorage(u, request.Payload, f), n.timers.Admit(u, n.config.Machine, request.Payload, f))
+	full := cmp.Or(n.checkStorage(u, space, request.Payload, f), n.timers.Admit(u, n.config.Machine, request.Payload, f))
 	if full == nil {
 		return nil
 	}

@@ -15,12 +15,13 @@ import (
 var (
 	// ErrQuotaExceeded means that a request could add data, and that its user has reached the quota.
 	ErrQuotaExceeded = errors.New("delete keys, or ask an administrator for a larger quota")
-	// ErrDiskLow means that the replica keeps its remaining disk space for requests that delete data.
-	ErrDiskLow = errors.New("the disk of the replica is nearly full, so it accepts no new data: delete keys as an " +
-		"administrator, or free disk space")
+	// ErrDiskLow means that the remaining disk space of this replica, or of a voter without which it has no quorum, is
+	// kept for requests that delete data.
+	ErrDiskLow = errors.New("the disk of the replica or of a voter that it needs is nearly full, so it accepts no new " +
+		"data: delete keys as an administrator, or free disk space")
 )
 
-// diskSpace says how close the free disk space is to Config.ReserveBytes.
+// diskSpace says how close the free disk space is to Config.ReserveBytes. Its values are sent in gossip.
 type diskSpace uint8
 
 const (
@@ -57,6 +58,34 @@ func (n *Node) measureStorage() {
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
 }
 
+// quorumDiskSpace returns the space that this replica has for proposals: that of the fullest disk in the best quorum of
+// working voters that includes itself. Without such a quorum, all voters count with their last reports.
+func (n *Node) quorumDiskSpace() diskSpace {
+	if n.core == nil {
+		return n.diskSpace
+	}
+	// A voter with a full disk is not suspected, but sends no gossip. We tolerate the loss of one message.
+	silenceMax := n.epaxos.IdleGossipInterval() * 5 / 2
+	var working [spaceCritical + 1]int
+	fullest := n.diskSpace
+	for _, p := range n.peers.all {
+		if !p.isVoter || p.Replica == n.config.ID {
+			continue
+		}
+		fullest = max(fullest, p.diskSpace)
+		if !p.suspected && !p.isBehind && p.gossipedAt > 0 && n.now-p.gossipedAt <= silenceMax {
+			working[p.diskSpace]++
+		}
+	}
+	missing := n.peers.quorumSize - 1
+	for space := range fullest {
+		if missing -= working[space]; missing <= 0 {
+			return max(space, n.diskSpace)
+		}
+	}
+	return fullest
+}
+
 // allowsUser reports whether a user who is not an administrator may propose a request that adds no data.
 func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
 	switch {
@@ -71,13 +100,13 @@ func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 }
 
 // checkStorage returns an error if a request could add data for which there is no space.
-func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) error {
+func (n *Node) checkStorage(u *wire.User, space diskSpace, payload []byte, f epaxos.Footprint) error {
 	if n.sessions.ListsExceedQuota(u, f) && n.mayGrow(u, payload) {
 		return fmt.Errorf("the leases of user %q list too many keys (inspecting a lease drops its deleted ones): %w",
 			u.Name, ErrQuotaExceeded)
 	}
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
-	if !above && n.diskSpace == spaceAmple || f.IsControl() || f.ReadsOnly() {
+	if !above && space == spaceAmple || f.IsControl() || f.ReadsOnly() {
 		return nil
 	}
 	switch {

@@ -87,9 +87,7 @@ func (d *smallDisk) Save(b storage.Batch) error {
 
 func TestNearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
-	disk := &smallDisk{Store: c.stores[0], freeBytes: 200}
-	c.configs[0].Store, c.configs[0].ReserveBytes = disk, 100
-	c.start(0)
+	disk := c.useSmallDisks()[0]
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
 	low := replica.ErrDiskLow
 	for _, test := range []struct {
@@ -112,11 +110,62 @@ func TestNearlyFullDisk(t *testing.T) {
 	}
 }
 
+// useSmallDisks restarts all replicas with a reserve of 100 bytes, and ample space.
+func (c *testCluster) useSmallDisks() (disks []*smallDisk) {
+	for i := range c.nodes {
+		disks = append(disks, &smallDisk{Store: c.stores[i], freeBytes: 200})
+		c.configs[i].Store, c.configs[i].ReserveBytes = disks[i], 100
+		c.start(i)
+	}
+	c.exchangeHellos()
+	return disks
+}
+
+// Clients move to the replica with the most space, and must not fill the disks that it needs for a quorum.
+func TestDisksOfAQuorumAreNotFilled(t *testing.T) {
+	low := replica.ErrDiskLow
+	for name, test := range map[string]struct {
+		free        []uint64
+		silent      epaxos.ReplicaID
+		put, delete error // of a restricted user at the first replica
+	}{
+		"only its own":            {free: []uint64{199, 200, 200}, put: low},
+		"a minority":              {free: []uint64{200, 101, 200}},
+		"a minority of five":      {free: []uint64{200, 101, 200, 101, 200}},
+		"a majority":              {free: []uint64{200, 101, 199}, put: low},
+		"a majority of five":      {free: []uint64{200, 149, 200, 101, 149}, put: low, delete: low},
+		"the full one is silent":  {free: []uint64{200, 101, 200}, silent: 2},
+		"the ample one is silent": {free: []uint64{200, 199, 200}, silent: 3, put: low},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newTestCluster(t, len(test.free))
+			disks := c.useSmallDisks()
+			c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
+			c.runFor(3 * time.Second)
+			for i, d := range disks {
+				d.freeBytes = test.free[i]
+			}
+			c.runFor(100 * time.Millisecond) // much less than the interval of gossip
+			if test.silent != 0 {
+				c.drop = func(e epaxos.Envelope) bool { return e.From == test.silent }
+				c.runFor(6 * time.Second)
+			}
+			require.Equal(t, test.put, c.executeAs("shop", shopPut), "violation of boundedness: a put")
+			require.Equal(t, test.put != nil, c.nodes[0].Status().DiskLow)
+			require.Equal(t, test.delete, c.executeAs("shop", shopDelete))
+			require.NoError(t, c.executeAs(wire.FirstUser, shopDelete))
+			for _, d := range disks {
+				d.freeBytes = 200
+			}
+			c.runFor(100 * time.Millisecond)
+			require.NoError(t, c.executeAs("shop", shopPut))
+		})
+	}
+}
+
 func TestLeasesSurviveANearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
-	disk := &smallDisk{Store: c.stores[0], freeBytes: 200}
-	c.configs[0].Store, c.configs[0].ReserveBytes = disk, 100
-	c.start(0)
+	disk := c.useSmallDisks()[0]
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
 	low := replica.ErrDiskLow
 	for _, test := range []struct {

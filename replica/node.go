@@ -233,6 +233,8 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 			n.sendEnded(p, false) // the peer was removed and waits for this message (rule M12)
 		}
 		return
+	case epaxos.Gossip:
+		p.diskSpace, p.gossipedAt = min(diskSpace(m.DiskLevel), spaceCritical), n.now
 	default:
 	}
 	if n.stepTransfer(p, m) || n.stepClock(p, m) {
@@ -312,6 +314,7 @@ func (n *Node) Tick(now time.Duration) {
 		n.reportSaturation()
 		n.reportLongScans()
 		n.updateWriteRates()
+		n.epaxos.SetDiskLevel(uint8(n.diskSpace))
 		n.epaxos.PauseUsers(n.now, n.graph.StarvedUsers(n.config.ID))
 		n.core.Tick(n.now)
 		n.renewIfDue()

@@ -33,6 +33,9 @@ type peer struct {
 	suspected   bool
 	silenceTime time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
 	checksum    epaxos.Checksum // the last checksum that it has reported
+
+	diskSpace  diskSpace     // from its last gossip, in any epoch
+	gossipedAt time.Duration // when that has arrived
 }
 
 // peerKind is the reason why a replica is a peer.

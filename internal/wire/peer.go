@@ -425,6 +425,10 @@ func (d *decoder) decodePeerMessage() epaxos.Message {
 			gossip.DelayedUsers = d.decodeGossipUsers("delayed users")
 			extra--
 		}
+		if extra > 0 {
+			gossip.DiskLevel = uint8(d.uint("disk level", 0, math.MaxUint8))
+			extra--
+		}
 		m = gossip
 	}
 	d.skip(extra)

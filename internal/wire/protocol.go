@@ -219,7 +219,7 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 12)
+	e.encodeMessageHeader(TypeGossip, 13)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
@@ -232,6 +232,7 @@ func (e *encoder) encodeGossip(m *epaxos.Gossip) {
 	e.uint(m.WriteRateMax)
 	e.text(m.HeaviestUser)
 	e.encodeGossipUsers(m.DelayedUsers)
+	e.uint(uint64(m.DiskLevel))
 }
 
 func (e *encoder) encodeGossipUsers(users []string) {

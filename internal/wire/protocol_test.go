@@ -210,6 +210,7 @@ var gossipCodec = messageCodec("gossip",
 			LongScans:    rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
 			HeaviestUser: rapid.SampledFrom([]string{"", "eve"}).Draw(t, "heaviest user"),
 			DelayedUsers: rapid.SampledFrom([][]string{nil, {"ann", "bob"}}).Draw(t, "delayed users"),
+			DiskLevel:    rapid.Uint8().Draw(t, "disk level"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
