@@ -159,8 +159,8 @@ func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 	return f
 }
 
-// proposeDeferred proposes the deferred requests whose users have room for their budgets. It refuses those whose
-// results must not be recorded.
+// proposeDeferred proposes the deferred requests whose users have room for their budgets. It refuses those for
+// whose results or writes there is no space.
 func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d := &n.deferred
 	d.endPauses(n.now)
@@ -185,7 +185,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			full[user] = true
 			return false
 		}
-		if err := n.sessions.AdmitRecord(&r.request); err != nil {
+		if err := n.admitDeferred(r); err != nil {
 			answers = n.refuseDeferred(r.proposal, &r.request, err, answers)
 			return true
 		}

@@ -163,6 +163,25 @@ func TestDisksOfAQuorumAreNotFilled(t *testing.T) {
 	}
 }
 
+func TestDeferredWritesDoNotFillTheDisk(t *testing.T) {
+	c := newSmallBatchCluster(t, smallBudgets, 0)
+	disks := c.useSmallDisks()
+	c.runFor(time.Second)
+	before := c.encodedValue(0, "document")
+	c.drop = func(epaxos.Envelope) bool { return true } // the first attempts end after the disk has become full
+	appended := c.proposeAs(wire.FirstUser, wire.Op{Kind: wire.OpAppend, Key: []byte("document"), Value: []byte("x")})
+	disks[0].freeBytes = 199
+	c.runFor(100 * time.Millisecond)
+	c.drop = nil
+	c.runFor(3 * time.Second)
+	require.ErrorIs(t, c.mustAnswer(appended).Cause, replica.ErrDiskLow, "violation of boundedness: a further attempt")
+	require.True(t, c.mustAnswer(appended).Aborted)
+	require.Equal(t, before, c.encodedValue(0, "document"))
+
+	taken := c.proposeAs(wire.FirstUser, wire.Op{Kind: wire.OpTake, Key: []byte("document")})
+	require.Len(t, c.awaitResult(taken).Value, documentBytes, "a deferred delete must pass")
+}
+
 func TestLeasesSurviveANearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
 	disk := c.useSmallDisks()[0]
