@@ -23,6 +23,7 @@ type disk struct {
 	onMismatch   func(storage.Batch)    // called for a received state that has the wrong checksum
 	crashAt      func(crashPoint) error // returns an error if the replica is to crash now
 	writeRate    func() int             // returns the limit for writers; may be nil
+	freeBytes    func() uint64          // returns the free space; may be nil
 	stopsScan    func() bool            // reports whether a scan stops at its current position; may be nil
 	waitsForDisk func() bool            // reports whether the last lookups have been slow; may be nil
 	lookupWaits  uint64

@@ -121,6 +121,7 @@ func (sim *simulator) start(i int) {
 	sim.armTransitionFaults(i)
 	sim.injectScanStops(i)
 	sim.injectStoreLag(i)
+	sim.injectLowSpace(i)
 	sim.checker.hellosFrom[i] = map[int]bool{}
 	sim.hashEvent(eventStart, i, nil)
 	sim.tracef("start of r%d", id)
@@ -154,7 +155,7 @@ func (sim *simulator) start(i int) {
 		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.speeds[i].turnWork,
 		Expiry: ttl.Config{WallClock: sim.wallClock(i)}, Store: h.disk, Machine: &checkedMachine{order: order},
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
-		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,
+		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes, ReserveBytes: sim.setup.reserveBytes,
 		Snapshots: snapshots.Config{VersionBytesMax: sim.setup.retainBytes / 2},
 		Watches:   sim.setup.watchConfig, UnsavedBytesMax: sim.setup.saveBytes, Budgets: sim.setup.budgets,
 		RecordedResultBytesMax: sim.setup.recordedResultBytesMax, IsolationTimeout: sim.setup.isolateAfter,

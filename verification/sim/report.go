@@ -41,6 +41,7 @@ type Report struct {
 	ChangesInstalled    int // those of voters that only needed the changes
 	UnknownPeerHellos   int // hellos between replicas that do not know each other
 	AbortedRequests     int // requests that an epoch has left unfinished, or that an isolated replica has given up
+	DiskSpaceAborts     int // waiting requests that were refused because a disk is nearly full
 	IsolationAborts     int // waiting requests that an isolated replica has refused
 	RetiredReplicas     int // removed replicas that have stopped
 	RefusedChanges      int // refused Reconfigures
@@ -122,6 +123,7 @@ func (r *Report) Add(o Report) {
 	r.ChangesInstalled += o.ChangesInstalled
 	r.UnknownPeerHellos += o.UnknownPeerHellos
 	r.AbortedRequests += o.AbortedRequests
+	r.DiskSpaceAborts += o.DiskSpaceAborts
 	r.IsolationAborts += o.IsolationAborts
 	r.RetiredReplicas += o.RetiredReplicas
 	r.RefusedChanges += o.RefusedChanges
@@ -168,8 +170,8 @@ func (r Report) String() string {
 		"forwarded %d, late %d, deferred %d; scans interrupted %d, commands interrupted %d, postponed %d, "+
 		"overtaking %d; "+
 		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
-		"states installed %d, as changes %d, unknown peers %d, aborted %d, by isolation %d, changes refused %d, "+
-		"retired %d; faults",
+		"states installed %d, as changes %d, unknown peers %d, aborted %d, by isolation %d, for disk space %d, "+
+		"changes refused %d, retired %d; faults",
 		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests,
 		r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.LocalReads, r.MultiKeyReads, r.ForwardedLists, s.ReaderWaits,
@@ -180,7 +182,7 @@ func (r Report) String() string {
 		r.DeferredRequests, r.InterruptedScans, r.InterruptedCommands, r.PostponedCommands, r.OvertakingCommands,
 		r.Crashes, r.LostReplicas, r.LostFrames,
 		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.ChangesInstalled,
-		r.UnknownPeerHellos, r.AbortedRequests, r.IsolationAborts, r.RefusedChanges, r.RetiredReplicas)
+		r.UnknownPeerHellos, r.AbortedRequests, r.IsolationAborts, r.DiskSpaceAborts, r.RefusedChanges, r.RetiredReplicas)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

@@ -30,6 +30,7 @@ const (
 	streamSlowCommands
 	streamThrottle
 	streamChunkReads
+	streamDiskSpace
 )
 
 // randomStream returns a random number generator for one part of a run.
@@ -78,6 +79,7 @@ type setup struct {
 	withLocalReads         bool               // whether there are local readers
 	localReads             []wire.LocalPrefix // those of epoch 1
 	turnWork               uint64             // limits the work of one turn; 0 is the default
+	reserveBytes           uint64             // not 0 if disks are sometimes nearly full
 	withSlowCommands       bool               // whether scans are interrupted, and ordinary writes count as large
 	speeds                 []hostSpeed        // by host; may replace turnWork
 	saveBytes              int                // unsaved writes at which a replica saves, even within a component
@@ -163,6 +165,7 @@ func (o *Options) drawSetup() setup {
 	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
 	s.drawExecution(o)
 	s.drawSpeeds(o, randomStream(o.Seed, streamSlowCommands, 0))
+	s.drawDiskReserve(o, randomStream(o.Seed, streamDiskSpace, 0))
 	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true
 	s.sessionShare = []float64{0, 0.4, 0.8}[randomStream(o.Seed, streamSessions, 0).IntN(3)]

@@ -78,6 +78,9 @@ func TestSeeds(t *testing.T) {
 	if s.total.IsolationAborts == 0 && s.total.Seeds >= 200 {
 		t.Error("no isolated replica has refused a request")
 	}
+	if s.total.DiskSpaceAborts == 0 && s.total.Seeds >= 2000 {
+		t.Error("no waiting request was refused for a nearly full disk")
+	}
 	if s.total.FloorsRaised == 0 && s.total.Seeds >= 200 {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}

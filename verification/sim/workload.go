@@ -230,6 +230,8 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 	for _, a := range answers {
 		if errors.Is(a.Cause, replica.ErrIsolated) {
 			sim.report.IsolationAborts++
+		} else if errors.Is(a.Cause, replica.ErrDiskLow) {
+			sim.report.DiskSpaceAborts++
 		}
 		if sim.dispatchAnswer(i, &a) {
 			continue
