@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -24,6 +25,9 @@ func startClusterWith(tb testing.TB, o cluster.Options) *cluster.Cluster {
 	ctx, cancel := context.WithTimeout(tb.Context(), scenarioTimeout)
 	defer cancel()
 	c, err := cluster.New(ctx, o)
+	if errors.Is(err, cluster.ErrCannotMount) {
+		tb.Skip("SKIPPED, NOT PASSED: ", err)
+	}
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		if err := c.Close(); err != nil {

@@ -38,7 +38,12 @@ func mountDisk(dir string) (*Disk, error) {
 }
 
 // Fill writes a file until there is less free space than required by a replica.
-func (d *Disk) Fill() error {
+func (d *Disk) Fill() error { return d.fillUntil(diskReserveBytes / 2) }
+
+// Shrink writes a file until a replica can add about roomBytes before it refuses new data.
+func (d *Disk) Shrink(roomBytes uint64) error { return d.fillUntil(2*diskReserveBytes + roomBytes) }
+
+func (d *Disk) fillUntil(freeMax uint64) error {
 	file, err := os.OpenFile(d.ballastPath(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("fill a disk: %w", err)
@@ -51,7 +56,7 @@ func (d *Disk) Fill() error {
 		if err != nil {
 			return err
 		}
-		if free < diskReserveBytes/2 {
+		if free < freeMax {
 			return nil
 		}
 		if _, err := file.Write(block); err != nil {
@@ -60,7 +65,7 @@ func (d *Disk) Fill() error {
 	}
 }
 
-// RemoveBallast deletes the file that Fill wrote.
+// RemoveBallast deletes the file that Fill or Shrink wrote.
 func (d *Disk) RemoveBallast() error {
 	if err := os.Remove(d.ballastPath()); err != nil {
 		return fmt.Errorf("empty a disk: %w", err)
