@@ -35,7 +35,7 @@ func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 }
 
 // admitDeferred returns an error if a deferred request must not be proposed again. Thousands of short ones can wait, and
-// each can rewrite several large values, so their first admission does not protect the disks (rule U10).
+// each can rewrite a large value, so their first admission does not protect the disks (rule U10).
 func (n *Node) admitDeferred(r *deferredRequest) error {
 	if n.quorumDiskSpace() != spaceAmple {
 		if err := n.admitRequest(&r.request, r.footprint); err != nil {

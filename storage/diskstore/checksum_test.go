@@ -86,8 +86,8 @@ func TestChecksumFindsChangedState(t *testing.T) {
 func TestOpenFormat1(t *testing.T) {
 	b := testStore(t, 1)
 	o, want := b.opts, b.Checksum()
-	must(t, b.Close(), os.RemoveAll(logOptions(o).Dir))
-	log, err := segment.Create(logOptions(o))
+	must(t, b.Close(), os.RemoveAll(b.logOptions().Dir))
+	log, err := segment.Create(b.logOptions())
 	must(t, err)
 	_, err = log.Append(1, []byte("old"))
 	must(t, err, log.Close(), writeFileDurably(o.Dir, identityFileName, encodeIdentity(o.Identity, true, 1)))

@@ -12,6 +12,7 @@
 //	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
 //	           the Badger database
 //	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started
+//	secret     random bytes, from which the keys for the headers in both logs are derived; see Store.Secret
 //	mark       the highest group that is known to be durable, in two alternating slots with checksums
 //	lock       locked with flock(2) while a process uses the directory
 //	condemned  text: why this incarnation must never start again; see Retire

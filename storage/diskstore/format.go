@@ -10,8 +10,9 @@ import (
 
 // formatVersion is the format of the files that this package writes. It must be increased with each change that an
 // older program would misread. Format 2 adds checksums to the records of the log. Format 3 adds the kept group to the
-// meta record, and staged deletions. Format 4 adds padding to the values of long keys.
-const formatVersion = 4
+// meta record, and staged deletions. Format 4 adds padding to the values of long keys. Format 5 writes the headers in
+// both logs with the secret of the directory.
+const formatVersion = 5
 
 const (
 	formatVersionMin = 1 // the oldest format that this package reads

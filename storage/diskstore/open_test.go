@@ -108,7 +108,7 @@ func TestOpenRefusesOtherFormat(t *testing.T) {
 	path := filepath.Join(dir, "identity")
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
-	newer := bytes.Replace(content, []byte("epaxos-storage 4\n"), []byte("epaxos-storage 9\n"), 1)
+	newer := bytes.Replace(content, []byte("epaxos-storage 5\n"), []byte("epaxos-storage 9\n"), 1)
 	if bytes.Equal(newer, content) {
 		t.Fatalf("the identity no longer begins with its format:\n%s", content)
 	}

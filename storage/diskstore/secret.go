@@ -51,11 +51,6 @@ func readSecret(dir string) (secret [secretBytes]byte, err error) {
 	return [secretBytes]byte(b), nil
 }
 
-func (s *Store) loadSecret() (err error) {
-	s.secret, err = readSecret(s.opts.Dir)
-	return err
-}
-
 // Secret derives a key from the secret of the directory. It is different for each purpose, and stays the same when the
 // directory is opened again. It is safe for concurrent use.
 func (s *Store) Secret(purpose string) [32]byte {

@@ -146,6 +146,9 @@ func (s *Store) start() error {
 	if err != nil {
 		return err
 	}
+	if s.secret, err = readSecret(s.opts.Dir); err != nil {
+		return err
+	}
 	if err := s.checkAndRepairDir(started); err != nil {
 		return err
 	}
@@ -164,7 +167,7 @@ func (s *Store) start() error {
 		return err
 	}
 	for _, step := range []func() error{
-		s.loadSecret, s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations,
+		s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -193,7 +196,7 @@ func (s *Store) openLog() (err error) {
 		return err
 	}
 	known := s.mark.group
-	if s.log, err = segment.Open(logOptions(s.opts), s.meta.firstGroup, known); err != nil {
+	if s.log, err = segment.Open(s.logOptions(), s.meta.firstGroup, known); err != nil {
 		return translateLogError(err)
 	}
 	tag, last := parseLogTag(s.log.LastTag()), s.log.Last()
@@ -216,11 +219,12 @@ func (s *Store) openLog() (err error) {
 	return nil
 }
 
-func logOptions(o Options) segment.Options {
+func (s *Store) logOptions() segment.Options {
+	o := &s.opts
 	id := binary.BigEndian.AppendUint32(bytes.Clone(o.Identity.Cluster[:]), o.Identity.Replica)
 	return segment.Options{
 		Dir: filepath.Join(o.Dir, logDirName), SegmentBytes: o.MemTableBytes / 2,
-		Identity: binary.BigEndian.AppendUint64(id, o.Identity.Incarnation),
+		Identity: binary.BigEndian.AppendUint64(id, o.Identity.Incarnation), Secret: s.Secret("log headers"),
 	}
 }
 
@@ -311,8 +315,8 @@ func (s *Store) initialize() error {
 	if err != nil {
 		return fmt.Errorf("storage: write the meta record: %w", err)
 	}
-	if s.values.log, err = segment.Create(valueOptions(s.opts)); err == nil {
-		s.log, err = segment.Create(logOptions(s.opts))
+	if s.values.log, err = segment.Create(s.valueOptions()); err == nil {
+		s.log, err = segment.Create(s.logOptions())
 	}
 	if errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("%w: %w, but file %s says that the replica never started",

@@ -60,8 +60,8 @@ func parsePointer(b []byte) valuePointer {
 	return valuePointer{pos, binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint32(b[20:])}
 }
 
-func valueOptions(o Options) segment.Options {
-	l := logOptions(o)
+func (s *Store) valueOptions() segment.Options {
+	o, l := &s.opts, s.logOptions()
 	l.Dir, l.Identity = filepath.Join(o.Dir, valuesDirName), append(l.Identity, valuesDirName...)
 	l.SegmentBytes, l.Sparse = 2*o.MemTableBytes, true
 	return l
@@ -71,9 +71,9 @@ func valueOptions(o Options) segment.Options {
 func (s *Store) openValues() (err error) {
 	v := &s.values
 	v.recordWorkMax = int(s.opts.MemTableBytes / 2)
-	v.waitingCopyBytesMax = waitingCopySegments * valueOptions(s.opts).SegmentBytes
+	v.waitingCopyBytesMax = waitingCopySegments * s.valueOptions().SegmentBytes
 	if v.log == nil { // otherwise it was created just now
-		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
+		if v.log, err = segment.Open(s.valueOptions(), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
 			return translateLogError(err)
 		}
 	}

@@ -18,9 +18,9 @@
 //
 // A record begins at a multiple of 8 bytes, with a header in little-endian order:
 //
-//	checksum  4  CRC-32C of the rest of the header, seeded with the identity of the log
+//	checksum  4  CRC-32C of the rest of the header, with a secret seed
 //	length    4  of the body
-//	number    8
+//	number    8  XORed with a secret mask
 //	tag       8  chosen by the caller
 //	previous  8  sum of the record before
 //	sum       8  checksum of the identity, of the header up to here, and of the body
@@ -36,8 +36,13 @@
 // stopped, and the log ends before it. Damage to the very last record looks the same. To detect it, the caller must
 // remember elsewhere which record was durable, and pass this number to Open.
 //
-// A body can contain any bytes, even copies of headers. The identity must therefore contain a random part that is not
-// known to anyone who can choose a body. Otherwise, they could make a record that was being written look like damage.
+// Bodies remain behind the end of the log, in a reused segment or after a crash, and users choose their bytes. If these
+// could pass for a header, a healthy log would look damaged. So the seed and the mask are derived from a secret. One
+// header reveals both, so users must never see one. A checksum of 32 bits alone is not enough, because a segment has
+// millions of positions.
+//
+// Legacy headers have no mask, and the identity as their seed. They are only accepted at the beginning of a segment and
+// as the successor of another one, and are no evidence of damage.
 //
 // Like SQLite and PostgreSQL, we assume that an interrupted write does not change other bytes of its sector.
 package segment

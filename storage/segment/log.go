@@ -21,6 +21,9 @@ type Options struct {
 	// Identity distinguishes this log from other logs. Records with a different identity are rejected.
 	Identity []byte
 
+	// Secret must be random, must never change, and must be unknown to anyone who can choose the bytes of a body.
+	Secret [32]byte
+
 	// SegmentBytes is the size of a segment. The default is 16 MiB. It can be changed whenever the log is opened.
 	SegmentBytes int64
 
@@ -34,6 +37,7 @@ type Options struct {
 type Log struct {
 	options     Options
 	identitySum uint64 // the checksum of Options.Identity
+	key         headerKey
 
 	file          *os.File          // the last segment
 	lastOffset    int64             // where the last record is in this file
@@ -70,7 +74,7 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 		return 0, err
 	}
 	var err error
-	head := h.encode(l.page[:], l.identitySum, body)
+	head := h.encode(l.page[:], l.identitySum, l.key, body)
 	if !l.options.Sparse && l.end.offset%pageBytes+h.size() <= pageBytes {
 		for _, part := range body {
 			head = append(head, part...)
@@ -88,7 +92,7 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 	l.lastOffset, l.lastTag = l.end.offset, tag
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.end = ScrubCursor{h.number + 1, l.end.sequence, l.end.offset + h.size(), h.sum}
+	l.end = ScrubCursor{h.number + 1, l.end.sequence, l.end.offset + h.size(), h.sum, true}
 	return h.number, nil
 }
 

@@ -17,7 +17,7 @@ func newLog(o Options) *Log {
 		o.SegmentBytes = 16 << 20
 	}
 	return &Log{
-		options: o, identitySum: checksum64(0, o.Identity), remover: newFileRemover(),
+		options: o, identitySum: checksum64(0, o.Identity), key: newHeaderKey(&o), remover: newFileRemover(),
 		bodyWriter: bufio.NewWriterSize(nil, bodyBufferBytes),
 	}
 }

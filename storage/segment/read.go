@@ -13,6 +13,7 @@ type ScrubCursor struct {
 	sequence    uint64 // sequence number of that record's segment
 	offset      int64
 	previousSum uint64 // the sum of the record before, or 0 if it was not read
+	needsSecret bool   // whether that record was written with the secret, so that no legacy header may follow
 }
 
 // Read calls visit for each record in order, starting with the given number, or with the oldest record if it is 0.
@@ -108,7 +109,7 @@ func (l *Log) readSegment(
 		if err := visit(r); err != nil {
 			return at, true, err
 		}
-		at.number, at.offset, at.previousSum = r.number+1, r.offset, r.sum
+		at.number, at.offset, at.previousSum, at.needsSecret = r.number+1, r.offset, r.sum, !r.isLegacy
 	}
 	return at, true, nil
 }

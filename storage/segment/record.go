@@ -3,6 +3,8 @@ package segment
 import (
 	"bufio"
 	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -32,6 +34,30 @@ func checksum64(from uint64, parts ...[]byte) uint64 {
 	return uint64(high)<<32 | uint64(low)
 }
 
+// headerKey tells the headers of one log from other bytes. Without it, these pass for a header with a plausible number
+// with a probability of 2^-64: the checksum must fit, and so must the upper half of the number.
+type headerKey struct {
+	checksumSeed uint32
+	numberMask   uint64
+}
+
+func newHeaderKey(o *Options) headerKey {
+	mac := hmac.New(sha256.New, o.Secret[:])
+	mac.Write(o.Identity)
+	b := mac.Sum(nil)
+	return headerKey{binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint64(b[4:])}
+}
+
+// legacyHeaderKey returns the key of the headers that were written before logs had a secret. Anybody can compute it.
+func legacyHeaderKey(identitySum uint64) headerKey {
+	return headerKey{checksumSeed: uint32(identitySum)}
+}
+
+// decodeNumber returns the number of the header with which b begins, without checking it.
+func (k headerKey) decodeNumber(b []byte) uint64 {
+	return binary.LittleEndian.Uint64(b[8:]) ^ k.numberMask
+}
+
 type header struct {
 	bodyLength  int64
 	number      uint64 // never 0
@@ -46,26 +72,26 @@ func (h header) size() int64 {
 }
 
 // encode sets the sum and returns the header, which it writes to buffer. identity is the sum of the log's identity.
-func (h *header) encode(buffer []byte, identity uint64, body [][]byte) []byte {
+func (h *header) encode(buffer []byte, identity uint64, key headerKey, body [][]byte) []byte {
 	b := buffer[:headerBytes]
 	binary.LittleEndian.PutUint32(b[4:], uint32(h.bodyLength))
-	binary.LittleEndian.PutUint64(b[8:], h.number)
+	binary.LittleEndian.PutUint64(b[8:], h.number^key.numberMask)
 	binary.LittleEndian.PutUint64(b[16:], h.tag)
 	binary.LittleEndian.PutUint64(b[24:], h.previousSum)
 	h.sum = checksum64(checksum64(identity, b[4:32]), body...)
 	binary.LittleEndian.PutUint64(b[32:], h.sum)
-	binary.LittleEndian.PutUint32(b, crc32.Update(uint32(identity), castagnoli, b[4:]))
+	binary.LittleEndian.PutUint32(b, crc32.Update(key.checksumSeed, castagnoli, b[4:]))
 	return b
 }
 
 // decodeHeader decodes a header. If b doesn't begin with a valid one, an empty header is returned.
-func decodeHeader(identity uint64, b []byte) header {
-	if binary.LittleEndian.Uint32(b) != crc32.Update(uint32(identity), castagnoli, b[4:headerBytes]) {
+func decodeHeader(key headerKey, b []byte) header {
+	if binary.LittleEndian.Uint32(b) != crc32.Update(key.checksumSeed, castagnoli, b[4:headerBytes]) {
 		return header{}
 	}
 	return header{
 		bodyLength:  int64(binary.LittleEndian.Uint32(b[4:])),
-		number:      binary.LittleEndian.Uint64(b[8:]),
+		number:      key.decodeNumber(b),
 		tag:         binary.LittleEndian.Uint64(b[16:]),
 		previousSum: binary.LittleEndian.Uint64(b[24:]),
 		sum:         binary.LittleEndian.Uint64(b[32:]),
@@ -75,12 +101,14 @@ func decodeHeader(identity uint64, b []byte) header {
 // reader reads the records of one segment, one after the other.
 type reader struct {
 	identitySum uint64
+	key         headerKey
 	sequence    uint64 // sequence number of the segment
 	file        *os.File
 	buffer      *bufio.Reader
 	fileSize    int64
 
-	header        // header of the current record
+	header             // header of the current record
+	isLegacy      bool // whether it has the legacyHeaderKey
 	rawHeader     [headerBytes]byte
 	body          []byte
 	start, offset int64 // file offsets of the current record and the next one
@@ -100,20 +128,24 @@ func (l *Log) openReader(sequence uint64, offset int64) (*reader, error) {
 	}
 	return &reader{
 		identitySum: l.identitySum, sequence: sequence, file: file, buffer: bufio.NewReaderSize(file, bufferBytes),
-		fileSize: size, offset: offset,
+		key: l.key, fileSize: size, offset: offset,
 	}, nil
 }
 
 func (r *reader) readHeader() error {
 	err := r.read(r.rawHeader[:])
-	r.header = decodeHeader(r.identitySum, r.rawHeader[:])
+	r.header = decodeHeader(r.key, r.rawHeader[:])
+	if r.isLegacy = r.number == 0; r.isLegacy {
+		r.header = decodeHeader(legacyHeaderKey(r.identitySum), r.rawHeader[:])
+	}
 	r.start, r.offset = r.offset, r.offset+r.header.size()
 	return err
 }
 
-// isNextRecord reports whether the header has the number and the previous sum that are expected at p.
+// isNextRecord reports whether the header has the number, the previous sum and the key that are expected at p.
 func (r *reader) isNextRecord(p ScrubCursor) bool {
-	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0)
+	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0) &&
+		!(r.isLegacy && p.needsSecret)
 }
 
 // next reads the next record. If intact is true, the record is complete and continues the log, and its body is valid
@@ -143,7 +175,8 @@ func (r *reader) read(b []byte) error {
 }
 
 // findLaterRecord searches the file for a header with a number above the given one, starting at an offset. It returns
-// this number, or 0 if there is none. Each position that may be the beginning of a record is tried.
+// this number, or 0 if there is none. Each position that may be the beginning of a record is tried. Most of
+// them are in old bodies, so legacy headers must not count.
 func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 	b := make([]byte, bufferBytes)
 	for ; from < r.fileSize; from += bufferBytes - headerBytes {
@@ -155,10 +188,10 @@ func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 			continue // most of a new segment has never been written
 		}
 		for at := 0; at+headerBytes <= n; at += alignment {
-			if binary.LittleEndian.Uint64(b[at+8:])-above-1 >= 1<<32 {
+			if r.key.decodeNumber(b[at:])-above-1 >= 1<<32 {
 				continue // the number is not above, or implausibly far above; this skips most checksums
 			}
-			if h := decodeHeader(r.identitySum, b[at:]); h.number != 0 {
+			if h := decodeHeader(r.key, b[at:]); h.number != 0 {
 				return h.number, nil
 			}
 		}
