@@ -22,7 +22,12 @@ type scrubCursor struct {
 	stage       scrubStage
 	lastTableID uint64              // tables up to this one are done
 	logPosition segment.ScrubCursor // records before it are done
+	end         scrubEnd
 }
+
+// scrubEnd holds the newest table and records at the beginning of a scrub. Later ones are left to the next scrub.
+// Otherwise, it would follow any faster writer forever, and never compare the state with its checksum.
+type scrubEnd struct{ tableID, group, valueRecord uint64 }
 
 type scrubStage byte
 
@@ -53,9 +58,9 @@ func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.Scru
 		case scrubTables:
 			err = scrub.checkNextTable()
 		case scrubGroups:
-			err = scrub.checkLog(scrub.store.log)
+			err = scrub.checkLog(s.log, scrub.cursor.end.group)
 		case scrubValues:
-			err = scrub.checkLog(scrub.store.values.log)
+			err = scrub.checkLog(s.values.log, scrub.cursor.end.valueRecord)
 		default:
 			err = scrub.checkState()
 		}
@@ -85,6 +90,9 @@ func (s *scrubber) checkFiles() error {
 		}
 	}
 	s.cursor.stage = scrubTables
+	s.cursor.end = scrubEnd{
+		tableID: slices.Max(append(s.tableIDs(), 0)), group: s.store.log.Last(), valueRecord: s.store.values.log.Last(),
+	}
 	return nil
 }
 
@@ -198,7 +206,7 @@ func (s *scrubber) checkNextTable() error {
 	if found {
 		at++
 	}
-	if at == len(ids) {
+	if at == len(ids) || ids[at] > s.cursor.end.tableID {
 		s.cursor.stage = scrubGroups
 		return nil
 	}
@@ -219,14 +227,14 @@ func (s *scrubber) checkNextTable() error {
 	return nil
 }
 
-// checkLog verifies the next part of one of the logs.
-func (s *scrubber) checkLog(log *segment.Log) error {
+// checkLog verifies the next part of one of the logs. The stage ends after record last.
+func (s *scrubber) checkLog(log *segment.Log, last uint64) error {
 	next, done, err := log.Scrub(s.cursor.logPosition, int64(s.bytesLeft),
 		func(segment.Location, []byte) error { return nil })
 	if err != nil {
 		return translateLogError(err)
 	}
-	if s.cursor.logPosition = next; done {
+	if s.cursor.logPosition = next; done || next.Number() > last {
 		s.cursor.logPosition = segment.ScrubCursor{}
 		s.cursor.stage++
 	} else {

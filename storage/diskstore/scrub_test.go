@@ -1,6 +1,7 @@
 package diskstore_test
 
 import (
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
@@ -43,6 +44,35 @@ func TestScrubWhileCompacting(t *testing.T) {
 	scrubbing.Wait()
 	if passes == 0 {
 		t.Error("no scrub has finished")
+	}
+}
+
+// A scrub is spread over hours, so most writers are faster. It must still get to the checksum of the state.
+func TestScrubEndsDespiteFasterWrites(t *testing.T) {
+	for name, valueBytes := range map[string]int{"tables": 1 << 10, "value log": 64 << 10} {
+		t.Run(name, func(t *testing.T) {
+			s := createStore(t, testOptions(filepath.Join(t.TempDir(), "data")))
+			random := rand.NewChaCha8([32]byte{})
+			write := func() { // more than a table, and several records
+				for range 3 {
+					batch := storage.Batch{Group: []byte("group")}
+					for range testMemTableBytes / 2 / valueBytes {
+						value := make([]byte, valueBytes)
+						_, _ = random.Read(value)
+						batch.Writes = append(batch.Writes, storage.Write{Key: value[:8], Value: value})
+					}
+					require.NoError(t, s.Save(batch))
+				}
+			}
+			var at storage.ScrubPosition
+			for steps, done := 0, false; !done; steps++ {
+				require.Less(t, steps, 20, "violation of progress: the scrub follows the writes")
+				write()
+				var err error
+				at, done, err = s.Scrub(at, 1)
+				require.NoError(t, err)
+			}
+		})
 	}
 }
 
