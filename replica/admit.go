@@ -10,19 +10,19 @@ import (
 // U7).
 func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 	u, err := n.state.User(request.User)
-	space := n.quorumDiskSpace()
+	level := n.quorumDiskLevel()
 	switch {
 	case err != nil:
 		n.fatalErr = err
 		return err
-	case !u.Admin && !space.allowsUser(request, f):
+	case !u.Admin && !level.allowsUser(request, f):
 		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
 		return n.sessions.Admit(u, request)
 	case createsSnapshot(request, f):
 		return n.snapshots.Admit(u)
 	}
-	full := cmp.Or(n.checkStorage(u, space, request.Payload, f), n.timers.Admit(u, n.config.Machine, request.Payload, f))
+	full := cmp.Or(n.checkStorage(u, level, request.Payload, f), n.timers.Admit(u, n.config.Machine, request.Payload, f))
 	if full == nil {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 // admitDeferred returns an error if a deferred request must not be proposed again. Thousands of short ones can wait, and
 // each can rewrite a large value, so their first admission does not protect the disks (rule U10).
 func (n *Node) admitDeferred(r *deferredRequest) error {
-	if n.quorumDiskSpace() != spaceAmple {
+	if n.quorumDiskLevel() != spaceAmple {
 		if err := n.admitRequest(&r.request, r.footprint); err != nil {
 			return err
 		}

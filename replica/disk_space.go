@@ -21,17 +21,18 @@ var (
 		"data: delete keys as an administrator, or free disk space")
 )
 
-// diskSpace says how close the free disk space is to Config.ReserveBytes. Its values are sent in gossip.
-type diskSpace uint8
+// diskLevel says how close the free disk space is to Config.ReserveBytes. A higher level means less space. The
+// values are sent in gossip.
+type diskLevel uint8
 
 const (
-	spaceAmple    diskSpace = iota
+	spaceAmple    diskLevel = iota
 	spaceLow                // nobody may add data
 	spaceScarce             // users who are not administrators may only keep and close their sessions
 	spaceCritical           // only administrators may propose, because every command needs space in the log
 )
 
-// measureStorage continues to measure the data of each user, and updates diskSpace. While space is short, it drops the
+// measureStorage continues to measure the data of each user, and updates diskLevel. While space is short, it drops the
 // snapshots of users who are not administrators, and triggers garbage collection.
 func (n *Node) measureStorage() {
 	complete, err := n.state.MeasureUsage(n.config.TurnWork/4 + 1)
@@ -45,49 +46,49 @@ func (n *Node) measureStorage() {
 	}
 	switch free := n.config.Store.Usage().FreeBytes; {
 	case free >= 2*reserve:
-		n.diskSpace = spaceAmple
+		n.diskLevel = spaceAmple
 		return
 	case free >= reserve+reserve/2:
-		n.diskSpace = spaceLow
+		n.diskLevel = spaceLow
 	case free >= reserve+reserve/4:
-		n.diskSpace = spaceScarce
+		n.diskLevel = spaceScarce
 	default:
-		n.diskSpace = spaceCritical
+		n.diskLevel = spaceCritical
 	}
 	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
 }
 
-// quorumDiskSpace returns the space that this replica has for proposals: that of the fullest disk in the best quorum of
+// quorumDiskLevel returns the level that applies to our proposals: that of the fullest disk in the best quorum of
 // working voters that includes itself. Without such a quorum, all voters count with their last reports.
-func (n *Node) quorumDiskSpace() diskSpace {
+func (n *Node) quorumDiskLevel() diskLevel {
 	if n.core == nil {
-		return n.diskSpace
+		return n.diskLevel
 	}
 	// A voter with a full disk is not suspected, but sends no gossip. We tolerate the loss of one message.
 	silenceMax := n.epaxos.IdleGossipInterval() * 5 / 2
 	var working [spaceCritical + 1]int
-	fullest := n.diskSpace
+	fullest := n.diskLevel
 	for _, p := range n.peers.all {
 		if !p.isVoter || p.Replica == n.config.ID {
 			continue
 		}
-		fullest = max(fullest, p.diskSpace)
-		if !p.suspected && !p.isBehind && p.gossipedAt > 0 && n.now-p.gossipedAt <= silenceMax {
-			working[p.diskSpace]++
+		fullest = max(fullest, p.diskLevel)
+		if !p.suspected && !p.isBehind && p.gossipReceivedAt > 0 && n.now-p.gossipReceivedAt <= silenceMax {
+			working[p.diskLevel]++
 		}
 	}
 	missing := n.peers.quorumSize - 1
-	for space := range fullest {
-		if missing -= working[space]; missing <= 0 {
-			return max(space, n.diskSpace)
+	for level := range fullest {
+		if missing -= working[level]; missing <= 0 {
+			return max(level, n.diskLevel)
 		}
 	}
 	return fullest
 }
 
 // allowsUser reports whether a user who is not an administrator may propose a request that adds no data.
-func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
+func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
 	switch {
 	case s == spaceLow:
 		return !f.IsControl()
@@ -100,13 +101,13 @@ func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 }
 
 // checkStorage returns an error if a request could add data for which there is no space.
-func (n *Node) checkStorage(u *wire.User, space diskSpace, payload []byte, f epaxos.Footprint) error {
+func (n *Node) checkStorage(u *wire.User, level diskLevel, payload []byte, f epaxos.Footprint) error {
 	if n.sessions.ListsExceedQuota(u, f) && n.mayGrow(u, payload) {
 		return fmt.Errorf("the leases of user %q list too many keys (inspecting a lease drops its deleted ones): %w",
 			u.Name, ErrQuotaExceeded)
 	}
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
-	if !above && space == spaceAmple || f.IsControl() || f.ReadsOnly() {
+	if !above && level == spaceAmple || f.IsControl() || f.ReadsOnly() {
 		return nil
 	}
 	switch {

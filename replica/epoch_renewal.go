@@ -62,7 +62,7 @@ func (n *Node) renewIfDue() {
 		limit = 0
 	}
 	n.isFragmented = false
-	if n.renewalProposed || n.epaxos.RetainedBytes() <= limit && !n.bases.needsRenewal(n.diskSpace) {
+	if n.renewalProposed || n.epaxos.RetainedBytes() <= limit && !n.bases.needsRenewal(n.diskLevel) {
 		return
 	}
 	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.

@@ -64,7 +64,7 @@ type Node struct {
 	probationOver bool  // whether a quorum has sent hellos that show no loss of data
 	fatalErr      error // why this replica must stop
 	diskFullErr   error // the error of the last save while the disk is full; otherwise nil
-	diskSpace     diskSpace
+	diskLevel     diskLevel
 	isolation     isolation
 	rejoin        rejoinTracker
 
@@ -234,7 +234,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		}
 		return
 	case epaxos.Gossip:
-		p.diskSpace, p.gossipedAt = min(diskSpace(m.DiskLevel), spaceCritical), n.now
+		p.diskLevel, p.gossipReceivedAt = min(diskLevel(m.DiskLevel), spaceCritical), n.now
 	default:
 	}
 	if n.stepTransfer(p, m) || n.stepClock(p, m) {
@@ -302,7 +302,7 @@ func (n *Node) Tick(now time.Duration) {
 		return
 	}
 	n.measureStorage()
-	n.bases.update(n.now, n.diskSpace)
+	n.bases.update(n.now, n.diskLevel)
 	if n.bases.hasGarbageToRelease() {
 		n.unsaved.releaseStates = true
 		n.unsaved.markDirty(n.now)
@@ -314,7 +314,7 @@ func (n *Node) Tick(now time.Duration) {
 		n.reportSaturation()
 		n.reportLongScans()
 		n.updateWriteRates()
-		n.epaxos.SetDiskLevel(uint8(n.diskSpace))
+		n.epaxos.SetDiskLevel(uint8(n.diskLevel))
 		n.epaxos.PauseUsers(n.now, n.graph.StarvedUsers(n.config.ID))
 		n.core.Tick(n.now)
 		n.renewIfDue()

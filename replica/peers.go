@@ -34,8 +34,8 @@ type peer struct {
 	silenceTime time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
 	checksum    epaxos.Checksum // the last checksum that it has reported
 
-	diskSpace  diskSpace     // from its last gossip, in any epoch
-	gossipedAt time.Duration // when that has arrived
+	diskLevel        diskLevel     // from its last gossip, in any epoch
+	gossipReceivedAt time.Duration // when that has arrived
 }
 
 // peerKind is the reason why a replica is a peer.

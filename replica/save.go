@@ -111,7 +111,7 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 // keys, so fewer saves give a transfer or a backup more time (rule M17).
 func (n *Node) postponesState() bool {
 	const delayFactor, versionsUsedMin = 5, 1.0 / 16
-	return len(n.unsaved.executed) > 0 && n.compactor.plan == nil && n.diskSpace == spaceAmple &&
+	return len(n.unsaved.executed) > 0 && n.compactor.plan == nil && n.diskLevel == spaceAmple &&
 		n.now-n.unsaved.stateSavedAt < delayFactor*n.config.WriteBackDelay &&
 		max(n.bases.versionsUsed(n.bases.oldest()), n.snapshots.AdminVersionsUsed()) > versionsUsedMin
 }
@@ -203,7 +203,7 @@ func (n *Node) flush(withState bool) error {
 	}
 	withState = withState || n.state.PendingBytes() >= n.config.UnsavedBytesMax/2
 	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.holdAction != storage.HoldKeep ||
-		u.releaseStates || n.diskSpace != spaceAmple)
+		u.releaseStates || n.diskLevel != spaceAmple)
 	if u.recordCount > 0 || withState {
 		n.buildBatch(withState)
 		if err := n.saveBatch(); err != nil {
@@ -228,7 +228,7 @@ func (n *Node) buildBatch(withState bool) {
 			u.pendingBatch.Writes = append(u.pendingBatch.Writes, storage.Write(w))
 		}
 		u.pendingBatch.Hold, u.holdAction = u.holdAction, storage.HoldKeep
-		u.pendingBatch.CollectEagerly = n.diskSpace != spaceAmple
+		u.pendingBatch.CollectEagerly = n.diskLevel != spaceAmple
 		rest.Executed = u.executed
 		if n.compactor.plan != nil {
 			rest, u.pendingBatch.DropGroups = n.takeTruncation()

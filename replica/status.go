@@ -48,7 +48,7 @@ func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, ProbationOver: n.probationOver, LastGroup: n.config.Store.LastGroup(),
 		Executed: n.executedPrefix(), Transfer: n.stateReceiver.status(n.now),
-		DiskLow:   n.quorumDiskSpace() != spaceAmple,
+		DiskLow:   n.quorumDiskLevel() != spaceAmple,
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
 		OpenPolls: n.watches.OpenPolls(), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.garbageSince(n.bases.kept),

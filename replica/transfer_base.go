@@ -118,8 +118,8 @@ func (b *baseTracker) garbageSince(s savedState) uint64 {
 // garbageMax limits garbageSince. With ample space, it allows twice the size of the state, which is enough for a member
 // whose link is faster than the writes. Less than the size of the state is written while that member receives the whole
 // state, and less again while it receives the changes since. After that, the first state is no longer needed.
-func (b *baseTracker) garbageMax(space diskSpace) uint64 {
-	if space != spaceAmple {
+func (b *baseTracker) garbageMax(level diskLevel) uint64 {
+	if level != spaceAmple {
 		return b.retainBytes / 16
 	}
 	return 2*b.store.StateBytes() + b.retainBytes
@@ -135,7 +135,7 @@ func (b *baseTracker) versionsUsed(s savedState) float64 {
 }
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
-func (b *baseTracker) update(now time.Duration, space diskSpace) {
+func (b *baseTracker) update(now time.Duration, level diskLevel) {
 	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
 		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
 			b.sharedBase, b.candidate = b.candidate, savedState{}
@@ -159,7 +159,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
-		case b.garbageSince(p.base) > b.garbageMax(space), b.versionsUsed(p.base) > 1,
+		case b.garbageSince(p.base) > b.garbageMax(level), b.versionsUsed(p.base) > 1,
 			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}
@@ -167,9 +167,9 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 }
 
 // needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
-func (b *baseTracker) needsRenewal(space diskSpace) bool {
+func (b *baseTracker) needsRenewal(level diskLevel) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
-	return b.garbageSince(base) > b.garbageMax(space) || b.versionsUsed(base) > 0.5 // the rest is for its transfer
+	return b.garbageSince(base) > b.garbageMax(level) || b.versionsUsed(base) > 0.5 // the rest is for its transfer
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.
