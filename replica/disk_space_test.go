@@ -163,6 +163,41 @@ func TestDisksOfAQuorumAreNotFilled(t *testing.T) {
 	}
 }
 
+// newClusterWithFreeBytes returns a cluster whose replicas have reported this free space.
+func newClusterWithFreeBytes(t *testing.T, free ...uint64) *testCluster {
+	c := newTestCluster(t, len(free))
+	for i, d := range c.useSmallDisks() {
+		d.freeBytes = free[i]
+	}
+	c.runFor(3 * time.Second)
+	return c
+}
+
+// A nearly full disk causes renewals, so these must not lift the refusal.
+func TestDiskLevelsOutlastAnEpoch(t *testing.T) {
+	c := newClusterWithFreeBytes(t, 200, 101, 101)
+	c.reconfigure(1, func(*wire.Members) {})
+	for range 40 {
+		c.runFor(50 * time.Millisecond)
+		require.True(t, c.nodes[0].Status().DiskLow)
+	}
+	require.EqualValues(t, 2, c.epochs()[0])
+}
+
+func TestSpaceOfASuspectedVoterDoesNotCount(t *testing.T) {
+	c := newClusterWithFreeBytes(t, 200, 199, 200)
+	for _, suspected := range []bool{true, false} {
+		c.nodes[0].Suspect(c.now, 3, suspected)
+		require.Equal(t, suspected, c.nodes[0].Status().DiskLow)
+	}
+}
+
+func TestUnknownDiskLevelCountsAsTheHighest(t *testing.T) {
+	c := newClusterWithFreeBytes(t, 200, 199, 200)
+	c.nodes[0].Deliver(c.now, 3, wire.FrameHeader{}, []epaxos.Message{epaxos.Gossip{Epoch: 1, DiskLevel: 255}})
+	require.True(t, c.nodes[0].Status().DiskLow)
+}
+
 func TestDeferredWritesDoNotFillTheDisk(t *testing.T) {
 	c := newSmallBatchCluster(t, smallBudgets, 0)
 	disks := c.useSmallDisks()

@@ -30,6 +30,7 @@ func (n *Node) sendEnded(p *peer, decided bool) {
 	p.endedSentAt = n.now
 	n.send(p.Replica, epaxos.Ended{Epoch: n.members.Epoch, ServesFetch: decided})
 	if decided {
+		n.previousEpoch.gossip.DiskLevel = uint8(n.diskLevel) // it counts in any epoch
 		n.send(p.Replica, n.previousEpoch.gossip)
 	}
 }
