@@ -104,8 +104,9 @@ const idleGossipFactor = 8
 // IdleGossipInterval returns the time between two Gossip messages of a voter that has nothing new to report.
 func (r *Replica) IdleGossipInterval() time.Duration { return idleGossipFactor * r.timing.Gossip }
 
-// SetDiskLevel sets Gossip.DiskLevel, which the protocol does not interpret. A change causes gossip at the next Tick.
-func (r *Replica) SetDiskLevel(level uint8) { r.diskLevel = level }
+// SetDiskLevel sets Gossip.DiskLevel. A change causes gossip at the next Tick. A voter with a level above 0 is no
+// home, because it would drop the requests that it defers (rule N1).
+func (r *Replica) SetDiskLevel(level uint8) { r.peers[r.column].diskLevel = level }
 
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
@@ -122,7 +123,7 @@ func (r *Replica) gossip() {
 	if r.now >= self.delayedUntil {
 		self.delayedUsers = nil
 	}
-	if r.now < due && slices.Equal(self.delayedUsers, last.DelayedUsers) && r.diskLevel == last.DiskLevel {
+	if r.now < due && slices.Equal(self.delayedUsers, last.DelayedUsers) && self.diskLevel == last.DiskLevel {
 		return
 	}
 	r.gossipedAt = r.now
@@ -130,7 +131,7 @@ func (r *Replica) gossip() {
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, WriteRateMax: writeRateMax,
 		LongScans: scans[:min(len(scans), GossipUsersMax)], HeaviestUser: self.heaviestUser, DelayedUsers: self.delayedUsers,
-		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: self.typicalStall, DiskLevel: r.diskLevel,
+		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: self.typicalStall, DiskLevel: self.diskLevel,
 	}
 	r.broadcast(0, r.lastGossip)
 }
@@ -159,7 +160,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
-	p.typicalStall, p.heaviestUser = m.TypicalStall, m.HeaviestUser
+	p.typicalStall, p.heaviestUser, p.diskLevel = m.TypicalStall, m.HeaviestUser, m.DiskLevel
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
 	p.delayedUsers, p.delayedUntil = m.DelayedUsers, r.reportExpiry(true)
 	p.writeRate = writeRateReport{m.WriteRateMax, r.reportExpiry(m.WriteRateMax > 0)}

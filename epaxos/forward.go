@@ -103,7 +103,7 @@ func (r *Replica) isAlive(column int) bool { return column == r.column || !r.pee
 
 // isHealthy reports whether a column can be a home, or a member of its quorum.
 func (r *Replica) isHealthy(column int) bool {
-	return r.isAlive(column) && r.Slowness(r.members.Voters[column]) == 0
+	return r.isAlive(column) && r.Slowness(r.members.Voters[column]) == 0 && r.peers[column].diskLevel == 0
 }
 
 // forwardBytesMax limits forwarded requests. They cross a link twice, and large ones would often exceed the timeout.

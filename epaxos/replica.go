@@ -126,7 +126,6 @@ type Replica struct {
 	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
 	peers              []peer                     // all voters, by column
 	lastGossip         Gossip                     // the last Gossip that was sent
-	diskLevel          uint8                      // see SetDiskLevel
 	gossipedAt         time.Duration
 	slotsAtLastTick    Dependencies // highestSlots at the last tick
 	tickedAt           time.Duration
@@ -138,6 +137,7 @@ type peer struct {
 	probes          probeState
 	grants          peerGrants
 	saturatedUntil  time.Duration // see SetSaturated
+	diskLevel       uint8         // see SetDiskLevel
 	heaviestUser    string        // see SetSaturated; it counts until saturatedUntil
 	delayedUsers    []string      // see SetDelayedUsers; they count until delayedUntil
 	delayedUntil    time.Duration

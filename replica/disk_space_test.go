@@ -217,6 +217,35 @@ func TestDeferredWritesDoNotFillTheDisk(t *testing.T) {
 	require.Len(t, c.awaitResult(taken).Value, documentBytes, "a deferred delete must pass")
 }
 
+// Such a home would drop deferred requests, and their senders would wait for a timeout (rule N4).
+func TestVoterWithANearlyFullDiskIsNoHome(t *testing.T) {
+	c := newTestCluster(t, 3)
+	disks := c.useSmallDisks()
+	c.runFor(5 * time.Second)
+	session, number, forwarded := c.openSession(0, time.Hour), uint64(0), 0
+	c.drop = func(e epaxos.Envelope) bool {
+		if _, ok := e.Message.(epaxos.Forward); ok && e.To == 1 {
+			forwarded++
+		}
+		return false
+	}
+	conflict := func(a, b int) {
+		number += 2
+		c.increment(a, session, number-1)
+		c.increment(b, session, number)
+		c.proposeConcurrently(a, b)
+		c.runFor(50 * time.Millisecond)
+	}
+	for i := range 30 {
+		conflict(0, 1+i%2)
+	}
+	require.Positive(t, forwarded)
+	disks[0].freeBytes, forwarded = 199, 0
+	c.runFor(100 * time.Millisecond)
+	conflict(1, 2)
+	require.Zero(t, forwarded)
+}
+
 func TestLeasesSurviveANearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
 	disk := c.useSmallDisks()[0]
