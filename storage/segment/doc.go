@@ -37,9 +37,9 @@
 // remember elsewhere which record was durable, and pass this number to Open.
 //
 // Bodies remain behind the end of the log, in a reused segment or after a crash, and users choose their bytes. If these
-// could pass for a header, a healthy log would look damaged. So the seed and the mask are derived from a secret. One
-// header reveals both, so users must never see one. A checksum of 32 bits alone is not enough, because a segment has
-// millions of positions.
+// could pass for a header, a healthy log would look damaged. So the seed and the mask are derived from a secret (rule
+// S11). One header reveals both, so users must never see one. A checksum of 32 bits alone is not enough, because a
+// segment has millions of positions.
 //
 // Legacy headers have no mask, and the identity as their seed. They are only accepted at the beginning of a segment and
 // as the successor of another one, and are no evidence of damage.
