@@ -26,7 +26,7 @@ func TestAdminDeletesAfterAUserHasFilledTheDisks(t *testing.T) {
 	}
 	run("access", "add", "victim", "--write", "v")
 	for _, r := range c.Replicas[1:] {
-		require.NoError(t, r.Disk.Shrink(32<<20))
+		require.NoError(t, r.Disk.Shrink(100<<20)) // the logs keep some segments even without data
 	}
 	user, err := profile.Load(filepath.Join(c.Dir(), "victim.yaml"))
 	require.NoError(t, err)
