@@ -58,7 +58,7 @@ const (
 // TestIsolation lets a restricted user attack a cluster, while another user probes each replica. No replica may
 // stop, exceed its memory by more than a quarter, or delay a probe by more than a second. The attacker stands for
 // another machine, so it is a process with the lowest priority and its own address. If there are few processors, it may
-// then be too slow to saturate the replicas, so try -nice=0 as well.
+// then be too slow to saturate the replicas, so try -nice=0 as well. Afterwards, all replicas must survive a crash.
 //
 // The total memory includes mapped files, which Linux only reclaims when it must (docs/limits.md). So the test checks
 // the anonymous memory. With -cgroup, Linux enforces the limit for the total.
@@ -296,6 +296,22 @@ func measureAttack(t *testing.T, name string) {
 	case err := <-c.Crashes():
 		t.Error(err)
 	default:
+		checkNextStart(t, c, &victim)
+	}
+}
+
+// checkNextStart kills all replicas. They must start with what the attack has left on their disks, and serve the victim.
+func checkNextStart(t *testing.T, c *cluster.Cluster, victim *profile.Profile) {
+	for _, r := range c.Replicas {
+		if r.Running() {
+			require.NoError(t, r.Kill())
+		}
+	}
+	for _, r := range c.Replicas {
+		require.NoError(t, r.Start(t.Context()))
+	}
+	for _, r := range c.Replicas {
+		awaitService(t, r, victim)
 	}
 }
 
