@@ -160,7 +160,8 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
-	p.typicalStall, p.heaviestUser, p.diskLevel = m.TypicalStall, m.HeaviestUser, m.DiskLevel
+	p.typicalStall, p.heaviestUser = m.TypicalStall, m.HeaviestUser
+	p.diskLevel = m.DiskLevel
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
 	p.delayedUsers, p.delayedUntil = m.DelayedUsers, r.reportExpiry(true)
 	p.writeRate = writeRateReport{m.WriteRateMax, r.reportExpiry(m.WriteRateMax > 0)}

@@ -243,7 +243,7 @@ func TestVoterWithANearlyFullDiskIsNoHome(t *testing.T) {
 	disks[0].freeBytes, forwarded = 199, 0
 	c.runFor(100 * time.Millisecond)
 	conflict(1, 2)
-	require.Zero(t, forwarded)
+	require.Zero(t, forwarded, "violation of progress: requests go to a home that may drop them")
 }
 
 func TestLeasesSurviveANearlyFullDisk(t *testing.T) {
