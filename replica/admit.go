@@ -34,8 +34,8 @@ func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 	return full
 }
 
-// admitDeferred returns an error if a deferred request must not be proposed again. Thousands of short ones can wait, and
-// each can rewrite a large value, so their first admission does not protect the disks (rule U10).
+// admitDeferred returns an error if a deferred request must not be proposed again. Thousands of short ones can wait,
+// and each can rewrite a large value, so their first admission does not protect the disks (rule U10).
 func (n *Node) admitDeferred(r *deferredRequest) error {
 	if n.quorumDiskLevel() != spaceAmple {
 		if err := n.admitRequest(&r.request, r.footprint); err != nil {
