@@ -81,6 +81,8 @@ type Status struct {
 	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last scrub
 	DiskBytes     uint64           `json:"disk_bytes"`
 	DiskFree      uint64           `json:"disk_free"`
+	// DiskFreeMin is the DiskFree below which the replica refuses new data. It grows with the data.
+	DiskFreeMin uint64 `json:"disk_free_min,omitempty"`
 	// WriteRateMax is the bytes per second that each restricted user may write through this replica while a state
 	// transfer or the compactions of a voter are behind. It is 0 if there is no limit.
 	WriteRateMax int `json:"write_rate_max,omitempty"`

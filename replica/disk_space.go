@@ -8,6 +8,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // Quotas and nearly full disks (rules U9 and U10 of docs/protocol.md).
@@ -44,13 +45,13 @@ func (n *Node) measureStorage() {
 	if reserve == 0 {
 		return
 	}
-	switch free := n.config.Store.Usage().FreeBytes; {
-	case free >= 2*reserve:
+	switch u := n.config.Store.Usage(); {
+	case u.FreeBytes >= n.FreeBytesMin(u):
 		n.diskLevel = spaceAmple
 		return
-	case free >= reserve+reserve/2:
+	case u.FreeBytes >= reserve+reserve/2+u.CompactionBytes:
 		n.diskLevel = spaceLow
-	case free >= reserve+reserve/4:
+	case u.FreeBytes >= reserve+reserve/4:
 		n.diskLevel = spaceScarce
 	default:
 		n.diskLevel = spaceCritical
@@ -58,6 +59,9 @@ func (n *Node) measureStorage() {
 	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
 }
+
+// FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
+func (n *Node) FreeBytesMin(u storage.Usage) uint64 { return 2*n.config.ReserveBytes + u.HeadroomBytes }
 
 // quorumDiskLevel returns the level that applies to our proposals: that of the fullest disk in the best quorum of
 // working voters that includes itself. Without such a quorum, all voters count with their last reports.

@@ -76,9 +76,13 @@ type smallDisk struct {
 	storage.Store
 	freeBytes uint64
 	collected bool
+
+	headroomBytes, compactionBytes uint64
 }
 
-func (d *smallDisk) Usage() storage.Usage { return storage.Usage{FreeBytes: d.freeBytes} }
+func (d *smallDisk) Usage() storage.Usage {
+	return storage.Usage{FreeBytes: d.freeBytes, HeadroomBytes: d.headroomBytes, CompactionBytes: d.compactionBytes}
+}
 
 func (d *smallDisk) Save(b storage.Batch) error {
 	d.collected = d.collected || b.CollectEagerly
@@ -295,5 +299,22 @@ func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 		if c.runFor(time.Second); err == nil && len(c.mustAnswer(c.lastProposal).Result) == 0 {
 			t.Errorf("request %d has no result", test.number)
 		}
+	}
+}
+
+func TestNewDataLeavesTheHeadroom(t *testing.T) {
+	c := newTestCluster(t, 1)
+	disk := c.useSmallDisks()[0]
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
+	disk.headroomBytes, disk.compactionBytes = 3000, 1000
+	low := replica.ErrDiskLow
+	for _, test := range []struct {
+		free        uint64
+		put, delete error
+	}{{3200, nil, nil}, {3199, low, nil}, {1150, low, nil}, {1149, low, low}} {
+		disk.freeBytes = test.free
+		c.runFor(time.Second)
+		require.Equal(t, test.put, c.executeAs("shop", shopPut), "violation of boundedness: %d bytes are free", test.free)
+		require.Equal(t, test.delete, c.executeAs("shop", shopDelete))
 	}
 }

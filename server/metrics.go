@@ -158,6 +158,8 @@ var metrics = []metric{
 	gauge("disk_used_bytes", "Size of the data directory.", singleValue(func(s *Status) uint64 { return s.DiskBytes })),
 	gauge("disk_free_bytes", "Free space for the data directory.",
 		singleValue(func(s *Status) uint64 { return s.DiskFree })),
+	gauge("disk_free_min_bytes", "Free space below which this replica refuses new data.",
+		singleValue(func(s *Status) uint64 { return s.DiskFreeMin })),
 	gauge("log_bytes", "Size of the log records that some replica may still need.",
 		singleValue(func(s *Status) uint64 { return s.LogBytes })),
 	counter("log_groups_total", "Groups in the log. A group contains everything that was synced together.",

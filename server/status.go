@@ -91,7 +91,7 @@ func (s *Server) publishStatus() {
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: s.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
 		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
-		ExpiringKeys: n.ExpiringKeys, WriteRateMax: n.WriteRateMax,
+		ExpiringKeys: n.ExpiringKeys, WriteRateMax: n.WriteRateMax, DiskFreeMin: s.node.FreeBytesMin(usage),
 		Malformed: n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
@@ -118,10 +118,13 @@ func (s *Server) publishStatus() {
 	}
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
-	if full := s.diskWarning(usage, n.DiskFullReason != ""); full != "" {
+	switch full := s.diskWarning(usage, n.DiskFullReason != ""); {
+	case full != "":
 		status.DiskFull = cmp.Or(n.DiskFullReason, full)
 		status.Warnings = append(status.Warnings, full)
-	} else if n.DiskLow {
+	case status.DiskFree < status.DiskFreeMin:
+		status.Warnings = append(status.Warnings, headroomWarning)
+	case n.DiskLow:
 		status.Warnings = append(status.Warnings, replica.ErrDiskLow.Error())
 	}
 	if status.SlownessMS = s.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
@@ -178,6 +181,9 @@ func (s *Server) StatusNow() Status {
 	s.inbox.runOnLoop(s.publishStatus)
 	return s.Status()
 }
+
+const headroomWarning = "the disk has no room for a further copy of the data, so the replica accepts no new data: " +
+	`delete keys as an administrator, or free disk space up to disk_free_min in "epaxos status -o json"`
 
 // diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
 func (s *Server) diskWarning(usage storage.Usage, diskFull bool) string {

@@ -159,6 +159,9 @@ type Usage struct {
 	FreeBytes  uint64 // space available on its file system
 	FirstGroup uint64
 	LastGroup  uint64
+	// HeadroomBytes is the free space that the store may need without any new data: for its largest compaction, for a
+	// full copy from another replica, and for deleting all keys. CompactionBytes is the first of these parts.
+	HeadroomBytes, CompactionBytes uint64
 }
 
 // A store can return these errors.

@@ -50,7 +50,9 @@ groups:
           description: "Until it catches up, the others cannot delete their logs, which costs them memory and disk space."
 
       - alert: EpaxosDiskAlmostFull
-        expr: predict_linear(epaxos_disk_free_bytes[1h], 12 * 3600) < 0 or epaxos_disk_free_bytes < 1e9
+        expr: >-
+          predict_linear(epaxos_disk_free_bytes[1h], 12 * 3600) < predict_linear(epaxos_disk_free_min_bytes[1h], 12 * 3600)
+          or epaxos_disk_free_bytes < epaxos_disk_free_min_bytes + 5e8
         for: 10m
         labels: {severity: warn}
         annotations:

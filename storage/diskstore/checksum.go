@@ -18,6 +18,7 @@ type summary struct {
 	bytes         uint64 // size of the key and its value
 	valueLogBytes uint64 // space in the value log
 	tableBytes    uint64 // approximate space in Badger's tables
+	deletionBytes uint64 // the same for its deletion
 }
 
 // tableEntryBytes is about what Badger adds to a key in a table: its version, two headers, an offset and a filter.
@@ -26,12 +27,14 @@ const tableEntryBytes = 20
 func (s summary) plus(o summary) summary {
 	return summary{
 		s.checksum + o.checksum, s.bytes + o.bytes, s.valueLogBytes + o.valueLogBytes, s.tableBytes + o.tableBytes,
+		s.deletionBytes + o.deletionBytes,
 	}
 }
 
 func (s summary) minus(o summary) summary {
 	return summary{
 		s.checksum - o.checksum, s.bytes - o.bytes, s.valueLogBytes - o.valueLogBytes, s.tableBytes - o.tableBytes,
+		s.deletionBytes - o.deletionBytes,
 	}
 }
 
@@ -39,10 +42,11 @@ func (s summary) minus(o summary) summary {
 func summarize(storedKey, value []byte, isPointer bool) summary {
 	storedBytes := stateHeaderBytes + len(value) + paddingBytes(storedKey[2:], value)
 	tableBytes := uint64(tableEntryBytes + len(storedKey) + storedBytes)
+	deletionBytes := uint64(tableEntryBytes + len(storedKey) + paddingBytes(storedKey[2:], nil))
 	if !isPointer {
 		return summary{
 			checksum: storage.EntryHash(storedKey[2:], value), bytes: uint64(len(storedKey[2:]) + len(value)),
-			tableBytes: tableBytes,
+			tableBytes: tableBytes, deletionBytes: deletionBytes,
 		}
 	}
 	p := parsePointer(value)
@@ -52,6 +56,7 @@ func summarize(storedKey, value []byte, isPointer bool) summary {
 		bytes:         uint64(len(storedKey[2:])) + uint64(p.length),
 		valueLogBytes: uint64(entryBytes(storedKey, int(p.length))),
 		tableBytes:    tableBytes,
+		deletionBytes: deletionBytes,
 	}
 }
 
@@ -128,6 +133,7 @@ func (s *Store) verifyChecksums() (err error) {
 		return err
 	}
 	found.state, s.stateBytes, s.stateTableBytes = total.checksum, total.bytes, total.tableBytes
+	s.deletionBytes = total.deletionBytes
 	s.retention.RestoreChecksum(found.state)
 	if s.meta.heldGroup > 0 {
 		if total, err = s.computeSummary(s.meta.heldGroup); err != nil {

@@ -10,7 +10,7 @@ import (
 func (s *Store) summary() summary {
 	return summary{
 		checksum: s.checksums.state, bytes: s.stateBytes, valueLogBytes: s.meta.values.liveBytes,
-		tableBytes: s.stateTableBytes,
+		tableBytes: s.stateTableBytes, deletionBytes: s.deletionBytes,
 	}
 }
 

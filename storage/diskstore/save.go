@@ -114,12 +114,13 @@ func (s *Store) appendGroup(tag logTag, group []byte, c checksums) error {
 
 // preparedBatch contains the changes to be made in Badger for a batch.
 type preparedBatch struct {
-	generation byte
-	writes     []storedWrite
-	values     valuesMeta
-	checksums  checksums
-	stateBytes uint64
-	tableBytes uint64
+	generation    byte
+	writes        []storedWrite
+	values        valuesMeta
+	checksums     checksums
+	stateBytes    uint64
+	tableBytes    uint64
+	deletionBytes uint64
 }
 
 // prepareBatch saves the large values of a batch, and computes the checksums. merged is the result of checkBatch.
@@ -138,7 +139,7 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 	}
 	total, err = s.summaryAfterWrites(total, c.generation, c.writes)
 	c.checksums.state, c.stateBytes, c.values.liveBytes = total.checksum, total.bytes, total.valueLogBytes
-	c.tableBytes = total.tableBytes
+	c.tableBytes, c.deletionBytes = total.tableBytes, total.deletionBytes
 	if batch.Hold == storage.HoldThis {
 		c.checksums.held = total.checksum
 	}
@@ -258,6 +259,8 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 	}
 	s.meta, s.attempt = after, commitAttempt{}
 	s.checksums, s.stateBytes, s.stateTableBytes = c.checksums, c.stateBytes, c.tableBytes
+	s.deletionBytes = c.deletionBytes
+	s.updateHeadroom()
 	s.firstGroup.Store(after.firstGroup)
 	return nil
 }

@@ -53,6 +53,7 @@ type Store struct {
 	checksums       checksums // checksums of the newest group
 	stateBytes      uint64    // size of the keys and values of the newest state
 	stateTableBytes uint64    // its approximate space in Badger's tables
+	deletionBytes   uint64    // the same for the deletions of all its keys
 	cache           keyCache
 	keyBuffer       []byte // reused by Get and Head
 
@@ -178,6 +179,7 @@ func (s *Store) start() error {
 		return err
 	}
 	s.findDeletedTables() // needs the sizes that verifyChecksums has computed
+	s.updateHeadroom()
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}

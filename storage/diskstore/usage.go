@@ -17,6 +17,8 @@ type usageCache struct {
 	diskBytes   atomic.Uint64
 	freeBytes   atomic.Uint64 // each Save updates it, too
 
+	headroomBytes, compactionBytes atomic.Uint64 // as of the last change of the state
+
 	mu         sync.Mutex
 	measuredAt time.Time
 }
@@ -47,7 +49,20 @@ func (s *Store) Usage() storage.Usage {
 	return storage.Usage{
 		DiskBytes: u.diskBytes.Load(), FreeBytes: u.freeBytes.Load(),
 		FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
+		HeadroomBytes: u.headroomBytes.Load(), CompactionBytes: u.compactionBytes.Load(),
 	}
+}
+
+// updateHeadroom computes storage.Usage.HeadroomBytes (docs/decisions/0071).
+func (s *Store) updateHeadroom() {
+	// One table can overlap all others, and a compaction keeps its inputs until it has written all outputs.
+	var compaction uint64
+	for _, level := range s.db.Levels() {
+		compaction += uint64(level.Size)
+	}
+	fullCopy := s.stateTableBytes + s.meta.values.liveBytes
+	s.usage.compactionBytes.Store(compaction)
+	s.usage.headroomBytes.Store(compaction + fullCopy + 2*s.deletionBytes) // the caller adds a tombstone for each key
 }
 
 func (u *usageCache) updateDiskBytes() {

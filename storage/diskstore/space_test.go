@@ -1,0 +1,47 @@
+package diskstore
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// saveRandom saves count entries that do not compress, and returns their keys.
+func saveRandom(t *testing.T, s *Store, count, keyBytes, valueBytes int) (keys [][]byte) {
+	random := rand.NewChaCha8([32]byte{})
+	var batch storage.Batch
+	for i := range count {
+		entry := make([]byte, keyBytes+valueBytes)
+		_, _ = random.Read(entry)
+		keys = append(keys, entry[:keyBytes])
+		if batch.Writes = append(batch.Writes, storage.Write{Key: keys[i], Value: entry[keyBytes:]}); i%20 == 19 {
+			mustSave(t, s, batch)
+			batch.Writes = nil
+		}
+	}
+	mustSave(t, s, batch)
+	return keys
+}
+
+func TestHeadroomCoversDeletingEverything(t *testing.T) {
+	const dataBytes = 8_000_000
+	for _, test := range []struct{ keyBytes, valueBytes, factor int }{{20, 99_980, 1}, {20, 1980, 2}, {4000, 0, 4}} {
+		s := testStore(t, 0)
+		keys := saveRandom(t, s, dataBytes/(test.keyBytes+test.valueBytes), test.keyBytes, test.valueBytes)
+		require.NoError(t, s.Close())
+		s = mustOpen(t, s.opts)
+		headroom := s.Usage().HeadroomBytes
+		require.InEpsilon(t, 1.1*dataBytes*float64(test.factor), headroom, 0.1, "violation of boundedness: %+v", test)
+
+		before := sizeOfData(s)
+		s.Pin() // nothing is freed meanwhile
+		for _, key := range keys {
+			mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}, {Key: append([]byte("t"), key...)}}})
+		}
+		require.Less(t, sizeOfData(s)-before, int64(headroom))
+		require.NotEqual(t, headroom, s.Usage().HeadroomBytes)
+	}
+}
