@@ -22,6 +22,7 @@ type compactionPacer struct {
 	badger.Logger
 	yield      func()                    // runtime.Gosched, except in tests
 	syncDir    func() error              // syncs Badger's directory; may be nil
+	awaitSpace func()                    // returns when the disk has room for a table; may be nil
 	busy       func() bool               // see Options.Busy; may be nil
 	processors int                       // how many processors may build tables
 	db         atomic.Pointer[badger.DB] // nil while Badger opens
@@ -79,6 +80,9 @@ func (p *compactionPacer) pause(buildTime time.Duration) {
 		time.Sleep(busyPollInterval)
 	}
 	p.awaitDisk()
+	if p.awaitSpace != nil {
+		p.awaitSpace()
+	}
 	p.resumedAt <- time.Now()
 }
 
@@ -91,6 +95,25 @@ func (p *compactionPacer) awaitDisk() {
 	}
 	if err := p.syncDir(); err != nil {
 		p.Errorf("pace a compaction: %v", err) // this stops the store; a later sync might not report the error again
+	}
+}
+
+// awaitSpaceForTable holds up a compaction while less than half of the reserve is free, because Badger writes tables
+// through a mapping, and a full disk would kill the process. A compaction cannot be cancelled. So if the store is closed
+// meanwhile, we let it fail, and the compactionGuard blocks it for good.
+func (s *Store) awaitSpaceForTable() {
+	const pollInterval = 100 * time.Millisecond
+	for s.badgerLogger.err() == nil {
+		switch free, err := freeBytes(s.lock); {
+		case err != nil:
+			s.badgerLogger.Errorf("pace a compaction: %v", err)
+		case free >= s.opts.FreeReserveBytes/2:
+			return
+		case s.readers.err() != nil:
+			s.badgerLogger.Errorf("the disk is too full to finish a compaction; the next start repeats it")
+		default:
+			time.Sleep(pollInterval)
+		}
 	}
 }
 

@@ -61,5 +61,5 @@
 // the peers are able to notice this, because they remember how long the log was (rule S8 in docs/protocol.md).
 //
 // Some failures kill the process instead of returning an error. Badger maps its files into memory, so a full disk or a
-// failed read raises SIGBUS. To avoid this, Save requires a reserve of free space.
+// failed read raises SIGBUS. To avoid this, Save requires a reserve of free space, and compactions half of it.
 package diskstore

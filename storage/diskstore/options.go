@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// FreeReserveBytesDefault is sufficient for the logs, flushes and compactions that may still be running when Save
+	// FreeReserveBytesDefault is sufficient for the logs, flushes and tables that may still be written when Save
 	// returns ErrNoSpace.
 	FreeReserveBytesDefault = 256 << 20
 

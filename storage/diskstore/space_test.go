@@ -2,8 +2,10 @@ package diskstore
 
 import (
 	"math/rand/v2"
+	"os"
 	"testing"
 
+	"github.com/dgraph-io/badger/v4/table"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
@@ -44,4 +46,33 @@ func TestHeadroomCoversDeletingEverything(t *testing.T) {
 		require.Less(t, sizeOfData(s)-before, int64(headroom))
 		require.NotEqual(t, headroom, s.Usage().HeadroomBytes)
 	}
+}
+
+func TestCompactionWritesNothingToAFullDisk(t *testing.T) {
+	o := storeWithTwoLevels(t)
+	s := mustOpen(t, o)
+	last := s.LastGroup()
+	s.opts.FreeReserveBytes = 1 << 60
+	s.flattener.run = &flattenRun{done: make(chan struct{})}
+	go func(run *flattenRun) { _ = s.db.Flatten(1); close(run.done) }(s.flattener.run)
+	s.readers.close(storage.ErrClosed)
+	select {
+	case <-s.flattener.run.done:
+		t.Fatal("violation of boundedness: the compaction has written its tables")
+	case <-s.badgerLogger.failed:
+	}
+	require.ErrorContains(t, s.badgerLogger.err(), "too full")
+	s.Abandon()
+	must(t, checkRestart(copyStore(t, o), last))
+}
+
+func TestStartOnAFullDiskFreesUncommittedTables(t *testing.T) {
+	o := storeWithTwoLevels(t)
+	full, output := o, table.NewFilename(1000, o.Dir)
+	full.FreeReserveBytes = 1 << 60
+	must(t, os.WriteFile(output, []byte("unfinished"), 0o600))
+	_, err := Open(full)
+	require.ErrorIs(t, err, storage.ErrNoSpace)
+	require.NoFileExists(t, output)
+	mustOpen(t, o)
 }

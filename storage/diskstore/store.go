@@ -276,6 +276,7 @@ func (s *Store) openBadger() error {
 	err := catchPanic("open the database", func() error {
 		pacer := newCompactionPacer(s.compactionGuard)
 		pacer.busy, pacer.syncDir = s.opts.Busy, func() error { return syncDir(s.opts.Dir) }
+		pacer.awaitSpace = s.awaitSpaceForTable
 		db, err := openManaged(badgerOptions(s.opts, pacer), s.badgerLogger)
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed

@@ -26,6 +26,11 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 	if err := checkBadgerStopped(s.opts.Dir); err != nil {
 		return err
 	}
+	if started && s.checkSpace(s.opts.FreeReserveBytes, 0) != nil {
+		if err := removeUncommittedTables(s.opts, s.badgerLogger); err != nil {
+			return err
+		}
+	}
 	if err := s.checkSpace(s.opts.FreeReserveBytes, 0); err != nil {
 		return err
 	}
@@ -58,6 +63,31 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 		return err
 	}
 	return touchLevelZero(s.opts, s.badgerLogger)
+}
+
+// removeUncommittedTables frees the output of an interrupted compaction or flush. Badger does this too, but needs space
+// to get there. Tables that a record deletes must stay for undoCompaction.
+func removeUncommittedTables(o Options, log badger.Logger) error {
+	if _, err := readManifest(o, log); err != nil {
+		return err
+	}
+	_, records, err := readManifestRecords(filepath.Join(o.Dir, badger.ManifestFilename))
+	if err == nil {
+		err = syncDir(o.Dir) // otherwise, a power failure could bring back an older manifest
+	}
+	if err != nil {
+		return fmt.Errorf("storage: read the manifest: %w", err)
+	}
+	named := map[uint64]bool{}
+	for _, change := range slices.Concat(records...) {
+		named[change.Id] = true
+	}
+	return eachFile(o.Dir, func(info os.FileInfo) error {
+		if id, isTable := table.ParseFileID(info.Name()); isTable && !named[id] {
+			return os.Remove(filepath.Join(o.Dir, info.Name()))
+		}
+		return nil
+	})
 }
 
 // renameEmptyLogs renames empty logs, because Badger refuses to open them. They are left behind if the process is
