@@ -147,7 +147,8 @@ func (s *Store) mayCollectValues(eager bool) bool {
 		tolerated = live / 8
 	}
 	v := &s.values
-	if c := v.collectedPrefixes; len(c) > 0 && v.copiedBytes-c[0].copiedBytes >= v.waitingCopyBytesMax {
+	copyBytesMax := min(v.waitingCopyBytesMax, s.bytesAboveReserve()/4)
+	if c := v.collectedPrefixes; len(c) > 0 && v.copiedBytes-c[0].copiedBytes >= copyBytesMax {
 		return false
 	}
 	return uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)

@@ -32,7 +32,7 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	if quiet && f.roundsLeft == 0 {
 		s.findReplacedTables()
 	}
-	if quiet && f.roundsLeft > 0 && s.retention.FloorReached(f.dueGroup) {
+	if quiet && f.roundsLeft > 0 && s.retention.FloorReached(f.dueGroup) && s.bytesAboveReserve() > s.tableBytes() {
 		if f.padded {
 			f.start(s.db)
 		} else {
@@ -56,7 +56,7 @@ func (s *Store) padIfNeeded(number uint64) error {
 		return nil
 	}
 	f.needsPadding, f.padded, f.dueGroup = false, true, number
-	if s.usage.freeBytes.Load() < s.opts.FreeReserveBytes+2*uint64(s.tableBytes()) {
+	if s.bytesAboveReserve() < 2*s.tableBytes() {
 		return nil // a second copy of the state may not fit
 	}
 	keysPerTxn := max(1, s.BatchBytesMax()/2/paddingKeyBytes)
@@ -107,7 +107,7 @@ func (s *Store) findReplacedTables() {
 		return
 	}
 	f.unmeasuredBytes = 0
-	if actual := s.actualTableBytes(); actual > s.tableBytesTolerated() {
+	if actual := s.actualTableBytes(); actual > f.withGarbage(s.tableBytes())+usualGarbageMemTables*f.memTableBytes {
 		f.noteSaved(s.LastGroup(), 0, actual, s.tableBytes())
 	}
 }
@@ -121,6 +121,7 @@ type flattener struct {
 	log           *badgerLogger
 	memTableBytes int64
 	quietPeriod   time.Duration
+	eager         bool // Batch.CollectEagerly of the last change
 
 	peakBytes    int64  // the largest size of the state in Badger since it was last flattened
 	roundsLeft   int    // each round writes padding (see padIfNeeded), and then runs Flatten
@@ -146,10 +147,18 @@ type flattenRun struct {
 	done     chan struct{}
 }
 
+// withGarbage returns the size that tables with this much live data may have before a run is due.
+func (f *flattener) withGarbage(liveBytes int64) int64 {
+	if f.eager { // new data is refused, so no later writes free the garbage
+		return liveBytes + liveBytes/8
+	}
+	return 2 * liveBytes
+}
+
 // noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
 func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
 	f.peakBytes = max(f.peakBytes, before, after)
-	if after < before && f.peakBytes > 2*after+f.memTableBytes {
+	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false
 	}
 	// Cancel the run if there are many new writes, because it would keep rewriting the last level.

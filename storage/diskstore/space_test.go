@@ -76,3 +76,25 @@ func TestStartOnAFullDiskFreesUncommittedTables(t *testing.T) {
 	require.NoFileExists(t, output)
 	mustOpen(t, o)
 }
+
+func TestEagerStoreFlattensAfterFewerDeletes(t *testing.T) {
+	for _, eager := range []bool{false, true} {
+		s := testStore(t, 0)
+		for _, key := range saveRandom(t, s, 4000, 20, 1980)[:1200] {
+			mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}, CollectEagerly: eager})
+		}
+		require.Equal(t, eager, s.flattener.roundsLeft > 0)
+	}
+}
+
+func TestCollectionCopiesLessOnANearlyFullDisk(t *testing.T) {
+	s := testStore(t, 0)
+	keys := saveRandom(t, s, 400, 20, 100_000)
+	s.Pin()
+	s.freeBytes = func() (uint64, error) { return 8 << 20, nil }
+	for _, key := range keys[200:] {
+		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}, CollectEagerly: true})
+	}
+	require.Positive(t, s.values.copiedBytes)
+	require.Less(t, s.values.copiedBytes, int64(8<<20), "violation of boundedness: the copies fill the disk")
+}

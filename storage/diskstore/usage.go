@@ -70,3 +70,8 @@ func (u *usageCache) updateDiskBytes() {
 		u.diskBytes.Store(size)
 	}
 }
+
+// bytesAboveReserve returns the space that was left for saves at the last one. It may be negative.
+func (s *Store) bytesAboveReserve() int64 {
+	return int64(s.usage.freeBytes.Load() - s.opts.FreeReserveBytes)
+}
