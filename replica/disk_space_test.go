@@ -78,7 +78,10 @@ type smallDisk struct {
 	collected bool
 
 	headroomBytes, compactionBytes uint64
+	awaitedGroup                   uint64
 }
+
+func (d *smallDisk) ReclaimWaitsFor() uint64 { return d.awaitedGroup }
 
 func (d *smallDisk) Usage() storage.Usage {
 	return storage.Usage{FreeBytes: d.freeBytes, HeadroomBytes: d.headroomBytes, CompactionBytes: d.compactionBytes}
@@ -317,4 +320,27 @@ func TestNewDataLeavesTheHeadroom(t *testing.T) {
 		require.Equal(t, test.put, c.executeAs("shop", shopPut), "violation of boundedness: %d bytes are free", test.free)
 		require.Equal(t, test.delete, c.executeAs("shop", shopDelete))
 	}
+}
+
+// The store frees space in steps, and each needs the release of all earlier states. No commands come meanwhile.
+func TestAbsentVoterDoesNotKeepADiskFull(t *testing.T) {
+	c := newTestCluster(t, 3)
+	disk := c.useSmallDisks()[0]
+	c.putKeys(3, "before")
+	c.runFor(3 * time.Second)
+	disk.freeBytes, disk.awaitedGroup = 199, disk.LastGroup()
+	c.runFor(15 * time.Second)
+	require.EqualValues(t, 1, c.epochs()[0], "no voter is absent")
+
+	c.isolate(3)
+	c.put(1, "key", "after")
+	c.runFor(time.Second)
+	for step := range 3 {
+		disk.awaitedGroup = disk.LastGroup()
+		c.runFor(15 * time.Second)
+		require.GreaterOrEqual(t, min(disk.Held(), disk.Kept()), disk.awaitedGroup, "violation of boundedness: old states")
+		require.EqualValues(t, 2+step, c.epochs()[0])
+	}
+	disk.freeBytes = 200
+	c.awaitReturn()
 }

@@ -62,11 +62,10 @@ func (n *Node) renewIfDue() {
 		limit = 0
 	}
 	n.isFragmented = false
-	if n.renewalProposed || n.epaxos.RetainedBytes() <= limit && !n.bases.needsRenewal(n.diskLevel) {
-		return
-	}
+	exceeded := n.epaxos.RetainedBytes() > limit || n.bases.needsRenewal(n.diskLevel)
 	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.
-	if !slices.ContainsFunc(n.graph.HighestExecuted(), func(slot epaxos.Slot) bool { return slot > 0 }) {
+	due := exceeded && slices.ContainsFunc(n.graph.HighestExecuted(), func(slot epaxos.Slot) bool { return slot > 0 })
+	if n.renewalProposed || !due && !n.bases.epochBlocksReclaim() {
 		return
 	}
 	next := n.members.Clone()

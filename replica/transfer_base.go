@@ -39,6 +39,29 @@ type baseTracker struct {
 	sharedBase     savedState          // the base of every voter that has begun this epoch
 	candidate      savedState          // replaces sharedBase when all voters have executed candidateSlots
 	candidateSlots epaxos.Dependencies // covers all commands in candidate
+
+	awaitedGroup  uint64 // Store.ReclaimWaitsFor at awaitedSince; 0 while space is ample
+	awaitedSince  time.Duration
+	releaseBefore uint64 // the states before this group must go, because the store has waited too long
+}
+
+// reclaimTimeout is how long the states for other members may keep a store with a nearly full disk from freeing space.
+const reclaimTimeout = 5 * time.Second
+
+// trackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what is
+// left, and any earlier state keeps the originals.
+func (b *baseTracker) trackReclaim(now time.Duration, level diskLevel) {
+	if level == spaceAmple {
+		b.awaitedGroup, b.releaseBefore = 0, 0
+	} else if now-b.awaitedSince >= reclaimTimeout {
+		b.releaseBefore, b.awaitedGroup, b.awaitedSince = b.awaitedGroup, b.store.ReclaimWaitsFor(), now
+	}
+}
+
+// epochBlocksReclaim reports whether only a renewal can release the states before releaseBefore.
+func (b *baseTracker) epochBlocksReclaim() bool {
+	oldest := cmp.Or(b.store.Held(), b.sharedBase.group, b.candidate.group)
+	return oldest != 0 && oldest < b.releaseBefore
 }
 
 // followerTimeout is how long we keep the base of a running learner that requests nothing. Such a learner presumably
@@ -136,6 +159,7 @@ func (b *baseTracker) versionsUsed(s savedState) float64 {
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
 func (b *baseTracker) update(now time.Duration, level diskLevel) {
+	b.trackReclaim(now, level)
 	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
 		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
 			b.sharedBase, b.candidate = b.candidate, savedState{}
@@ -160,6 +184,7 @@ func (b *baseTracker) update(now time.Duration, level diskLevel) {
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
 		case b.garbageSince(p.base) > b.garbageMax(level), b.versionsUsed(p.base) > 1,
+			p.base.group < b.releaseBefore,
 			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}

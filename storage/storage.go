@@ -45,6 +45,9 @@ type Store interface {
 	// true if it can only continue after another Save. The caller must then save a batch, even an empty one, whose
 	// KeepFrom is at least keepFrom.
 	Reclaim(keepFrom uint64) (needsBatch bool)
+	// ReclaimWaitsFor returns a group if the store can only free more space when no earlier state is held, kept or
+	// pinned. Otherwise, it returns 0.
+	ReclaimWaitsFor() (group uint64)
 	// Usage returns the disk usage. It can be called from any goroutine. DiskBytes may date from an earlier call.
 	Usage() Usage
 	// Close releases the store. Everything that was saved is already durable.

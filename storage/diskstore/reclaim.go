@@ -42,6 +42,17 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	return f.needsPadding || f.roundsLeft > 0 && awaits(f.dueGroup)
 }
 
+// ReclaimWaitsFor implements storage.Store.
+func (s *Store) ReclaimWaitsFor() (group uint64) {
+	if c := s.values.collectedPrefixes; len(c) > 0 && !s.retention.FloorReached(c[0].sinceGroup) {
+		return c[0].sinceGroup
+	}
+	if f := &s.flattener; f.roundsLeft > 0 && !s.retention.FloorReached(f.dueGroup) {
+		return f.dueGroup
+	}
+	return 0
+}
+
 // paddingKeyBytes is close to the size of the longest key that Badger accepts.
 const paddingKeyBytes = 60_000
 

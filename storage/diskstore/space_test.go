@@ -90,11 +90,14 @@ func TestEagerStoreFlattensAfterFewerDeletes(t *testing.T) {
 func TestCollectionCopiesLessOnANearlyFullDisk(t *testing.T) {
 	s := testStore(t, 0)
 	keys := saveRandom(t, s, 400, 20, 100_000)
-	s.Pin()
+	pinned := s.Pin()
 	s.freeBytes = func() (uint64, error) { return 8 << 20, nil }
 	for _, key := range keys[200:] {
 		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}, CollectEagerly: true})
 	}
 	require.Positive(t, s.values.copiedBytes)
 	require.Less(t, s.values.copiedBytes, int64(8<<20), "violation of boundedness: the copies fill the disk")
+	require.Greater(t, s.ReclaimWaitsFor(), pinned)
+	s.Unpin(pinned)
+	require.Zero(t, s.ReclaimWaitsFor())
 }

@@ -275,6 +275,9 @@ func (s *Store) Usage() storage.Usage {
 // Reclaim implements storage.Store. There is never anything to do.
 func (s *Store) Reclaim(uint64) (needsBatch bool) { return false }
 
+// ReclaimWaitsFor implements storage.Store.
+func (s *Store) ReclaimWaitsFor() (group uint64) { return 0 }
+
 // Close implements storage.Store. Batches that were not synced are lost.
 func (s *Store) Close() error {
 	_ = s.fail(storage.ErrClosed)
