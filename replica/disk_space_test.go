@@ -344,3 +344,17 @@ func TestAbsentVoterDoesNotKeepADiskFull(t *testing.T) {
 	disk.freeBytes = 200
 	c.awaitReturn()
 }
+
+func TestFullCopyWaitsUntilItFits(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.useSmallDisks()[2].freeBytes = 10 * valueBytes
+	c.isolate(3)
+	c.overwrite(300, 20)
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
+	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs", "violation of boundedness: it has begun")
+	c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("key"), End: []byte("kez"), Limit: 1000}, false)
+	c.overwrite(40, 1) // until the next renewal
+	c.awaitReturn()
+}

@@ -43,7 +43,7 @@ func New(config Config) (*Node, error) {
 	}
 	n.stateReceiver.receiverConfig = receiverConfig{
 		self: config.ID, incarnation: config.Incarnation, chunkBytes: n.stateSender.config.ChunkBytes, store: config.Store,
-		epoch: &n.epoch, peers: &n.peers, probationOver: n.ProbationOver, send: n.send,
+		epoch: &n.epoch, peers: &n.peers, probationOver: n.ProbationOver, send: n.send, reserveBytes: config.ReserveBytes,
 	}
 	n.holdsInitialState = config.Store.Held() != 0
 	members, err := n.savedMembers()

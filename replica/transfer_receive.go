@@ -17,6 +17,7 @@ type receiverConfig struct {
 	self          epaxos.ReplicaID
 	incarnation   uint64
 	chunkBytes    int
+	reserveBytes  uint64 // see Config.ReserveBytes
 	store         storage.Store
 	epoch         *epoch
 	peers         *peerSet
@@ -73,6 +74,7 @@ const (
 	sourceTimeout        = 3 * time.Second  // time before we replace a source that does not respond
 	activeSourceTimeout  = 30 * time.Second // used instead of sourceTimeout if a new source would have to start over
 	transferRetryDelay   = time.Second
+	noSpaceRetryDelay    = 10 * time.Second // replaces transferRetryDelay if the state does not fit
 	learnerRoundInterval = 250 * time.Millisecond
 	catchUpTimeout       = time.Second     // time without progress, before a lagging voter requests a state
 	catchUpTimeoutMax    = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
@@ -394,6 +396,9 @@ func (r *stateReceiver) saveChunks(now time.Duration) error {
 		if i < 0 {
 			break
 		}
+		if r.abortIfTooLarge(now, &r.chunks[i]) {
+			return nil
+		}
 		r.takeChunk(&r.chunks[i])
 		r.chunks, advanced = slices.DeleteFunc(slices.Delete(r.chunks, i, i+1), r.isSuperfluous), true
 	}
@@ -404,6 +409,22 @@ func (r *stateReceiver) saveChunks(now time.Duration) error {
 		}
 	}
 	return r.stageWrites(now)
+}
+
+// abortIfTooLarge cancels a full copy at its first chunk if the disk has no room for it, and reports whether it has done
+// so. On a full disk, the replica would neither continue nor notice that an administrator has deleted data.
+func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool {
+	if r.reserveBytes == 0 || r.stateChosen() || c.SinceGroup > 0 {
+		return false
+	}
+	free, needed := r.store.Usage().FreeBytes, r.reserveBytes+r.reserveBytes/4+c.TotalBytes
+	if free >= needed {
+		return false
+	}
+	r.abortTransfer(now, fmt.Sprintf("a full copy needs %d MiB of disk space, but %d are free: make room, or delete keys",
+		needed>>20, free>>20))
+	r.nextTransferAt = now + noSpaceRetryDelay
+	return true
 }
 
 // takeChunk adds the next chunk to the writes in memory.
