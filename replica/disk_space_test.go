@@ -358,3 +358,17 @@ func TestFullCopyWaitsUntilItFits(t *testing.T) {
 	c.overwrite(40, 1) // until the next renewal
 	c.awaitReturn()
 }
+
+func TestFewLongTombstonesAreCollectedOnANearlyFullDisk(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].TombstonesMax = 50
+	disk := c.useSmallDisks()[0]
+	key := fmt.Sprintf("%04000d", 0)
+	c.put(0, key, "v")
+	c.execute(0, wire.Op{Kind: wire.OpDelete, Key: []byte(key)})
+	c.runFor(5 * time.Second)
+	require.Equal(t, 1, c.countTombstones(0))
+	disk.freeBytes = 199
+	c.runFor(5 * time.Second)
+	require.Zero(t, c.countTombstones(0), "violation of boundedness: the delete has freed nothing")
+}

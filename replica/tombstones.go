@@ -26,6 +26,7 @@ const (
 	// meanwhile (state.TombstoneWeight).
 	collectStepInterval = 400 * time.Millisecond
 	earlyWeightFactor   = 4
+	urgentStepInterval  = 50 * time.Millisecond // replaces collectStepInterval while disks are nearly full
 )
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
@@ -38,6 +39,7 @@ type tombstoneCollector struct {
 	weightAtStart     uint64        // the weight of the state's deletes at the start of the last round
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
 	aboveFloorCount   int           // versions above the floor seen in this round
+	aboveFloorWeight  uint64        // the weight of their tombstones
 	highestVersion    []byte        // the largest of them
 	newFloor          []byte        // the floor that is still to be proposed, or nil
 
@@ -61,11 +63,13 @@ func (n *Node) collectTombstones() error {
 		c.newFloor, c.nextRoundAt = nil, n.now+collectPause
 	}
 	if c.cursor == "" {
-		c.due = c.due || n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
+		c.due = c.due || n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax) ||
+			n.needsSpaceOfTombstones(c.aboveFloorWeight+n.state.TombstoneWeightWritten()-c.weightAtStart)
 		if !c.due || n.now < c.nextRoundAt || n.peers.ownRank() > 0 {
 			return nil
 		}
 		c.due, c.tombstonesAtStart, c.aboveFloorCount, c.highestVersion = false, n.state.TombstonesWritten(), 0, nil
+		c.aboveFloorWeight = 0
 		// Cancel those that are still queued, for lack of a quorum; this round proposes them again.
 		for _, id := range c.proposals {
 			n.core.Cancel(id)
@@ -73,6 +77,12 @@ func (n *Node) collectTombstones() error {
 		c.proposals, c.earlyWeight, c.weightAtStart = c.proposals[:0], 0, n.state.TombstoneWeightWritten()
 	}
 	return n.collectStepIfDue()
+}
+
+// needsSpaceOfTombstones reports whether tombstones of this weight must be collected, however few they are. With ample
+// space, only their number counts, because each raise of the floor makes all users wait.
+func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
+	return weight >= uint64(n.config.TombstonesMax) && n.quorumDiskLevel() != spaceAmple
 }
 
 // collectStepIfDue takes the next step of a round if its time has come, or if the clients have deleted enough for it.
@@ -83,9 +93,12 @@ func (n *Node) collectStepIfDue() error {
 		return nil
 	}
 	weight, err := n.collectStep()
-	if isEarly {
+	switch {
+	case isEarly:
 		c.earlyWeight += max(weight, collectKeysPerStep)
-	} else {
+	case n.quorumDiskLevel() != spaceAmple:
+		c.nextStepAt = n.now + urgentStepInterval
+	default:
 		c.nextStepAt = n.now + collectStepInterval
 	}
 	return err
@@ -108,7 +121,10 @@ func (n *Node) collectStep() (weight uint64, err error) {
 		}
 		if weight += state.TombstoneWeight(key); bytes.Compare(tombstone, floor) <= 0 {
 			covered = true
-		} else if c.aboveFloorCount++; bytes.Compare(tombstone, c.highestVersion) > 0 {
+			return true
+		}
+		c.aboveFloorWeight += state.TombstoneWeight(key)
+		if c.aboveFloorCount++; bytes.Compare(tombstone, c.highestVersion) > 0 {
 			c.highestVersion = bytes.Clone(tombstone)
 		}
 		return true
@@ -127,7 +143,7 @@ func (n *Node) collectStep() (weight uint64, err error) {
 	}
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause
-		if c.aboveFloorCount >= n.config.TombstonesMax {
+		if c.aboveFloorCount >= n.config.TombstonesMax || n.needsSpaceOfTombstones(c.aboveFloorWeight) {
 			c.due, c.newFloor = true, c.highestVersion
 		}
 	}
