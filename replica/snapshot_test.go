@@ -359,3 +359,16 @@ func TestInstalledChangesEndSnapshots(t *testing.T) {
 	c.checkSameState(0, 2)
 	require.Empty(t, c.nodes[2].Status().Snapshots)
 }
+
+func TestFastWriterDoesNotEndABackup(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].Snapshots.SavedBytesMax = 100 << 10
+	c.crash(0)
+	created := c.snapshot(0, time.Minute)
+	for range 20 {
+		c.put(0, "k", string(make([]byte, 10<<10)))
+		c.runFor(200 * time.Millisecond)
+		_, err := c.stateAtSnapshot(0, c.snapshotID(created))
+		require.NoError(t, err, "violation of progress: the backup fails")
+	}
+}

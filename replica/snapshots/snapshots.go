@@ -21,8 +21,8 @@ import (
 type Config struct {
 	CountMax int // number of snapshots; default DefaultMax
 	// SavedBytesMax limits how much can be saved after a snapshot was created, or after that of an administrator was
-	// extended. If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of
-	// any data written since, even if it was overwritten. The default is DefaultBytes.
+	// extended or read by a backup. If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot
+	// free the space of any data written since, even if it was overwritten. The default is DefaultBytes.
 	SavedBytesMax uint64
 	// VersionBytesMax limits the later versions of one key, for snapshots and for the states that are kept for other
 	// members (rule M17). The snapshots of restricted users may have at most 4 MiB. See VersionMeter. The default is
@@ -274,10 +274,17 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 	}
 	s := &r.pinnedSnapshots[i]
 	s.expiresAt = max(s.expiresAt, now+ttl)
+	r.NoteUsed(id)
+	return nil
+}
+
+// NoteUsed allows another Config.SavedBytesMax after a pinned snapshot. A backup reads much more often than it extends
+// its snapshot, so a fast writer cannot end it in between.
+func (r *Registry) NoteUsed(id epaxos.InstanceID) {
+	s := &r.pinnedSnapshots[r.find(id)]
 	if s.user.Admin { // only for an administrator: others could keep extending until overwritten data fills the disk
 		s.savedBytesLimit = r.savedBytes + r.config.SavedBytesMax
 	}
-	return nil
 }
 
 // PinPending keeps the state that was just saved, for the snapshot that was executed last. It is the same state on all
