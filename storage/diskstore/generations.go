@@ -2,6 +2,7 @@ package diskstore
 
 import (
 	"bytes"
+	"slices"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -11,6 +12,9 @@ import (
 // sweepKeysMax is the maximum number of old keys that each Save deletes. This doesn't take long, and a million keys are
 // gone after four thousand groups.
 const sweepKeysMax = 256
+
+// sweepEntriesMax limits the entries that it reads for this, including deleted keys and old versions.
+const sweepEntriesMax = 16 * sweepKeysMax
 
 // staleGenerations contains the generations that are no longer used. A generation is a byte in each stored key, which
 // keeps the current state apart from a staged or replaced one. A stale one can belong to a state that was replaced or
@@ -59,27 +63,36 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 	if !bytes.HasPrefix(from, prefix) {
 		from = prefix // nextKey is nil or belongs to another generation
 	}
+	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	if err != nil {
+		return result, err
+	}
+	defer it.Close()
 	result.done = true
-	var keys [][]byte
-	err = s.iterate(prefix, from, func(key, _ []byte) error {
-		spare -= storage.WriteBytesOverhead + len(key) + paddingBytes(key[2:], nil)
-		if spare < 0 || len(keys) == sweepKeysMax {
+	var last []byte // the last key whose newest version we have handled
+	entryCount := 0
+	err = walkItems(it, from, func(item *badger.Item, _ []byte) error {
+		key := item.Key()
+		isLive := !bytes.Equal(key, last) && !item.IsDeletedOrExpired()
+		if isLive {
+			spare -= storage.WriteBytesOverhead + len(key) + paddingBytes(key[2:], nil)
+		}
+		if entryCount++; spare < 0 || result.keyCount == sweepKeysMax || entryCount > sweepEntriesMax {
 			result.done = false
 			return errStop
 		}
-		keys = append(keys, bytes.Clone(key))
-		return nil
+		if last = append(last[:0], key...); !isLive {
+			return nil
+		}
+		result.keyCount++
+		return deleteStateKey(txn, bytes.Clone(key))
 	})
-	for i := 0; i < len(keys) && err == nil; i++ {
-		err = deleteStateKey(txn, keys[i])
-	}
 	switch {
 	case result.done:
 		result.nextKey = nil
-	case len(keys) > 0:
-		result.nextKey = append(keys[len(keys)-1], 0)
+	case last != nil:
+		result.nextKey = slices.Concat(last, []byte{0})
 	}
-	result.keyCount = len(keys)
 	return result, err
 }
 

@@ -101,3 +101,20 @@ func TestCollectionCopiesLessOnANearlyFullDisk(t *testing.T) {
 	s.Unpin(pinned)
 	require.Zero(t, s.ReclaimWaitsFor())
 }
+
+func TestSweepCountsDeletedKeys(t *testing.T) {
+	s := testStore(t, 0)
+	var deletes storage.Batch
+	for _, key := range saveRandom(t, s, 2*sweepEntriesMax, 8, 0)[10:] {
+		deletes.Writes = append(deletes.Writes, storage.Write{Key: key, Delete: true})
+	}
+	mustSave(t, s, deletes)
+	old := appendStateKey(nil, s.meta.generation, nil)
+	must(t, s.Stage(nil, nil), s.Save(storage.Batch{Adopt: true}))
+	steps := 0
+	for ; s.staleGenerations.generations[old[1]]; steps++ {
+		mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
+	}
+	require.Equal(t, 4, steps, "violation of boundedness: each key has two entries")
+	must(t, s.iterate(old, old, func(key, _ []byte) error { t.Errorf("key %x is left", key); return nil }))
+}
