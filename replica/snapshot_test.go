@@ -316,7 +316,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	}
 	c.put(0, "a", strings.Repeat("y", 60<<10))
 	c.runFor(2 * time.Second)
-	c.checkSnapshotGone(0, first, "too much has been written")
+	c.checkSnapshotGone(1, first, "too much has been written") // the read has renewed the limit at replica 1
 }
 
 // If a replica installs a whole state, its snapshots must be dropped.
