@@ -159,6 +159,7 @@ func TestDisksOfAQuorumAreNotFilled(t *testing.T) {
 			}
 			require.Equal(t, test.put, c.executeAs("shop", shopPut), "violation of boundedness: a put")
 			require.Equal(t, test.put != nil, c.nodes[0].Status().DiskLow)
+			require.Equal(t, test.put != nil, c.nodes[0].Status().WriteRateMax > 0)
 			require.Equal(t, test.delete, c.executeAs("shop", shopDelete))
 			require.NoError(t, c.executeAs(wire.FirstUser, shopDelete))
 			for _, d := range disks {
@@ -371,4 +372,17 @@ func TestFewLongTombstonesAreCollectedOnANearlyFullDisk(t *testing.T) {
 	disk.freeBytes = 199
 	c.runFor(5 * time.Second)
 	require.Zero(t, c.countTombstones(0), "violation of boundedness: the delete has freed nothing")
+}
+
+// A claim adds no data, but rewrites its value. Frequent renewals would leave the slowest voter behind for good.
+func TestRewritesOnANearlyFullDiskCauseNoRenewal(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disks := c.useSmallDisks()
+	c.overwrite(10, 10)
+	disks[0].freeBytes = 199
+	for i := range 30 {
+		c.submit(0, wire.Op{Kind: wire.OpClaim, Key: fmt.Appendf(nil, "key%03d", i%10), Rank: uint64(100 - i)}, false)
+		c.runFor(50 * time.Millisecond)
+	}
+	require.EqualValues(t, 1, c.epochs()[0], "violation of progress: a renewal")
 }

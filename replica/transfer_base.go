@@ -138,11 +138,11 @@ func (b *baseTracker) garbageSince(s savedState) uint64 {
 	return total - min(total, b.store.StateBytes())
 }
 
-// garbageMax limits garbageSince. With ample space, it allows twice the size of the state, which is enough for a member
+// garbageMax limits garbageSince. As a rule, it allows twice the size of the state, which is enough for a member
 // whose link is faster than the writes. Less than the size of the state is written while that member receives the whole
 // state, and less again while it receives the changes since. After that, the first state is no longer needed.
 func (b *baseTracker) garbageMax(level diskLevel) uint64 {
-	if level != spaceAmple {
+	if level >= spaceScarce { // before that, users can still rewrite values, and would cause one renewal after another
 		return b.retainBytes / 16
 	}
 	return 2*b.store.StateBytes() + b.retainBytes

@@ -101,8 +101,9 @@ func (n *Node) updateWriteRates() {
 }
 
 // writeRateForTransfers returns this leader's part of what a user may write during a long transfer, or 0 without one.
+// Nearly full disks count like a transfer: requests that add no data can still leave garbage.
 func (n *Node) writeRateForTransfers() int {
-	if !n.epaxos.AnySendsState(n.now) {
+	if !n.epaxos.AnySendsState(n.now) && n.quorumDiskLevel() == spaceAmple {
 		return 0
 	}
 	leaders := 1
