@@ -84,7 +84,7 @@ type Status struct {
 	// DiskFreeMin is the DiskFree below which the replica refuses new data. It grows with the data.
 	DiskFreeMin uint64 `json:"disk_free_min,omitempty"`
 	// WriteRateMax is the bytes per second that each restricted user may write through this replica while a state
-	// transfer or the compactions of a voter are behind. It is 0 if there is no limit.
+	// transfer or the compactions of a voter are behind, or disks are nearly full. It is 0 if there is no limit.
 	WriteRateMax int `json:"write_rate_max,omitempty"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`

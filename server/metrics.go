@@ -151,7 +151,7 @@ var metrics = []metric{
 	gauge("leases", "Leases.", singleValue(func(s *Status) int { return s.Leases })),
 	gauge("expiring_keys", "Keys with a TTL.", singleValue(func(s *Status) int { return s.ExpiringKeys })),
 	gauge("write_rate_limit_bytes_per_second",
-		"What each restricted user may write here while a state transfer or compactions are behind; 0 if unlimited.",
+		"What each restricted user may write here if transfers or compactions lag, or disk space is low; 0 if unlimited.",
 		singleValue(func(s *Status) int { return s.WriteRateMax })),
 	gauge("snapshots", "Snapshots that clients can read.", singleValue(func(s *Status) int { return len(s.Snapshots) })),
 
