@@ -36,6 +36,7 @@ func TestAdminDeletesAfterAUserHasFilledTheDisks(t *testing.T) {
 	defer conn.close()
 	response := wire.ClientResponse{Code: wire.CodeOK}
 	for i := 0; response.Code == wire.CodeOK || response.Code == wire.CodeOverloaded; i++ {
+		require.Less(t, i, 80, "the data and its headroom exceed the room on the smaller disks")
 		require.NoError(t, conn.send(command(put(fmt.Sprint("v/", i), wire.ValueMax))))
 		response, err = conn.receive()
 		require.NoError(t, err)
