@@ -104,8 +104,8 @@ const idleGossipFactor = 8
 // IdleGossipInterval returns the time between two Gossip messages of a voter that has nothing new to report.
 func (r *Replica) IdleGossipInterval() time.Duration { return idleGossipFactor * r.timing.Gossip }
 
-// SetDiskLevel sets Gossip.DiskLevel. A change causes gossip at the next Tick. A voter with a level above 0 is no
-// home, because it would drop the requests that it defers (rule N1).
+// SetDiskLevel sets Gossip.DiskLevel. A change causes gossip at the next Tick. A voter with a level above 0 gets no
+// forwarded requests, because it would drop those that it defers (rule N1).
 func (r *Replica) SetDiskLevel(level uint8) { r.peers[r.column].diskLevel = level }
 
 // gossip regularly informs all voters how far each column has been executed.

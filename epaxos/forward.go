@@ -103,17 +103,17 @@ func (r *Replica) isAlive(column int) bool { return column == r.column || !r.pee
 
 // isHealthy reports whether a column can be a home, or a member of its quorum.
 func (r *Replica) isHealthy(column int) bool {
-	return r.isAlive(column) && r.Slowness(r.members.Voters[column]) == 0 && r.peers[column].diskLevel == 0
+	return r.isAlive(column) && r.Slowness(r.members.Voters[column]) == 0
 }
 
 // forwardBytesMax limits forwarded requests. They cross a link twice, and large ones would often exceed the timeout.
 const forwardBytesMax = 64 << 10
 
 // forward sends a request to its home. It returns false if the request is large or held (L16, U17, U20 and U21),
-// or if a copy was already forwarded.
+// if the disk of the home is nearly full, or if a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	a, request := &r.admission, &command.Requests[0]
-	if command.Size() > forwardBytesMax || a.allHeld || a.hold.includes(request.Account()) {
+	if command.Size() > forwardBytesMax || a.allHeld || a.hold.includes(request.Account()) || r.peers[home].diskLevel > 0 {
 		return false
 	}
 	if !request.hasID() {

@@ -226,7 +226,7 @@ func TestDeferredWritesDoNotFillTheDisk(t *testing.T) {
 }
 
 // Such a home would drop deferred requests, and their senders would wait for a timeout (rule N4).
-func TestVoterWithANearlyFullDiskIsNoHome(t *testing.T) {
+func TestNothingIsForwardedToANearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 3)
 	disks := c.useSmallDisks()
 	c.runFor(5 * time.Second)
@@ -385,4 +385,11 @@ func TestRewritesOnANearlyFullDiskCauseNoRenewal(t *testing.T) {
 		c.runFor(50 * time.Millisecond)
 	}
 	require.EqualValues(t, 1, c.epochs()[0], "violation of progress: a renewal")
+}
+
+func TestLocalReaderWithANearlyFullDiskKeepsItsGrants(t *testing.T) {
+	c := newLocalReadCluster(t)
+	c.useSmallDisks()[0].freeBytes = 199
+	c.runFor(10 * time.Second)
+	require.True(t, c.nodes[0].Status().HasGrants)
 }
