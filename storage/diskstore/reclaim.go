@@ -32,7 +32,7 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	if quiet && f.roundsLeft == 0 {
 		s.findReplacedTables()
 	}
-	if quiet && f.roundsLeft > 0 && s.retention.FloorReached(f.dueGroup) && s.bytesAboveReserve() > s.tableBytes() {
+	if quiet && s.shouldFlatten() && s.retention.FloorReached(f.dueGroup) {
 		if f.padded {
 			f.start(s.db)
 		} else {
@@ -42,12 +42,26 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	return f.needsPadding || f.roundsLeft > 0 && awaits(f.dueGroup)
 }
 
+// shouldFlatten reports whether a run is due, and the disk has room for its output.
+func (s *Store) shouldFlatten() bool {
+	return s.flattener.roundsLeft > 0 && s.bytesAboveReserve() > s.tableBytes()
+}
+
+// setEager applies Batch.CollectEagerly to the flattener, also for the garbage that it has tolerated so far.
+func (s *Store) setEager(eager bool) {
+	f := &s.flattener
+	begins := eager && !f.eager
+	if f.eager = eager; begins && f.roundsLeft == 0 {
+		s.findDeletedTables()
+	}
+}
+
 // ReclaimWaitsFor implements storage.Store.
 func (s *Store) ReclaimWaitsFor() (group uint64) {
 	if c := s.values.collectedPrefixes; len(c) > 0 && !s.retention.FloorReached(c[0].sinceGroup) {
 		return c[0].sinceGroup
 	}
-	if f := &s.flattener; f.roundsLeft > 0 && !s.retention.FloorReached(f.dueGroup) {
+	if f := &s.flattener; s.shouldFlatten() && !s.retention.FloorReached(f.dueGroup) {
 		return f.dueGroup
 	}
 	return 0
@@ -97,7 +111,7 @@ func (s *Store) actualTableBytes() (bytes int64) {
 	return bytes
 }
 
-// findDeletedTables lets the flattener know about data that was deleted before the store was opened.
+// findDeletedTables lets the flattener know about all garbage in the tables, whenever it was written.
 func (s *Store) findDeletedTables() {
 	s.flattener.noteSaved(s.LastGroup(), 0, s.actualTableBytes(), s.tableBytes())
 }
@@ -134,7 +148,7 @@ type flattener struct {
 	quietPeriod   time.Duration
 	eager         bool // Batch.CollectEagerly of the last change
 
-	peakBytes    int64  // the largest size of the state in Badger since it was last flattened
+	peakBytes    int64  // the largest size of the state in Badger since a run has last become due or ended
 	roundsLeft   int    // each round writes padding (see padIfNeeded), and then runs Flatten
 	dueGroup     uint64 // the next padding or run waits until no state before this group is readable
 	needsPadding bool
@@ -171,6 +185,7 @@ func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64)
 	f.peakBytes = max(f.peakBytes, before, after)
 	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false
+		f.peakBytes = after // otherwise, each further delete would postpone the run
 	}
 	// Cancel the run if there are many new writes, because it would keep rewriting the last level.
 	if f.writtenBytes += int64(batchBytes); f.writtenBytes > f.memTableBytes && f.run != nil {

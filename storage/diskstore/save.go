@@ -43,7 +43,8 @@ func (s *Store) Save(batch storage.Batch) error {
 	}
 	s.gaps.applyBatch(number, &batch)
 	if changes {
-		s.ownGaps, s.flattener.eager = nil, batch.CollectEagerly
+		s.ownGaps = nil
+		s.setEager(batch.CollectEagerly)
 		before := s.tableBytes()
 		err := s.applyBatch(number, &batch, c)
 		if err == nil {

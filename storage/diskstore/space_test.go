@@ -118,3 +118,21 @@ func TestSweepCountsDeletedKeys(t *testing.T) {
 	require.Equal(t, 4, steps, "violation of boundedness: each key has two entries")
 	must(t, s.iterate(old, old, func(key, _ []byte) error { t.Errorf("key %x is left", key); return nil }))
 }
+
+func TestEagerStoreFlattensEarlierGarbage(t *testing.T) {
+	s := testStore(t, 0)
+	keys := saveRandom(t, s, 6000, 20, 1980)
+	s.Pin()
+	saveRandom(t, s, 4000, 20, 1980) // the same keys
+	require.Zero(t, s.ReclaimWaitsFor())
+	mustSave(t, s, storage.Batch{CollectEagerly: true})
+	due := s.ReclaimWaitsFor()
+	require.Positive(t, due)
+
+	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: keys[0], Delete: true}}, CollectEagerly: true})
+	require.Equal(t, due, s.ReclaimWaitsFor(), "a trickle of deletes postpones the run")
+
+	s.freeBytes = func() (uint64, error) { return 10 << 20, nil }
+	mustSave(t, s, storage.Batch{CollectEagerly: true})
+	require.Zero(t, s.ReclaimWaitsFor(), "the output of the run does not fit")
+}
