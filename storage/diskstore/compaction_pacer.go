@@ -99,11 +99,11 @@ func (p *compactionPacer) awaitDisk() {
 }
 
 // awaitSpaceForTable holds up a compaction while less than half of the reserve is free, because Badger writes tables
-// through a mapping, and a full disk would kill the process. A compaction cannot be cancelled. So if the store is closed
-// meanwhile, we let it fail, and the compactionGuard blocks it for good.
+// through a mapping, and a full disk would kill the process. A compaction cannot be cancelled. So if the store is
+// closed meanwhile, we let it fail, and the compactionGuard blocks it for good.
 func (s *Store) awaitSpaceForTable() {
 	const pollInterval = 100 * time.Millisecond
-	for s.badgerLogger.err() == nil {
+	for waited := false; s.badgerLogger.err() == nil; waited = true {
 		switch free, err := freeBytes(s.lock); {
 		case err != nil:
 			s.badgerLogger.Errorf("pace a compaction: %v", err)
@@ -111,6 +111,8 @@ func (s *Store) awaitSpaceForTable() {
 			return
 		case s.readers.err() != nil:
 			s.badgerLogger.Errorf("the disk is too full to finish a compaction; the next start repeats it")
+		case !waited:
+			s.opts.Logger.Warn("a compaction waits for disk space: make room")
 		default:
 			time.Sleep(pollInterval)
 		}

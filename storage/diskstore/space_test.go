@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/dgraph-io/badger/v4/table"
 	"github.com/stretchr/testify/require"
@@ -64,6 +66,20 @@ func TestCompactionWritesNothingToAFullDisk(t *testing.T) {
 	require.ErrorContains(t, s.badgerLogger.err(), "too full")
 	s.Abandon()
 	must(t, checkRestart(copyStore(t, o), last))
+}
+
+func TestCompactionWaitsForSpace(t *testing.T) {
+	open := testStore(t, 0)
+	synctest.Test(t, func(t *testing.T) {
+		s := &Store{opts: open.opts, lock: open.lock, badgerLogger: newBadgerLogger(open.opts.Logger)}
+		began := time.Now()
+		s.awaitSpaceForTable()
+		require.Zero(t, time.Since(began))
+		s.opts.FreeReserveBytes = 1 << 60
+		time.AfterFunc(time.Minute, func() { s.readers.close(storage.ErrClosed) })
+		s.awaitSpaceForTable()
+		require.GreaterOrEqual(t, time.Since(began), time.Minute)
+	})
 }
 
 func TestStartOnAFullDiskFreesUncommittedTables(t *testing.T) {
