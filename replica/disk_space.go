@@ -60,6 +60,13 @@ func (n *Node) measureStorage() {
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
 }
 
+// isReclaimUrgent reports whether freeing space matters more than the states that we keep for other members. At the
+// first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
+func (n *Node) isReclaimUrgent() bool {
+	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.hasLongTransfer(n.now) ||
+		n.core != nil && n.peers.epochSuperseded()
+}
+
 // FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
 func (n *Node) FreeBytesMin(u storage.Usage) uint64 { return 2*n.config.ReserveBytes + u.HeadroomBytes }
 

@@ -83,6 +83,10 @@ type smallDisk struct {
 
 func (d *smallDisk) ReclaimWaitsFor() uint64 { return d.awaitedGroup }
 
+func (d *smallDisk) Reclaim(keepFrom uint64) bool {
+	return d.Kept() < d.awaitedGroup && d.awaitedGroup <= keepFrom
+}
+
 func (d *smallDisk) Usage() storage.Usage {
 	return storage.Usage{FreeBytes: d.freeBytes, HeadroomBytes: d.headroomBytes, CompactionBytes: d.compactionBytes}
 }
@@ -351,12 +355,13 @@ func TestFullCopyWaitsUntilItFits(t *testing.T) {
 	c.useSmallDisks()[2].freeBytes = 10 * valueBytes
 	c.isolate(3)
 	c.overwrite(300, 20)
+	c.reconfigure(0, func(*wire.Members) {}) // so that the delete alone causes no renewal
+	c.runFor(time.Second)
 	c.drop = nil
 	c.exchangeHellos()
 	c.runFor(5 * time.Second)
 	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs", "violation of boundedness: it has begun")
 	c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("key"), End: []byte("kez"), Limit: 1000}, false)
-	c.overwrite(40, 1) // until the next renewal
 	c.awaitReturn()
 }
 
@@ -379,7 +384,7 @@ func TestRewritesOnANearlyFullDiskCauseNoRenewal(t *testing.T) {
 	c := newRenewingCluster(t, 3)
 	disks := c.useSmallDisks()
 	c.overwrite(10, 10)
-	disks[0].freeBytes = 199
+	disks[0].freeBytes = 125
 	for i := range 30 {
 		c.submit(0, wire.Op{Kind: wire.OpClaim, Key: fmt.Appendf(nil, "key%03d", i%10), Rank: uint64(100 - i)}, false)
 		c.runFor(50 * time.Millisecond)
@@ -392,4 +397,38 @@ func TestLocalReaderWithANearlyFullDiskKeepsItsGrants(t *testing.T) {
 	c.useSmallDisks()[0].freeBytes = 199
 	c.runFor(10 * time.Second)
 	require.True(t, c.nodes[0].Status().HasGrants)
+}
+
+// Its store must be able to free an aborted copy.
+func TestVoterThatIsBehindReleasesItsOldStates(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disk := c.useSmallDisks()[2]
+	c.runFor(3 * time.Second)
+	c.put(2, "not", "stable")
+	c.runFor(0)
+	c.isolate(3)
+	c.overwrite(300, 20)
+	c.drop = nil
+	c.exchangeHellos()
+	disk.awaitedGroup = disk.LastGroup()
+	require.Less(t, disk.Kept(), disk.awaitedGroup)
+	c.runFor(20 * time.Second)
+	require.EqualValues(t, 1, c.epochs()[2], "it has no room for a copy")
+	require.GreaterOrEqual(t, disk.Kept(), disk.awaitedGroup)
+}
+
+func TestTransferEndsBeforeItsSourceFreesSpace(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.transfer.BytesPerSecond = valueBytes
+	disks := c.useSmallDisks()
+	c.isolate(3)
+	c.overwrite(300, 20)
+	disks[0].freeBytes, disks[1].freeBytes, disks[2].freeBytes = 199, 199, 1<<30
+	c.drop = nil
+	c.exchangeHellos()
+	for i := 0; c.epochs()[2] == 1; i++ {
+		require.Less(t, i, 60, "violation of progress: the transfer keeps starting over")
+		disks[0].awaitedGroup, disks[1].awaitedGroup = disks[0].LastGroup(), disks[1].LastGroup()
+		c.runFor(time.Second)
+	}
 }

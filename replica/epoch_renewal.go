@@ -62,7 +62,7 @@ func (n *Node) renewIfDue() {
 		limit = 0
 	}
 	n.isFragmented = false
-	exceeded := n.epaxos.RetainedBytes() > limit || n.bases.needsRenewal(n.diskLevel)
+	exceeded := n.epaxos.RetainedBytes() > limit || n.bases.needsRenewal(n.diskLevel) || n.bases.offersOversizedState()
 	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.
 	due := exceeded && slices.ContainsFunc(n.graph.HighestExecuted(), func(slot epaxos.Slot) bool { return slot > 0 })
 	if n.renewalProposed || !due && !n.bases.epochBlocksReclaim() {

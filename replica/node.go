@@ -302,6 +302,7 @@ func (n *Node) Tick(now time.Duration) {
 		return
 	}
 	n.measureStorage()
+	n.bases.trackReclaim(n.now, n.isReclaimUrgent())
 	n.bases.update(n.now, n.diskLevel)
 	if n.bases.hasGarbageToRelease() {
 		n.unsaved.releaseStates = true

@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -40,7 +41,7 @@ type baseTracker struct {
 	candidate      savedState          // replaces sharedBase when all voters have executed candidateSlots
 	candidateSlots epaxos.Dependencies // covers all commands in candidate
 
-	awaitedGroup  uint64 // Store.ReclaimWaitsFor at awaitedSince; 0 while space is ample
+	awaitedGroup  uint64 // Store.ReclaimWaitsFor at awaitedSince; 0 unless freeing space is urgent
 	awaitedSince  time.Duration
 	releaseBefore uint64 // the states before this group must go, because the store has waited too long
 }
@@ -48,10 +49,10 @@ type baseTracker struct {
 // reclaimTimeout is how long the states for other members may keep a store with a nearly full disk from freeing space.
 const reclaimTimeout = 5 * time.Second
 
-// trackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what is
-// left, and any earlier state keeps the originals.
-func (b *baseTracker) trackReclaim(now time.Duration, level diskLevel) {
-	if level == spaceAmple {
+// trackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what
+// is left, and any earlier state keeps the originals.
+func (b *baseTracker) trackReclaim(now time.Duration, isUrgent bool) {
+	if !isUrgent {
 		b.awaitedGroup, b.releaseBefore = 0, 0
 	} else if now-b.awaitedSince >= reclaimTimeout {
 		b.releaseBefore, b.awaitedGroup, b.awaitedSince = b.awaitedGroup, b.store.ReclaimWaitsFor(), now
@@ -142,7 +143,7 @@ func (b *baseTracker) garbageSince(s savedState) uint64 {
 // whose link is faster than the writes. Less than the size of the state is written while that member receives the whole
 // state, and less again while it receives the changes since. After that, the first state is no longer needed.
 func (b *baseTracker) garbageMax(level diskLevel) uint64 {
-	if level >= spaceScarce { // before that, users can still rewrite values, and would cause one renewal after another
+	if level == spaceCritical { // under load, this causes one renewal after another, so trackReclaim comes first
 		return b.retainBytes / 16
 	}
 	return 2*b.store.StateBytes() + b.retainBytes
@@ -159,7 +160,9 @@ func (b *baseTracker) versionsUsed(s savedState) float64 {
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
 func (b *baseTracker) update(now time.Duration, level diskLevel) {
-	b.trackReclaim(now, level)
+	if b.epochBlocksReclaim() && b.peers.epochSuperseded() { // no command becomes stable any more, and no renewal commits
+		b.sharedBase, b.candidate = savedState{}, savedState{}
+	}
 	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
 		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
 			b.sharedBase, b.candidate = b.candidate, savedState{}
@@ -195,6 +198,14 @@ func (b *baseTracker) update(now time.Duration, level diskLevel) {
 func (b *baseTracker) needsRenewal(level diskLevel) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
 	return b.garbageSince(base) > b.garbageMax(level) || b.versionsUsed(base) > 0.5 // the rest is for its transfer
+}
+
+// offersOversizedState reports whether a running voter would get a first state of the epoch that is much larger than
+// the current one. It may have no room for it, and an administrator may have deleted keys for this reason.
+func (b *baseTracker) offersOversizedState() bool {
+	current := b.store.StateBytes()
+	return b.epochStart.stateBytes > current+current/8+b.retainBytes/16 &&
+		slices.ContainsFunc(b.peers.all, func(p *peer) bool { return p.isVoter && p.isBehind && !p.suspected })
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

@@ -411,8 +411,9 @@ func (r *stateReceiver) saveChunks(now time.Duration) error {
 	return r.stageWrites(now)
 }
 
-// abortIfTooLarge cancels a full copy at its first chunk if the disk has no room for it, and reports whether it has done
-// so. On a full disk, the replica would neither continue nor notice that an administrator has deleted data.
+// abortIfTooLarge cancels a full copy at its first chunk if the disk has no room for it, and reports whether it has
+// done so. On a full disk, the replica would neither continue nor notice that an administrator has deleted data. Short
+// entries take up to several times their TotalBytes, so a copy that passes may still not fit.
 func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool {
 	if r.reserveBytes == 0 || r.stateChosen() || c.SinceGroup > 0 {
 		return false
