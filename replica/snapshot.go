@@ -73,7 +73,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 			break
 		}
 		if len(r.Footprint) == 0 { // a part of a backup
-			n.snapshots.NoteUsed(r.Snapshot)
+			n.snapshots.RenewWriteLimit(r.Snapshot)
 		}
 		if answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group); answer.SnapshotErr != nil {
 			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {

@@ -274,13 +274,13 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 	}
 	s := &r.pinnedSnapshots[i]
 	s.expiresAt = max(s.expiresAt, now+ttl)
-	r.NoteUsed(id)
+	r.RenewWriteLimit(id)
 	return nil
 }
 
-// NoteUsed allows another Config.SavedBytesMax after a pinned snapshot. A backup reads much more often than it extends
-// its snapshot, so a fast writer cannot end it in between.
-func (r *Registry) NoteUsed(id epaxos.InstanceID) {
+// RenewWriteLimit allows another Config.SavedBytesMax after a snapshot, which must be pinned. A backup reads much more
+// often than it extends its snapshot, so a fast writer cannot end it in between.
+func (r *Registry) RenewWriteLimit(id epaxos.InstanceID) {
 	s := &r.pinnedSnapshots[r.find(id)]
 	if s.user.Admin { // only for an administrator: others could keep extending until overwritten data fills the disk
 		s.savedBytesLimit = r.savedBytes + r.config.SavedBytesMax
