@@ -49,7 +49,7 @@ type Config struct {
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
 	ComparePeriod time.Duration
 	// ReserveBytes is the free disk space below which Store saves nothing. The node refuses new data at twice as much
-	// and the headroom of the store (rule U10). Zero disables this.
+	// plus the headroom of the store (rule U10). Zero disables this.
 	ReserveBytes uint64
 	// IsolationTimeout is the time without replies from a quorum after which a voter refuses requests (rule L16). Zero
 	// disables this, and also the refusals of a voter that is catching up (rule L18).

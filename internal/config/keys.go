@@ -116,7 +116,7 @@ var keys = []Key{
 		Help: "delay between replicas that recover the same command, so that they do not interrupt each other"},
 	{Name: "storage.reserve_bytes", kind: kindBytes, Default: "256MiB",
 		Help: "free disk space below which the replica stops working, because a full disk would crash it; " +
-			"below twice as much, it refuses new data"},
+			"below twice as much plus one to four times the size of its data, it refuses new data"},
 	{Name: "storage.scrub_period", kind: kindDuration, Default: "24h0m0s",
 		Help: "read and verify all data on disk once within this time; 0s disables it"},
 	{Name: "storage.compare_period", kind: kindDuration, Default: "5m0s",
