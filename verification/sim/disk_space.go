@@ -20,7 +20,7 @@ func (s *setup) drawDiskReserve(o *Options, r *rand.Rand) {
 
 // injectLowSpace makes the disk of a host that is starting nearly full for a fifth of the time.
 func (sim *simulator) injectLowSpace(i int) {
-	const period = 200 * time.Millisecond
+	period := []time.Duration{200 * time.Millisecond, 12 * time.Second}[i%2] // old states only go after some seconds
 	reserve := sim.setup.reserveBytes
 	if reserve == 0 {
 		return
@@ -41,4 +41,12 @@ func (d *disk) Usage() storage.Usage {
 		u.FreeBytes = min(u.FreeBytes, d.freeBytes())
 	}
 	return u
+}
+
+// ReclaimWaitsFor implements storage.Store. In these runs, the store could always free more without its old states.
+func (d *disk) ReclaimWaitsFor() uint64 {
+	if d.freeBytes == nil {
+		return 0
+	}
+	return d.LastGroup()
 }
