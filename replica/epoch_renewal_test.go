@@ -79,6 +79,19 @@ func TestHealthyClusterKeepsItsEpoch(t *testing.T) {
 	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs())
 }
 
+func TestShrinkingStateCausesNoRenewal(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(100, 100)
+	c.reconfigure(0, func(*wire.Members) {})
+	c.runFor(5 * time.Second)
+	epochs := c.epochs()
+	for i := range 100 {
+		c.submit(0, wire.Op{Kind: wire.OpDelete, Key: fmt.Appendf(nil, "key%03d", i)}, false)
+		c.runFor(200 * time.Millisecond)
+	}
+	require.Equal(t, epochs, c.epochs(), "violation of progress: renewals, although no voter is behind")
+}
+
 func TestLongOutageCostsABoundedAmount(t *testing.T) {
 	c := newRenewingCluster(t, 3)
 	c.overwrite(10, 10)

@@ -220,7 +220,7 @@ func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 		if p.Replica == ps.self && p.isVoter || helps && (p.isVoter || joining) {
 			up++
 		}
-		if p.epoch >= ps.epoch || p.inEpochAt == 0 {
+		if p.epoch >= ps.epoch || p.inEpochAt == 0 || p.Replica == ps.self {
 			p.inEpochAt = now
 		}
 		p.isBehind = now-p.inEpochAt > epochSwitchTimeout
