@@ -365,6 +365,35 @@ func TestFullCopyWaitsUntilItFits(t *testing.T) {
 	c.awaitReturn()
 }
 
+// An operator may restart a replica with a smaller reserve in order to delete keys.
+func TestRestartedSourceKnowsTheSizeOfItsHeldState(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.useSmallDisks()[2].freeBytes = 10 * valueBytes
+	c.isolate(3)
+	c.overwrite(300, 20)
+	suspectThird := func(suspected bool) {
+		c.nodes[0].Suspect(c.now, 3, suspected)
+		c.nodes[1].Suspect(c.now, 3, suspected)
+	}
+	suspectThird(true)
+	c.reconfigure(0, func(*wire.Members) {})
+	c.runFor(3 * time.Second)
+	epochs := c.epochs()
+	c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("key"), End: []byte("key015"), Limit: 1000}, false)
+	c.runFor(time.Second)
+	require.Equal(t, epochs, c.epochs(), "the held state must still have the deleted keys")
+
+	c.start(0)
+	c.start(1)
+	c.drop = nil
+	c.exchangeHellos()
+	suspectThird(false)
+	c.runFor(30 * time.Second)
+	require.Equal(t, c.epochs()[0], c.epochs()[2], "violation of progress: it stays behind")
+	require.Less(t, c.nodes[2].Status().Transfer.Bytes, uint64(10*valueBytes),
+		"violation of boundedness: it has received more than its disk has room for")
+}
+
 func TestFewLongTombstonesAreCollectedOnANearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.configs[0].TombstonesMax = 50

@@ -19,7 +19,7 @@ import (
 type savedState struct {
 	group        uint64 // the log group that completed it
 	epoch        epaxos.Epoch
-	stateBytes   uint64 // its size
+	stateBytes   uint64 // its size; for a state from before a start, that of the newest one
 	writtenBytes uint64 // baseTracker.writtenBytes at that time
 	versions     uint64 // the reading of baseTracker.versions at that time
 }
@@ -204,7 +204,7 @@ func (b *baseTracker) needsRenewal(level diskLevel) bool {
 // the current one. It may have no room for it, and an administrator may have deleted keys for this reason.
 func (b *baseTracker) offersOversizedState() bool {
 	current := b.store.StateBytes()
-	return b.epochStart.stateBytes > current+current/8+b.retainBytes/16 &&
+	return b.store.Held() != 0 && b.store.HeldBytes() > current+current/8+b.retainBytes/16 &&
 		slices.ContainsFunc(b.peers.all, func(p *peer) bool { return p.isVoter && p.isBehind && !p.suspected })
 }
 

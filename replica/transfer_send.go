@@ -120,11 +120,11 @@ func (s *stateSender) firstChunk(p *peer, m *epaxos.StateRequest) epaxos.StateCh
 	if installed && p.base.group != 0 && p.base.group < o.target.group {
 		p.base = o.target
 	}
-	c := epaxos.StateChunk{Epoch: e, EpochStart: p.isVoter, Checksum: s.store.Checksum()}
+	c := epaxos.StateChunk{Epoch: e, EpochStart: p.isVoter, Checksum: s.store.Checksum(), TotalBytes: s.store.StateBytes()}
 	if o.target, o.isEpochStart = s.bases.newest(), p.isVoter; p.isVoter {
-		o.target, c.Checksum = s.bases.epochStart, s.store.HeldChecksum()
+		o.target, c.Checksum, c.TotalBytes = s.bases.epochStart, s.store.HeldChecksum(), s.store.HeldBytes()
 	}
-	c.AtGroup, c.TotalBytes = o.target.group, o.target.stateBytes
+	c.AtGroup = o.target.group
 	switch {
 	case p.base.group == 0 || p.base.group > c.AtGroup:
 	case m.SinceGroup >= p.base.group && m.SinceGroup <= c.AtGroup:

@@ -76,6 +76,8 @@ type Versions interface {
 	Held() (group uint64)
 	// HeldChecksum returns the checksum of the held state. Only the goroutine that saves may call it.
 	HeldChecksum() uint64
+	// HeldBytes is like HeldChecksum, for the size of its keys and values.
+	HeldBytes() uint64
 	// Kept returns the last Batch.KeepFrom that was saved, or 0 if there was none since the last adoption.
 	Kept() (group uint64)
 }

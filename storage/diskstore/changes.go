@@ -83,6 +83,9 @@ func (s *Store) Held() (group uint64) { return s.retention.Held() }
 // HeldChecksum implements storage.Versions.
 func (s *Store) HeldChecksum() uint64 { return s.checksums.held }
 
+// HeldBytes implements storage.Versions.
+func (s *Store) HeldBytes() uint64 { return s.heldBytes }
+
 // Kept implements storage.Versions.
 func (s *Store) Kept() (group uint64) { return s.retention.Kept() }
 

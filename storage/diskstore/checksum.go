@@ -139,7 +139,7 @@ func (s *Store) verifyChecksums() (err error) {
 		if total, err = s.computeSummary(s.meta.heldGroup); err != nil {
 			return err
 		}
-		found.held = total.checksum
+		found.held, s.heldBytes = total.checksum, total.bytes
 	}
 	return translateLogError(s.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
 		_, saved, err := parseGroupRecord(tag, body)

@@ -261,6 +261,9 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 	s.meta, s.attempt = after, commitAttempt{}
 	s.checksums, s.stateBytes, s.stateTableBytes = c.checksums, c.stateBytes, c.tableBytes
 	s.deletionBytes = c.deletionBytes
+	if batch.Hold == storage.HoldThis {
+		s.heldBytes = c.stateBytes
+	}
 	s.updateHeadroom()
 	s.firstGroup.Store(after.firstGroup)
 	return nil

@@ -54,6 +54,7 @@ type Store struct {
 	stateBytes      uint64    // size of the keys and values of the newest state
 	stateTableBytes uint64    // its approximate space in Badger's tables
 	deletionBytes   uint64    // the same for the deletions of all its keys
+	heldBytes       uint64    // size of the keys and values of the held state
 	cache           keyCache
 	keyBuffer       []byte // reused by Get and Head
 

@@ -43,6 +43,7 @@ type Store struct {
 	sharedStopErr error // stopErr, for other goroutines
 	retention     retention.Tracker
 	heldChecksum  uint64
+	heldBytes     uint64
 	stateBytes    uint64
 	oldValues     []oldValue
 	stagedState   *stagedState // nil if nothing is staged
@@ -164,7 +165,7 @@ func (s *Store) applyUnsynced() {
 			s.oldValues = nil
 		}
 		if batch.Hold == storage.HoldThis {
-			s.heldChecksum = s.Checksum()
+			s.heldChecksum, s.heldBytes = s.Checksum(), s.stateBytes
 		}
 		s.discardOldValues(s.retention.Publish(number, batch, 0, 0))
 	}

@@ -28,7 +28,7 @@ func (s *Store) discardOldValues(floor uint64) {
 // restart initializes the store as the successor of another one. The held and kept states are still available, but
 // pinned ones are not.
 func (s *Store) restart(old *Store) {
-	s.heldChecksum, s.stateBytes = old.heldChecksum, old.stateBytes
+	s.heldChecksum, s.heldBytes, s.stateBytes = old.heldChecksum, old.heldBytes, old.stateBytes
 	s.retention.Restore(s.lastGroup(), old.Held(), old.Kept(), 0)
 	s.discardOldValues(s.retention.Floor())
 }
@@ -153,6 +153,9 @@ func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
 // HeldChecksum implements storage.Versions.
 func (s *Store) HeldChecksum() uint64 { return s.heldChecksum }
+
+// HeldBytes implements storage.Versions.
+func (s *Store) HeldBytes() uint64 { return s.heldBytes }
 
 // Kept implements storage.Versions.
 func (s *Store) Kept() (group uint64) { return s.retention.Kept() }

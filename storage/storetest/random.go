@@ -86,8 +86,10 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 	if checksum, size := summarize(m.states[m.lastGroup()]); s.Checksum() != checksum || s.StateBytes() != size {
 		t.Fatalf(wrong+"checksum %x and %d bytes, want %x and %d", s.Checksum(), s.StateBytes(), checksum, size)
 	}
-	if checksum, _ := summarize(m.states[m.heldGroup]); m.heldGroup > 0 && s.HeldChecksum() != checksum {
-		t.Fatalf(wrong+"the held state has checksum %x, want %x", s.HeldChecksum(), checksum)
+	checksum, size := summarize(m.states[m.heldGroup])
+	if m.heldGroup > 0 && (s.HeldChecksum() != checksum || s.HeldBytes() != size) {
+		t.Fatalf(wrong+"the held state has checksum %x and %d bytes, want %x and %d",
+			s.HeldChecksum(), s.HeldBytes(), checksum, size)
 	}
 	for _, at := range m.readableGroups() {
 		wantStrings(t, fmt.Sprint(wrong, "as of ", at), readChanges(t, s, 0, at), sortedPairs(m.states[at])...)
