@@ -454,6 +454,8 @@ func (n *Node) executeRead(r *Read, answer *Answer) (err error) {
 			answer.Snapshot.Close()
 		}
 		answer.Snapshot, answer.SnapshotErr, answer.Status = nil, nil, state.Forbidden
+	case answer.Snapshot != nil && len(r.Footprint) == 0: // a part of a backup
+		n.snapshots.RenewWriteLimit(r.Snapshot)
 	case r.Consistency == wire.SnapshotConsistency || r.CheckAdminOnly:
 	case n.config.IsAwaited != nil && !n.config.IsAwaited(answer.Proposal):
 		answer.Aborted = true

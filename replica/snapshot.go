@@ -72,9 +72,6 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 		if answer.SnapshotErr = n.snapshots.CheckContains(r.Snapshot, r.Footprint); answer.SnapshotErr != nil {
 			break
 		}
-		if len(r.Footprint) == 0 { // a part of a backup
-			n.snapshots.RenewWriteLimit(r.Snapshot)
-		}
 		if answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group); answer.SnapshotErr != nil {
 			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {
 				n.fatalErr = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/snapshots"
@@ -371,4 +372,23 @@ func TestFastWriterDoesNotEndABackup(t *testing.T) {
 		_, err := c.stateAtSnapshot(0, c.snapshotID(created))
 		require.NoError(t, err, "violation of progress: the backup fails")
 	}
+}
+
+func TestDeniedBackupDoesNotRenewASnapshot(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].Snapshots.SavedBytesMax = 100 << 10
+	c.crash(0)
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
+	created := c.snapshot(0, time.Minute)
+	for range 40 {
+		c.put(0, "k", string(make([]byte, 10<<10)))
+		c.runFor(200 * time.Millisecond)
+		c.lastProposal++
+		require.NoError(t, c.nodes[0].Read(c.now, replica.Read{
+			Proposal: c.lastProposal, User: "shop", Consistency: wire.SnapshotConsistency, Snapshot: c.snapshotID(created),
+		}))
+		c.runFor(0)
+		require.Equal(t, state.Forbidden, c.mustAnswer(c.lastProposal).Status)
+	}
+	require.Empty(t, c.nodes[0].Status().Snapshots, "violation of boundedness: a restricted user keeps the snapshot")
 }
