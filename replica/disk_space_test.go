@@ -365,6 +365,26 @@ func TestFullCopyWaitsUntilItFits(t *testing.T) {
 	c.awaitReturn()
 }
 
+// The store usually tolerates as much garbage as live data, such as an aborted copy.
+func TestVoterCollectsGarbageIfACopyDoesNotFit(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disk := c.useSmallDisks()[2]
+	disk.freeBytes, disk.headroomBytes = 10*valueBytes, 5*valueBytes // the state grows during its absence
+	c.isolate(3)
+	c.overwrite(300, 20)
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(time.Minute)
+	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs")
+	require.True(t, disk.collected, "violation of progress: it waits for space, but does not free its garbage")
+
+	disk.freeBytes = 100 * valueBytes
+	c.awaitReturn()
+	disk.freeBytes = 10 * valueBytes
+	c.runFor(time.Second)
+	require.False(t, c.nodes[2].Status().DiskLow, "it still keeps space for the copy")
+}
+
 // An operator may restart a replica with a smaller reserve in order to delete keys.
 func TestRestartedSourceKnowsTheSizeOfItsHeldState(t *testing.T) {
 	c := newRenewingCluster(t, 3)

@@ -36,6 +36,7 @@ type stateReceiver struct {
 	nextTransferAt time.Duration    // earliest start of the next transfer
 	failedSource   epaxos.ReplicaID // the source that failed last
 	needsFullState bool             // whether the last changes failed to produce the state of their source
+	refusedBytes   uint64           // the free space that the last copy needed if it did not fit; otherwise 0
 
 	origin    *wire.Origin  // the replica and log group that a learner's state was copied from
 	freshAsOf time.Duration // when the learner requested its current state
@@ -424,8 +425,16 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 	}
 	r.abortTransfer(now, fmt.Sprintf("a full copy needs %d MiB of disk space, but %d are free: make room, or delete keys",
 		needed>>20, free>>20))
-	r.nextTransferAt = now + noSpaceRetryDelay
+	r.refusedBytes, r.nextTransferAt = needed, now+noSpaceRetryDelay
 	return true
+}
+
+// freeBytesNeeded returns the free disk space that a full copy waits for, or 0 if none does.
+func (r *stateReceiver) freeBytesNeeded(now time.Duration) uint64 {
+	if !r.needsState(now) {
+		return 0
+	}
+	return r.refusedBytes
 }
 
 // takeChunk adds the next chunk to the writes in memory.
@@ -434,6 +443,7 @@ func (r *stateReceiver) takeChunk(c *epaxos.StateChunk) {
 	if !r.stateChosen() {
 		at.SinceGroup, at.Origin.Group, at.TotalBytes = c.SinceGroup, c.AtGroup, c.TotalBytes
 		at.Epoch, at.EpochStart, at.Checksum = c.Epoch, c.EpochStart, c.Checksum
+		r.refusedBytes = 0
 		if p := r.peers.find(r.source); p != nil {
 			p.lacksState = false
 		}
