@@ -265,6 +265,9 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 		s.heldBytes = c.stateBytes
 	}
 	s.updateHeadroom()
+	if swept.done { // DropStaged shrinks the data outside of a save
+		s.findDeletedTables()
+	}
 	s.firstGroup.Store(after.firstGroup)
 	return nil
 }

@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"testing"
@@ -151,4 +152,23 @@ func TestEagerStoreFlattensEarlierGarbage(t *testing.T) {
 	s.freeBytes = func() (uint64, error) { return 10 << 20, nil }
 	mustSave(t, s, storage.Batch{CollectEagerly: true})
 	require.Zero(t, s.ReclaimWaitsFor(), "the output of the run does not fit")
+}
+
+// The source of a full copy fails. The next copy may only begin when the space of this one is free.
+func TestAbortedCopyIsFreed(t *testing.T) {
+	s := testStore(t, 1)
+	random := rand.NewChaCha8([32]byte{})
+	for part := range 100 {
+		var writes []storage.Write
+		for i := range 100 {
+			w := storage.Write{Key: fmt.Appendf(nil, "%04d%04d", part, i), Value: make([]byte, 2000)}
+			_, _ = random.Read(w.Value)
+			writes = append(writes, w)
+		}
+		require.NoError(t, s.Stage(writes, nil))
+	}
+	reclaimAll(t, s) // while the receiver waits for its source
+	require.NoError(t, s.DropStaged())
+	reclaimAll(t, s)
+	require.Less(t, sizeOfData(s), 11*s.opts.MemTableBytes, "violation of boundedness: the aborted copy stays")
 }
