@@ -80,10 +80,10 @@ func (s *Store) padIfNeeded(number uint64) error {
 	if !f.needsPadding {
 		return nil
 	}
-	f.needsPadding, f.padded, f.dueGroup = false, true, number
-	if s.bytesAboveReserve() < 2*s.tableBytes() {
-		return nil // a second copy of the state may not fit
+	if f.needsPadding = false; !s.shouldFlatten() {
+		return nil // the space has gone since Reclaim
 	}
+	f.padded, f.dueGroup = true, number
 	keysPerTxn := max(1, s.BatchBytesMax()/2/paddingKeyBytes)
 	for i := 0; int64(i-keysPerTxn)*paddingKeyBytes <= s.opts.MemTableBytes; i += keysPerTxn {
 		err := s.transactAt(lastVersion(number), nil, func(w *txnWriter) error {

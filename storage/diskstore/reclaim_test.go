@@ -173,9 +173,10 @@ func TestStartDoesNotFlattenWithoutDeletions(t *testing.T) {
 func TestNoPaddingWithoutSpaceForAllTables(t *testing.T) {
 	s := storeWithLargeValues(t)
 	s.freeBytes = func() (uint64, error) { return 3 << 20, nil }
-	s.flattener.needsPadding = true
+	s.flattener.roundsLeft, s.flattener.needsPadding = 1, true
 	mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
 	require.Less(t, s.committedVersion.Load(), lastVersion(s.LastGroup()), "the padding was written")
+	require.False(t, s.flattener.padded, "the round would count, although it frees nothing")
 }
 
 func TestSaveWaitsForTheSpaceOfDroppedGroups(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -171,4 +172,21 @@ func TestAbortedCopyIsFreed(t *testing.T) {
 	require.NoError(t, s.DropStaged())
 	reclaimAll(t, s)
 	require.Less(t, sizeOfData(s), 11*s.opts.MemTableBytes, "violation of boundedness: the aborted copy stays")
+}
+
+func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
+	s := testStore(t, 0)
+	keys := saveRandom(t, s, 20_000, 20, 1980)
+	reclaimAll(t, s)
+	before, free := sizeOfData(s), uint64(s.tableBytes())
+	s.freeBytes = func() (uint64, error) { return free, nil }
+	for part := range slices.Chunk(keys[:6000], 100) {
+		batch := storage.Batch{KeepFrom: s.LastGroup(), CollectEagerly: true}
+		for _, key := range part {
+			batch.Writes = append(batch.Writes, storage.Write{Key: key, Delete: true})
+		}
+		mustSave(t, s, batch)
+	}
+	reclaimAll(t, s)
+	require.Less(t, sizeOfData(s), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
 }
