@@ -423,8 +423,12 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 	if free >= needed {
 		return false
 	}
-	r.abortTransfer(now, fmt.Sprintf("a full copy needs %d MiB of disk space, but %d are free: make room, or delete keys",
-		needed>>20, free>>20))
+	advice := "make room, or delete keys"
+	if r.epoch.role == Joining { // it may save nothing (rule S8), so its store collects no garbage
+		advice = "make room, or stop this replica and empty its directory if that holds aborted copies"
+	}
+	r.abortTransfer(now, fmt.Sprintf("a full copy needs %d MiB of disk space, but %d are free: %s",
+		needed>>20, free>>20, advice))
 	r.refusedBytes, r.nextTransferAt = needed, now+noSpaceRetryDelay
 	return true
 }
