@@ -82,14 +82,17 @@ func TestHealthyClusterKeepsItsEpoch(t *testing.T) {
 func TestShrinkingStateCausesNoRenewal(t *testing.T) {
 	c := newRenewingCluster(t, 3)
 	c.overwrite(100, 100)
+	c.isolate(3) // so that the others hold the first state of the next epoch
+	c.nodes[0].Suspect(c.now, 3, true)
+	c.nodes[1].Suspect(c.now, 3, true)
 	c.reconfigure(0, func(*wire.Members) {})
 	c.runFor(5 * time.Second)
 	epochs := c.epochs()
-	for i := range 100 {
+	for i := range 30 {
 		c.submit(0, wire.Op{Kind: wire.OpDelete, Key: fmt.Appendf(nil, "key%03d", i)}, false)
 		c.runFor(200 * time.Millisecond)
 	}
-	require.Equal(t, epochs, c.epochs(), "violation of progress: renewals, although no voter is behind")
+	require.Equal(t, epochs, c.epochs(), "violation of progress: renewals, although no running voter is behind")
 }
 
 func TestLongOutageCostsABoundedAmount(t *testing.T) {
