@@ -44,7 +44,13 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 
 // shouldFlatten reports whether a run is due, and the disk has room for its output.
 func (s *Store) shouldFlatten() bool {
-	return s.flattener.roundsLeft > 0 && s.bytesAboveReserve() > s.tableBytes()
+	return s.flattener.roundsLeft > 0 && s.bytesAboveReserve() > int64(s.flattenBytesMax())
+}
+
+// flattenBytesMax returns the space above the reserve that a run may need. The index of a table repeats one key of each
+// block, which can be nearly all keys. A quarter of the reserve stays free for the keep-alives of leases (rule U10).
+func (s *Store) flattenBytesMax() uint64 {
+	return uint64(s.tableBytes()) + s.deletionBytes + s.stagedState.total.deletionBytes + s.opts.FreeReserveBytes/4
 }
 
 // setEager applies Batch.CollectEagerly to the flattener, also for the garbage that it has tolerated so far.

@@ -190,3 +190,19 @@ func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 	reclaimAll(t, s)
 	require.Less(t, sizeOfData(s), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
 }
+
+func TestFlatteningHasRoomForTheIndexOfLongKeys(t *testing.T) {
+	s := testStore(t, 0)
+	random := rand.NewChaCha8([32]byte{})
+	for range 600 {
+		key := make([]byte, 16_000)
+		_, _ = random.Read(key)
+		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key}}})
+	}
+	s.flattener.roundsLeft = 1
+	reclaimAll(t, s)
+	output := uint64(sizeOfData(s))
+	s.flattener.roundsLeft, s.freeBytes = 1, func() (uint64, error) { return output * 9 / 10, nil }
+	mustSave(t, s, storage.Batch{})
+	require.False(t, s.shouldFlatten(), "violation of boundedness: the output of the run does not fit")
+}
