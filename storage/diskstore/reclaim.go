@@ -161,7 +161,7 @@ type flattener struct {
 	padded       bool
 
 	periodStart     time.Time
-	writtenBytes    int64 // bytes saved since periodStart
+	writtenBytes    int64 // bytes saved or staged since periodStart
 	unmeasuredBytes int64 // bytes written to Badger since findReplacedTables has last looked
 
 	run *flattenRun // nil if none is under way
@@ -193,9 +193,26 @@ func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64)
 		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false
 		f.peakBytes = after // otherwise, each further delete would postpone the run
 	}
-	// Cancel the run if there are many new writes, because it would keep rewriting the last level.
-	if f.writtenBytes += int64(batchBytes); f.writtenBytes > f.memTableBytes && f.run != nil {
+	f.noteWritten(batchBytes)
+}
+
+// noteWritten cancels the run if there are many new writes, because it would keep rewriting the last level.
+func (f *flattener) noteWritten(bytes int) {
+	if f.writtenBytes += int64(bytes); f.writtenBytes > f.memTableBytes && f.run != nil {
 		f.log.flattenCancelled.Store(true)
+	}
+}
+
+// isRunning reports whether a run has begun and not ended. A cancelled one first finishes its compaction.
+func (f *flattener) isRunning() bool {
+	if f.run == nil {
+		return false
+	}
+	select {
+	case <-f.run.done:
+		return false
+	default:
+		return true
 	}
 }
 
@@ -206,12 +223,10 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	}
 	quiet := f.writtenBytes < f.memTableBytes/8
 	f.periodStart, f.writtenBytes = now, 0
+	if f.isRunning() {
+		return false
+	}
 	if f.run != nil {
-		select {
-		case <-f.run.done:
-		default:
-			return false
-		}
 		if f.run.finished && f.run.dueGroup == f.dueGroup {
 			f.peakBytes, f.roundsLeft, f.padded = 0, f.roundsLeft-1, false
 		}

@@ -155,11 +155,10 @@ func TestEagerStoreFlattensEarlierGarbage(t *testing.T) {
 	require.Zero(t, s.ReclaimWaitsFor(), "the output of the run does not fit")
 }
 
-// The source of a full copy fails. The next copy may only begin when the space of this one is free.
-func TestAbortedCopyIsFreed(t *testing.T) {
-	s := testStore(t, 1)
+// stageRandom stages parts of 200 kB that do not compress.
+func stageRandom(t *testing.T, s *Store, partCount int) {
 	random := rand.NewChaCha8([32]byte{})
-	for part := range 100 {
+	for part := range partCount {
 		var writes []storage.Write
 		for i := range 100 {
 			w := storage.Write{Key: fmt.Appendf(nil, "%04d%04d", part, i), Value: make([]byte, 2000)}
@@ -168,6 +167,26 @@ func TestAbortedCopyIsFreed(t *testing.T) {
 		}
 		require.NoError(t, s.Stage(writes, nil))
 	}
+}
+
+func TestCopyAndFlatteningDoNotClaimTheSameSpace(t *testing.T) {
+	s := testStore(t, 1)
+	run := &flattenRun{done: make(chan struct{})}
+	s.flattener.run, s.flattener.quietPeriod = run, 0
+	stageRandom(t, s, 20)
+	s.freeBytes = func() (uint64, error) { return 2 << 20, nil }
+	err := s.Stage(nil, nil)
+	close(run.done)
+	require.ErrorIs(t, err, storage.ErrNoSpace, "violation of boundedness: the copy takes the space of the run")
+	require.True(t, s.badgerLogger.flattenCancelled.Load(), "violation of boundedness: the run continues")
+	require.NoError(t, s.Stage(nil, nil))
+	require.False(t, s.flattener.isQuiet(time.Now()), "violation of boundedness: the next run may begin")
+}
+
+// The source of a full copy fails. The next copy may only begin when the space of this one is free.
+func TestAbortedCopyIsFreed(t *testing.T) {
+	s := testStore(t, 1)
+	stageRandom(t, s, 100)
 	reclaimAll(t, s) // while the receiver waits for its source
 	require.NoError(t, s.DropStaged())
 	reclaimAll(t, s)
