@@ -46,7 +46,7 @@ func (n *Node) measureStorage() {
 		return
 	}
 	switch u := n.config.Store.Usage(); {
-	case u.FreeBytes >= max(n.FreeBytesMin(u), n.stateReceiver.freeBytesNeeded(n.now)):
+	case u.FreeBytes >= max(n.FreeBytesMin(u), n.stateReceiver.neededFreeBytes):
 		n.diskLevel = spaceAmple
 		return
 	case u.FreeBytes >= reserve+reserve/2+u.CompactionBytes:

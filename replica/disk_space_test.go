@@ -365,6 +365,24 @@ func TestFullCopyWaitsUntilItFits(t *testing.T) {
 	c.awaitReturn()
 }
 
+// The state only grows during the absence, so the source keeps the base. Merging its changes takes more room than a copy.
+func TestFullCopyReplacesChangesThatDoNotFit(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disk := c.useSmallDisks()[2]
+	disk.freeBytes = 100 * valueBytes
+	c.put(0, "first", "v")
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	c.overwrite(200, 200)
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(20 * time.Second)
+	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs",
+		"violation of boundedness: it has taken more changes than its disk has room for")
+	disk.freeBytes = 250 * valueBytes
+	c.awaitReturn()
+}
+
 // The store usually tolerates as much garbage as live data, such as an aborted copy.
 func TestVoterCollectsGarbageIfACopyDoesNotFit(t *testing.T) {
 	c := newRenewingCluster(t, 3)

@@ -36,7 +36,8 @@ type stateReceiver struct {
 	nextTransferAt time.Duration    // earliest start of the next transfer
 	failedSource   epaxos.ReplicaID // the source that failed last
 	needsFullState bool             // whether the last changes failed to produce the state of their source
-	refusedBytes   uint64           // the free space that the last copy needed if it did not fit; otherwise 0
+
+	neededFreeBytes uint64 // the free space that a full copy waits for, or 0
 
 	origin    *wire.Origin  // the replica and log group that a learner's state was copied from
 	freshAsOf time.Duration // when the learner requested its current state
@@ -103,7 +104,9 @@ func (r *stateReceiver) tick(now time.Duration) {
 	r.trackProgress(now)
 	switch {
 	case r.source == 0:
-		if now >= r.nextTransferAt && r.needsState(now) {
+		if !r.needsState(now) {
+			r.neededFreeBytes = 0
+		} else if now >= r.nextTransferAt {
 			r.beginTransfer(now)
 		}
 	case r.isObsolete(r.progress.Epoch):
@@ -412,16 +415,29 @@ func (r *stateReceiver) saveChunks(now time.Duration) error {
 	return r.stageWrites(now)
 }
 
-// abortIfTooLarge cancels a full copy at its first chunk if the disk has no room for it, and reports whether it has
-// done so. On a full disk, the replica would neither continue nor notice that an administrator has deleted data. Short
-// entries take up to several times their TotalBytes, so a copy that passes may still not fit.
+// abortIfTooLarge cancels a transfer before a chunk if the disk has no room for it, and reports whether it has done so.
+// On a full disk, the replica would neither continue nor notice that an administrator has deleted data. Short entries
+// take up to several times their size, so a transfer that passes may still not fit.
 func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool {
-	if r.reserveBytes == 0 || r.stateChosen() || c.SinceGroup > 0 {
+	needed := r.reserveBytes + r.reserveBytes/4
+	switch {
+	case r.reserveBytes == 0:
+		return false
+	case c.SinceGroup == 0 && !r.stateChosen():
+		needed += c.TotalBytes
+	case c.SinceGroup > 0 && r.hasStaged: // their TotalBytes can be far too high
+		needed += 2 * (r.progress.Bytes + uint64(chunkBytes(c))) // for storage.Batch.Merge
+	default:
 		return false
 	}
-	free, needed := r.store.Usage().FreeBytes, r.reserveBytes+r.reserveBytes/4+c.TotalBytes
+	free := r.store.Usage().FreeBytes
 	if free >= needed {
 		return false
+	}
+	if c.SinceGroup > 0 {
+		r.abortTransfer(now, "the disk has no room to merge the changes, so the replica tries a full copy")
+		r.needsFullState = true
+		return true
 	}
 	advice := "make room, or delete keys"
 	if r.epoch.role == Joining { // it may save nothing (rule S8), so its store collects no garbage
@@ -429,16 +445,8 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 	}
 	r.abortTransfer(now, fmt.Sprintf("a full copy needs %d MiB of disk space, but %d are free: %s",
 		needed>>20, free>>20, advice))
-	r.refusedBytes, r.nextTransferAt = needed, now+noSpaceRetryDelay
+	r.neededFreeBytes, r.nextTransferAt = needed, now+noSpaceRetryDelay
 	return true
-}
-
-// freeBytesNeeded returns the free disk space that a full copy waits for, or 0 if none does.
-func (r *stateReceiver) freeBytesNeeded(now time.Duration) uint64 {
-	if !r.needsState(now) {
-		return 0
-	}
-	return r.refusedBytes
 }
 
 // takeChunk adds the next chunk to the writes in memory.
@@ -447,7 +455,7 @@ func (r *stateReceiver) takeChunk(c *epaxos.StateChunk) {
 	if !r.stateChosen() {
 		at.SinceGroup, at.Origin.Group, at.TotalBytes = c.SinceGroup, c.AtGroup, c.TotalBytes
 		at.Epoch, at.EpochStart, at.Checksum = c.Epoch, c.EpochStart, c.Checksum
-		r.refusedBytes = 0
+		r.neededFreeBytes = 0
 		if p := r.peers.find(r.source); p != nil {
 			p.lacksState = false
 		}
