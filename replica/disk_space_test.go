@@ -395,6 +395,7 @@ func TestVoterCollectsGarbageIfACopyDoesNotFit(t *testing.T) {
 	c.runFor(time.Minute)
 	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs")
 	require.True(t, disk.collected, "violation of progress: it waits for space, but does not free its garbage")
+	require.Greater(t, c.nodes[2].Status().Transfer.NeededFreeBytes, disk.freeBytes)
 
 	disk.freeBytes = 100 * valueBytes
 	c.awaitReturn()

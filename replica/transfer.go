@@ -73,6 +73,7 @@ type TransferStatus struct {
 	BytesPerSecond  uint64 // bytes per second of the current or last transfer
 	CompletedRounds uint64 // transfers completed since the start
 	LastError       string // why the last transfer failed; empty if it succeeded
+	NeededFreeBytes uint64 // the free disk space that a full copy waits for, or 0
 
 	LagGroups uint64        // how many log groups a learner's state is behind its source
 	Lag       time.Duration // the maximum age of a learner's state
@@ -84,7 +85,7 @@ func (r *stateReceiver) status(now time.Duration) TransferStatus {
 	if r.source != 0 {
 		s = r.incoming.status(now)
 	}
-	s.CompletedRounds, s.LastError = r.completedRounds, r.lastError
+	s.CompletedRounds, s.LastError, s.NeededFreeBytes = r.completedRounds, r.lastError, r.neededFreeBytes
 	if o := r.origin; r.epoch.role == Learner && o != nil {
 		s.Lag = now - r.freshAsOf
 		if p := r.peers.find(o.Replica); p != nil && p.logPosition.Group > o.Group {

@@ -118,6 +118,10 @@ func (s *Server) publishStatus() {
 	}
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
+	if needed := n.Transfer.NeededFreeBytes; needed > 0 {
+		status.Warnings = append(status.Warnings,
+			fmt.Sprintf("the replica needs %d MiB of free disk space to catch up with a full copy: make room", needed>>20))
+	}
 	switch full := s.diskWarning(usage, n.DiskFullReason != ""); {
 	case full != "":
 		status.DiskFull = cmp.Or(n.DiskFullReason, full)
