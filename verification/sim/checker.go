@@ -302,6 +302,7 @@ func (c *checker) reloadDisk(host int, d *disk) {
 	}
 	c.checkLearnerState(host, epoch, nil)
 	d.onMismatch = func(b storage.Batch) { c.onChecksumMismatch(host, b) }
+	d.onStage = func(note []byte) { c.checkCopySize(host, note) }
 	d.onSync = func(b storage.Batch) {
 		c.sim.hashEvent(eventSave, host, b.Group)
 		c.onSync(host, b)

@@ -21,6 +21,7 @@ type disk struct {
 	pinCount     int                    // earlier states that the replica keeps
 	onSync       func(storage.Batch)    // called for each durable batch
 	onMismatch   func(storage.Batch)    // called for a received state that has the wrong checksum
+	onStage      func(note []byte)      // called for each staged part of a state; may be nil
 	crashAt      func(crashPoint) error // returns an error if the replica is to crash now
 	writeRate    func() int             // returns the limit for writers; may be nil
 	freeBytes    func() uint64          // returns the free space; may be nil
@@ -104,6 +105,9 @@ func (d *disk) Stage(writes []storage.Write, note []byte) error {
 	}
 	if err := d.Store.Stage(writes, note); err != nil {
 		return err
+	}
+	if d.onStage != nil {
+		d.onStage(note)
 	}
 	return d.maybeCrash(afterStage)
 }

@@ -374,3 +374,13 @@ func (c *checker) onChecksumMismatch(host int, batch storage.Batch) {
 		c.sim.failf("order", "r%d receives a state with the wrong checksum: %+v, %v", c.replicaID(host), g.Origin, err)
 	}
 }
+
+// checkCopySize checks that a full copy has the size that its source has announced. The receiver relies on it to decide
+// whether its disk has room (rule M17).
+func (c *checker) checkCopySize(host int, note []byte) {
+	p, err := wire.DecodeStagingProgress(note)
+	if err != nil || p.Complete && p.SinceGroup == 0 && p.Bytes != p.TotalBytes {
+		c.sim.failf("boundedness", "r%d receives a copy of %d bytes instead of %d: %v",
+			c.replicaID(host), p.Bytes, p.TotalBytes, err)
+	}
+}
