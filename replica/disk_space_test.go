@@ -360,7 +360,7 @@ func TestFullCopyWaitsUntilItFits(t *testing.T) {
 	c.drop = nil
 	c.exchangeHellos()
 	c.runFor(5 * time.Second)
-	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs", "violation of boundedness: it has begun")
+	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a state transfer needs", "violation of boundedness: it has begun")
 	c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("key"), End: []byte("kez"), Limit: 1000}, false)
 	c.awaitReturn()
 }
@@ -377,9 +377,34 @@ func TestFullCopyReplacesChangesThatDoNotFit(t *testing.T) {
 	c.drop = nil
 	c.exchangeHellos()
 	c.runFor(20 * time.Second)
-	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs",
+	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a state transfer needs",
 		"violation of boundedness: it has taken more changes than its disk has room for")
 	disk.freeBytes = 250 * valueBytes
+	c.awaitReturn()
+}
+
+// The state has 300 values, and 40 of them change.
+func TestChangesWaitForRoomIfACopyNeedsMore(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disks := c.useSmallDisks()
+	for _, d := range disks {
+		d.freeBytes = 1000 * valueBytes
+	}
+	c.overwrite(300, 300)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	c.overwrite(200, 40)
+	disks[2].freeBytes = 60 * valueBytes
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(25 * time.Second)
+	s := c.nodes[2].Status().Transfer
+	require.Contains(t, s.LastError, "a state transfer needs", "violation of boundedness: it has taken the changes")
+	require.Zero(t, s.Bytes, "violation of boundedness: it keeps receiving what cannot fit")
+
+	disks[2].freeBytes = 200 * valueBytes
+	c.runFor(time.Minute)
+	require.Equal(t, c.epochs()[0], c.epochs()[2], "violation of progress: the changes fit")
 	c.awaitReturn()
 }
 
@@ -393,7 +418,7 @@ func TestVoterCollectsGarbageIfACopyDoesNotFit(t *testing.T) {
 	c.drop = nil
 	c.exchangeHellos()
 	c.runFor(time.Minute)
-	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a full copy needs")
+	require.Contains(t, c.nodes[2].Status().Transfer.LastError, "a state transfer needs")
 	require.True(t, disk.collected, "violation of progress: it waits for space, but does not free its garbage")
 	require.Greater(t, c.nodes[2].Status().Transfer.NeededFreeBytes, disk.freeBytes)
 

@@ -73,7 +73,7 @@ type TransferStatus struct {
 	BytesPerSecond  uint64 // bytes per second of the current or last transfer
 	CompletedRounds uint64 // transfers completed since the start
 	LastError       string // why the last transfer failed; empty if it succeeded
-	NeededFreeBytes uint64 // the free disk space that a full copy waits for, or 0
+	NeededFreeBytes uint64 // the free disk space that a transfer waits for, or 0
 
 	LagGroups uint64        // how many log groups a learner's state is behind its source
 	Lag       time.Duration // the maximum age of a learner's state

@@ -35,9 +35,10 @@ type stateReceiver struct {
 	mustDropStaged bool             // whether the staged state must be deleted
 	nextTransferAt time.Duration    // earliest start of the next transfer
 	failedSource   epaxos.ReplicaID // the source that failed last
-	needsFullState bool             // whether the last changes failed to produce the state of their source
+	needsFullState bool             // whether the last changes failed to produce the state of their source, or to fit
 
-	neededFreeBytes uint64 // the free space that a full copy waits for, or 0
+	neededFreeBytes  uint64 // the free space that a transfer waits for, or 0
+	neededForChanges uint64 // the same, as of the last changes that did not fit
 
 	origin    *wire.Origin  // the replica and log group that a learner's state was copied from
 	freshAsOf time.Duration // when the learner requested its current state
@@ -105,7 +106,7 @@ func (r *stateReceiver) tick(now time.Duration) {
 	switch {
 	case r.source == 0:
 		if !r.needsState(now) {
-			r.neededFreeBytes = 0
+			r.neededFreeBytes, r.neededForChanges = 0, 0
 		} else if now >= r.nextTransferAt {
 			r.beginTransfer(now)
 		}
@@ -419,31 +420,34 @@ func (r *stateReceiver) saveChunks(now time.Duration) error {
 // On a full disk, the replica would neither continue nor notice that an administrator has deleted data. Short entries
 // take up to several times their size, so a transfer that passes may still not fit.
 func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool {
-	needed := r.reserveBytes + r.reserveBytes/4
-	switch {
-	case r.reserveBytes == 0:
+	const mergeFactor = 2 // the room for storage.Batch.Merge, beside the staged changes
+	if r.reserveBytes == 0 {
 		return false
+	}
+	free, reserved := r.store.Usage().FreeBytes, r.reserveBytes+r.reserveBytes/4
+	var needed uint64
+	switch changes := r.progress.Bytes + uint64(chunkBytes(c)); {
 	case c.SinceGroup == 0 && !r.stateChosen():
-		needed += c.TotalBytes
-	case c.SinceGroup > 0 && r.hasStaged: // their TotalBytes can be far too high
-		needed += 2 * (r.progress.Bytes + uint64(chunkBytes(c))) // for storage.Batch.Merge
-	default:
-		return false
-	}
-	free := r.store.Usage().FreeBytes
-	if free >= needed {
-		return false
-	}
-	if c.SinceGroup > 0 {
+		needed = reserved + c.TotalBytes
+	case !r.stateChosen(): // the TotalBytes of changes can be far too high, so we try them unless they have failed before
+		needed = min(r.neededForChanges, reserved+(1+mergeFactor)*c.TotalBytes)
+	case c.SinceGroup == 0 || !r.hasStaged || free >= reserved+mergeFactor*changes:
+	case free+r.progress.Bytes >= reserved+r.store.StateBytes(): // asking for a copy makes the source give up our base
 		r.abortTransfer(now, "the disk has no room to merge the changes, so the replica tries a full copy")
 		r.needsFullState = true
 		return true
+	default:
+		needed = reserved + min((1+mergeFactor)*changes, r.store.StateBytes())
+		r.neededForChanges = needed
+	}
+	if free >= needed {
+		return false
 	}
 	advice := "make room, or delete keys"
 	if r.epoch.role == Joining { // it may save nothing (rule S8), so its store collects no garbage
 		advice = "make room, or stop this replica and empty its directory if that holds aborted copies"
 	}
-	r.abortTransfer(now, fmt.Sprintf("a full copy needs %d MiB of disk space, but %d are free: %s",
+	r.abortTransfer(now, fmt.Sprintf("a state transfer needs %d MiB of disk space, but %d are free: %s",
 		needed>>20, free>>20, advice))
 	r.neededFreeBytes, r.nextTransferAt = needed, now+noSpaceRetryDelay
 	return true
@@ -455,7 +459,7 @@ func (r *stateReceiver) takeChunk(c *epaxos.StateChunk) {
 	if !r.stateChosen() {
 		at.SinceGroup, at.Origin.Group, at.TotalBytes = c.SinceGroup, c.AtGroup, c.TotalBytes
 		at.Epoch, at.EpochStart, at.Checksum = c.Epoch, c.EpochStart, c.Checksum
-		r.neededFreeBytes = 0
+		r.neededFreeBytes, r.neededForChanges = 0, 0
 		if p := r.peers.find(r.source); p != nil {
 			p.lacksState = false
 		}
