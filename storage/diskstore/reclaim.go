@@ -47,10 +47,23 @@ func (s *Store) shouldFlatten() bool {
 	return s.flattener.roundsLeft > 0 && s.bytesAboveReserve() > int64(s.flattenBytesMax())
 }
 
-// flattenBytesMax returns the space above the reserve that a run may need. The index of a table repeats one key of each
-// block, which can be nearly all keys. A quarter of the reserve stays free for the keep-alives of leases (rule U10).
+// flattenBytesMax returns the space above the reserve that a run may need. A quarter of the reserve stays free for the
+// keep-alives of leases (rule U10).
 func (s *Store) flattenBytesMax() uint64 {
-	return uint64(s.tableBytes()) + s.deletionBytes + s.stagedState.total.deletionBytes + s.opts.FreeReserveBytes/4
+	bytes := uint64(s.tableBytes()) + s.opts.FreeReserveBytes/4
+	for _, table := range s.db.Tables() {
+		bytes += uint64(table.IndexSz) // it repeats one key of each block, which can be nearly all keys
+	}
+	return bytes
+}
+
+// reserveForTransfers returns the space that staging and merging must leave free. It includes the output of a run, or
+// each could wait for the space that the other has taken.
+func (s *Store) reserveForTransfers() uint64 {
+	if s.flattener.isRunning() {
+		return s.opts.FreeReserveBytes + s.flattenBytesMax()
+	}
+	return s.opts.FreeReserveBytes
 }
 
 // setEager applies Batch.CollectEagerly to the flattener, also for the garbage that it has tolerated so far.

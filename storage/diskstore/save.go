@@ -94,6 +94,9 @@ func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary,
 	}
 	if batch.Merge {
 		bytes += int(s.stagedState.total.bytes) * 2 / spaceFactor // staged keys are written twice, since they skip the log
+		if s.flattener.isRunning() {
+			reserve = s.reserveForTransfers()
+		}
 	}
 	if err := s.requireSpaceAbove(reserve, bytes); err != nil || !batch.Merge && batch.Checksum == nil {
 		return result, err

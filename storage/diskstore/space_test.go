@@ -174,10 +174,13 @@ func TestCopyAndFlatteningDoNotClaimTheSameSpace(t *testing.T) {
 	run := &flattenRun{done: make(chan struct{})}
 	s.flattener.run, s.flattener.quietPeriod = run, 0
 	stageRandom(t, s, 20)
+	s.freeBytes = func() (uint64, error) { return 10 << 20, nil }
+	mergeErr := s.Save(storage.Batch{Merge: true})
 	s.freeBytes = func() (uint64, error) { return 2 << 20, nil }
-	err := s.Stage(nil, nil)
+	stageErr := s.Stage(nil, nil)
 	close(run.done)
-	require.ErrorIs(t, err, storage.ErrNoSpace, "violation of boundedness: the copy takes the space of the run")
+	require.ErrorIs(t, mergeErr, storage.ErrNoSpace, "violation of boundedness: the merge takes the space of the run")
+	require.ErrorIs(t, stageErr, storage.ErrNoSpace, "violation of boundedness: the copy takes the space of the run")
 	require.True(t, s.badgerLogger.flattenCancelled.Load(), "violation of boundedness: the run continues")
 	require.NoError(t, s.Stage(nil, nil))
 	require.False(t, s.flattener.isQuiet(time.Now()), "violation of boundedness: the next run may begin")
@@ -210,18 +213,28 @@ func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 	require.Less(t, sizeOfData(s), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
 }
 
-func TestFlatteningHasRoomForTheIndexOfLongKeys(t *testing.T) {
-	s := testStore(t, 0)
-	random := rand.NewChaCha8([32]byte{})
-	for range 600 {
-		key := make([]byte, 16_000)
-		_, _ = random.Read(key)
-		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key}}})
+// The index is tiny for short keys, and nearly as large as the data for the longest ones.
+func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
+	for _, keyBytes := range []int{100, 16_000} {
+		s, random := testStore(t, 0), rand.NewChaCha8([32]byte{})
+		for range 600 {
+			var batch storage.Batch
+			for range 16_000 / keyBytes {
+				key := make([]byte, keyBytes)
+				_, _ = random.Read(key)
+				batch.Writes = append(batch.Writes, storage.Write{Key: key})
+			}
+			mustSave(t, s, batch)
+		}
+		s.flattener.roundsLeft = 1
+		reclaimAll(t, s)
+		flattensWith := func(percent int64) bool {
+			free := uint64((sizeOfData(s) - s.values.log.Bytes()) * percent / 100)
+			s.flattener.roundsLeft, s.freeBytes = 1, func() (uint64, error) { return free, nil }
+			mustSave(t, s, storage.Batch{})
+			return s.shouldFlatten()
+		}
+		require.False(t, flattensWith(90), "violation of boundedness: keys of %d bytes do not fit", keyBytes)
+		require.True(t, flattensWith(120), "violation of progress: keys of %d bytes fit", keyBytes)
 	}
-	s.flattener.roundsLeft = 1
-	reclaimAll(t, s)
-	output := uint64(sizeOfData(s))
-	s.flattener.roundsLeft, s.freeBytes = 1, func() (uint64, error) { return output * 9 / 10, nil }
-	mustSave(t, s, storage.Batch{})
-	require.False(t, s.shouldFlatten(), "violation of boundedness: the output of the run does not fit")
 }

@@ -129,12 +129,9 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	if limit := s.BatchBytesMax() / 4; len(note) > limit {
 		return fmt.Errorf("%w: a note has %d of %d bytes", storage.ErrBatchTooLarge, len(note), limit)
 	}
-	reserve, size := s.opts.FreeReserveBytes, len(note)+storage.Batch{Writes: writes}.Bytes()
-	if s.flattener.isRunning() { // otherwise, each could wait for the space that the other has taken
-		reserve += s.flattenBytesMax()
-	}
+	size := len(note) + storage.Batch{Writes: writes}.Bytes()
 	s.flattener.noteWritten(size)
-	if err := s.requireSpaceAbove(reserve, size); err != nil {
+	if err := s.requireSpaceAbove(s.reserveForTransfers(), size); err != nil {
 		return err
 	}
 	err := s.stage(writes, note)
