@@ -91,7 +91,7 @@ func (s *Server) publishStatus() {
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: s.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
 		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
-		ExpiringKeys: n.ExpiringKeys, WriteRateMax: n.WriteRateMax, DiskFreeMin: s.node.FreeBytesMin(usage),
+		ExpiringKeys: n.ExpiringKeys, WriteRateMax: n.WriteRateMax,
 		Malformed: n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
@@ -118,14 +118,13 @@ func (s *Server) publishStatus() {
 	}
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
-	if needed := n.Transfer.NeededFreeBytes; needed > 0 {
-		status.Warnings = append(status.Warnings,
-			fmt.Sprintf("the replica needs %d MiB of free disk space to catch up with a full copy: make room", needed>>20))
-	}
+	status.DiskFreeMin = max(s.node.FreeBytesMin(usage), n.Transfer.NeededFreeBytes)
 	switch full := s.diskWarning(usage, n.DiskFullReason != ""); {
 	case full != "":
 		status.DiskFull = cmp.Or(n.DiskFullReason, full)
 		status.Warnings = append(status.Warnings, full)
+	case n.Transfer.NeededFreeBytes > 0:
+		status.Warnings = append(status.Warnings, transferSpaceWarning)
 	case status.DiskFree < status.DiskFreeMin:
 		status.Warnings = append(status.Warnings, headroomWarning)
 	case n.DiskLow:
@@ -188,6 +187,9 @@ func (s *Server) StatusNow() Status {
 
 const headroomWarning = "the disk has no room for a further copy of the data, so the replica accepts no new data: " +
 	`delete keys as an administrator, or free disk space up to disk_free_min in "epaxos status -o json"`
+
+const transferSpaceWarning = "the replica cannot catch up, because the disk has no room for a state transfer: " +
+	`free disk space up to disk_free_min in "epaxos status -o json"`
 
 // diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
 func (s *Server) diskWarning(usage storage.Usage, diskFull bool) string {
