@@ -123,8 +123,6 @@ func (s *Server) publishStatus() {
 	case full != "":
 		status.DiskFull = cmp.Or(n.DiskFullReason, full)
 		status.Warnings = append(status.Warnings, full)
-	case n.Transfer.NeededFreeBytes > 0:
-		status.Warnings = append(status.Warnings, transferSpaceWarning)
 	case status.DiskFree < status.DiskFreeMin:
 		status.Warnings = append(status.Warnings, headroomWarning)
 	case n.DiskLow:
@@ -133,7 +131,10 @@ func (s *Server) publishStatus() {
 	if status.SlownessMS = s.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
-	if status.Isolated = s.node.Isolated(); status.Isolated && !status.IsCatchingUp() {
+	switch status.Isolated = s.node.Isolated(); {
+	case n.Transfer.NeededFreeBytes > 0:
+		status.Warnings = append(status.Warnings, transferSpaceWarning)
+	case status.Isolated && !status.IsCatchingUp():
 		status.Warnings = append(status.Warnings, isolatedWarning)
 	}
 	if n.ClocksDisagree {
