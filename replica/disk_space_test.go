@@ -401,6 +401,7 @@ func TestChangesWaitForRoomIfACopyNeedsMore(t *testing.T) {
 	s := c.nodes[2].Status().Transfer
 	require.Contains(t, s.LastError, "a state transfer needs", "violation of boundedness: it has taken the changes")
 	require.Zero(t, s.Bytes, "violation of boundedness: it keeps receiving what cannot fit")
+	require.Greater(t, s.NeededFreeBytes, disks[2].freeBytes*3/2, "violation of progress: a little more room is in vain")
 
 	disks[2].freeBytes = 200 * valueBytes
 	c.runFor(time.Minute)

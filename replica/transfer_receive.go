@@ -66,6 +66,7 @@ type incoming struct {
 	answeredAt   time.Duration // when the last chunk arrived
 	bytesAtStart uint64        // progress.Bytes at startedAt
 	keyCount     uint64
+	freeBytesMax uint64 // the most free disk space at any of its chunks
 }
 
 // stateChosen reports whether the first chunk has arrived.
@@ -425,19 +426,20 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 		return false
 	}
 	free, reserved := r.store.Usage().FreeBytes, r.reserveBytes+r.reserveBytes/4
+	r.freeBytesMax = max(r.freeBytesMax, free)
 	var needed uint64
 	switch changes := r.progress.Bytes + uint64(chunkBytes(c)); {
 	case c.SinceGroup == 0 && !r.stateChosen():
 		needed = reserved + c.TotalBytes
 	case !r.stateChosen(): // the TotalBytes of changes can be far too high, so we try them unless they have failed before
-		needed = min(r.neededForChanges, reserved+(1+mergeFactor)*c.TotalBytes)
+		needed = r.neededForChanges
 	case c.SinceGroup == 0 || !r.hasStaged || free >= reserved+mergeFactor*changes:
-	case free+r.progress.Bytes >= reserved+r.store.StateBytes(): // asking for a copy makes the source give up our base
+	case r.freeBytesMax >= reserved+r.store.StateBytes(): // asking for a copy makes the source give up our base
 		r.abortTransfer(now, "the disk has no room to merge the changes, so the replica tries a full copy")
 		r.needsFullState = true
 		return true
-	default:
-		needed = reserved + min((1+mergeFactor)*changes, r.store.StateBytes())
+	default: // the rest may have any size, so the next attempt waits for about twice the room
+		needed = min(r.freeBytesMax+(1+mergeFactor)*changes, reserved+r.store.StateBytes())
 		r.neededForChanges = needed
 	}
 	if free >= needed {
@@ -447,9 +449,12 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 	if r.epoch.role == Joining { // it may save nothing (rule S8), so its store collects no garbage
 		advice = "make room, or stop this replica and empty its directory if that holds aborted copies"
 	}
-	r.abortTransfer(now, fmt.Sprintf("a state transfer needs %d MiB of disk space, but %d are free: %s",
+	r.abortTransfer(now, fmt.Sprintf("a state transfer needs at least %d MiB of disk space, but %d are free: %s",
 		needed>>20, free>>20, advice))
 	r.neededFreeBytes, r.nextTransferAt = needed, now+noSpaceRetryDelay
+	if c.SinceGroup > 0 {
+		r.failedSource = 0 // another source may have no base
+	}
 	return true
 }
 
