@@ -50,11 +50,14 @@ func (s *Store) shouldFlatten() bool {
 // flattenBytesMax returns the space above the reserve that a run may need. A quarter of the reserve stays free for the
 // keep-alives of leases (rule U10).
 func (s *Store) flattenBytesMax() uint64 {
-	bytes := uint64(s.tableBytes()) + s.opts.FreeReserveBytes/4
+	// The index of a table repeats one key of each block. The output has no more of them than the input, or than there are
+	// live keys.
+	var indexBytes uint64
 	for _, table := range s.db.Tables() {
-		bytes += uint64(table.IndexSz) // it repeats one key of each block, which can be nearly all keys
+		indexBytes += uint64(table.IndexSz)
 	}
-	return bytes
+	indexBytes = min(indexBytes, s.deletionBytes+s.stagedState.total.deletionBytes)
+	return uint64(s.tableBytes()) + indexBytes + s.opts.FreeReserveBytes/4
 }
 
 // reserveForTransfers returns the space that staging and merging must leave free. It includes the output of a run, or

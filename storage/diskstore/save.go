@@ -95,6 +95,7 @@ func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary,
 	if batch.Merge {
 		bytes += int(s.stagedState.total.bytes) * 2 / spaceFactor // staged keys are written twice, since they skip the log
 		if s.flattener.isRunning() {
+			s.flattener.noteWritten(bytes) // the run must end if it keeps the merge out
 			reserve = s.reserveForTransfers()
 		}
 	}

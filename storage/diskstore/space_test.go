@@ -238,3 +238,11 @@ func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
 		require.True(t, flattensWith(120), "violation of progress: keys of %d bytes fit", keyBytes)
 	}
 }
+
+func TestDeletedKeysNeedNoRoomForFlattening(t *testing.T) {
+	s := testStore(t, 0)
+	for _, key := range saveRandom(t, s, 2000, 4000, 0)[20:] {
+		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}})
+	}
+	require.Less(t, s.flattenBytesMax(), uint64(3*20*4000), "violation of progress: a run waits for room in vain")
+}
