@@ -119,6 +119,18 @@ func (s *Server) publishStatus() {
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
 	status.DiskFreeMin = max(s.node.FreeBytesMin(usage), n.Transfer.NeededFreeBytes)
+	s.addWarnings(status, &n, usage)
+	if before := s.status.Swap(status); before != nil {
+		s.logWarnings(before.Warnings, status.Warnings)
+		s.logTransfer(&before.Transfer, &status.Transfer)
+	} else {
+		s.logWarnings(nil, status.Warnings)
+	}
+	s.warnAboutLag(s.now(), n.LargestLag)
+}
+
+// addWarnings adds the warnings to a status, and the fields that they are about.
+func (s *Server) addWarnings(status *Status, n *replica.Status, usage storage.Usage) {
 	switch full := s.diskWarning(usage, n.DiskFullReason != ""); {
 	case full != "":
 		status.DiskFull = cmp.Or(n.DiskFullReason, full)
@@ -132,7 +144,7 @@ func (s *Server) publishStatus() {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
 	switch status.Isolated = s.node.Isolated(); {
-	case n.Transfer.NeededFreeBytes > 0:
+	case status.DiskFree < n.Transfer.NeededFreeBytes:
 		status.Warnings = append(status.Warnings, transferSpaceWarning)
 	case status.Isolated && !status.IsCatchingUp():
 		status.Warnings = append(status.Warnings, isolatedWarning)
@@ -142,13 +154,6 @@ func (s *Server) publishStatus() {
 	}
 	status.CertificateExpiry = s.credential.Expiry()
 	status.Warnings = append(status.Warnings, s.credential.Warnings(time.Now())...)
-	if before := s.status.Swap(status); before != nil {
-		s.logWarnings(before.Warnings, status.Warnings)
-		s.logTransfer(&before.Transfer, &status.Transfer)
-	} else {
-		s.logWarnings(nil, status.Warnings)
-	}
-	s.warnAboutLag(s.now(), n.LargestLag)
 }
 
 const clockWarning = "the clocks of the voters differ by more than two seconds, so keys with a TTL may live longer " +
