@@ -15,8 +15,14 @@ import (
 // range or the mode Everything.
 type accessGroup []epaxos.Access
 
-// ungroupedAccessesMax is the size up to which it is faster not to sort a footprint.
+// ungroupedAccessesMax is the size up to which it is faster not to sort a footprint, unless it has several ranges.
 const ungroupedAccessesMax = 4
+
+func hasSeveralRanges(footprint epaxos.Footprint) bool {
+	isRange := func(a epaxos.Access) bool { return a.Range }
+	first := slices.IndexFunc(footprint, isRange)
+	return first >= 0 && slices.ContainsFunc(footprint[first+1:], isRange)
+}
 
 // groupAccesses returns groups that interfere with the same commands as a footprint.
 func groupAccesses(footprint epaxos.Footprint) []accessGroup {

@@ -75,9 +75,10 @@ func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 }
 
 // groups returns the accesses of a footprint in groups. Unless sorting them pays, each access is a group of its own.
+// Ranges must always be grouped, because each of them can visit all chunks of the index.
 func (x *Index) groups(footprint epaxos.Footprint) iter.Seq[accessGroup] {
 	return func(yield func(accessGroup) bool) {
-		if len(footprint) > ungroupedAccessesMax && x.hasRanges() {
+		if hasSeveralRanges(footprint) || len(footprint) > ungroupedAccessesMax && x.hasRanges() {
 			slices.Values(groupAccesses(footprint))(yield)
 			return
 		}

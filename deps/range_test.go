@@ -216,3 +216,35 @@ func BenchmarkKeyAfterRanges(b *testing.B) {
 		index.Raise(key, epaxos.Dependencies{0})
 	}
 }
+
+// Each range can visit all chunks of keys. With 384 of them, one read kept all replicas busy for seconds.
+func TestOverlappingRangesAreRaisedAsOne(t *testing.T) {
+	for _, count := range []int{2, 384} {
+		groups := slices.Collect(New(3).groups(overlappingReads(count)))
+		if len(groups) != 1 || len(groups[0]) != 1 {
+			t.Errorf("violation of boundedness: %d ranges become %d groups", count, len(groups))
+		}
+	}
+}
+
+func overlappingReads(count int) (footprint epaxos.Footprint) {
+	for i := range count {
+		footprint = append(footprint, epaxos.Access{Mode: epaxos.Read, Range: true, Key: fmt.Sprintf("a/%03d", i), End: "a0"})
+	}
+	return footprint
+}
+
+func BenchmarkRaiseOverlappingRanges(b *testing.B) {
+	x := New(3)
+	for i := range 900_000 {
+		x.Insert(0, epaxos.Slot(1+i/4000), epaxos.Footprint{{Mode: epaxos.Read, Key: fmt.Sprintf("a/k%06d", i)}})
+	}
+	for _, count := range []int{1, 4, 384} {
+		b.Run(fmt.Sprint(count), func(b *testing.B) {
+			footprint := overlappingReads(count)
+			for b.Loop() {
+				x.Raise(footprint, make(epaxos.Dependencies, 3))
+			}
+		})
+	}
+}

@@ -2,6 +2,7 @@ package deps
 
 import (
 	"slices"
+	"sort"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -94,14 +95,13 @@ func (s *sortedEntries) noteInstance(e *entry, column int, slot epaxos.Slot, mod
 // raise raises into to the highest instances of the entries in a range, which must be single keys. It only visits the
 // entries of a chunk if the range begins or ends within the chunk.
 func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
-	for _, c := range s.chunks[s.firstChunk(access):] {
-		switch first, last := c.entries[0], c.entries[len(c.entries)-1]; {
-		case endsBefore(access, first.key):
-			return
-		case !c.mayHaveAbove(access.Mode, into):
-		case first.overlaps(access) && last.overlaps(access):
+	chunks := s.chunks[s.firstChunk(access):]
+	chunks = chunks[:sort.Search(len(chunks), func(i int) bool { return endsBefore(access, chunks[i].entries[0].key) })]
+	for i, c := range chunks {
+		switch isInner := i > 0 && i < len(chunks)-1; {
+		case isInner || c.entries[0].overlaps(access) && c.entries[len(c.entries)-1].overlaps(access):
 			c.raise(access.Mode, into)
-		default:
+		case c.mayHaveAbove(access.Mode, into):
 			for _, e := range c.entries {
 				if e.overlaps(access) {
 					e.raise(access.Mode, into)
@@ -190,12 +190,22 @@ func modeIndex(mode epaxos.Mode) int {
 	return int(mode)
 }
 
+// conflictingSlots returns the highest slots by column of one row of highestSlots, or nil if it commutes with mode.
+func (c *chunk) conflictingSlots(row int, mode epaxos.Mode) []epaxos.Slot {
+	if epaxos.Mode(row).CommutesWith(mode) {
+		return nil
+	}
+	columns := len(c.highestSlots) / modesMax
+	return c.highestSlots[row*columns:][:columns]
+}
+
 // mayHaveAbove reports whether there may be an instance above floor that does not commute with mode.
 func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
-	columns := len(c.highestSlots) / modesMax
-	for i, highest := range c.highestSlots {
-		if highest > slotAt(floor, i%columns) && !epaxos.Mode(i/columns).CommutesWith(mode) {
-			return true
+	for row := range modesMax {
+		for column, highest := range c.conflictingSlots(row, mode) {
+			if highest > slotAt(floor, column) {
+				return true
+			}
 		}
 	}
 	return false
@@ -203,10 +213,9 @@ func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
 
 // raise raises into to the highest instances of the chunk that do not commute with mode.
 func (c *chunk) raise(mode epaxos.Mode, into epaxos.Dependencies) {
-	columns := len(c.highestSlots) / modesMax
-	for i, highest := range c.highestSlots {
-		if !epaxos.Mode(i / columns).CommutesWith(mode) {
-			into[i%columns] = max(into[i%columns], highest)
+	for row := range modesMax {
+		for column, highest := range c.conflictingSlots(row, mode) {
+			into[column] = max(into[column], highest)
 		}
 	}
 }
