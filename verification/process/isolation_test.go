@@ -101,6 +101,9 @@ var attackNeeds = map[string]struct {
 	"copies":                {seconds: 50},
 	"decode-shares":         {seconds: 28},
 	"down-all-shares":       {seconds: 45},
+	"down-plain-disjoint":   {memoryMiB: 1024},
+	"down-plain-overlaps":   {memoryMiB: 1024},
+	"down-written-overlaps": {memoryMiB: 1024},
 	"down-range-walk":       {seconds: 22},
 	"down-slow-scans":       {seconds: 45},
 	"forward-overflow":      {seconds: 20},
@@ -233,6 +236,10 @@ func measureAttack(t *testing.T, name string) {
 			running.Go(func() { peekSteadily(ctx, conn) })
 		}
 		all := maps.Clone(probes)
+		if strings.Contains(name, withPlainVictim) {
+			delete(all, "range")
+			delete(all, "delete range")
+		}
 		if *victimStepsFlag {
 			require.NoError(t, dial().do(command(put("v-long/"+r.Addr, 100<<10))))
 			maps.Copy(all, probesWithSteps)
@@ -343,6 +350,10 @@ func exportNamespaces(t *testing.T, c *cluster.Cluster) {
 
 // asReader begins the name of an attack whose user may read the keys of the victim.
 const asReader = "reader-"
+
+// withPlainVictim is part of the name of an attack whose victim uses no ranges, except in its watches. The usual probes
+// keep a range in the conflict index, which changes how it is searched.
+const withPlainVictim = "plain-"
 
 // withKeyLimit begins the name of an attack on replicas whose limits.request_keys is lowKeyLimit.
 const (
