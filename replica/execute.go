@@ -125,6 +125,11 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if n.workLeft = b.exhausted(); n.workLeft {
 			break
 		}
+		if pausedAt := n.graph.Search(); pausedAt != nil {
+			n.chargeUsers(pausedAt, b.lap())
+			n.workLeft = true
+			break
+		}
 		v := n.order.Peek()
 		if v == nil {
 			n.backlogSince = 0

@@ -36,6 +36,7 @@ type Graph struct {
 
 	searchQueue       share.Queue[searchEntry] // committed vertices from which a search has yet to start
 	enqueuedCount     uint64
+	searchesPaused    bool      // whether the last call of Search has ended for its work
 	blockers          []*vertex // undecided vertices that others wait for; may also contain committed ones
 	pendingCount      int
 	gaps              gapTable
@@ -48,6 +49,7 @@ type Graph struct {
 
 	searchID    uint64        // number of the current search; it invalidates what earlier ones stored in vertices
 	path        []searchFrame // the depth-first path of the current search
+	searchWork  searchWork    // the cost of the current search
 	stack       []*vertex     // visited vertices whose component is not complete yet
 	chainBuffer []*vertex     // the waiting vertices that isBlocked has followed; reused between calls
 	now         time.Duration
@@ -67,6 +69,11 @@ type vertex struct {
 	wide              bool // whether it accesses a range or everything
 	awaitsUnknownSlot bool // whether it waits for an unknown slot of some column
 	isBlocker         bool // whether it is in Graph.blockers
+	hasEntry          bool // if true, it is in Graph.searchQueue, whatever its state is
+
+	// independentUpTo has the slots up to which nextWideDependency finds no dependency. It may be nil. It stays true,
+	// because all these instances are known or announced, and their footprints can only shrink.
+	independentUpTo epaxos.Dependencies
 
 	waitsFor          *vertex   // the vertex that this one waits for, if state is waiting and awaitsUnknownSlot is false
 	root              waitRoot  // the last known end of the chain of waiting vertices
@@ -189,6 +196,7 @@ func accountOf(cmd *epaxos.Command) string {
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
 	g.enqueuedCount++
+	v.hasEntry = true
 	e := searchEntry{vertex: v, user: accountOf(v.command), number: g.enqueuedCount}
 	g.searchQueue.Push(e.user, e)
 }
@@ -209,15 +217,33 @@ func (g *Graph) isOldest(e searchEntry) bool {
 	return true
 }
 
+// Search finds the next result of Peek, and returns nil. If that takes about the work of a turn, it pauses instead, and
+// returns the command whose search was the last one. The caller should then call Yield, and Search again in its next
+// turn. Without it, Peek can take time in proportion to the square of the backlog.
+func (g *Graph) Search() (pausedAt *epaxos.Command) {
+	g.searchesPaused = false
+	for work := uint64(0); len(g.sequences) == 0; {
+		e, ok := g.searchQueue.Pop(func(e searchEntry) bool { return g.mayOvertake(e) || g.isOldest(e) })
+		if !ok {
+			break
+		}
+		searched, _ := g.orderFrom(e)
+		if work += searched; work >= g.turnWork {
+			g.searchesPaused = true
+			return e.vertex.command
+		}
+	}
+	return nil
+}
+
 // Peek returns the next command to execute, or nil if no command can be executed now. It never returns a no-op. The
 // result stays the same until Pop or Yield is called.
 func (g *Graph) Peek() *Vertex {
-	for len(g.sequences) == 0 {
-		e, ok := g.searchQueue.Pop(func(e searchEntry) bool { return g.mayOvertake(e) || g.isOldest(e) })
-		if !ok {
-			return nil
-		}
-		g.orderFrom(e)
+	for paused := true; paused; {
+		paused = g.Search() != nil
+	}
+	if len(g.sequences) == 0 {
+		return nil
 	}
 	g.sequences[0].hadTurn = true
 	return &g.sequences[0].vertices[0]

@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -19,6 +20,13 @@ var seeds = longtest.SeedFlags()
 type decisionSet struct {
 	membership epaxos.Membership
 	instances  []decision
+	turnWork   uint64
+}
+
+func (h *decisionSet) newGraph() *Graph {
+	g := New(h.membership)
+	g.turnWork = cmp.Or(h.turnWork, g.turnWork)
+	return g
 }
 
 type decision struct {
@@ -48,8 +56,9 @@ type workload struct {
 	keyCount   int
 	withRanges bool
 	withNoops  bool
-	slotsMax   int // maximum number of instances for each replica
-	cycleOneIn int // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
+	slotsMax   int    // maximum number of instances for each replica
+	cycleOneIn int    // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
+	turnWork   uint64 // if set, searches are interrupted after this much work
 }
 
 // randomSource generates random choices. It is either rapid, which is able to minimize a failure, or a plain generator
@@ -82,7 +91,7 @@ func permutation(from randomSource, n int) []int {
 }
 
 func (w workload) drawDecisions(from randomSource) *decisionSet {
-	h := &decisionSet{membership: threeVoters()}
+	h := &decisionSet{membership: threeVoters(), turnWork: w.turnWork}
 	for replica := 1; replica <= 3; replica++ {
 		for slot := range from.pick("slots", w.slotsMax/2, w.slotsMax) {
 			h.instances = append(h.instances, decision{
@@ -260,7 +269,7 @@ type orderChecker struct {
 func newOrderChecker(h *decisionSet) *orderChecker {
 	n := len(h.instances)
 	r := &orderChecker{
-		decisionSet: h, graph: New(h.membership), indexOf: make(map[epaxos.InstanceID]int),
+		decisionSet: h, graph: h.newGraph(), indexOf: make(map[epaxos.InstanceID]int),
 		known: make([]bool, n), committed: make([]bool, n), marked: make([]bool, n),
 		announced: map[int]epaxos.Footprint{},
 	}
@@ -387,6 +396,8 @@ func TestOrderDoesNotDependOnArrival(t *testing.T) {
 		{keyCount: 3, slotsMax: 6, withNoops: true},
 		{keyCount: 4, slotsMax: 6, withNoops: true, withRanges: true},
 		{keyCount: 2, slotsMax: 12, withNoops: true},
+		{keyCount: 12, slotsMax: 10, withNoops: true, withRanges: true, turnWork: 1},
+		{keyCount: 12, slotsMax: 10, withRanges: true, cycleOneIn: 4, turnWork: 3},
 	}
 	for _, w := range workloads {
 		t.Run(fmt.Sprintf("%+v", w), func(t *testing.T) {
@@ -404,6 +415,7 @@ func TestOrderOfLargeComponents(t *testing.T) {
 			if seed%3 > 0 {
 				w.cycleOneIn = 20 * int(seed%3)
 			}
+			w.turnWork = seed % 5
 			checkArrivalOrders(t, from, w)
 		})
 	}
@@ -432,6 +444,7 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 			r.commit(i)
 		}
 		if lazy && n%3 != 0 {
+			r.graph.Search() // it may pause, so that further instances arrive before it continues
 			continue
 		}
 		r.execute(t)
@@ -457,11 +470,13 @@ func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bo
 				r.order = append(r.order, r.indexOf[v.ID])
 			}
 		case n < 9:
-			r.graph.Peek()
+			if r.graph.Search() == nil {
+				r.graph.Peek()
+			}
 			r.graph.Yield()
 		default:
 			rest := r.graph.RestOfComponents()
-			r.graph = New(h.membership)
+			r.graph = h.newGraph()
 			for _, i := range r.order {
 				r.graph.Restore(h.instances[i].id)
 			}

@@ -13,13 +13,15 @@ type searchFrame struct {
 	listIndex int         // current list of that key
 	column    int         // after the keys, the current column of wide vertices
 	slot      epaxos.Slot // current slot in that column
+	mayCycle  bool        // whether a vertex up to this slot is on the stack, and may be a dependency
 }
 
 // search orders root and all vertices that it depends on, component by component. If something is missing, all visited
 // vertices that depend on it have to wait. This is Tarjan's algorithm without recursion, because the chains may be too
-// long for the stack of a goroutine.
+// long for the stack of a goroutine. A long search is interrupted, and what it has not ordered returns to the queue.
 func (g *Graph) search(root *vertex) {
 	g.searchID++
+	g.searchWork = searchWork{}
 	if g.depsOrdered(root) {
 		g.stack = append(g.stack, root)
 		g.orderComponent(0)
@@ -30,6 +32,9 @@ func (g *Graph) search(root *vertex) {
 	for !stopped && len(g.path) > 0 {
 		next := g.nextDependency(&g.path[len(g.path)-1])
 		switch {
+		case g.mustInterrupt():
+			g.requeueStack()
+			stopped = true
 		case next == nil:
 			g.finishVisit()
 		case g.isBlocked(next):
@@ -41,6 +46,30 @@ func (g *Graph) search(root *vertex) {
 	}
 	clear(g.path)
 	g.path = g.path[:0]
+}
+
+// searchWork is the cost of comparing wide vertices in one search, in the units of TurnWork. It can grow with the square
+// of the backlog.
+type searchWork struct {
+	saved    uint64 // what has advanced a vertex.independentUpTo, so that no later search repeats it
+	repeated uint64 // the rest
+}
+
+// mustInterrupt reports whether the current search has to end. Each attempt saves at least as much work as it repeats,
+// so the last one comes after at most twice the work of a single search.
+func (g *Graph) mustInterrupt() bool {
+	return g.searchWork.saved >= max(g.turnWork, g.searchWork.repeated)
+}
+
+// requeueStack undoes the visits of the vertices on the stack.
+func (g *Graph) requeueStack() {
+	for _, v := range slices.Backward(g.stack) {
+		if v.state = queued; !v.hasEntry {
+			g.enqueue(v)
+		}
+	}
+	clear(g.stack)
+	g.stack = g.stack[:0]
 }
 
 // depsOrdered reports whether all possible dependencies of v have already been ordered. This is the fast path.
@@ -124,47 +153,78 @@ func (g *Graph) nextDependency(f *searchFrame) *vertex {
 }
 
 // nextWideDependency is nextDependency for the dependencies that cannot be found by key: the wide vertices, or all
-// vertices if f.vertex is wide itself.
+// vertices if f.vertex is wide itself. It also returns nil if the search must be interrupted.
 func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 	v := f.vertex
-	for ; f.column < len(g.columns); f.column, f.slot = f.column+1, 0 {
-		for {
-			w := g.nextWideCandidate(f)
-			if w == nil {
-				break
-			}
-			f.slot = w.id.Slot
+	for ; f.column < len(g.columns); f.column, f.slot, f.mayCycle = f.column+1, 0, false {
+		f.slot = max(f.slot, slotAt(v.independentUpTo, f.column))
+		for limit := slotAt(v.deps, f.column); f.slot < limit; {
+			w, work := g.nextWideCandidate(f)
+			switch {
+			case w == nil:
+				f.slot = limit
 			// In a large component, most edges cannot lower the link, and comparing footprints is expensive.
-			if w.state == visiting && w.index >= v.lowLink || !v.footprint.Interferes(&w.footprint) {
-				continue
+			case w.state == visiting && w.index >= v.lowLink:
+				f.slot, f.mayCycle = w.id.Slot, f.mayCycle || w != v
+			case !v.footprint.Interferes(&w.footprint):
+				f.slot, work = w.id.Slot, work+comparisonWork(v, w)
+			case w.state == visiting:
+				f.slot, f.mayCycle, work = w.id.Slot, true, work+comparisonWork(v, w)
+				v.lowLink = w.index
+			default: // finishVisit updates v.lowLink, and the next call finds w again unless it is ordered
+				g.noteProgress(f, w.id.Slot-1, work)
+				g.searchWork.repeated += comparisonWork(v, w)
+				return w
 			}
-			if w.state != visiting {
-				return w // finishVisit updates v.lowLink
+			if g.noteProgress(f, f.slot, work); g.mustInterrupt() {
+				return nil
 			}
-			v.lowLink = w.index
 		}
 	}
 	return nil
 }
 
+// noteProgress advances a frame to a slot, which has taken some work.
+func (g *Graph) noteProgress(f *searchFrame, slot epaxos.Slot, work uint64) {
+	v := f.vertex
+	if f.slot = slot; f.mayCycle || work == 0 {
+		g.searchWork.repeated += work
+		return
+	}
+	if v.independentUpTo == nil {
+		v.independentUpTo = make(epaxos.Dependencies, len(g.columns))
+	}
+	v.independentUpTo[f.column] = slot
+	g.searchWork.saved += work
+}
+
+// comparisonWork estimates the time for comparing two footprints. Each access of the smaller one takes a search.
+func comparisonWork(v, w *vertex) uint64 {
+	const stepsPerSearchMax, stepsPerWork = 16, 16
+	a, b := len(v.command.Footprint), len(w.command.Footprint)
+	return uint64(1 + min(a, b)*min(max(a, b), stepsPerSearchMax)/stepsPerWork)
+}
+
 // nextWideCandidate returns the next vertex after f.slot that may interfere, or nil if there are no more dependencies.
-func (g *Graph) nextWideCandidate(f *searchFrame) *vertex {
+// It also returns the number of slots that it has skipped one by one.
+func (g *Graph) nextWideCandidate(f *searchFrame) (_ *vertex, skipped uint64) {
 	c := &g.columns[f.column]
 	limit := slotAt(f.vertex.deps, f.column)
 	if !f.vertex.wide {
 		if pos := c.wideVertices.indexAbove(f.slot); pos < len(c.wideVertices.vertices) {
 			if w := c.wideVertices.vertices[pos]; w.id.Slot <= limit {
-				return w
+				return w, 0
 			}
 		}
-		return nil
+		return nil, 0
 	}
 	for slot := max(f.slot, c.orderedUpTo) + 1; slot <= limit; slot++ {
 		if w := c.vertexAt(slot); w.state < ordered {
-			return w
+			return w, skipped
 		}
+		skipped++
 	}
-	return nil
+	return nil, skipped
 }
 
 // finishVisit removes the last vertex from the path. If no earlier vertex can be reached from it, it forms a component

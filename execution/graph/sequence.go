@@ -37,22 +37,36 @@ const (
 )
 
 // Yield lets the commands of other users overtake those that are already ordered, unless they interfere. The caller
-// should call it whenever it pauses although Peek has more commands. Otherwise, a large component or a slow command
-// delays all others.
+// should call it whenever it pauses although Peek or Search has more to do. Otherwise, a large component, a slow command
+// or a long search delays all others.
 func (g *Graph) Yield() {
+	if len(g.sequences) > 0 || g.searchesPaused {
+		g.orderEarly()
+	}
 	if len(g.sequences) == 0 {
 		return
-	}
-	for comparisons := 0; comparisons < comparisonsPerYield; comparisons++ {
-		e, ok := g.searchQueue.Pop(g.mayOrderEarly)
-		if !ok {
-			break
-		}
-		comparisons += g.orderFrom(e)
 	}
 	if first := g.sequences[0]; first.hadTurn {
 		first.hadTurn = false
 		g.sequences = append(slices.Delete(g.sequences, 0, 1), first)
+	}
+}
+
+// orderEarly searches from the queue for a limited time. An account with long searches leaves the rest to the others.
+func (g *Graph) orderEarly() {
+	const slowAccountsMax = 3 // a user has two
+	var slowAccounts []string
+	mayOrder := func(e searchEntry) bool { return !slices.Contains(slowAccounts, e.user) && g.mayOrderEarly(e) }
+	work := uint64(0)
+	for comparisons := 0; comparisons < comparisonsPerYield && len(slowAccounts) < slowAccountsMax; comparisons++ {
+		e, ok := g.searchQueue.Pop(mayOrder)
+		if !ok {
+			break
+		}
+		searched, compared := g.orderFrom(e)
+		if work, comparisons = work+searched, comparisons+compared; work >= g.turnWork {
+			slowAccounts, work = append(slowAccounts, e.user), 0
+		}
 	}
 }
 
@@ -115,14 +129,14 @@ func (g *Graph) mayOrderEarly(e searchEntry) bool {
 	return g.mayOvertake(e) || total < g.gaps.capacity && g.isOldest(e)
 }
 
-// orderFrom searches from a vertex of the search queue, and adds what it can order to a sequence. It returns the number
-// of accesses that it has compared.
-func (g *Graph) orderFrom(e searchEntry) (comparisons int) {
-	if e.vertex.state != queued {
-		return 0
+// orderFrom searches from an entry that has left the search queue, and adds what it can order to a sequence. It returns
+// the work for the search, and the number of accesses that it has compared between sequences.
+func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
+	if e.vertex.hasEntry = false; e.vertex.state != queued {
+		return 0, 0
 	}
 	g.search(e.vertex)
-	return g.appendOrdered(e.user)
+	return g.searchWork.saved + g.searchWork.repeated, g.appendOrdered(e.user)
 }
 
 // appendOrdered moves newlyOrdered to the end of the user's sequence. The new commands must follow all that they
