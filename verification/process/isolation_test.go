@@ -116,6 +116,7 @@ var attackNeeds = map[string]struct {
 	"lease-history":         {seconds: 240},
 	"long-lease-ends":       {seconds: 32},
 	"nested-polls":          {seconds: 20},
+	"one-voter-searches":    {seconds: 25, memoryMiB: 1024},
 	"outage-sweep":          {seconds: 16, memoryMiB: 1024},
 	"rejoin-versions":       {seconds: 75},
 	"pack-pins":             {seconds: 20},
@@ -209,6 +210,11 @@ func measureAttack(t *testing.T, name string) {
 	}
 	if strings.HasPrefix(name, withOutage) {
 		replicas, meanwhile = withoutThird, func() { restartAfterOutage(t, c.Replicas[2], length) }
+	}
+	if strings.HasPrefix(name, withBacklog) {
+		require.NoError(t, replicas[2].Kill())
+		killedAt := time.Now()
+		replicas, meanwhile = withoutThird, func() { restartAndTime(t, c.Replicas[2], &victim, time.Since(killedAt)) }
 	}
 	if strings.HasPrefix(name, withRestart) {
 		replicas, meanwhile = withoutThird, func() { restartAndList(t, c.Replicas[2], &victim) }
