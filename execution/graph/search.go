@@ -48,15 +48,15 @@ func (g *Graph) search(root *vertex) {
 	g.path = g.path[:0]
 }
 
-// searchWork is the cost of comparing wide vertices in one search, in the units of TurnWork. It can grow with the square
-// of the backlog.
+// searchWork is the cost of comparing wide vertices in one search, in the units of TurnWork. It can grow with the
+// square of the backlog.
 type searchWork struct {
 	saved    uint64 // what has advanced a vertex.independentUpTo, so that no later search repeats it
 	repeated uint64 // the rest
 }
 
-// mustInterrupt reports whether the current search has to end. Each attempt saves at least as much work as it repeats,
-// so the last one comes after at most twice the work of a single search.
+// mustInterrupt reports whether the current search has to end. Each attempt saves at least as many comparisons as it
+// repeats, so all attempts together make at most twice as many as a single one.
 func (g *Graph) mustInterrupt() bool {
 	return g.searchWork.saved >= max(g.turnWork, g.searchWork.repeated)
 }
@@ -165,7 +165,7 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 				f.slot = limit
 			// In a large component, most edges cannot lower the link, and comparing footprints is expensive.
 			case w.state == visiting && w.index >= v.lowLink:
-				f.slot, f.mayCycle = w.id.Slot, f.mayCycle || w != v
+				f.slot, f.mayCycle, work = w.id.Slot, f.mayCycle || w != v, work+1
 			case !v.footprint.Interferes(&w.footprint):
 				f.slot, work = w.id.Slot, work+comparisonWork(v, w)
 			case w.state == visiting:

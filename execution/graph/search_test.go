@@ -66,3 +66,17 @@ func TestLongSearchOnlyDelaysItsUser(t *testing.T) {
 		})
 	}
 }
+
+func TestInterruptedSearchKeepsItsPlace(t *testing.T) {
+	const concurrent = 2000
+	g := New(threeVoters())
+	commit := func(id epaxos.InstanceID, f epaxos.Footprint, deps ...epaxos.Slot) {
+		g.Commit(id, &epaxos.Command{Requests: []epaxos.Request{{User: "a"}}, Footprint: f}, deps)
+	}
+	commit(id(1, 1), append(distinctKeys(0, 15), rangeOf(0)), 0, concurrent, 0)
+	for n := 1; n <= concurrent; n++ {
+		commit(id(2, n), distinctKeys(n, 16), 0, 0, 0)
+	}
+	require.NotNil(t, g.Search())
+	require.Equal(t, id(1, 1), g.Pop().ID, "violation of boundedness: later commands of its user overtake it")
+}

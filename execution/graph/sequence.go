@@ -37,8 +37,8 @@ const (
 )
 
 // Yield lets the commands of other users overtake those that are already ordered, unless they interfere. The caller
-// should call it whenever it pauses although Peek or Search has more to do. Otherwise, a large component, a slow command
-// or a long search delays all others.
+// should call it whenever it pauses although Peek or Search has more to do. Otherwise, a large component, a slow
+// command or a long search delays all others.
 func (g *Graph) Yield() {
 	if len(g.sequences) > 0 || g.searchesPaused {
 		g.orderEarly()
@@ -132,10 +132,16 @@ func (g *Graph) mayOrderEarly(e searchEntry) bool {
 // orderFrom searches from an entry that has left the search queue, and adds what it can order to a sequence. It returns
 // the work for the search, and the number of accesses that it has compared between sequences.
 func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
-	if e.vertex.hasEntry = false; e.vertex.state != queued {
+	v := e.vertex
+	if v.hasEntry = v.state == queued; !v.hasEntry {
 		return 0, 0
 	}
-	g.search(e.vertex)
+	g.search(v)
+	// An interrupted search keeps its place. Otherwise, the later ones would overtake it beyond the limit for gaps, and
+	// would all have to skip the slots that are ordered above it.
+	if v.hasEntry = v.state == queued; v.hasEntry {
+		g.searchQueue.PushFront(e.user, e)
+	}
 	return g.searchWork.saved + g.searchWork.repeated, g.appendOrdered(e.user)
 }
 

@@ -35,6 +35,14 @@ func (q *Queue[T]) Push(user string, item T) {
 	}
 }
 
+// PushFront is like Push, but the item becomes the oldest one of its user. It takes time in proportion to their number.
+func (q *Queue[T]) PushFront(user string, item T) {
+	q.Push(user, item)
+	items := q.byUser[user].items
+	copy(items[1:], items)
+	items[0] = item
+}
+
 // Pop removes the oldest item of the next user. It skips the users whose oldest item is not ready. ok is false if no
 // user has such an item.
 func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
