@@ -36,7 +36,7 @@ func groupAccesses(footprint epaxos.Footprint) []accessGroup {
 	var groups []accessGroup
 	for _, access := range sorted {
 		switch last := len(groups) - 1; {
-		case isEmptyRange(&access):
+		case access.IsEmpty():
 		case last < 0 || groups[last][0].Space != access.Space || groups[last][0].Mode != access.Mode:
 			groups = append(groups, accessGroup{access})
 		default:
@@ -49,7 +49,7 @@ func groupAccesses(footprint epaxos.Footprint) []accessGroup {
 // add adds an access that does not begin before the last one. If they overlap, they become one.
 func (g accessGroup) add(access epaxos.Access) accessGroup {
 	switch last := &g[len(g)-1]; {
-	case endsBefore(last, access.Key):
+	case last.EndsBefore(access.Key):
 		return append(g, access)
 	case access.Range && (!last.Range || compareEnds(last.End, access.End) < 0):
 		last.Range, last.End = true, access.End
@@ -59,7 +59,7 @@ func (g accessGroup) add(access epaxos.Access) accessGroup {
 
 // from returns the group without the accesses that end before a key.
 func (g accessGroup) from(key string) accessGroup {
-	return g[sort.Search(len(g), func(i int) bool { return !endsBefore(&g[i], key) }):]
+	return g[sort.Search(len(g), func(i int) bool { return !g[i].EndsBefore(key) }):]
 }
 
 // overlaps reports whether the group and an entry have a key in common.

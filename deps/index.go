@@ -42,7 +42,7 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 			continue
 		}
 		x.space(access.Space).insert(column, slot, access)
-		if access.Range && !isEmptyRange(access) {
+		if access.Range && !access.IsEmpty() {
 			ranges = append(ranges, *access)
 		}
 	}

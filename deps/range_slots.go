@@ -75,7 +75,7 @@ func (m *rangeSlots) visit(access *epaxos.Access, f func(c *intervalChunk, part 
 	first, from := m.find(access.Key)
 	last, to := first, from
 	if access.Range {
-		last, to = m.findLast(func(start string) bool { return endsBefore(access, start) })
+		last, to = m.findLast(func(start string) bool { return access.EndsBefore(start) })
 	}
 	for _, c := range m.chunks[first:last] {
 		f(c, c.intervals[from:])

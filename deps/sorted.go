@@ -96,7 +96,7 @@ func (s *sortedEntries) noteInstance(e *entry, column int, slot epaxos.Slot, mod
 // entries of a chunk if the range begins or ends within the chunk.
 func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
 	chunks := s.chunks[s.firstChunk(access):]
-	chunks = chunks[:sort.Search(len(chunks), func(i int) bool { return endsBefore(access, chunks[i].entries[0].key) })]
+	chunks = chunks[:sort.Search(len(chunks), func(i int) bool { return access.EndsBefore(chunks[i].entries[0].key) })]
 	for i, c := range chunks {
 		switch isInner := i > 0 && i < len(chunks)-1; {
 		case isInner || c.entries[0].overlaps(access) && c.entries[len(c.entries)-1].overlaps(access):

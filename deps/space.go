@@ -58,7 +58,7 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		} else if s.keysWeight >= unsortedWeightMax {
 			s.sortEntries()
 		}
-	case !isEmptyRange(access):
+	case !access.IsEmpty():
 		s.sortEntries()
 		e := s.ranges[keyRange{access.Key, access.End}]
 		if e == nil {
@@ -82,7 +82,7 @@ func (s *spaceIndex) insertRangeSlots(column int, slot epaxos.Slot, group access
 }
 
 func (s *spaceIndex) raise(group accessGroup, into epaxos.Dependencies) {
-	if isEmptyRange(&group[0]) {
+	if group[0].IsEmpty() {
 		return
 	}
 	for i := range group {
@@ -112,7 +112,7 @@ func (s *spaceIndex) raiseToRanges(group accessGroup, into epaxos.Dependencies) 
 func (s *spaceIndex) above(
 	group accessGroup, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
 ) []epaxos.ColumnSlot {
-	if isEmptyRange(&group[0]) {
+	if group[0].IsEmpty() {
 		return found
 	}
 	for i := range group {
@@ -286,23 +286,11 @@ func (e *entry) overlaps(access *epaxos.Access) bool {
 	case e.end == nil && !access.Range:
 		return e.key == access.Key
 	case e.end == nil:
-		return access.Key <= e.key && !endsBefore(access, e.key)
+		return access.Key <= e.key && !access.EndsBefore(e.key)
 	default:
-		return !endsBefore(access, e.key) && e.endsAfter(access.Key)
+		return !access.EndsBefore(e.key) && e.endsAfter(access.Key)
 	}
 }
 
 // endsAfter reports whether a range ends after a key.
 func (e *entry) endsAfter(key string) bool { return *e.end == "" || key < *e.end }
-
-// endsBefore reports whether key is after the end of the access.
-func endsBefore(access *epaxos.Access, key string) bool {
-	if access.Range {
-		return access.End != "" && key >= access.End
-	}
-	return key > access.Key
-}
-
-func isEmptyRange(access *epaxos.Access) bool {
-	return access.Range && access.End != "" && access.End <= access.Key
-}

@@ -182,7 +182,7 @@ func (a *Access) overlaps(b *Access) bool {
 	case !b.Range:
 		return a.contains(b.Key)
 	default:
-		return (a.End == "" || b.Key < a.End) && (b.End == "" || a.Key < b.End) && !a.isEmpty() && !b.isEmpty()
+		return (a.End == "" || b.Key < a.End) && (b.End == "" || a.Key < b.End) && !a.IsEmpty() && !b.IsEmpty()
 	}
 }
 
@@ -193,4 +193,13 @@ func (a *Access) includes(b *Access) bool {
 	return a.contains(b.Key) && (!b.Range || a.End == "" || b.End != "" && b.End <= a.End)
 }
 
-func (a *Access) isEmpty() bool { return a.End != "" && a.End <= a.Key }
+// IsEmpty reports whether the access is a range without any key.
+func (a *Access) IsEmpty() bool { return a.Range && a.End != "" && a.End <= a.Key }
+
+// EndsBefore reports whether all keys of the access are below a key.
+func (a *Access) EndsBefore(key string) bool {
+	if a.Range {
+		return a.End != "" && a.End <= key
+	}
+	return a.Key < key
+}

@@ -80,10 +80,8 @@ func (x *FootprintIndex) overlaps(mode Mode, a *Access) bool {
 			return b.Space > a.Space
 		case b.Mode != mode:
 			return b.Mode > mode
-		case a.Range:
-			return a.End != "" && b.Key >= a.End
 		default:
-			return b.Key > a.Key
+			return a.EndsBefore(b.Key)
 		}
 	})
 	if after == 0 {
@@ -102,7 +100,7 @@ func (x *FootprintIndex) build() {
 		switch a := &x.footprint[i]; {
 		case a.Mode == Everything:
 			x.hasEverything = true
-		case !a.Range || !a.isEmpty():
+		case !a.IsEmpty():
 			all = append(all, a)
 		}
 	}
