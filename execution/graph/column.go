@@ -22,11 +22,12 @@ type column struct {
 	executedUpTo    epaxos.Slot
 	orderedUpTo     epaxos.Slot
 	knownUpTo       epaxos.Slot
-	highestKnown    epaxos.Slot // the highest known slot
-	highestExecuted epaxos.Slot // the highest executed slot, except those restored with a prefix
-	wideVertices    slotList    // unexecuted vertices that access ranges or everything
-	announcedBytes  int         // memory for the vertices that are only announced
-	gapWaiters      gapHeap     // vertices that wait for unknown slots of this column
+	highestKnown    epaxos.Slot         // the highest known slot
+	highestExecuted epaxos.Slot         // the highest executed slot, except those restored with a prefix
+	wideVertices    slotList            // unexecuted vertices that access ranges or everything
+	blocks          map[blockKey]*block // indexes of slots above orderedUpTo; nil if there are none
+	announcedBytes  int                 // memory for the vertices that are only announced
+	gapWaiters      gapHeap             // vertices that wait for unknown slots of this column
 }
 
 // vertexAt returns the vertex of a slot. It returns executedVertex if the instance was executed, and nil if it is
@@ -70,7 +71,9 @@ func (c *column) advancePrefixes() {
 		c.knownUpTo++
 	}
 	for c.orderedUpTo < c.knownUpTo && c.vertexAt(c.orderedUpTo+1).state >= ordered {
-		c.orderedUpTo++
+		if c.orderedUpTo++; c.blocks != nil {
+			c.deleteOrderedBlocks()
+		}
 	}
 	for c.executedUpTo < c.orderedUpTo && c.vertexAt(c.executedUpTo+1) == executedVertex {
 		c.executedUpTo++
@@ -88,7 +91,7 @@ func (c *column) markExecutedUpTo(slot epaxos.Slot) {
 	for number := c.executedUpTo / pageSlots; number < (slot+1)/pageSlots && len(c.pages) > 0; number++ {
 		delete(c.pages, number)
 	}
-	c.executedUpTo = slot
+	c.executedUpTo, c.blocks = slot, nil
 	c.orderedUpTo = max(c.orderedUpTo, slot)
 	c.knownUpTo = max(c.knownUpTo, slot)
 }

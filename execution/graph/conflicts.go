@@ -3,34 +3,30 @@ package graph
 import "github.com/epaxos/epaxos/epaxos"
 
 // ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have
-// been executed. The cost depends on the size of the footprint, and on the number of pending commands that are ordered
-// or access ranges or everything, but not on the number of other commands.
+// been executed. The cost depends on the size of the footprint, and on the number of pending commands that are ordered.
+// The first calls for a backlog may also take about the work of a turn to index it.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	// This cheap check comes first, because a read that is ahead of this replica repeats the call in every turn.
+	behind := false
 	for i := range g.columns {
 		if slotAt(upTo, i) > g.columns[i].knownUpTo {
 			return false // an unknown command may interfere
 		}
-	}
-	behind, index := false, footprint.Index()
-	for i := range g.columns {
-		c, limit := &g.columns[i], slotAt(upTo, i)
-		behind = behind || limit > c.executedUpTo
-		if !behind || g.wideCount == 0 {
-			continue
-		}
-		for _, v := range c.wideVertices.vertices[c.wideVertices.head:] {
-			if v.id.Slot <= limit && v.footprint.Interferes(&index) {
-				return false
-			}
-		}
+		behind = behind || slotAt(upTo, i) > g.columns[i].executedUpTo
 	}
 	if !behind {
 		return true
 	}
-	if isWide(footprint) {
-		return g.wideConflictsExecuted(&index, upTo)
+	q, index := query{footprint: footprint, wideOnly: !isWide(footprint), indexWorkMax: g.turnWork}, footprint.Index()
+	if q.wideOnly && g.hasKeyConflict(footprint, upTo) {
+		return false
 	}
+	return !g.hasWideConflict(&q, &index, upTo) && !g.hasOrderedConflict(&index, upTo)
+}
+
+// hasKeyConflict reports whether an unordered vertex up to a vector, that is not wide, interferes with a footprint of
+// single keys.
+func (g *Graph) hasKeyConflict(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range footprint {
 		k := g.keys.find(&footprint[i])
 		if k == nil {
@@ -42,36 +38,35 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 				continue
 			}
 			if t.vertices[t.head].id.Slot <= slotAt(upTo, t.column) {
-				return false
+				return true
 			}
 		}
 	}
-	return g.orderedConflictsExecuted(&index, upTo)
+	return false
 }
 
-// orderedConflictsExecuted is ConflictsExecuted for the ordered commands, which cannot be found by key any more.
-func (g *Graph) orderedConflictsExecuted(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
+// hasWideConflict is hasKeyConflict for the unordered vertices that cannot be found by key.
+func (g *Graph) hasWideConflict(q *query, footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
+	for i := range g.columns {
+		for slot, limit := epaxos.Slot(0), slotAt(upTo, i); slot < limit; {
+			var w *vertex
+			if w, slot = g.columns[i].nextCandidate(q, slot, limit); w != nil && w.footprint.Interferes(footprint) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// hasOrderedConflict is hasKeyConflict for the ordered commands.
+func (g *Graph) hasOrderedConflict(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
 	for _, s := range g.sequences {
 		for i := range s.vertices {
 			v := &s.vertices[i]
 			if column, _ := g.columnOf(v.ID); v.ID.Slot <= slotAt(upTo, column) && v.footprint.Interferes(footprint) {
-				return false
+				return true
 			}
 		}
 	}
-	return true
-}
-
-// wideConflictsExecuted is ConflictsExecuted for a footprint with a range or everything. It checks all pending commands
-// up to the vector, because those that interfere cannot be found by key.
-func (g *Graph) wideConflictsExecuted(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
-	for i := range g.columns {
-		c := &g.columns[i]
-		for slot := c.executedUpTo + 1; slot <= slotAt(upTo, i); slot++ {
-			if v := c.vertexAt(slot); v.state < done && v.footprint.Interferes(footprint) {
-				return false
-			}
-		}
-	}
-	return true
+	return false
 }

@@ -30,9 +30,10 @@
 // The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and mode,
 // and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's algorithm
 // without recursion. It traverses a list only once for all vertices of a component. If ten thousand commands on the
-// same key depend on each other, this takes ten thousand steps and not the square of that. Commands that access ranges
-// or everything are rare, so they are kept in a separate list and compared one by one. A search with many such
-// comparisons is interrupted, and the next one skips those that have found no dependency. See Search.
+// same key depend on each other, this takes ten thousand steps and not the square of that. A command that accesses
+// ranges or everything is wide. Its edges are found by going through the slots of each column, where an interval tree
+// for each block of slots lets us skip those without a conflict. If that takes long, the search is interrupted, and the
+// next one skips the slots in which it has found no dependency. See Search.
 //
 // If something is missing, all vertices on the stack of the search have to wait for it. This can be an undecided
 // instance, an unknown slot, or a committed vertex that is waiting itself. The search is repeated once it is known or

@@ -219,7 +219,7 @@ func (g *Graph) isOldest(e searchEntry) bool {
 
 // Search finds the next result of Peek, and returns nil. If that takes about the work of a turn, it pauses instead, and
 // returns the command whose search was the last one. The caller should then call Yield, and Search again in its next
-// turn. Without it, Peek can take time in proportion to the square of the backlog.
+// turn. Without it, Peek can take time in proportion to the backlog.
 func (g *Graph) Search() (pausedAt *epaxos.Command) {
 	g.searchesPaused = false
 	for work := uint64(0); len(g.sequences) == 0; {

@@ -264,3 +264,11 @@ func (l *slotList) lastUpTo(upTo epaxos.Slot) *vertex {
 	}
 	return nil
 }
+
+// firstAbove returns the lowest vertex above a slot, or nil if there is none.
+func (l *slotList) firstAbove(slot epaxos.Slot) *vertex {
+	if at := l.indexAbove(slot); at < len(l.vertices) {
+		return l.vertices[at]
+	}
+	return nil
+}

@@ -48,10 +48,9 @@ func (g *Graph) search(root *vertex) {
 	g.path = g.path[:0]
 }
 
-// searchWork is the cost of comparing wide vertices in one search, in the units of TurnWork. It can grow with the
-// square of the backlog.
+// searchWork is the cost of comparing wide vertices in one search, in the units of TurnWork.
 type searchWork struct {
-	saved    uint64 // what has advanced a vertex.independentUpTo, so that no later search repeats it
+	saved    uint64 // what has indexed a block or advanced a vertex.independentUpTo, so that no search repeats it
 	repeated uint64 // the rest
 }
 
@@ -159,24 +158,26 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 	for ; f.column < len(g.columns); f.column, f.slot, f.mayCycle = f.column+1, 0, false {
 		f.slot = max(f.slot, slotAt(v.independentUpTo, f.column))
 		for limit := slotAt(v.deps, f.column); f.slot < limit; {
-			w, work := g.nextWideCandidate(f)
+			q := query{footprint: v.command.Footprint, wideOnly: !v.wide, indexWorkMax: g.turnWork}
+			w, slot := g.columns[f.column].nextCandidate(&q, f.slot, limit)
+			work := q.work
+			g.searchWork.saved += q.indexWork
 			switch {
 			case w == nil:
-				f.slot = limit
 			// In a large component, most edges cannot lower the link, and comparing footprints is expensive.
 			case w.state == visiting && w.index >= v.lowLink:
-				f.slot, f.mayCycle, work = w.id.Slot, f.mayCycle || w != v, work+1
+				f.mayCycle, work = f.mayCycle || w != v, work+1
 			case !v.footprint.Interferes(&w.footprint):
-				f.slot, work = w.id.Slot, work+comparisonWork(v, w)
+				work += comparisonWork(v, w)
 			case w.state == visiting:
-				f.slot, f.mayCycle, work = w.id.Slot, true, work+comparisonWork(v, w)
+				f.mayCycle, work = true, work+comparisonWork(v, w)
 				v.lowLink = w.index
 			default: // finishVisit updates v.lowLink, and the next call finds w again unless it is ordered
-				g.noteProgress(f, w.id.Slot-1, work)
-				g.searchWork.repeated += comparisonWork(v, w)
+				f.slot = slot - 1
+				g.searchWork.repeated += work + comparisonWork(v, w)
 				return w
 			}
-			if g.noteProgress(f, f.slot, work); g.mustInterrupt() {
+			if g.noteProgress(f, slot, work); g.mustInterrupt() {
 				return nil
 			}
 		}
@@ -203,28 +204,6 @@ func comparisonWork(v, w *vertex) uint64 {
 	const stepsPerSearchMax, stepsPerWork = 16, 16
 	a, b := len(v.command.Footprint), len(w.command.Footprint)
 	return uint64(1 + min(a, b)*min(max(a, b), stepsPerSearchMax)/stepsPerWork)
-}
-
-// nextWideCandidate returns the next vertex after f.slot that may interfere, or nil if there are no more dependencies.
-// It also returns the number of slots that it has skipped one by one.
-func (g *Graph) nextWideCandidate(f *searchFrame) (_ *vertex, skipped uint64) {
-	c := &g.columns[f.column]
-	limit := slotAt(f.vertex.deps, f.column)
-	if !f.vertex.wide {
-		if pos := c.wideVertices.indexAbove(f.slot); pos < len(c.wideVertices.vertices) {
-			if w := c.wideVertices.vertices[pos]; w.id.Slot <= limit {
-				return w, 0
-			}
-		}
-		return nil, 0
-	}
-	for slot := max(f.slot, c.orderedUpTo) + 1; slot <= limit; slot++ {
-		if w := c.vertexAt(slot); w.state < ordered {
-			return w, skipped
-		}
-		skipped++
-	}
-	return nil, skipped
 }
 
 // finishVisit removes the last vertex from the path. If no earlier vertex can be reached from it, it forms a component

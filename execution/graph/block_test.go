@@ -1,0 +1,139 @@
+package graph
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// sparseFootprint returns accesses that rarely interfere if keyCount is large. Their bounds are often neighbours.
+func sparseFootprint(random *rand.Rand, keyCount int) (f epaxos.Footprint) {
+	keyOf := func(n int) string { return fmt.Sprintf("%06d", n/2) + "\x00"[:n%2] }
+	for range random.IntN(4) {
+		n := 1 + random.IntN(keyCount)
+		mode := epaxos.Read + epaxos.Mode(random.IntN(3))
+		a := epaxos.Access{Mode: mode, Space: epaxos.Space(random.IntN(2)), Key: keyOf(n)}
+		switch kind := random.IntN(keyCount); {
+		case kind == 0:
+			a.Mode, a.Range, a.End = epaxos.Everything, true, keyOf(n+random.IntN(2))
+		case kind == 1:
+			a.Range = true
+		case kind%3 == 0:
+			a.Range, a.End = true, keyOf(n-1+random.IntN(8))
+		}
+		f = append(f, a)
+	}
+	return f
+}
+
+// checkQuery compares the candidates for a footprint with a linear search.
+func checkQuery(t *testing.T, c *column, f epaxos.Footprint, after, limit epaxos.Slot) {
+	var got, want []epaxos.Slot
+	q := query{footprint: f, wideOnly: !isWide(f), indexWorkMax: math.MaxUint64}
+	for slot := after + 1; slot <= limit; slot++ {
+		if w := c.vertexAt(slot); w.state < ordered && (w.wide || !q.wideOnly) && w.command.Footprint.Interferes(f) {
+			want = append(want, slot)
+		}
+	}
+	for slot := after; slot < limit; {
+		var w *vertex
+		if w, slot = c.nextCandidate(&q, slot, limit); w != nil && w.command.Footprint.Interferes(f) {
+			got = append(got, slot)
+		}
+	}
+	require.Equal(t, want, got, "violation of order: the conflicts of %v", f)
+}
+
+func TestBlocksAgreeWithALinearSearch(t *testing.T) {
+	for seed, size := range []struct{ slots, keys, graphs int }{{40, 30, 400}, {600, 1000, 20}, {9000, 20_000, 1}} {
+		random := rand.New(rand.NewPCG(uint64(seed), 0))
+		for range size.graphs {
+			g := New(threeVoters())
+			commands := make([]*epaxos.Command, size.slots)
+			for i := range commands {
+				commands[i] = &epaxos.Command{Footprint: sparseFootprint(random, size.keys)}
+				if f := commands[i].Footprint; random.IntN(size.slots) < 3 {
+					g.Announce(id(1, i+1), f.Widen(epaxos.Footprint{{Range: true}}[:random.IntN(2)]))
+				} else {
+					g.Learn(id(1, i+1), commands[i])
+				}
+			}
+			for _, i := range random.Perm(size.slots) {
+				switch g.Learn(id(1, 1+i*7%size.slots), commands[i*7%size.slots]); random.IntN(3) {
+				case 0:
+					g.Commit(id(1, i+1), nil, nil)
+				default:
+					g.Commit(id(1, i+1), commands[i], nil)
+				}
+				if g.Peek(); random.IntN(2) == 0 {
+					drain(g)
+				}
+				if random.IntN(size.slots) < 1000 {
+					after, limit := random.IntN(2)*random.IntN(size.slots), size.slots-random.IntN(2)*random.IntN(size.slots)
+					checkQuery(t, &g.columns[0], sparseFootprint(random, size.keys), epaxos.Slot(after), epaxos.Slot(limit))
+				}
+			}
+			drain(g)
+			require.Nil(t, g.columns[0].blocks, "violation of boundedness: ordered blocks stay")
+		}
+	}
+}
+
+// backlogShapes are backlogs in which no command interferes with most of the others that it must be compared with.
+var backlogShapes = []struct {
+	name           string
+	waiting, later func(n int) epaxos.Footprint
+}{
+	{"ranges after keys", func(n int) epaxos.Footprint { return distinctKeys(2*n, 16) }, func(n int) epaxos.Footprint {
+		return append(distinctKeys(2*n+1, 14), rangeOf(0))
+	}},
+	{"keys after ranges", func(n int) epaxos.Footprint { return append(distinctKeys(2*n, 15), rangeOf(n)) },
+		func(n int) epaxos.Footprint { return distinctKeys(2*n+1, 16) }},
+	{"ranges between ranges", func(n int) epaxos.Footprint { return epaxos.Footprint{rangeOf(2 * n)} },
+		func(n int) epaxos.Footprint { return epaxos.Footprint{rangeOf(2*n + 1), rangeOf(2*n + 3)} }},
+}
+
+// searchBacklog orders count later commands, and returns the work for it. Each follows a command that waits for an
+// unknown instance.
+func searchBacklog(t require.TestingT, count int, waiting, later func(n int) epaxos.Footprint) (work uint64) {
+	g := New(threeVoters())
+	for n := count; n > 0; n-- {
+		g.Commit(id(1, 2*n), &epaxos.Command{Footprint: later(n)}, epaxos.Dependencies{epaxos.Slot(2*n - 1), 0, 0})
+		g.Commit(id(1, 2*n-1), &epaxos.Command{Footprint: waiting(n)}, epaxos.Dependencies{0, 1, 0})
+	}
+	all := func(searchEntry) bool { return true }
+	for e, ok := g.searchQueue.Pop(all); ok; e, ok = g.searchQueue.Pop(all) {
+		searched, _ := g.orderFrom(e)
+		work += searched
+	}
+	require.Equal(t, count, drain(g))
+	return work
+}
+
+// At a voter that was behind, the searches took the square of the backlog.
+func TestSearchesSkipIndependentCommands(t *testing.T) {
+	for _, shape := range backlogShapes {
+		t.Run(shape.name, func(t *testing.T) {
+			const count = 1500 // comparing all pairs takes at least count/2 for each access
+			work := searchBacklog(t, count, shape.waiting, shape.later)
+			require.Less(t, int(work)/count/len(shape.later(0)), 50, "violation of boundedness: too much work for each access")
+		})
+	}
+}
+
+func BenchmarkBacklogWithRanges(b *testing.B) {
+	for _, shape := range backlogShapes {
+		for _, count := range []int{3000, 30_000} {
+			b.Run(fmt.Sprint(shape.name, "/", count), func(b *testing.B) {
+				for b.Loop() {
+					searchBacklog(b, count, shape.waiting, shape.later)
+				}
+			})
+		}
+	}
+}
