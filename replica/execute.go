@@ -125,8 +125,8 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if n.workLeft = b.exhausted(); n.workLeft {
 			break
 		}
-		if pausedAt := n.graph.Search(); pausedAt != nil {
-			n.chargeUsers(pausedAt, b.lap())
+		if interruptedAt := n.graph.Search(); interruptedAt != nil {
+			n.chargeUsers(interruptedAt, b.lap())
 			n.workLeft = true
 			break
 		}

@@ -36,7 +36,7 @@ type Graph struct {
 
 	searchQueue       share.Queue[searchEntry] // committed vertices from which a search has yet to start
 	enqueuedCount     uint64
-	searchesPaused    bool      // whether the last call of Search has ended for its work
+	interrupted       bool      // whether the last call of Search has ended for its work
 	blockers          []*vertex // undecided vertices that others wait for; may also contain committed ones
 	pendingCount      int
 	gaps              gapTable
@@ -49,7 +49,7 @@ type Graph struct {
 
 	searchID    uint64        // number of the current search; it invalidates what earlier ones stored in vertices
 	path        []searchFrame // the depth-first path of the current search
-	searchWork  searchWork    // the cost of the current search
+	searchCost  searchCost    // the cost of the current search
 	stack       []*vertex     // visited vertices whose component is not complete yet
 	chainBuffer []*vertex     // the waiting vertices that isBlocked has followed; reused between calls
 	now         time.Duration
@@ -217,11 +217,11 @@ func (g *Graph) isOldest(e searchEntry) bool {
 	return true
 }
 
-// Search finds the next result of Peek, and returns nil. If that takes about the work of a turn, it pauses instead, and
+// Search finds the next result of Peek, and returns nil. If that takes about the work of a turn, it is interrupted, and
 // returns the command whose search was the last one. The caller should then call Yield, and Search again in its next
 // turn. Without it, Peek can take time in proportion to the backlog.
-func (g *Graph) Search() (pausedAt *epaxos.Command) {
-	g.searchesPaused = false
+func (g *Graph) Search() (interruptedAt *epaxos.Command) {
+	g.interrupted = false
 	for work := uint64(0); len(g.sequences) == 0; {
 		e, ok := g.searchQueue.Pop(func(e searchEntry) bool { return g.mayOvertake(e) || g.isOldest(e) })
 		if !ok {
@@ -229,7 +229,7 @@ func (g *Graph) Search() (pausedAt *epaxos.Command) {
 		}
 		searched, _ := g.orderFrom(e)
 		if work += searched; work >= g.turnWork {
-			g.searchesPaused = true
+			g.interrupted = true
 			return e.vertex.command
 		}
 	}
@@ -239,8 +239,8 @@ func (g *Graph) Search() (pausedAt *epaxos.Command) {
 // Peek returns the next command to execute, or nil if no command can be executed now. It never returns a no-op. The
 // result stays the same until Pop or Yield is called.
 func (g *Graph) Peek() *Vertex {
-	for paused := true; paused; {
-		paused = g.Search() != nil
+	for interrupted := true; interrupted; {
+		interrupted = g.Search() != nil
 	}
 	if len(g.sequences) == 0 {
 		return nil

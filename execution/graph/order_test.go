@@ -444,7 +444,7 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 			r.commit(i)
 		}
 		if lazy && n%3 != 0 {
-			r.graph.Search() // it may pause, so that further instances arrive before it continues
+			r.graph.Search() // it may be interrupted, so that further instances arrive before it continues
 			continue
 		}
 		r.execute(t)

@@ -21,7 +21,7 @@ type searchFrame struct {
 // long for the stack of a goroutine. A long search is interrupted, and what it has not ordered returns to the queue.
 func (g *Graph) search(root *vertex) {
 	g.searchID++
-	g.searchWork = searchWork{}
+	g.searchCost = searchCost{}
 	if g.depsOrdered(root) {
 		g.stack = append(g.stack, root)
 		g.orderComponent(0)
@@ -48,8 +48,8 @@ func (g *Graph) search(root *vertex) {
 	g.path = g.path[:0]
 }
 
-// searchWork is the cost of comparing wide vertices in one search, in the units of TurnWork.
-type searchWork struct {
+// searchCost is the cost of comparing wide vertices in one search, in the units of TurnWork.
+type searchCost struct {
 	saved    uint64 // what has indexed a block or advanced a vertex.independentUpTo, so that no search repeats it
 	repeated uint64 // the rest
 }
@@ -57,7 +57,7 @@ type searchWork struct {
 // mustInterrupt reports whether the current search has to end. Each attempt saves at least as many comparisons as it
 // repeats, so all attempts together make at most twice as many as a single one.
 func (g *Graph) mustInterrupt() bool {
-	return g.searchWork.saved >= max(g.turnWork, g.searchWork.repeated)
+	return g.searchCost.saved >= max(g.turnWork, g.searchCost.repeated)
 }
 
 // requeueStack undoes the visits of the vertices on the stack.
@@ -161,7 +161,7 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 			q := query{footprint: v.command.Footprint, wideOnly: !v.wide, indexWorkMax: g.turnWork}
 			w, slot := g.columns[f.column].nextCandidate(&q, f.slot, limit)
 			work := q.work
-			g.searchWork.saved += q.indexWork
+			g.searchCost.saved += q.indexWork
 			switch {
 			case w == nil:
 			// In a large component, most edges cannot lower the link, and comparing footprints is expensive.
@@ -174,7 +174,7 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 				v.lowLink = w.index
 			default: // finishVisit updates v.lowLink, and the next call finds w again unless it is ordered
 				f.slot = slot - 1
-				g.searchWork.repeated += work + comparisonWork(v, w)
+				g.searchCost.repeated += work + comparisonWork(v, w)
 				return w
 			}
 			if g.noteProgress(f, slot, work); g.mustInterrupt() {
@@ -189,14 +189,14 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 func (g *Graph) noteProgress(f *searchFrame, slot epaxos.Slot, work uint64) {
 	v := f.vertex
 	if f.slot = slot; f.mayCycle || work == 0 {
-		g.searchWork.repeated += work
+		g.searchCost.repeated += work
 		return
 	}
 	if v.independentUpTo == nil {
 		v.independentUpTo = make(epaxos.Dependencies, len(g.columns))
 	}
 	v.independentUpTo[f.column] = slot
-	g.searchWork.saved += work
+	g.searchCost.saved += work
 }
 
 // comparisonWork estimates the time for comparing two footprints. Each access of the smaller one takes a search.

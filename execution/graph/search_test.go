@@ -47,7 +47,7 @@ func TestLongSearchOnlyDelaysItsUser(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := newBacklog(count, ranges)
 			require.NotNil(t, g.Search(), "violation of boundedness: the search is not interrupted")
-			require.Less(t, g.searchWork.saved, uint64(2*TurnWork), "violation of boundedness: the search is too long")
+			require.Less(t, g.searchCost.saved, uint64(2*TurnWork), "violation of boundedness: the search is too long")
 
 			other := &epaxos.Command{Requests: []epaxos.Request{{User: "b"}}, Footprint: distinctKeys(0, 1)}
 			g.Commit(id(3, 1), other, make(epaxos.Dependencies, 3))

@@ -40,7 +40,7 @@ const (
 // should call it whenever it pauses although Peek or Search has more to do. Otherwise, a large component, a slow
 // command or a long search delays all others.
 func (g *Graph) Yield() {
-	if len(g.sequences) > 0 || g.searchesPaused {
+	if len(g.sequences) > 0 || g.interrupted {
 		g.orderEarly()
 	}
 	if len(g.sequences) == 0 {
@@ -142,7 +142,7 @@ func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
 	if v.hasEntry = v.state == queued; v.hasEntry {
 		g.searchQueue.PushFront(e.user, e)
 	}
-	return g.searchWork.saved + g.searchWork.repeated, g.appendOrdered(e.user)
+	return g.searchCost.saved + g.searchCost.repeated, g.appendOrdered(e.user)
 }
 
 // appendOrdered moves newlyOrdered to the end of the user's sequence. The new commands must follow all that they
