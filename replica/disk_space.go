@@ -117,6 +117,9 @@ func (n *Node) checkStorage(u *wire.User, level diskLevel, payload []byte, f epa
 		return fmt.Errorf("the leases of user %q list too many keys (inspecting a lease drops its deleted ones): %w",
 			u.Name, ErrQuotaExceeded)
 	}
+	if n.hasTooManyTombstones(u) && !f.IsControl() && !f.ReadsOnly() && n.mayGrow(u, payload) {
+		return ErrTooManyTombstones
+	}
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
 	if !above && level == spaceAmple || f.IsControl() || f.ReadsOnly() {
 		return nil

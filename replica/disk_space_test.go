@@ -71,6 +71,32 @@ func TestQuotaLimitsTheListsOfLeases(t *testing.T) {
 	require.NoError(t, c.executeAs("shop", putWithLease(key, leases[3])))
 }
 
+// The keys that a user deletes leave its quota, but their tombstones stay until they are collected.
+func TestQuotaLimitsTombstones(t *testing.T) {
+	const tombstonesMax, keyBytes = 8, 4000
+	c := newTestCluster(t, 1)
+	c.configs[0].TombstonesMax = tombstonesMax
+	c.start(0)
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 10 * keyBytes})
+	c.runFor(time.Second)
+	require.NoError(t, c.executeAs("shop", wire.Op{Kind: wire.OpPut, Key: shopDelete.Key}))
+	c.nodes[0].SuspendUser("eve") // this postpones the raise of the floor
+	putAndDelete := func(n int) wire.Op {
+		key := fmt.Appendf(nil, "shop/%0*d", keyBytes, n)
+		return wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: key}, {Kind: wire.OpDelete, Key: key}}}
+	}
+	var err error
+	for n := 0; err == nil; n++ {
+		require.Less(t, n, 3*tombstonesMax, "violation of boundedness: the tombstones keep growing")
+		err = c.executeAs("shop", putAndDelete(n))
+	}
+	require.ErrorIs(t, err, replica.ErrTooManyTombstones)
+	require.NoError(t, c.executeAs("shop", shopDelete))
+	c.nodes[0].SuspendUser("")
+	c.runFor(10 * time.Second)
+	require.NoError(t, c.executeAs("shop", putAndDelete(0)), "violation of progress: they are not collected")
+}
+
 // smallDisk is a store whose free space the test sets.
 type smallDisk struct {
 	storage.Store

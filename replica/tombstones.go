@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"errors"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -17,6 +18,17 @@ import (
 // TombstonesMax is the number of tombstones at which a collection begins.
 const TombstonesMax = 1 << 16
 
+// These are weights of tombstones (state.TombstoneWeight), as multiples of Config.TombstonesMax.
+const (
+	// collectWeightFactor begins a collection, however few the tombstones are. It stands for 256 MiB of keys.
+	collectWeightFactor = 64
+	// userWeightFactor is what a user with a quota may have (rule U9). It must be enough to begin a collection.
+	userWeightFactor = 2 * collectWeightFactor
+)
+
+// ErrTooManyTombstones means that a request could add data, and that its user must first wait for the collection.
+var ErrTooManyTombstones = errors.New("the user deletes keys faster than their space is freed; try again later")
+
 const (
 	collectKeysPerStep  = 1 << 10 // keys examined in one step
 	collectBytesPerStep = 256 << 10
@@ -26,6 +38,7 @@ const (
 	// meanwhile (state.TombstoneWeight).
 	collectStepInterval = 400 * time.Millisecond
 	earlyWeightFactor   = 4
+	stepsPerTickMax     = 8                     // a busy replica has few ticks
 	urgentStepInterval  = 50 * time.Millisecond // replaces collectStepInterval while disks are nearly full
 )
 
@@ -76,21 +89,33 @@ func (n *Node) collectTombstones() error {
 		}
 		c.proposals, c.earlyWeight, c.weightAtStart = c.proposals[:0], 0, n.state.TombstoneWeightWritten()
 	}
-	return n.collectStepIfDue()
+	for range stepsPerTickMax {
+		if stepped, err := n.collectStepIfDue(); !stepped || err != nil || c.cursor == "" {
+			return err
+		}
+	}
+	return nil
 }
 
 // needsSpaceOfTombstones reports whether tombstones of this weight must be collected, however few they are. With ample
-// space, only their number counts, because each raise of the floor makes all users wait.
+// space, this takes many more, because each raise of the floor makes all users wait.
 func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
-	return weight >= uint64(n.config.TombstonesMax) && n.quorumDiskLevel() != spaceAmple
+	least := uint64(n.config.TombstonesMax)
+	return weight >= collectWeightFactor*least || weight >= least && n.quorumDiskLevel() != spaceAmple
+}
+
+// hasTooManyTombstones reports whether a user with a quota must wait for the collection before it adds data. Its quota
+// does not stop it, and the collection has a limited pace and may be postponed.
+func (n *Node) hasTooManyTombstones(u *wire.User) bool {
+	return u.Quota > 0 && n.state.TombstoneUsage(u.Name) >= userWeightFactor*uint64(n.config.TombstonesMax)
 }
 
 // collectStepIfDue takes the next step of a round if its time has come, or if the clients have deleted enough for it.
-func (n *Node) collectStepIfDue() error {
+func (n *Node) collectStepIfDue() (stepped bool, err error) {
 	c := &n.tombstoneCollector
 	isEarly := n.now < c.nextStepAt
 	if isEarly && c.earlyWeight+collectKeysPerStep > (n.state.TombstoneWeightWritten()-c.weightAtStart)*earlyWeightFactor {
-		return nil
+		return false, nil
 	}
 	weight, err := n.collectStep()
 	switch {
@@ -101,7 +126,7 @@ func (n *Node) collectStepIfDue() error {
 	default:
 		c.nextStepAt = n.now + collectStepInterval
 	}
-	return err
+	return true, err
 }
 
 // collectStep examines the next tombstones, and returns their weight.

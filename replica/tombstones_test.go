@@ -334,3 +334,28 @@ func TestRaiseOfTheFloorIsPostponedDuringASuspension(t *testing.T) {
 	c.runFor(20 * time.Second)
 	require.Zero(t, c.countTombstones(0))
 }
+
+// A round must end although the keys of a queue always lie ahead of it, and each tick executes many deletes.
+func TestCollectionKeepsUpWithAQueue(t *testing.T) {
+	const tombstonesMax, keysPerTick, keysPerTxn, keyBytes = 256, 128, 4, 4000 // a step takes 63 keys
+	c := newTestCluster(t, 1)
+	c.configs[0].TombstonesMax = tombstonesMax
+	c.start(0)
+	c.runFor(3 * time.Second)
+	next := 0
+	for range 12 {
+		for range keysPerTick / keysPerTxn {
+			txn := wire.Op{Kind: wire.OpTxn}
+			for range keysPerTxn {
+				next++
+				key := fmt.Appendf(nil, "%08d%0*d", next, keyBytes, 0)
+				txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: key}, wire.Op{Kind: wire.OpDelete, Key: key})
+			}
+			c.submit(0, txn, false)
+		}
+		c.runFor(50 * time.Millisecond)
+	}
+	floor, err := c.nodes[0].State().TombstoneFloor()
+	require.NoError(t, err)
+	require.NotNil(t, floor, "violation of boundedness: the round does not end")
+}

@@ -124,6 +124,7 @@ var errorCodes = []struct {
 	{sessions.ErrTooMany, wire.CodeOverloaded, true},
 	{ttl.ErrTooMany, wire.CodeOverloaded, true},
 	{sessions.ErrTooManyLeases, wire.CodeOverloaded, true},
+	{replica.ErrTooManyTombstones, wire.CodeOverloaded, true},
 	{replica.ErrTooManyPolls, wire.CodeOverloaded, true},
 	{snapshots.ErrTooMany, wire.CodeOverloaded, true},
 	{errEvicted, wire.CodeOverloaded, true},

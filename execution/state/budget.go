@@ -218,7 +218,7 @@ func (s *State) rollBack() {
 		l.window.session = l.session
 	}
 	for _, c := range u.usageChanges {
-		c.counter.bytes -= c.bytes
+		c.counter.size -= c.size
 	}
 	clear(s.dirty[u.dirtyCountBefore:])
 	clear(s.changes[u.changeCountBefore:])

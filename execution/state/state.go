@@ -308,8 +308,8 @@ func (s *State) load(space epaxos.Space, key string) (*cacheEntry, error) {
 
 func (s *State) write(space epaxos.Space, key string, value []byte, found bool) {
 	s.countWork(value)
-	if space == epaxos.SpaceState {
-		s.countWrite(key, value, found)
+	if space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
+		s.countWrite(space, key, value, found)
 	}
 	if space == epaxos.SpaceSession {
 		s.updateWindow(key, value, found)

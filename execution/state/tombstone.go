@@ -67,20 +67,20 @@ func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
 	if err != nil {
 		return err
 	}
-	s.write(epaxos.SpaceState, key, nil, false)
-	s.keysDeleted++
-	if bytes.Compare(tombstone, floor) > 0 {
+	if bytes.Compare(tombstone, floor) > 0 { // first, so that sizeBeforeWrite still sees the value
 		s.write(epaxos.SpaceTombstones, key, tombstone, true)
 		s.noTombstones = false
 		s.tombstonesWritten++
 		s.tombstoneWeight += TombstoneWeight(key)
 	}
+	s.write(epaxos.SpaceState, key, nil, false)
+	s.keysDeleted++
 	return nil
 }
 
 // removeTombstone deletes the tombstone of a key. A key with a value must not have one.
 func (s *State) removeTombstone(key string) error {
-	if c := s.entries[string(s.storageKey(epaxos.SpaceState, key))]; c != nil && c.found {
+	if s.isKnownToHaveValue(key) {
 		return nil
 	}
 	_, hasTombstone, err := s.tombstone(key)
@@ -88,6 +88,12 @@ func (s *State) removeTombstone(key string) error {
 		s.write(epaxos.SpaceTombstones, key, nil, false)
 	}
 	return err
+}
+
+// isKnownToHaveValue reports whether the cache shows that a key of the state machine has a value.
+func (s *State) isKnownToHaveValue(key string) bool {
+	c := s.entries[string(s.storageKey(epaxos.SpaceState, key))]
+	return c != nil && c.found
 }
 
 // KeysDeleted returns how many keys this State has deleted, including deletes that it has undone.

@@ -16,16 +16,22 @@ const KeyOverhead = 32
 // and no result depends on it.
 type usage struct {
 	upToDate      bool // whether the counters match the current users and their prefixes
-	byPrefix      map[string]*prefixUsage
+	byPrefix      map[spacePrefix]*prefixUsage
 	byUser        map[string][]*prefixUsage
 	prefixLengths []int          // lengths of the prefixes, ascending
 	incomplete    []*prefixUsage // counters that do not cover their whole prefix yet
 }
 
-// prefixUsage counts the bytes under one prefix. Until it is complete, it only covers the keys before nextKey.
+// spacePrefix is a prefix in SpaceState or SpaceTombstones.
+type spacePrefix struct {
+	space  epaxos.Space
+	prefix string
+}
+
+// prefixUsage counts the keys under one prefix. Until it is complete, it only covers those before nextKey.
 type prefixUsage struct {
-	prefix   string
-	bytes    int64
+	spacePrefix
+	size     int64 // the sum of storedSize
 	nextKey  string
 	complete bool
 }
@@ -33,26 +39,40 @@ type prefixUsage struct {
 // usageChange is what a write has added to a counter.
 type usageChange struct {
 	counter *prefixUsage
-	bytes   int64
+	size    int64
 }
 
-func storedBytes(key string, length int, found bool) int64 {
-	if !found {
+// storedSize returns the bytes of a key and its value, or the weight of a tombstone.
+func storedSize(space epaxos.Space, key string, valueSize int, found bool) int64 {
+	switch {
+	case !found:
 		return 0
+	case space == epaxos.SpaceTombstones:
+		return int64(TombstoneWeight(key))
+	default:
+		return int64(KeyOverhead + len(key) + valueSize)
 	}
-	return int64(KeyOverhead + len(key) + length)
 }
 
 // Usage returns the bytes of all keys and values that a user with a quota may write. It is too low until MeasureUsage
 // has returned true.
-func (s *State) Usage(user string) (bytes uint64) {
-	if !s.usage.upToDate { // the user may have lost a prefix
+func (s *State) Usage(user string) (bytes uint64) { return s.usage.total(user, epaxos.SpaceState) }
+
+// TombstoneUsage is Usage for the tombstones of these keys. It returns the sum of their TombstoneWeight.
+func (s *State) TombstoneUsage(user string) (weight uint64) {
+	return s.usage.total(user, epaxos.SpaceTombstones)
+}
+
+func (u *usage) total(user string, space epaxos.Space) (size uint64) {
+	if !u.upToDate { // the user may have lost a prefix
 		return 0
 	}
-	for _, p := range s.usage.byUser[user] {
-		bytes += uint64(max(p.bytes, 0))
+	for _, p := range u.byUser[user] {
+		if p.space == space {
+			size += uint64(max(p.size, 0))
+		}
 	}
-	return bytes
+	return size
 }
 
 // MeasureUsage reads keys that Usage does not cover yet, for about the given units of Work. It reports whether there
@@ -78,9 +98,9 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
 	p.complete = true
 	skipsLeft := skipsPerAttempt
-	rest, err := s.scanHeadsPart(epaxos.SpaceState, p.nextKey, wire.PrefixEnd(p.prefix), &skipsLeft,
+	rest, err := s.scanHeadsPart(p.space, p.nextKey, wire.PrefixEnd(p.prefix), &skipsLeft,
 		func(e scanEntry) bool {
-			p.bytes += storedBytes(e.key, e.valueSize, true)
+			p.size += storedSize(p.space, e.key, e.valueSize, true)
 			if s.work >= workLimit {
 				p.nextKey, p.complete = e.key+"\x00", false
 			}
@@ -93,55 +113,75 @@ func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
 }
 
 // newUsage returns the counters for these users. A prefix that has a counter in old keeps it.
-func newUsage(users []wire.User, old map[string]*prefixUsage) usage {
-	u := usage{upToDate: true, byPrefix: map[string]*prefixUsage{}, byUser: map[string][]*prefixUsage{}}
-	for i := range users {
-		if users[i].Quota == 0 {
-			continue
-		}
-		var own []*prefixUsage
-		for _, prefix := range slices.Sorted(slices.Values(users[i].Write)) {
-			if len(own) > 0 && strings.HasPrefix(prefix, own[len(own)-1].prefix) {
-				continue // its keys must not count twice
+func newUsage(users []wire.User, old map[spacePrefix]*prefixUsage) usage {
+	u := usage{upToDate: true, byPrefix: map[spacePrefix]*prefixUsage{}, byUser: map[string][]*prefixUsage{}}
+	for _, space := range []epaxos.Space{epaxos.SpaceState, epaxos.SpaceTombstones} {
+		for i := range users {
+			if users[i].Quota > 0 {
+				u.addUser(&users[i], space, old)
 			}
-			if u.byPrefix[prefix] == nil {
-				p := old[prefix]
-				if p == nil {
-					p = &prefixUsage{prefix: prefix, nextKey: prefix}
-				}
-				if !p.complete {
-					u.incomplete = append(u.incomplete, p)
-				}
-				u.byPrefix[prefix], u.prefixLengths = p, append(u.prefixLengths, len(prefix))
-			}
-			own = append(own, u.byPrefix[prefix])
 		}
-		u.byUser[users[i].Name] = own
 	}
 	slices.Sort(u.prefixLengths)
 	u.prefixLengths = slices.Compact(u.prefixLengths)
 	return u
 }
 
-// countWrite updates the usage before a key of the state machine is written.
-func (s *State) countWrite(key string, value []byte, found bool) {
+// addUser adds the counters of a user in one space.
+func (u *usage) addUser(user *wire.User, space epaxos.Space, old map[spacePrefix]*prefixUsage) {
+	var own []*prefixUsage
+	for _, prefix := range slices.Sorted(slices.Values(user.Write)) {
+		if len(own) > 0 && strings.HasPrefix(prefix, own[len(own)-1].prefix) {
+			continue // its keys must not count twice
+		}
+		id := spacePrefix{space, prefix}
+		if u.byPrefix[id] == nil {
+			p := old[id]
+			if p == nil {
+				p = &prefixUsage{spacePrefix: id, nextKey: prefix}
+			}
+			if !p.complete {
+				u.incomplete = append(u.incomplete, p)
+			}
+			u.byPrefix[id], u.prefixLengths = p, append(u.prefixLengths, len(prefix))
+		}
+		own = append(own, u.byPrefix[id])
+	}
+	u.byUser[user.Name] = append(u.byUser[user.Name], own...)
+}
+
+// countWrite updates the usage before a key of the state machine or a tombstone is written.
+func (s *State) countWrite(space epaxos.Space, key string, value []byte, found bool) {
 	for _, n := range s.usage.prefixLengths {
 		if n > len(key) {
 			return
 		}
-		p := s.usage.byPrefix[key[:n]]
+		p := s.usage.byPrefix[spacePrefix{space, key[:n]}]
 		if p == nil || !p.complete && key >= p.nextKey {
 			continue
 		}
-		old, err := s.load(epaxos.SpaceState, key)
+		old, err := s.sizeBeforeWrite(space, key, found)
 		if err != nil {
 			s.usage = usage{} // Put and Delete cannot return an error, so drop the counters; MeasureUsage rebuilds them
 			return
 		}
-		growth := storedBytes(key, len(value), found) - storedBytes(key, old.valueSize, old.found)
-		p.bytes += growth
+		growth := storedSize(space, key, len(value), found) - old
+		p.size += growth
 		if s.undo.active {
 			s.undo.usageChanges = append(s.undo.usageChanges, usageChange{p, growth})
 		}
 	}
+}
+
+// sizeBeforeWrite returns the storedSize of a key that is about to be set or deleted.
+func (s *State) sizeBeforeWrite(space epaxos.Space, key string, isSet bool) (int64, error) {
+	if space == epaxos.SpaceTombstones && (!isSet || s.isKnownToHaveValue(key)) {
+		// This needs no read: we only delete tombstones that exist, and a key with a value has none.
+		return storedSize(space, key, 0, !isSet), nil
+	}
+	old, err := s.load(space, key)
+	if err != nil {
+		return 0, err
+	}
+	return storedSize(space, key, old.valueSize, old.found), nil
 }

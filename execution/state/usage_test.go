@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -26,7 +27,7 @@ func TestUsageIsExact(t *testing.T) {
 		s.Delete(epaxos.SpaceState, key)
 		s.rollBack()
 		s.write(epaxos.SpaceState, key, value, put)
-		if size := storedBytes(key, len(value), put); key[0] == '1' || key[0] == '3' {
+		if size := storedSize(epaxos.SpaceState, key, len(value), put); key[0] == '1' || key[0] == '3' {
 			want, sizes[key] = want+size-sizes[key], size
 		}
 		if step == 500 || step == 520 {
@@ -40,4 +41,36 @@ func TestUsageIsExact(t *testing.T) {
 	if got := s.Usage("u"); got != uint64(want) {
 		t.Errorf("the usage is %d, want %d", got, want)
 	}
+}
+
+func TestTombstoneUsageIsExact(t *testing.T) {
+	s, random := New(emptyReader{}), rand.New(rand.NewPCG(1, 1))
+	for step := range 4000 {
+		key, version := fmt.Sprintf("%d%0*d", random.IntN(3), 60*random.IntN(4), random.IntN(40)), fmt.Appendf(nil, "%04d", step)
+		s.beginUndo()
+		require.NoError(t, s.deleteWithTombstone(key, version))
+		s.rollBack()
+		switch n := random.IntN(200); {
+		case n == 0:
+			floor := fmt.Appendf(nil, "%04d", step/2)
+			require.NoError(t, errors.Join(s.RaiseTombstoneFloor(floor), s.CollectTombstones("", "", floor)))
+		case n < 100:
+			require.NoError(t, s.setValue(key, nil))
+		default:
+			require.NoError(t, s.deleteWithTombstone(key, version))
+		}
+		if step == 500 {
+			_, err := s.SetUser(&wire.User{Name: "u", Write: []string{"1"}, Quota: 1})
+			require.NoError(t, err)
+		}
+		_, err := s.MeasureUsage(1)
+		require.NoError(t, err)
+	}
+	var want uint64
+	require.NoError(t, s.Scan(epaxos.SpaceTombstones, "1", "2", func(key string, _ []byte) bool {
+		want += TombstoneWeight(key)
+		return true
+	}))
+	require.NotZero(t, want)
+	require.Equal(t, want, s.TombstoneUsage("u"))
 }
