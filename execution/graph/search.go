@@ -14,6 +14,7 @@ type searchFrame struct {
 	column    int         // after the keys, the current column of wide vertices
 	slot      epaxos.Slot // current slot in that column
 	mayCycle  bool        // whether a vertex up to this slot is on the stack, and may be a dependency
+	edgeWork  uint64      // what it took to find the dependency that is being visited; it counts as repeated meanwhile
 }
 
 // search orders root and all vertices that it depends on, component by component. If something is missing, all visited
@@ -50,7 +51,7 @@ func (g *Graph) search(root *vertex) {
 
 // searchCost is the cost of comparing wide vertices in one search, in the units of TurnWork.
 type searchCost struct {
-	saved    uint64 // what has indexed a block or advanced a vertex.independentUpTo, so that no search repeats it
+	saved    uint64 // what no later search repeats, because of an index, vertex.independentUpTo, or an ordered vertex
 	repeated uint64 // the rest
 }
 
@@ -173,8 +174,8 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 				f.mayCycle, work = true, work+comparisonWork(v, w)
 				v.lowLink = w.index
 			default: // finishVisit updates v.lowLink, and the next call finds w again unless it is ordered
-				f.slot = slot - 1
-				g.searchCost.repeated += work + comparisonWork(v, w)
+				f.slot, f.edgeWork = slot-1, work+comparisonWork(v, w)
+				g.searchCost.repeated += f.edgeWork
 				return w
 			}
 			if g.noteProgress(f, slot, work); g.mustInterrupt() {
@@ -213,10 +214,18 @@ func (g *Graph) finishVisit() {
 	g.path = slices.Delete(g.path, len(g.path)-1, len(g.path))
 	if v.lowLink == v.index {
 		g.orderComponent(int(v.index))
+	}
+	if len(g.path) == 0 {
 		return
 	}
-	parent := g.path[len(g.path)-1].vertex
-	parent.lowLink = min(parent.lowLink, v.lowLink)
+	parent := &g.path[len(g.path)-1]
+	if v.state == ordered { // no search finds this edge again
+		g.searchCost.repeated -= parent.edgeWork
+		g.searchCost.saved += parent.edgeWork
+	} else {
+		parent.vertex.lowLink = min(parent.vertex.lowLink, v.lowLink)
+	}
+	parent.edgeWork = 0
 }
 
 // orderComponent removes a component from the graph and adds it to newlyOrdered. The component begins at this position

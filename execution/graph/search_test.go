@@ -80,3 +80,18 @@ func TestInterruptedSearchKeepsItsPlace(t *testing.T) {
 	require.NotNil(t, g.Search())
 	require.Equal(t, id(1, 1), g.Pop().ID, "violation of boundedness: later commands of its user overtake it")
 }
+
+func TestSearchIsInterruptedBetweenItsDependencies(t *testing.T) {
+	const count = 64
+	g := New(threeVoters())
+	commit := func(id epaxos.InstanceID, n int, deps ...epaxos.Slot) {
+		g.Commit(id, &epaxos.Command{Footprint: append(distinctKeys(n, 1000), rangeOf(0))}, deps)
+	}
+	commit(id(2, 1), 0, count, 0, 0)
+	for n := 1; n <= count; n++ {
+		commit(id(1, n), n, epaxos.Slot(n-1), 0, 0)
+	}
+	g.Search()
+	require.Less(t, g.searchCost.saved+g.searchCost.repeated, uint64(3*TurnWork), "violation of boundedness")
+	require.Equal(t, count+1, drain(g))
+}
