@@ -13,7 +13,7 @@ import (
 // skip whole blocks of them. A block is indexed when a query first covers it, and deleted once it is ordered.
 
 // blockSizes are the numbers of slots in a block, all powers of two. Its last slot is a multiple of its size.
-var blockSizes = [...]epaxos.Slot{4096, 512, 64, 8}
+var blockSizes = [...]epaxos.Slot{4096, 1024, 256, 64, 16, 4}
 
 const (
 	// blockWorkMax limits the time for indexing one block. Queries use the smaller blocks within a larger one.
@@ -29,7 +29,7 @@ type query struct {
 
 	work         uint64 // for skipping slots and blocks
 	indexWork    uint64 // for indexing blocks
-	indexWorkMax uint64 // from here on, only blocks that have an index are skipped
+	indexWorkMax uint64 // once indexWork has reached this, only the blocks that have an index are skipped
 }
 
 // blockKey identifies a block within its column.
@@ -42,8 +42,8 @@ type blockKey struct {
 // executed commands are released.
 type block struct {
 	groups      []accessGroup
-	accessCount int
-	// A block has no index if it is too large, or until this announcement is replaced.
+	accessCount int // including those whose vertices have been ordered since
+	// A block has no index if it was too large at first, or until this announcement is replaced.
 	tooLarge  bool
 	announced *vertex
 }
@@ -67,7 +67,7 @@ func (c *column) nextCandidate(q *query, after, limit epaxos.Slot) (*vertex, epa
 	}
 	for _, size := range blockSizes {
 		key := blockKey{last: (slot + size - 1) &^ (size - 1), size: size, wideOnly: q.wideOnly}
-		// An earlier step has already tried a block that begins sooner.
+		// Only blocks that are entirely within the slots count, so a query tries each one once.
 		if key.last-size >= after && key.last <= limit && c.canSkip(key, q) {
 			return nil, key.last
 		}

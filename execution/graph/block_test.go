@@ -84,27 +84,39 @@ func TestBlocksAgreeWithALinearSearch(t *testing.T) {
 	}
 }
 
-// backlogShapes are backlogs in which no command interferes with most of the others that it must be compared with.
-var backlogShapes = []struct {
+// scattered returns keys and ranges that overlap with those of no other n. They are spread over all others, so that a
+// query has to go through the whole depth of an index.
+func scattered(n, keys, ranges int) (f epaxos.Footprint) {
+	for i := range keys + ranges {
+		a := epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprintf("%08x", uint32(n<<8|i)*0x9e3779b1)}
+		if i >= keys {
+			a.Range, a.End = true, a.Key+"0"
+		}
+		f = append(f, a)
+	}
+	return f
+}
+
+// backlogShape gives the numbers of keys and ranges in the commands of a backlog.
+type backlogShape struct {
 	name           string
-	waiting, later func(n int) epaxos.Footprint
-}{
-	{"ranges after keys", func(n int) epaxos.Footprint { return distinctKeys(2*n, 16) }, func(n int) epaxos.Footprint {
-		return append(distinctKeys(2*n+1, 14), rangeOf(0))
-	}},
-	{"keys after ranges", func(n int) epaxos.Footprint { return append(distinctKeys(2*n, 15), rangeOf(n)) },
-		func(n int) epaxos.Footprint { return distinctKeys(2*n+1, 16) }},
-	{"ranges between ranges", func(n int) epaxos.Footprint { return epaxos.Footprint{rangeOf(2 * n)} },
-		func(n int) epaxos.Footprint { return epaxos.Footprint{rangeOf(2*n + 1), rangeOf(2*n + 3)} }},
+	waiting, later [2]int
+}
+
+var backlogShapes = []backlogShape{
+	{"ranges after keys", [2]int{16, 0}, [2]int{14, 1}},
+	{"keys after ranges", [2]int{14, 1}, [2]int{15, 0}},
+	{"only ranges", [2]int{0, 1}, [2]int{0, 1}},
 }
 
 // searchBacklog orders count later commands, and returns the work for it. Each follows a command that waits for an
 // unknown instance.
-func searchBacklog(t require.TestingT, count int, waiting, later func(n int) epaxos.Footprint) (work uint64) {
+func searchBacklog(t require.TestingT, count int, s backlogShape) (work uint64) {
 	g := New(threeVoters())
 	for n := count; n > 0; n-- {
-		g.Commit(id(1, 2*n), &epaxos.Command{Footprint: later(n)}, epaxos.Dependencies{epaxos.Slot(2*n - 1), 0, 0})
-		g.Commit(id(1, 2*n-1), &epaxos.Command{Footprint: waiting(n)}, epaxos.Dependencies{0, 1, 0})
+		waiting, later := scattered(2*n-1, s.waiting[0], s.waiting[1]), scattered(2*n, s.later[0], s.later[1])
+		g.Commit(id(1, 2*n), &epaxos.Command{Footprint: later}, epaxos.Dependencies{epaxos.Slot(2*n - 1), 0, 0})
+		g.Commit(id(1, 2*n-1), &epaxos.Command{Footprint: waiting}, epaxos.Dependencies{0, 1, 0})
 	}
 	all := func(searchEntry) bool { return true }
 	for e, ok := g.searchQueue.Pop(all); ok; e, ok = g.searchQueue.Pop(all) {
@@ -120,18 +132,18 @@ func TestSearchesSkipIndependentCommands(t *testing.T) {
 	for _, shape := range backlogShapes {
 		t.Run(shape.name, func(t *testing.T) {
 			const count = 1500 // comparing all pairs takes at least count/2 for each access
-			work := searchBacklog(t, count, shape.waiting, shape.later)
-			require.Less(t, int(work)/count/len(shape.later(0)), 50, "violation of boundedness: too much work for each access")
+			work, accesses := searchBacklog(t, count, shape), count*(shape.later[0]+shape.later[1])
+			require.Less(t, int(work)/accesses, 50, "violation of boundedness: too much work for each access")
 		})
 	}
 }
 
 func BenchmarkBacklogWithRanges(b *testing.B) {
 	for _, shape := range backlogShapes {
-		for _, count := range []int{3000, 30_000} {
+		for _, count := range []int{3000, 12_000} {
 			b.Run(fmt.Sprint(shape.name, "/", count), func(b *testing.B) {
 				for b.Loop() {
-					searchBacklog(b, count, shape.waiting, shape.later)
+					searchBacklog(b, count, shape)
 				}
 			})
 		}

@@ -24,7 +24,7 @@ type column struct {
 	knownUpTo       epaxos.Slot
 	highestKnown    epaxos.Slot         // the highest known slot
 	highestExecuted epaxos.Slot         // the highest executed slot, except those restored with a prefix
-	wideVertices    slotList            // unexecuted vertices that access ranges or everything
+	wideVertices    slotList            // unordered vertices that access ranges or everything
 	blocks          map[blockKey]*block // indexes of slots above orderedUpTo; nil if there are none
 	announcedBytes  int                 // memory for the vertices that are only announced
 	gapWaiters      gapHeap             // vertices that wait for unknown slots of this column

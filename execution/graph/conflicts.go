@@ -3,8 +3,8 @@ package graph
 import "github.com/epaxos/epaxos/epaxos"
 
 // ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have
-// been executed. The cost depends on the size of the footprint, and on the number of pending commands that are ordered.
-// The first calls for a backlog may also take about the work of a turn to index it.
+// been executed. It compares the footprint with the pending commands that are ordered. If one of two has a range, it
+// does the same with the other ones, except in the blocks that have an index. Each call indexes a part of a backlog.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	// This cheap check comes first, because a read that is ahead of this replica repeats the call in every turn.
 	behind := false
@@ -21,7 +21,10 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	if q.wideOnly && g.hasKeyConflict(footprint, upTo) {
 		return false
 	}
-	return !g.hasWideConflict(&q, &index, upTo) && !g.hasOrderedConflict(&index, upTo)
+	if (!q.wideOnly || g.wideCount > 0) && g.hasConflictInSlots(&q, &index, upTo) {
+		return false
+	}
+	return !g.hasOrderedConflict(&index, upTo)
 }
 
 // hasKeyConflict reports whether an unordered vertex up to a vector, that is not wide, interferes with a footprint of
@@ -45,8 +48,8 @@ func (g *Graph) hasKeyConflict(footprint epaxos.Footprint, upTo epaxos.Dependenc
 	return false
 }
 
-// hasWideConflict is hasKeyConflict for the unordered vertices that cannot be found by key.
-func (g *Graph) hasWideConflict(q *query, footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
+// hasConflictInSlots is hasKeyConflict for the unordered vertices that cannot be found by key.
+func (g *Graph) hasConflictInSlots(q *query, footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
 	for i := range g.columns {
 		for slot, limit := epaxos.Slot(0), slotAt(upTo, i); slot < limit; {
 			var w *vertex

@@ -29,7 +29,7 @@ type Graph struct {
 	membership  epaxos.Membership
 	columns     []column
 	keys        keyTable
-	wideCount   int // number of unexecuted vertices that access ranges or everything
+	wideCount   int // number of unordered vertices that access ranges or everything
 	largeCount  int // number of large commands that are known and not ordered
 	globalCount int // the same for global commands
 	turnWork    uint64
@@ -219,7 +219,7 @@ func (g *Graph) isOldest(e searchEntry) bool {
 
 // Search finds the next result of Peek, and returns nil. If that takes about the work of a turn, it is interrupted, and
 // returns the command whose search was the last one. The caller should then call Yield, and Search again in its next
-// turn. Without it, Peek can take time in proportion to the backlog.
+// turn. Without it, Peek can take seconds during a long backlog.
 func (g *Graph) Search() (interruptedAt *epaxos.Command) {
 	g.interrupted = false
 	for work := uint64(0); len(g.sequences) == 0; {
