@@ -435,6 +435,30 @@ func TestChangesWaitForRoomIfACopyNeedsMore(t *testing.T) {
 	c.awaitReturn()
 }
 
+// The error advises this, so it must help.
+func TestChangesAreTriedAgainAfterKeysAreDeleted(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disks := c.useSmallDisks()
+	for _, d := range disks {
+		d.freeBytes = 1000 * valueBytes
+	}
+	c.overwrite(300, 300)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	for k := range 100 {
+		c.put(0, fmt.Sprintf("new%03d", k), string(make([]byte, valueBytes)))
+		c.runFor(100 * time.Millisecond)
+	}
+	disks[2].freeBytes = 60 * valueBytes
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(25 * time.Second)
+	require.NotZero(t, c.nodes[2].Status().Transfer.NeededFreeBytes)
+	c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("new"), End: []byte("nex"), Limit: 1000}, false)
+	c.runFor(2 * time.Minute)
+	require.Equal(t, c.epochs()[0], c.epochs()[2], "violation of progress: the changes fit")
+}
+
 // The store usually tolerates as much garbage as live data, such as an aborted copy.
 func TestVoterCollectsGarbageIfACopyDoesNotFit(t *testing.T) {
 	c := newRenewingCluster(t, 3)

@@ -37,8 +37,9 @@ type stateReceiver struct {
 	failedSource   epaxos.ReplicaID // the source that failed last
 	needsFullState bool             // whether the last changes failed to produce the state of their source, or to fit
 
-	neededFreeBytes  uint64 // the free space that a transfer waits for, or 0
-	neededForChanges uint64 // the same, as of the last changes that did not fit
+	neededFreeBytes  uint64        // the free space that a transfer waits for, or 0
+	neededForChanges uint64        // the same, as of the last changes that did not fit
+	retryChangesAt   time.Duration // when neededForChanges ends: it is a guess, and the changes may have shrunk
 
 	origin    *wire.Origin  // the replica and log group that a learner's state was copied from
 	freshAsOf time.Duration // when the learner requested its current state
@@ -421,7 +422,8 @@ func (r *stateReceiver) saveChunks(now time.Duration) error {
 // On a full disk, the replica would neither continue nor notice that an administrator has deleted data. Short entries
 // take up to several times their size, so a transfer that passes may still not fit.
 func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool {
-	const mergeFactor = 2 // the room for storage.Batch.Merge, beside the staged changes
+	const mergeFactor = 2  // the room for storage.Batch.Merge, beside the staged changes
+	const retryFactor = 10 // changes that keep failing take a tenth of the time at most
 	if r.reserveBytes == 0 {
 		return false
 	}
@@ -431,8 +433,10 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 	switch changes := r.progress.Bytes + uint64(chunkBytes(c)); {
 	case c.SinceGroup == 0 && !r.stateChosen():
 		needed = reserved + c.TotalBytes
-	case !r.stateChosen(): // the TotalBytes of changes can be far too high, so we try them unless they have failed before
-		needed = r.neededForChanges
+	case !r.stateChosen(): // the TotalBytes of changes can be far too high, so we try them unless they have just failed
+		if now < r.retryChangesAt {
+			needed = r.neededForChanges
+		}
 	case c.SinceGroup == 0 || !r.hasStaged || free >= reserved+mergeFactor*changes:
 	case r.freeBytesMax >= reserved+r.store.StateBytes(): // asking for a copy makes the source give up our base
 		r.abortTransfer(now, "the disk has no room to merge the changes, so the replica tries a full copy")
@@ -440,7 +444,7 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 		return true
 	default: // the rest may have any size, so the next attempt waits for about twice the room
 		needed = min(r.freeBytesMax+(1+mergeFactor)*changes, reserved+r.store.StateBytes())
-		r.neededForChanges = needed
+		r.neededForChanges, r.retryChangesAt = needed, now+max(time.Minute, retryFactor*(now-r.startedAt))
 	}
 	if free >= needed {
 		return false
