@@ -430,7 +430,8 @@ func (r *stateReceiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk)
 	free, reserved := r.store.Usage().FreeBytes, r.reserveBytes+r.reserveBytes/4
 	r.freeBytesMax = max(r.freeBytesMax, free)
 	var needed uint64
-	switch changes := r.progress.Bytes + uint64(chunkBytes(c)); {
+	// The store needs more than twice the size of a short entry.
+	switch changes := r.progress.Bytes + r.keyCount*writeOverheadBytes/mergeFactor + uint64(chunkBytes(c)); {
 	case c.SinceGroup == 0 && !r.stateChosen():
 		needed = reserved + c.TotalBytes
 	case !r.stateChosen(): // the TotalBytes of changes can be far too high, so we try them unless they have just failed

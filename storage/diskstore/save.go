@@ -93,7 +93,9 @@ func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary,
 		reserve /= 2 // this batch helps to free old states, so it may use half of the reserve
 	}
 	if batch.Merge {
-		bytes += int(s.stagedState.total.bytes) * 2 / spaceFactor // staged keys are written twice, since they skip the log
+		// Staged keys skip the log, so they are written twice. Short ones take more than that in a table.
+		staged := s.stagedState.total
+		bytes += int(max(2*staged.bytes, staged.tableBytes+staged.valueLogBytes)) / spaceFactor
 		if s.flattener.isRunning() {
 			s.flattener.noteWritten(bytes) // the run must end if it keeps the merge out
 			reserve = s.reserveForTransfers()
