@@ -32,6 +32,10 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	if quiet && f.roundsLeft == 0 {
 		s.findReplacedTables()
 	}
+	if quiet && f.bytesSinceDue > f.memTableBytes {
+		// A run would also rewrite the versions that later kept states need, for which flattenBytesMax has no room.
+		f.dueGroup, f.bytesSinceDue = s.LastGroup(), 0
+	}
 	if quiet && s.shouldFlatten() && s.retention.FloorReached(f.dueGroup) {
 		if f.padded {
 			f.start(s.db)
@@ -105,7 +109,7 @@ func (s *Store) padIfNeeded(number uint64) error {
 	if f.needsPadding = false; !s.shouldFlatten() {
 		return nil // the space has gone since Reclaim
 	}
-	f.padded, f.dueGroup = true, number
+	f.padded, f.dueGroup, f.bytesSinceDue = true, number, 0
 	keysPerTxn := max(1, s.BatchBytesMax()/2/paddingKeyBytes)
 	for i := 0; int64(i-keysPerTxn)*paddingKeyBytes <= s.opts.MemTableBytes; i += keysPerTxn {
 		err := s.transactAt(lastVersion(number), nil, func(w *txnWriter) error {
@@ -170,11 +174,12 @@ type flattener struct {
 	quietPeriod   time.Duration
 	eager         bool // Batch.CollectEagerly of the last change
 
-	peakBytes    int64  // the largest size of the state in Badger since a run has last become due or ended
-	roundsLeft   int    // each round writes padding (see padIfNeeded), and then runs Flatten
-	dueGroup     uint64 // the next padding or run waits until no state before this group is readable
-	needsPadding bool
-	padded       bool
+	peakBytes     int64  // the largest size of the state in Badger since a run has last become due or ended
+	roundsLeft    int    // each round writes padding (see padIfNeeded), and then runs Flatten
+	dueGroup      uint64 // the next padding or run waits until no state before this group is readable
+	bytesSinceDue int64  // saved after dueGroup
+	needsPadding  bool
+	padded        bool
 
 	periodStart     time.Time
 	writtenBytes    int64 // bytes saved or staged since periodStart
@@ -204,9 +209,9 @@ func (f *flattener) withGarbage(liveBytes int64) int64 {
 
 // noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
 func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
-	f.peakBytes = max(f.peakBytes, before, after)
+	f.peakBytes, f.bytesSinceDue = max(f.peakBytes, before, after), f.bytesSinceDue+int64(batchBytes)
 	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
-		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false
+		f.roundsLeft, f.dueGroup, f.bytesSinceDue, f.padded = flattenRounds, group, 0, false
 		f.peakBytes = after // otherwise, each further delete would postpone the run
 	}
 	f.noteWritten(batchBytes)

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -193,4 +194,31 @@ func TestSaveWaitsForTheSpaceOfDroppedGroups(t *testing.T) {
 		return 1 << 30, nil
 	}
 	mustSave(t, s, storage.Batch{Group: []byte("next")})
+}
+
+// A run would rewrite the old versions, too, and could fill a disk that only has room for the state.
+func TestFlatteningWaitsForStatesThatAreKeptAfterThePadding(t *testing.T) {
+	s := testStore(t, 0)
+	keys := saveRandom(t, s, 2000, 20, 1980)
+	reclaimAll(t, s)
+	f := &s.flattener
+	f.roundsLeft, f.dueGroup, f.padded = flattenRounds, s.LastGroup(), false
+	for !f.padded {
+		s.Reclaim(s.LastGroup())
+		mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup() + 1})
+	}
+	base := s.LastGroup()
+	for part := range slices.Chunk(keys, 100) {
+		batch := storage.Batch{KeepFrom: base}
+		for _, key := range part {
+			batch.Writes = append(batch.Writes, storage.Write{Key: key, Value: make([]byte, 1980)})
+		}
+		mustSave(t, s, batch)
+	}
+	for range 3 {
+		s.Reclaim(base)
+		require.Nil(t, f.run, "violation of boundedness: the run has more output than the space that it has checked")
+	}
+	require.Greater(t, s.ReclaimWaitsFor(), base)
+	reclaimAll(t, s)
 }
