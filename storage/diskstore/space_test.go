@@ -186,6 +186,21 @@ func TestCopyAndFlatteningDoNotClaimTheSameSpace(t *testing.T) {
 	require.False(t, s.flattener.isQuiet(time.Now()), "violation of boundedness: the next run may begin")
 }
 
+func TestMergeNeedsRoomForTheOverheadOfShortEntries(t *testing.T) {
+	const count = 5000
+	s := testStore(t, 1)
+	var writes []storage.Write
+	for i := range count {
+		writes = append(writes, storage.Write{Key: fmt.Appendf(nil, "s%04d", i), Value: []byte{}})
+	}
+	require.NoError(t, s.Stage(writes, nil))
+	free := s.opts.FreeReserveBytes + count*tableEntryBytes
+	s.freeBytes = func() (uint64, error) { return free, nil }
+	require.ErrorIs(t, s.Save(storage.Batch{Merge: true}), storage.ErrNoSpace, "violation of boundedness")
+	free += count * tableEntryBytes
+	require.NoError(t, s.Save(storage.Batch{Merge: true}))
+}
+
 // The source of a full copy fails. The next copy may only begin when the space of this one is free.
 func TestAbortedCopyIsFreed(t *testing.T) {
 	s := testStore(t, 1)
