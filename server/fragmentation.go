@@ -17,7 +17,7 @@ import (
 // and release most such objects if it becomes too much (docs/protocol.md, rule U23).
 
 const (
-	// defragmentInterval is the shortest time between two defragmentations.
+	// defragmentInterval is the shortest time between two calls of releaseMemory.
 	defragmentInterval = time.Second
 	// evictedAgeMin is the age below which a call in the callTable is never evicted.
 	evictedAgeMin = 500 * time.Millisecond
@@ -39,29 +39,44 @@ type fragmentationMonitor struct {
 	// lostBytes is what was still unused at the end of the last cycle of the collector. Within a cycle, much more can be
 	// unused, but new objects fill it.
 	lostBytes int64
-	isHandled bool          // whether a defragmentation has followed this cycle
+	isHandled bool          // whether releaseMemory has followed this cycle
 	nextAt    time.Duration // see defragmentInterval
 }
 
-// update reports whether the caller must defragment.
+// update reports whether the caller must release memory, because the heap is fragmented or nearly full.
 func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes, limit int64) bool {
 	if liveBytes != m.liveBytes { // a collection has ended
 		m.lostBytes, m.isHandled = m.unusedBytes, false
 	}
 	m.liveBytes, m.unusedBytes, m.lostBytes = liveBytes, unusedBytes, min(m.lostBytes, unusedBytes)
-	if m.isHandled || now < m.nextAt || m.lostBytes <= limit/6 || liveBytes+m.lostBytes <= limit/2 {
+	isNearlyFull := liveBytes+m.lostBytes > limit/6*5
+	if m.isHandled || now < m.nextAt || !m.isFragmented(limit) && !isNearlyFull {
 		return false
 	}
 	m.nextAt, m.isHandled = now+defragmentInterval, true
 	return true
 }
 
-// defragment releases the small objects that users can make the replica keep.
-func (s *Server) defragment(now time.Duration) {
-	s.log.Warn("the heap is fragmented, so the replica drops caches and waiting requests: raise limits.memory")
-	s.instruments.defragmentations.Inc()
+func (m *fragmentationMonitor) isFragmented(limit int64) bool {
+	return m.lostBytes > limit/6 && m.liveBytes+m.lostBytes > limit/2
+}
+
+// releaseMemory ends the requests with which restricted users keep much memory. A shortage alone takes nothing back, so
+// a user could fill its shares before it, and add what no share counts (rule U19).
+func (s *Server) releaseMemory(now time.Duration) {
 	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
 	s.queries.evict(int(s.config.MemoryBytes / keptQueryMemoryDivisor))
+	if s.fragmentation.isFragmented(s.config.MemoryBytes) {
+		s.defragment()
+	} else {
+		s.log.Warn("the heap is nearly full, so the replica drops waiting requests: raise limits.memory")
+	}
+}
+
+// defragment releases the other small objects that users can make the replica keep.
+func (s *Server) defragment() {
+	s.log.Warn("the heap is fragmented, so the replica drops caches and waiting requests: raise limits.memory")
+	s.instruments.defragmentations.Inc()
 	s.node.Defragment()
 	s.store.ShrinkCaches()
 	go s.gateway.Defragment()

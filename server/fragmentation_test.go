@@ -32,7 +32,8 @@ func TestOnlyLastingFragmentationCounts(t *testing.T) {
 	}{
 		"pages that stay unused":      {250, [4]int64{150, 150, 150, 150}, seconds},
 		"pages that new objects fill": {250, [4]int64{200, 250, 150, 20}, 0},
-		"few unused pages":            {500, [4]int64{100, 100, 100, 100}, 0},
+		"few unused pages":            {350, [4]int64{100, 100, 100, 100}, 0},
+		"a nearly full heap":          {490, [4]int64{20, 20, 20, 20}, seconds},
 		"plenty of memory":            {150, [4]int64{140, 140, 140, 140}, 0},
 	} {
 		var m fragmentationMonitor
@@ -47,14 +48,21 @@ func TestOnlyLastingFragmentationCounts(t *testing.T) {
 	}
 }
 
-func TestFragmentationEvictsWaitingReads(t *testing.T) {
+func TestFragmentationEvictsWaitingReads(t *testing.T) { checkEviction(t, 0, evictionLimit/2) }
+
+// Rule U19.
+func TestNearlyFullHeapEvictsWaitingReads(t *testing.T) { checkEviction(t, evictionLimit/8*7, 0) }
+
+const evictionLimit = 256 << 20
+
+func checkEviction(t *testing.T, liveBytes, unusedBytes int64) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openIdleServer(t)
 		time.Sleep(time.Second)
 		members := s.status.Load().Members
 		future := wire.ReadToken{HistoryID: members.HistoryID, Epoch: 1, Deps: epaxos.Dependencies{1 << 30}}
 		evicted := map[string]int{}
-		const limit = 256 << 20
+		const limit = evictionLimit
 		const many, kept = 2 * windowInitial, limit / keptMemoryDivisor / (2 * heapPageBytes) // half of many wait in the scheduler
 		for user, count := range map[string]int{"heavy": many, "admin": many, "light": kept} {
 			for range count {
@@ -70,8 +78,8 @@ func TestFragmentationEvictsWaitingReads(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		s.inbox.runOnLoop(func() {
-			s.config.MemoryBytes, s.config.UnusedHeapBytes = limit, func() int64 { return limit / 2 }
-			s.config.LiveHeapBytes = func() int64 { return s.now().Milliseconds() }
+			s.config.MemoryBytes, s.config.UnusedHeapBytes = limit, func() int64 { return unusedBytes }
+			s.config.LiveHeapBytes = func() int64 { return liveBytes + s.now().Milliseconds() }
 		})
 		time.Sleep(5 * time.Second)
 		s.inbox.runOnLoop(func() {}) // orders the writes of the event loop before our reads
@@ -154,7 +162,7 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		require.Positive(t, ranAtFirst["light"])
 		s.inbox.runOnLoop(func() {
 			s.config.MemoryBytes = 256 << 20
-			s.defragment(s.now())
+			s.releaseMemory(s.now())
 		})
 		time.Sleep(time.Second)
 		runtime.GC()
@@ -163,7 +171,7 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		mu.Unlock()
 		assert.Nil(t, value.Value(), "violation of boundedness: reads keep the writes of another user")
 
-		s.inbox.runOnLoop(func() { s.defragment(s.now()) })
+		s.inbox.runOnLoop(func() { s.releaseMemory(s.now()) })
 		time.Sleep(time.Second)
 		mu.Lock()
 		want := map[string]int{"heavy": 2, "light": ranAtFirst["light"], "many": 5 + ranAtFirst["many"]}

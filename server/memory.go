@@ -59,7 +59,7 @@ func (s *Server) checkMemory(now time.Duration) {
 		go runtime.GC()
 	}
 	if c.UnusedHeapBytes != nil && s.fragmentation.update(now, liveBytes, c.UnusedHeapBytes(), c.MemoryBytes) {
-		s.defragment(now)
+		s.releaseMemory(now)
 	}
 	short := s.heap.short
 	s.scheduler.throttle.setShortOfMemory(short)
