@@ -73,11 +73,12 @@ func TestQuotaLimitsTheListsOfLeases(t *testing.T) {
 
 // The keys that a user deletes leave its quota, but their tombstones stay until they are collected.
 func TestQuotaLimitsTombstones(t *testing.T) {
-	const tombstonesMax, keyBytes = 8, 4000
+	const tombstonesMax, keyBytes = 512, 4000
 	c := newTestCluster(t, 1)
 	c.configs[0].TombstonesMax = tombstonesMax
 	c.start(0)
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 10 * keyBytes})
+	c.setUser(wire.User{Name: "owner", Write: []string{"s"}, Quota: 1 << 30})
 	c.runFor(time.Second)
 	require.NoError(t, c.executeAs("shop", wire.Op{Kind: wire.OpPut, Key: shopDelete.Key}))
 	c.nodes[0].SuspendUser("eve") // this postpones the raise of the floor
@@ -92,9 +93,10 @@ func TestQuotaLimitsTombstones(t *testing.T) {
 	}
 	require.ErrorIs(t, err, replica.ErrTooManyTombstones)
 	require.NoError(t, c.executeAs("shop", shopDelete))
-	c.nodes[0].SuspendUser("")
-	c.runFor(10 * time.Second)
-	require.NoError(t, c.executeAs("shop", putAndDelete(0)), "violation of progress: they are not collected")
+	require.NoError(t, c.executeAs("owner", shopPut), "violation of progress: a larger quota has the same limit")
+	c.start(0) // no deletes pay for the steps of its first round
+	c.runFor(4 * time.Second)
+	require.NoError(t, c.executeAs("shop", putAndDelete(0)), "violation of progress: the collection is slow")
 }
 
 // smallDisk is a store whose free space the test sets.

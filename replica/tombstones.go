@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -39,7 +40,7 @@ const (
 	collectStepInterval = 400 * time.Millisecond
 	earlyWeightFactor   = 4
 	stepsPerTickMax     = 8                     // a busy replica has few ticks
-	urgentStepInterval  = 50 * time.Millisecond // replaces collectStepInterval while disks are nearly full
+	urgentStepInterval  = 50 * time.Millisecond // replaces collectStepInterval while new data is refused
 )
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
@@ -106,8 +107,17 @@ func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
 
 // hasTooManyTombstones reports whether a user with a quota must wait for the collection before it adds data. Its quota
 // does not stop it, and the collection has a limited pace and may be postponed.
+//
+// The limit grows with the quota, so that a user with a small one cannot use up that of an enclosing prefix.
 func (n *Node) hasTooManyTombstones(u *wire.User) bool {
-	return u.Quota > 0 && n.state.TombstoneUsage(u.Name) >= userWeightFactor*uint64(n.config.TombstonesMax)
+	limit := userWeightFactor*uint64(n.config.TombstonesMax) + u.Quota/state.TombstoneBytesPerWeight
+	return u.Quota > 0 && n.state.TombstoneUsage(u.Name) >= limit
+}
+
+// anyUserAwaitsCollection reports whether hasTooManyTombstones is true for a user.
+func (n *Node) anyUserAwaitsCollection() (bool, error) {
+	users, err := n.state.Users()
+	return slices.ContainsFunc(users, func(u wire.User) bool { return n.hasTooManyTombstones(&u) }), err
 }
 
 // collectStepIfDue takes the next step of a round if its time has come, or if the clients have deleted enough for it.
@@ -117,11 +127,16 @@ func (n *Node) collectStepIfDue() (stepped bool, err error) {
 	if isEarly && c.earlyWeight+collectKeysPerStep > (n.state.TombstoneWeightWritten()-c.weightAtStart)*earlyWeightFactor {
 		return false, nil
 	}
-	weight, err := n.collectStep()
-	switch {
-	case isEarly:
+	weight, deletes, err := n.collectStep()
+	if isEarly || err != nil {
 		c.earlyWeight += max(weight, collectKeysPerStep)
-	case n.quorumDiskLevel() != spaceAmple:
+		return true, err
+	}
+	isAwaited, err := n.anyUserAwaitsCollection() // such a user no longer pays for early steps
+	switch {
+	case isAwaited && !deletes:
+		c.nextStepAt = n.now + 1 // the next tick, because only this replica has any work
+	case isAwaited || n.quorumDiskLevel() != spaceAmple:
 		c.nextStepAt = n.now + urgentStepInterval
 	default:
 		c.nextStepAt = n.now + collectStepInterval
@@ -129,14 +144,14 @@ func (n *Node) collectStepIfDue() (stepped bool, err error) {
 	return true, err
 }
 
-// collectStep examines the next tombstones, and returns their weight.
-func (n *Node) collectStep() (weight uint64, err error) {
+// collectStep examines the next tombstones, and returns their weight and whether it proposes to delete any.
+func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 	c := &n.tombstoneCollector
 	floor, err := n.state.TombstoneFloor()
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
-	from, seen, size, covered := c.cursor, 0, 0, false
+	from, seen, size := c.cursor, 0, 0
 	c.cursor = ""
 	rest, err := n.state.ScanTombstones(from, func(key string, tombstone []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead
@@ -145,7 +160,7 @@ func (n *Node) collectStep() (weight uint64, err error) {
 			return false
 		}
 		if weight += state.TombstoneWeight(key); bytes.Compare(tombstone, floor) <= 0 {
-			covered = true
+			deletes = true
 			return true
 		}
 		c.aboveFloorWeight += state.TombstoneWeight(key)
@@ -155,12 +170,12 @@ func (n *Node) collectStep() (weight uint64, err error) {
 		return true
 	})
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	if rest != "" { // many of the tombstones that earlier rounds have deleted are not compacted yet
 		c.cursor = rest
 	}
-	if covered {
+	if deletes {
 		c.due = true // repeat the rounds until one finds nothing to collect
 		n.proposeCleanup(&wire.Control{
 			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: shortenBound(from), End: shortenBound(c.cursor),
@@ -172,7 +187,7 @@ func (n *Node) collectStep() (weight uint64, err error) {
 			c.due, c.newFloor = true, c.highestVersion
 		}
 	}
-	return weight, nil
+	return weight, deletes, nil
 }
 
 // shortenBound returns a bound that fits into a command, and has the same keys below it. A scan can stop at an entry of

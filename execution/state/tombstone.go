@@ -102,8 +102,11 @@ func (s *State) KeysDeleted() uint64 { return s.keysDeleted }
 // TombstonesWritten returns how many tombstones this State has written. Some of them may have been deleted since.
 func (s *State) TombstonesWritten() uint64 { return s.tombstonesWritten }
 
+// TombstoneBytesPerWeight is about the disk space for one unit of TombstoneWeight.
+const TombstoneBytesPerWeight = 64
+
 // TombstoneWeight returns the work of deleting a tombstone from the store. It is 1 for a short key.
-func TombstoneWeight(key string) uint64 { return 1 + uint64(len(key))/64 }
+func TombstoneWeight(key string) uint64 { return 1 + uint64(len(key))/TombstoneBytesPerWeight }
 
 // TombstoneWeightWritten returns the total weight of the tombstones that TombstonesWritten counts.
 func (s *State) TombstoneWeightWritten() uint64 { return s.tombstoneWeight }
