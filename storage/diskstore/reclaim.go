@@ -32,8 +32,7 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	if quiet && f.roundsLeft == 0 {
 		s.findReplacedTables()
 	}
-	if quiet && f.bytesSinceDue > f.memTableBytes {
-		// A run would also rewrite the versions that later kept states need, for which flattenBytesMax has no room.
+	if quiet && s.lacksRoomForKeptVersions() {
 		f.dueGroup, f.bytesSinceDue = s.LastGroup(), 0
 	}
 	if quiet && s.shouldFlatten() && s.retention.FloorReached(f.dueGroup) {
@@ -49,6 +48,15 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 // shouldFlatten reports whether a run is due, and the disk has room for its output.
 func (s *Store) shouldFlatten() bool {
 	return s.flattener.roundsLeft > 0 && s.bytesAboveReserve() > int64(s.flattenBytesMax())
+}
+
+// lacksRoomForKeptVersions reports whether a run must also wait for the states that were kept after dueGroup. It would
+// rewrite the versions that these need, which flattenBytesMax does not count.
+func (s *Store) lacksRoomForKeptVersions() bool {
+	const factor = 2 // short entries take more in a table
+	f := &s.flattener
+	return f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes &&
+		s.bytesAboveReserve() <= int64(s.flattenBytesMax())+factor*f.bytesSinceDue
 }
 
 // flattenBytesMax returns the space above the reserve that a run may need. A quarter of the reserve stays free for the

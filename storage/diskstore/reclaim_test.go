@@ -215,10 +215,15 @@ func TestFlatteningWaitsForStatesThatAreKeptAfterThePadding(t *testing.T) {
 		}
 		mustSave(t, s, batch)
 	}
+	require.False(t, s.lacksRoomForKeptVersions(), "violation of progress: overlapping snapshots postpone each run")
+	free := s.opts.FreeReserveBytes + s.flattenBytesMax()*3/2
+	s.freeBytes = func() (uint64, error) { return free, nil }
+	mustSave(t, s, storage.Batch{KeepFrom: base}) // measures the space
 	for range 3 {
 		s.Reclaim(base)
 		require.Nil(t, f.run, "violation of boundedness: the run has more output than the space that it has checked")
 	}
 	require.Greater(t, s.ReclaimWaitsFor(), base)
+	free *= 10
 	reclaimAll(t, s)
 }
