@@ -29,6 +29,8 @@ const (
 	oversizedQueriesMax = 8
 	// preparedScanBytesMax is the worst case for the keys that state.PrepareQuery keeps for a long read.
 	preparedScanBytesMax = 1 << 20
+	// runningQueryBytes is about what the most expensive reads of the key-value store allocate.
+	runningQueryBytes = 10 << 20
 )
 
 var errEvicted = errors.New("the replica needs the memory of this request: send it again")
@@ -49,8 +51,7 @@ func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes,
 		m.lostBytes, m.isHandled = m.unusedBytes, false
 	}
 	m.liveBytes, m.unusedBytes, m.lostBytes = liveBytes, unusedBytes, min(m.lostBytes, unusedBytes)
-	isNearlyFull := liveBytes+m.lostBytes > limit/6*5
-	if m.isHandled || now < m.nextAt || !m.isFragmented(limit) && !isNearlyFull {
+	if m.isHandled || now < m.nextAt || !m.isFragmented(limit) && !m.isNearlyFull(limit) {
 		return false
 	}
 	m.nextAt, m.isHandled = now+defragmentInterval, true
@@ -61,11 +62,15 @@ func (m *fragmentationMonitor) isFragmented(limit int64) bool {
 	return m.lostBytes > limit/6 && m.liveBytes+m.lostBytes > limit/2
 }
 
+func (m *fragmentationMonitor) isNearlyFull(limit int64) bool {
+	return m.liveBytes+m.lostBytes > limit/6*5
+}
+
 // releaseMemory ends the requests with which restricted users keep much memory. A shortage alone takes nothing back, so
 // a user could fill its shares before it, and add what no share counts (rule U19).
 func (s *Server) releaseMemory(now time.Duration) {
 	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
-	s.queries.evict(int(s.config.MemoryBytes / keptQueryMemoryDivisor))
+	s.queries.evict(int(s.config.MemoryBytes/keptQueryMemoryDivisor), s.fragmentation.isNearlyFull(s.config.MemoryBytes))
 	if s.fragmentation.isFragmented(s.config.MemoryBytes) {
 		s.defragment()
 	} else {
@@ -168,8 +173,8 @@ func spanBytesMax(size int) int {
 // keptBytes. These release the unsaved writes that they do not need.
 //
 // We cannot count what the state machine and the store allocate for a running read. So it also ends if it was already
-// running at the last call.
-func (q *queryPool) evict(keptBytes int) {
+// running at the last call. If there is no time to wait for the next call, it counts as runningQueryBytes.
+func (q *queryPool) evict(keptBytes int, isUrgent bool) {
 	q.mu.Lock()
 	pinned := map[string]int{}
 	byArrival := func(a, b *query) int { return cmp.Compare(a.call.id, b.call.id) }
@@ -181,6 +186,9 @@ func (q *queryPool) evict(keptBytes int) {
 			continue
 		}
 		one.wasRunning = one.isRunning
+		if one.isRunning && isUrgent {
+			bytes += runningQueryBytes
+		}
 		if pinned[user]+bytes <= keptBytes {
 			q.narrowWrites(one)
 			bytes += one.call.pinnedBytesMax() + unsavedBytesMax(one.writes.unsaved)

@@ -236,3 +236,18 @@ func TestWaitingKeepAliveKeepsNothingOfItsClient(t *testing.T) {
 		require.NotContains(t, string(s.inbox.waiting.calls[0].request.Payload), op.Holder)
 	})
 }
+
+// Rule U19. Six such reads and their garbage took 100 MiB, and the next call was too late.
+func TestNearlyFullHeapEndsRunningReadsAtOnce(t *testing.T) {
+	q := newQueryPool(1 << 20)
+	var queries []*query
+	for id := range 3 {
+		c := &call{id: epaxos.ProposalID(id), read: &replica.Read{User: "heavy"}}
+		queries = append(queries, &query{call: c, writes: &pinnedUnsavedWrites{}, isRunning: true})
+		q.open[queries[id]] = struct{}{}
+	}
+	q.evict(evictionLimit/keptQueryMemoryDivisor, true)
+	for i, one := range queries {
+		require.Equal(t, i > 0, one.evicted.Load(), "violation of boundedness: read %d", i)
+	}
+}
