@@ -91,7 +91,8 @@ func TestSearchIsInterruptedBetweenItsDependencies(t *testing.T) {
 	for n := 1; n <= count; n++ {
 		commit(id(1, n), n, epaxos.Slot(n-1), 0, 0)
 	}
+	checkQuery(t, &g.columns[0], epaxos.Footprint{rangeOf(0)}, 0, count) // otherwise, indexing interrupts the search
 	g.Search()
-	require.Less(t, g.searchCost.saved+g.searchCost.repeated, uint64(3*TurnWork), "violation of boundedness")
+	require.Less(t, g.searchCost.saved+g.searchCost.repeated, uint64(3*TurnWork), "violation of boundedness: too long")
 	require.Equal(t, count+1, drain(g))
 }

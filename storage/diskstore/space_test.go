@@ -196,7 +196,7 @@ func TestMergeNeedsRoomForTheOverheadOfShortEntries(t *testing.T) {
 	require.NoError(t, s.Stage(writes, nil))
 	free := s.opts.FreeReserveBytes + count*tableEntryBytes
 	s.freeBytes = func() (uint64, error) { return free, nil }
-	require.ErrorIs(t, s.Save(storage.Batch{Merge: true}), storage.ErrNoSpace, "violation of boundedness")
+	require.ErrorIs(t, s.Save(storage.Batch{Merge: true}), storage.ErrNoSpace, "violation of boundedness: it cannot fit")
 	free += count * tableEntryBytes
 	require.NoError(t, s.Save(storage.Batch{Merge: true}))
 }
