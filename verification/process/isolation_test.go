@@ -109,6 +109,7 @@ var attackNeeds = map[string]struct {
 	"forward-overflow":      {seconds: 20},
 	"expiry-burst":          {seconds: 160, memoryMiB: 4096},
 	"fragments":             {seconds: 55},
+	"held-shares":           {seconds: 18},
 	"hidden-scans":          {seconds: 48},
 	"journal-fragments":     {seconds: 15},
 	"large-tables":          {seconds: 120},
