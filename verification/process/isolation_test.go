@@ -41,6 +41,8 @@ var (
 	coresFlag       = flag.Float64("cores", 0, "with -cgroup: limit each replica and the attacker to these cores instead")
 	diskFlag        = flag.String("disk", "", "with -cgroup: limit each replica to 1,000 reads per second from this MAJOR:MINOR instead")
 	memoryFlag      = flag.Int("memory", 256, "the least limits.memory of the replicas of TestIsolation, in MiB")
+	quotaFlag       = flag.String("quota", "", "the quota of the attacker of TestIsolation, such as 100MiB")
+	localFlag       = flag.String("local", "", "TestIsolation makes all replicas local readers of these prefixes, separated by commas")
 	aloneFlag       = flag.Bool("alone", false, "the attacker of TestIsolation is the only restricted user; only memory is checked")
 	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
@@ -178,10 +180,14 @@ func measureAttack(t *testing.T, name string) {
 				args = append(args, "--write", tenantPrefix(i))
 			}
 		}
+		if user == "attacker" && *quotaFlag != "" {
+			args = append(args, "--quota", *quotaFlag)
+		}
 		result, err := c.Command(t.Context(), args...)
 		require.NoError(t, err)
 		require.NoError(t, result.Err())
 	}
+	setLocalReaders(t, c)
 	victim, err := profile.Load(filepath.Join(c.Dir(), "victim.yaml"))
 	require.NoError(t, err)
 
@@ -526,5 +532,18 @@ func (w *worstCase) sampleMemory(ctx context.Context, pid int) {
 		w.mu.Lock()
 		w.totalMiB, w.anonymousMiB = max(w.totalMiB, mib("VmHWM:")), max(w.anonymousMiB, mib("RssAnon:"))
 		w.mu.Unlock()
+	}
+}
+
+// setLocalReaders applies -local.
+func setLocalReaders(t *testing.T, c *cluster.Cluster) {
+	var ids []string
+	for _, r := range c.Replicas {
+		ids = append(ids, fmt.Sprint(r.ID))
+	}
+	for prefix := range strings.FieldsFuncSeq(*localFlag, func(r rune) bool { return r == ',' }) {
+		result, err := c.Command(t.Context(), "reads", "set", prefix, "--at", strings.Join(ids, ","))
+		require.NoError(t, err)
+		require.NoError(t, result.Err())
 	}
 }
