@@ -90,8 +90,9 @@ func (n *Node) collectTombstones() error {
 		}
 		c.proposals, c.earlyWeight, c.weightAtStart = c.proposals[:0], 0, n.state.TombstoneWeightWritten()
 	}
+	until := n.state.Work() + n.config.TurnWork // a step can skip many deleted entries, which counts for no user
 	for range stepsPerTickMax {
-		if stepped, err := n.collectStepIfDue(); !stepped || err != nil || c.cursor == "" {
+		if stepped, err := n.collectStepIfDue(); !stepped || err != nil || c.cursor == "" || n.state.Work() >= until {
 			return err
 		}
 	}

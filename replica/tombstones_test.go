@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
@@ -358,4 +359,37 @@ func TestCollectionKeepsUpWithAQueue(t *testing.T) {
 	floor, err := c.nodes[0].State().TombstoneFloor()
 	require.NoError(t, err)
 	require.NotNil(t, floor, "violation of boundedness: the round does not end")
+}
+
+// costlyScanStore reports the work of a turn for each partial scan of tombstones.
+type costlyScanStore struct {
+	storage.Store
+	scans uint64
+}
+
+func (s *costlyScanStore) ScannedEntries() uint64 { return s.scans * graph.TurnWork }
+
+func (s *costlyScanStore) ScanHeadsPart(from, _ []byte, _ *int, _ storage.HeadVisitor) (rest []byte, _ error) {
+	if from[0] != byte(epaxos.SpaceTombstones) {
+		return nil, nil
+	}
+	s.scans++
+	return append(slices.Clone(from), 0), nil
+}
+
+// Deleting one key over and over pays for steps, whatever they cost.
+func TestCostlyStepEndsTheCollectionOfItsTick(t *testing.T) {
+	c := newTestCluster(t, 1)
+	store := &costlyScanStore{Store: c.stores[0]}
+	c.configs[0].Store = store
+	c.start(0)
+	c.runFor(time.Second)
+	key := []byte(strings.Repeat("k", wire.KeyMax))
+	for range 64 {
+		c.submit(0, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: key}, {Kind: wire.OpDelete, Key: key}}}, false)
+	}
+	c.runFor(0)
+	before := store.scans
+	c.runFor(50 * time.Millisecond)
+	require.Equal(t, before+1, store.scans, "violation of boundedness: a tick takes the work of several turns")
 }
