@@ -53,10 +53,9 @@ func (s *Store) shouldFlatten() bool {
 // lacksRoomForKeptVersions reports whether a run must also wait for the states that were kept after dueGroup. It would
 // rewrite the versions that these need, which flattenBytesMax does not count.
 func (s *Store) lacksRoomForKeptVersions() bool {
-	const factor = 2 // short entries take more in a table
 	f := &s.flattener
 	return f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes &&
-		s.bytesAboveReserve() <= int64(s.flattenBytesMax())+factor*f.bytesSinceDue
+		s.bytesAboveReserve() <= int64(s.flattenBytesMax())+f.keptBytesMax()
 }
 
 // flattenBytesMax returns the space above the reserve that a run may need. A quarter of the reserve stays free for the
@@ -76,7 +75,7 @@ func (s *Store) flattenBytesMax() uint64 {
 // each could wait for the space that the other has taken.
 func (s *Store) reserveForTransfers() uint64 {
 	if s.flattener.isRunning() {
-		return s.opts.FreeReserveBytes + s.flattenBytesMax()
+		return s.opts.FreeReserveBytes + s.flattenBytesMax() + uint64(s.flattener.run.keptBytesMax)
 	}
 	return s.opts.FreeReserveBytes
 }
@@ -185,7 +184,7 @@ type flattener struct {
 	peakBytes     int64  // the largest size of the state in Badger since a run has last become due or ended
 	roundsLeft    int    // each round writes padding (see padIfNeeded), and then runs Flatten
 	dueGroup      uint64 // the next padding or run waits until no state before this group is readable
-	bytesSinceDue int64  // saved after dueGroup
+	bytesSinceDue int64  // saved or deleted after dueGroup
 	needsPadding  bool
 	padded        bool
 
@@ -202,9 +201,10 @@ const flattenRounds = 2
 
 // flattenRun is a call of Badger's Flatten.
 type flattenRun struct {
-	dueGroup uint64
-	finished bool // whether Flatten has completed; valid after done is closed
-	done     chan struct{}
+	keptBytesMax int64 // flattener.keptBytesMax at its start
+	dueGroup     uint64
+	finished     bool // whether Flatten has completed; valid after done is closed
+	done         chan struct{}
 }
 
 // withGarbage returns the size that tables with this much live data may have before a run is due.
@@ -215,9 +215,16 @@ func (f *flattener) withGarbage(liveBytes int64) int64 {
 	return 2 * liveBytes
 }
 
+// keptBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
+// in a table than in a batch.
+func (f *flattener) keptBytesMax() int64 { return 2 * f.bytesSinceDue }
+
 // noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
 func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
-	f.peakBytes, f.bytesSinceDue = max(f.peakBytes, before, after), f.bytesSinceDue+int64(batchBytes)
+	f.peakBytes = max(f.peakBytes, before, after)
+	if batchBytes > 0 { // otherwise, before includes garbage
+		f.bytesSinceDue += int64(batchBytes) + max(before-after, 0)
+	}
 	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.bytesSinceDue, f.padded = flattenRounds, group, 0, false
 		f.peakBytes = after // otherwise, each further delete would postpone the run
@@ -265,7 +272,7 @@ func (f *flattener) isQuiet(now time.Time) bool {
 }
 
 func (f *flattener) start(db *badger.DB) {
-	f.run = &flattenRun{dueGroup: f.dueGroup, done: make(chan struct{})}
+	f.run = &flattenRun{dueGroup: f.dueGroup, keptBytesMax: f.keptBytesMax(), done: make(chan struct{})}
 	f.log.flattenCancelled.Store(false)
 	go f.flatten(db, f.run)
 }

@@ -227,3 +227,16 @@ func TestFlatteningWaitsForStatesThatAreKeptAfterThePadding(t *testing.T) {
 	free *= 10
 	reclaimAll(t, s)
 }
+
+func TestDeletedValuesCountAsKeptVersions(t *testing.T) {
+	const deletedBytes = 10_000
+	s := testStore(t, 1)
+	f := &s.flattener
+	f.noteSaved(s.LastGroup(), 100, 100*deletedBytes, 99*deletedBytes)
+	f.start(s.db)
+	<-f.run.done
+	f.run.done = make(chan struct{}) // as if it were still running
+	reserve := s.reserveForTransfers()
+	close(f.run.done)
+	require.Greater(t, reserve, s.opts.FreeReserveBytes+s.flattenBytesMax()+deletedBytes)
+}
