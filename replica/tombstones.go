@@ -109,9 +109,11 @@ func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
 // hasTooManyTombstones reports whether a user with a quota must wait for the collection before it adds data. Its quota
 // does not stop it, and the collection has a limited pace and may be postponed.
 //
-// The limit grows with the quota, so that a user with a small one cannot use up that of an enclosing prefix.
+// The limit grows with the quota, so that a user with a small one cannot use up that of an enclosing prefix. It only
+// doubles, because the small one would otherwise wait for hours behind the large one.
 func (n *Node) hasTooManyTombstones(u *wire.User) bool {
-	limit := userWeightFactor*uint64(n.config.TombstonesMax) + u.Quota/state.TombstoneBytesPerWeight
+	limit := userWeightFactor * uint64(n.config.TombstonesMax)
+	limit += min(limit, u.Quota/state.TombstoneBytesPerWeight)
 	return u.Quota > 0 && n.state.TombstoneUsage(u.Name) >= limit
 }
 
