@@ -52,8 +52,9 @@ type Config struct {
 	// runtime.GC at growing intervals. If it is nil, the replica never detects a shortage.
 	LiveHeapBytes func() int64
 	// UnusedHeapBytes must return /memory/classes/heap/unused:bytes of runtime/metrics. If this stays above a sixth of
-	// MemoryBytes, the replica may drop caches and waiting requests (rule U23). It is called after each call of
-	// LiveHeapBytes. If either is nil, a user can exceed MemoryBytes by fragmenting the heap.
+	// MemoryBytes, the replica may drop caches and waiting requests (rule U23). It also drops such requests if both
+	// values together exceed five sixths. It is called after each call of LiveHeapBytes. If either is nil, a user can
+	// exceed MemoryBytes, for example by fragmenting the heap.
 	UnusedHeapBytes func() int64
 
 	Limits         epaxos.Limits
