@@ -85,7 +85,11 @@ func TestSeeds(t *testing.T) {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}
 	for kind, n := range s.total.Faults {
-		if n == 0 && s.total.Seeds >= 200 {
+		runsMin := 200
+		if sim.FaultKind(kind) == sim.CrashInstall {
+			runsMin = 500 // it happens in one run of 40
+		}
+		if n == 0 && s.total.Seeds >= runsMin {
 			t.Errorf("%v never happened in %d runs", sim.FaultKind(kind), s.total.Seeds)
 		}
 	}
