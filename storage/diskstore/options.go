@@ -93,12 +93,15 @@ func valueBytesMax(memTableBytes int64) int {
 	return int(min(1<<20, memTableBytes*15/100)) - 1
 }
 
+// memTableCount is the number of full memory tables that may wait for their flush.
+const memTableCount = 3
+
 func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b := badger.DefaultOptions(o.Dir)
 	b.Logger = log
 	b.SyncWrites = false // walSyncer syncs the commits instead
 	b.MemTableSize = o.MemTableBytes
-	b.NumMemtables = 3
+	b.NumMemtables = memTableCount
 	// Use fewer compactions. With only two tables in level 0 and a base level of 10 MiB, values of 16 KiB would cause
 	// twice as many disk writes.
 	b.NumLevelZeroTables = 5

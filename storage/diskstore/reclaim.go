@@ -37,7 +37,7 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	}
 	if quiet && s.shouldFlatten() && s.retention.FloorReached(f.dueGroup) {
 		if f.padded {
-			f.start(s.db)
+			f.start(s.db, s.flattenBytesMax()+s.keptBytesMax())
 		} else {
 			f.needsPadding = true
 		}
@@ -55,7 +55,13 @@ func (s *Store) shouldFlatten() bool {
 func (s *Store) lacksRoomForKeptVersions() bool {
 	f := &s.flattener
 	return f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes &&
-		s.bytesAboveReserve() <= int64(s.flattenBytesMax())+f.keptBytesMax()
+		s.bytesAboveReserve() <= int64(s.flattenBytesMax()+s.keptBytesMax())
+}
+
+// keptBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
+// in a table than in a batch. Large values take much less, but a run only writes what Badger has.
+func (s *Store) keptBytesMax() uint64 {
+	return 2 * uint64(min(s.flattener.bytesSinceDue, s.actualTableBytes()+(memTableCount+1)*s.opts.MemTableBytes))
 }
 
 // flattenBytesMax returns the space above the reserve that a run may need. A quarter of the reserve stays free for the
@@ -75,7 +81,7 @@ func (s *Store) flattenBytesMax() uint64 {
 // each could wait for the space that the other has taken.
 func (s *Store) reserveForTransfers() uint64 {
 	if s.flattener.isRunning() {
-		return s.opts.FreeReserveBytes + s.flattenBytesMax() + uint64(s.flattener.run.keptBytesMax)
+		return s.opts.FreeReserveBytes + max(s.flattener.run.bytesMax, s.flattenBytesMax())
 	}
 	return s.opts.FreeReserveBytes
 }
@@ -201,10 +207,10 @@ const flattenRounds = 2
 
 // flattenRun is a call of Badger's Flatten.
 type flattenRun struct {
-	keptBytesMax int64 // flattener.keptBytesMax at its start
-	dueGroup     uint64
-	finished     bool // whether Flatten has completed; valid after done is closed
-	done         chan struct{}
+	bytesMax uint64 // the space that it may need; later deletes do not reduce its output
+	dueGroup uint64
+	finished bool // whether Flatten has completed; valid after done is closed
+	done     chan struct{}
 }
 
 // withGarbage returns the size that tables with this much live data may have before a run is due.
@@ -214,10 +220,6 @@ func (f *flattener) withGarbage(liveBytes int64) int64 {
 	}
 	return 2 * liveBytes
 }
-
-// keptBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
-// in a table than in a batch.
-func (f *flattener) keptBytesMax() int64 { return 2 * f.bytesSinceDue }
 
 // noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
 func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
@@ -271,8 +273,8 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	return quiet
 }
 
-func (f *flattener) start(db *badger.DB) {
-	f.run = &flattenRun{dueGroup: f.dueGroup, keptBytesMax: f.keptBytesMax(), done: make(chan struct{})}
+func (f *flattener) start(db *badger.DB, bytesMax uint64) {
+	f.run = &flattenRun{dueGroup: f.dueGroup, bytesMax: bytesMax, done: make(chan struct{})}
 	f.log.flattenCancelled.Store(false)
 	go f.flatten(db, f.run)
 }

@@ -231,12 +231,29 @@ func TestFlatteningWaitsForStatesThatAreKeptAfterThePadding(t *testing.T) {
 func TestDeletedValuesCountAsKeptVersions(t *testing.T) {
 	const deletedBytes = 10_000
 	s := testStore(t, 1)
+	s.flattener.noteSaved(s.LastGroup(), 100, 100*deletedBytes, 99*deletedBytes)
+	require.Greater(t, s.keptBytesMax(), uint64(deletedBytes), "violation of boundedness: a run may fill the disk")
+}
+
+func TestLargeValuesDoNotCountAsKeptVersions(t *testing.T) {
+	s := testStore(t, 1)
+	s.flattener.noteSaved(s.LastGroup(), 1<<30, 0, 0)
+	require.Less(t, s.keptBytesMax(), uint64(1<<30), "violation of progress: a run refuses transfers in vain")
+}
+
+func TestDeletesDoNotFreeTheRoomOfARun(t *testing.T) {
+	s := testStore(t, 0)
+	keys := saveRandom(t, s, 2000, 20, 1980)
 	f := &s.flattener
-	f.noteSaved(s.LastGroup(), 100, 100*deletedBytes, 99*deletedBytes)
-	f.start(s.db)
+	f.start(s.db, s.flattenBytesMax())
 	<-f.run.done
 	f.run.done = make(chan struct{}) // as if it were still running
+	defer close(f.run.done)
 	reserve := s.reserveForTransfers()
-	close(f.run.done)
-	require.Greater(t, reserve, s.opts.FreeReserveBytes+s.flattenBytesMax()+deletedBytes)
+	var batch storage.Batch
+	for _, key := range keys[:100] {
+		batch.Writes = append(batch.Writes, storage.Write{Key: key, Delete: true})
+	}
+	mustSave(t, s, batch)
+	require.GreaterOrEqual(t, s.reserveForTransfers(), reserve, "violation of boundedness: a transfer takes the room of a run")
 }
