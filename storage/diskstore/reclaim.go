@@ -231,7 +231,16 @@ func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64)
 		f.roundsLeft, f.dueGroup, f.bytesSinceDue, f.padded = flattenRounds, group, 0, false
 		f.peakBytes = after // otherwise, each further delete would postpone the run
 	}
-	f.noteWritten(batchBytes)
+}
+
+// noteLoad records a saved batch, of which badgerBytes went to Badger. While new data is refused, nothing else counts:
+// the log and large values make no collection in Badger advance, so they would keep the disk full.
+func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
+	if f.eager {
+		f.noteWritten(badgerBytes)
+	} else {
+		f.noteWritten(batchBytes)
+	}
 }
 
 // noteWritten cancels the run if there are many new writes, because it would keep rewriting the last level.
@@ -259,7 +268,8 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	if now.Sub(f.periodStart) < f.quietPeriod {
 		return false
 	}
-	quiet := f.writtenBytes < f.memTableBytes/8
+	// While new data is refused, keep-alives and claims must not prevent a run. More writes advance collectLastLevel.
+	quiet := f.writtenBytes < f.memTableBytes/8 || f.eager && f.writtenBytes < f.memTableBytes
 	f.periodStart, f.writtenBytes = now, 0
 	if f.isRunning() {
 		return false

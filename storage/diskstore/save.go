@@ -60,6 +60,7 @@ func (s *Store) Save(batch storage.Batch) error {
 			return s.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
 		}
 		s.flattener.noteSaved(number, batch.Bytes(), before, s.tableBytes())
+		s.flattener.noteLoad(batch.Bytes(), txnBytes(c.writes))
 	}
 	// The mark must be written after the group, so that it is never ahead of what is durable.
 	if err := s.mark.set(number); err != nil {

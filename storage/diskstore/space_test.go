@@ -155,6 +155,29 @@ func TestEagerStoreFlattensEarlierGarbage(t *testing.T) {
 	require.Zero(t, s.ReclaimWaitsFor(), "the output of the run does not fit")
 }
 
+// Keep-alives and claims are still accepted on a nearly full disk.
+func TestLightWritesDoNotKeepADiskFull(t *testing.T) {
+	for name, w := range map[string]struct{ count, valueBytes int }{"large values": {12, 100_000}, "small values": {200, 1000}} {
+		t.Run(name, func(t *testing.T) {
+			s := testStore(t, 0)
+			fillAndDelete(t, s, 1000)
+			f := &s.flattener
+			f.quietPeriod = 0
+			for period := 0; f.roundsLeft > 0; period++ {
+				require.Less(t, period, 20, "violation of progress: the garbage stays")
+				for range w.count {
+					writes := []storage.Write{{Key: []byte("k"), Value: make([]byte, w.valueBytes)}}
+					mustSave(t, s, storage.Batch{Writes: writes, KeepFrom: s.LastGroup() + 1, CollectEagerly: true})
+				}
+				if s.Reclaim(s.LastGroup()); f.run != nil {
+					<-f.run.done
+				}
+			}
+			require.Less(t, s.actualTableBytes(), int64(3<<20))
+		})
+	}
+}
+
 // stageRandom stages parts of 200 kB that do not compress.
 func stageRandom(t *testing.T, s *Store, partCount int) {
 	random := rand.NewChaCha8([32]byte{})
