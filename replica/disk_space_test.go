@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -69,6 +70,49 @@ func TestQuotaLimitsTheListsOfLeases(t *testing.T) {
 	c.sessionOpAs("shop", leases[0], wire.SessionClose)
 	c.runFor(time.Second)
 	require.NoError(t, c.executeAs("shop", putWithLease(key, leases[3])))
+}
+
+// Sessions and leases stay on the disk for a day, even if an administrator deletes all keys of their user.
+func TestSmallQuotaLimitsRecordsAndLists(t *testing.T) {
+	const resultBytes, recordBytesMax = 1000, 64_000
+	for quota, limit := range map[uint64]int{2000: recordBytesMax / 8, 20_000: 20_000, 0: recordBytesMax} {
+		c := newTestCluster(t, 3)
+		c.configs[0].RecordedResultBytesMax = recordBytesMax
+		c.start(0)
+		c.exchangeHellos()
+		c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: quota})
+		key := fmt.Sprintf("shop/%0*d", resultBytes/2, 0)
+		require.NoError(t, c.executeAs("shop", wire.Op{Kind: wire.OpPut, Key: shopPut.Key, Value: make([]byte, resultBytes)}))
+		open := func(kind wire.SessionOpKind) epaxos.SessionID {
+			id := sessionOf(c.lastProposal + 1)
+			c.sessionOpAs("shop", id, kind)
+			return id
+		}
+		record := func(number uint64) error {
+			op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpGet, Key: shopPut.Key}, shopDelete}}
+			request := epaxos.Request{Session: open(wire.SessionOpen), Number: number, Payload: wire.AppendOp(nil, &op), User: "shop"}
+			f, _ := kv.Machine{}.Footprint(request.Payload)
+			c.lastProposal++
+			defer c.runFor(0)
+			return c.nodes[0].Propose(c.now, c.lastProposal, request, state.SessionFootprint(&request, f))
+		}
+		requireRoom := func(bytes, each int, refusal error, add func() error) {
+			added := 0
+			for err := add(); !errors.Is(err, refusal); err = add() {
+				require.NoError(t, err)
+				added += each
+				require.LessOrEqual(t, added, bytes+each, "violation of boundedness: quota %d: %v is missing", quota, refusal)
+			}
+			require.Greater(t, added, bytes*3/4, "violation of progress: quota %d: %v", quota, refusal)
+		}
+		requireRoom(limit, resultBytes, sessions.ErrTooManyRecords, func() error { return record(2) })
+		requireRoom(limit, resultBytes, sessions.ErrTooManyRecords, func() error { return record(1) })
+		if quota > 0 {
+			requireRoom(int(quota)+limit, len(key), replica.ErrQuotaExceeded, func() error {
+				return c.executeAs("shop", putWithLease(key, open(wire.SessionGrantLease)))
+			})
+		}
+	}
 }
 
 // The keys that a user deletes leave its quota, but their tombstones stay until they are collected.

@@ -5,10 +5,14 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // RecordedResultBytesMax limits the recorded results in all sessions of one user (rule O10).
 const RecordedResultBytesMax = 128 << 20
+
+// smallQuotaDivisor reduces this limit for the smallest quotas. It leaves room for some of the largest results.
+const smallQuotaDivisor = 8
 
 // ErrTooManyRecords means that the sessions of a user hold too many results.
 var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions " +
@@ -25,13 +29,30 @@ func (t *Tracker) addRecordedBytes(timer *sessionTimer, bytes int) {
 	}
 }
 
+// recordBytesMaxOf returns the limit for the recorded results of a user. It follows the quota, because a session keeps
+// them on the disk for up to a day.
+func (t *Tracker) recordBytesMaxOf(u *wire.User) int {
+	if u.Quota == 0 || u.Quota >= uint64(t.recordBytesMax) {
+		return t.recordBytesMax
+	}
+	return max(int(u.Quota), t.recordBytesMax/smallQuotaDivisor)
+}
+
 // AdmitRecord returns ErrTooManyRecords if the result of a request must not be recorded now. A client frees recorded
 // results with a checkpoint, but can only make one once it has the result of its oldest request. So the oldest request
 // of a session is still admitted at up to twice the limit. For an administrator, who must be able to clean up, it is
 // always admitted.
 func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 	recorded := t.recordedBytes[r.User]
-	if recorded < t.recordBytesMax || r.Number == 0 {
+	if recorded < t.recordBytesMax/smallQuotaDivisor || r.Number == 0 {
+		return nil
+	}
+	u, err := t.state.User(r.User)
+	if err != nil {
+		return err
+	}
+	limit := t.recordBytesMaxOf(u)
+	if recorded < limit {
 		return nil
 	}
 	session, found, err := t.state.Session(r.Session)
@@ -44,9 +65,8 @@ func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 	if retry, err := t.state.IsRecorded(r); err != nil || retry { // a retry has its record already
 		return err
 	}
-	u, err := t.state.User(r.User)
-	if err != nil || r.Number == session.Floor && (u.Admin || recorded < 2*t.recordBytesMax) {
-		return err
+	if r.Number == session.Floor && (u.Admin || recorded < 2*limit) {
+		return nil
 	}
 	return fmt.Errorf("user %q: %w", r.User, ErrTooManyRecords)
 }
