@@ -115,6 +115,41 @@ func TestSmallQuotaLimitsRecordsAndLists(t *testing.T) {
 	}
 }
 
+// Each record has its own pack here, whose key takes most of the space.
+func TestSparseSettlesAreLimited(t *testing.T) {
+	const recordBytesMax, packBytes = 1000, 70
+	c := newTestCluster(t, 3)
+	c.configs[0].RecordedResultBytesMax = recordBytesMax
+	c.start(0)
+	c.exchangeHellos()
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
+	session := sessionOf(c.lastProposal + 1)
+	c.sessionOpAs("shop", session, wire.SessionOpen)
+	propose := func(kind wire.SessionOpKind, number uint64) error {
+		op := wire.SessionOp{Kind: kind, Number: number}
+		c.lastProposal++
+		defer c.runFor(0)
+		return c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{
+			Session: session, Payload: wire.AppendSessionOp(nil, &op), User: "shop",
+		}, nil)
+	}
+	number := uint64(1)
+	for range 2*recordBytesMax/packBytes + 1 {
+		require.NoError(t, propose(wire.SessionSettle, number), "violation of progress: settle %d", number)
+		number += 16
+	}
+	for range 2 {
+		require.ErrorIs(t, propose(wire.SessionSettle, number), sessions.ErrTooManyRecords, "violation of boundedness: settles")
+		c.runFor(time.Second)
+		c.crash(0)
+		c.exchangeHellos()
+	}
+	require.NoError(t, propose(wire.SessionSettle, 1), "violation of progress: a recorded outcome is refused")
+	require.NoError(t, propose(wire.SessionCheckpoint, number-1))
+	c.runFor(time.Second)
+	require.NoError(t, propose(wire.SessionSettle, number), "violation of progress: a checkpoint frees nothing")
+}
+
 // The keys that a user deletes leave its quota, but their tombstones stay until they are collected.
 func TestQuotaLimitsTombstones(t *testing.T) {
 	const tombstonesMax, keyBytes = 512, 4000

@@ -90,6 +90,9 @@ func (s *State) putPackedRecord(id epaxos.SessionID, number uint64, record wire.
 		head[0] |= packedExecutedBit
 	}
 	binary.BigEndian.PutUint32(head[2:], record.Checksum)
+	if len(pack) == 0 {
+		s.recordedBytes += recordKeyBytes
+	}
 	s.recordedBytes += packedHeaderBytes + len(record.Result) - (end - at)
 	// The pack must be copied, because the slice may belong to the store or to a reader of an earlier state.
 	s.Put(epaxos.SpaceSession, key, slices.Concat(pack[:at], head[:], record.Result, pack[end:]))

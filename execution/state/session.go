@@ -254,11 +254,24 @@ func (s *State) RecordsDeletedBy(id epaxos.SessionID, op *wire.SessionOp) (recor
 	return records, packs, nil
 }
 
+// recordKeyBytes is what the key of a record or a pack counts. It can take ten times the space of its value.
+const recordKeyBytes = 64
+
+// RecordedBytes returns what a key below that of a session adds to the records of this session (rule O10).
+func RecordedBytes(key []byte, valueBytes int) int {
+	if n := len(epaxos.SessionID{}); len(key) > n && key[n] < attachedSeparator[0] {
+		return recordKeyBytes + valueBytes
+	}
+	return 0 // it belongs to the list of a lease
+}
+
 // dropRecords deletes a key that holds a record or a pack.
 func (s *State) dropRecords(key string) error {
 	c, err := s.load(epaxos.SpaceSession, key)
 	if err == nil {
-		s.recordedBytes -= c.valueSize
+		if c.found { // dropPacks does not know whether its first pack exists
+			s.recordedBytes -= recordKeyBytes + c.valueSize
+		}
 		s.Delete(epaxos.SpaceSession, key)
 	}
 	return err
@@ -475,7 +488,7 @@ func (s *State) putRecord(request *epaxos.Request, record wire.SessionRecord) er
 		return s.putPackedRecord(request.Session, request.Number, record)
 	}
 	body := wire.AppendSessionRecord(nil, &record)
-	s.recordedBytes += len(body)
+	s.recordedBytes += recordKeyBytes + len(body)
 	s.Put(epaxos.SpaceSession, recordKey(request.Session, request.Number), body)
 	return nil
 }

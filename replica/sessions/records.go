@@ -41,11 +41,19 @@ func (t *Tracker) recordBytesMaxOf(u *wire.User) int {
 // AdmitRecord returns ErrTooManyRecords if the result of a request must not be recorded now. A client frees recorded
 // results with a checkpoint, but can only make one once it has the result of its oldest request. So the oldest request
 // of a session is still admitted at up to twice the limit. For an administrator, who must be able to clean up, it is
-// always admitted.
+// always admitted. The same holds for settling a request, which creates its record (rule O5).
 func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 	recorded := t.recordedBytes[r.User]
-	if recorded < t.recordBytesMax/smallQuotaDivisor || r.Number == 0 {
+	if recorded < t.recordBytesMax/smallQuotaDivisor || r.Session.IsZero() {
 		return nil
+	}
+	settles := r.Number == 0
+	if settles {
+		op, _ := wire.DecodeSessionOp(r.Payload) // a malformed one has no kind
+		if op.Kind != wire.SessionSettle {
+			return nil
+		}
+		r = &epaxos.Request{User: r.User, Session: r.Session, Number: op.Number}
 	}
 	u, err := t.state.User(r.User)
 	if err != nil {
@@ -65,7 +73,7 @@ func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 	if retry, err := t.state.IsRecorded(r); err != nil || retry { // a retry has its record already
 		return err
 	}
-	if r.Number == session.Floor && (u.Admin || recorded < 2*limit) {
+	if (settles || r.Number == session.Floor) && (u.Admin || recorded < 2*limit) {
 		return nil
 	}
 	return fmt.Errorf("user %q: %w", r.User, ErrTooManyRecords)

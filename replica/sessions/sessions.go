@@ -144,7 +144,7 @@ func (t *Tracker) Load(store storage.Store) error {
 			last = t.open[id]
 			return err
 		}
-		t.addRecordedBytes(last, size)
+		t.addRecordedBytes(last, state.RecordedBytes(key[1:], size))
 		return nil
 	})
 }

@@ -152,17 +152,17 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 	if sim.setup.recordedResultBytesMax == 0 || r.Number == 0 || err != nil && !refused {
 		return
 	}
-	state, recorded := sim.hosts[i].node.State(), 0
+	st, recorded := sim.hosts[i].node.State(), 0
 	var owner wire.Session
-	_ = state.Scan(epaxos.SpaceSession, "", "", func(key string, value []byte) bool { // a memory store does not fail
+	_ = st.Scan(epaxos.SpaceSession, "", "", func(key string, value []byte) bool { // a memory store does not fail
 		if _, ok := epaxos.ParseSessionKey(key); ok {
 			owner, _ = wire.DecodeSession(value)
 		} else if owner.User == r.User {
-			recorded += len(value)
+			recorded += state.RecordedBytes([]byte(key), len(value))
 		}
 		return true
 	})
-	session, _, _ := state.Session(r.Session) // if it is unknown here, it may still be open when the request is executed
+	session, _, _ := st.Session(r.Session) // if it is unknown here, it may still be open when the request is executed
 	atLimit := recorded >= sim.setup.recordedResultBytesMax
 	if refused != (atLimit && r.Number > max(session.Floor, 1) && !sim.isRetry(i, r)) {
 		sim.failf("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
