@@ -220,6 +220,7 @@ func (n *Node) flush(withState bool) error {
 func (n *Node) buildBatch(withState bool) {
 	u := &n.unsaved
 	u.pendingBatch = &storage.Batch{}
+	u.pendingBatch.CollectEagerly = n.diskLevel != spaceAmple && (withState || u.releaseStates)
 	rest := wire.Group{PeerPositions: n.peers.takePositions()}
 	if withState {
 		writes := n.state.TakeWrites()
@@ -228,7 +229,6 @@ func (n *Node) buildBatch(withState bool) {
 			u.pendingBatch.Writes = append(u.pendingBatch.Writes, storage.Write(w))
 		}
 		u.pendingBatch.Hold, u.holdAction = u.holdAction, storage.HoldKeep
-		u.pendingBatch.CollectEagerly = n.diskLevel != spaceAmple
 		rest.Executed = u.executed
 		if n.compactor.plan != nil {
 			rest, u.pendingBatch.DropGroups = n.takeTruncation()
