@@ -59,7 +59,7 @@ func (s *Store) lacksRoomForKeptVersions() bool {
 }
 
 // keptBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
-// in a table than in a batch. Large values take much less, but a run only writes what Badger has.
+// in a table than in a batch. Most versions may be gone already, and a run only writes what Badger has.
 func (s *Store) keptBytesMax() uint64 {
 	return 2 * uint64(min(s.flattener.bytesSinceDue, s.actualTableBytes()+(memTableCount+1)*s.opts.MemTableBytes))
 }
@@ -190,7 +190,7 @@ type flattener struct {
 	peakBytes     int64  // the largest size of the state in Badger since a run has last become due or ended
 	roundsLeft    int    // each round writes padding (see padIfNeeded), and then runs Flatten
 	dueGroup      uint64 // the next padding or run waits until no state before this group is readable
-	bytesSinceDue int64  // saved or deleted after dueGroup
+	bytesSinceDue int64  // written to Badger or deleted there after dueGroup
 	needsPadding  bool
 	padded        bool
 
@@ -221,11 +221,12 @@ func (f *flattener) withGarbage(liveBytes int64) int64 {
 	return 2 * liveBytes
 }
 
-// noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
-func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
+// noteSaved records a change of the state that has written badgerBytes to Badger. before and after are the sizes of the
+// keys and values there.
+func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64) {
 	f.peakBytes = max(f.peakBytes, before, after)
-	if batchBytes > 0 { // otherwise, before includes garbage
-		f.bytesSinceDue += int64(batchBytes) + max(before-after, 0)
+	if badgerBytes > 0 { // otherwise, before includes garbage
+		f.bytesSinceDue += int64(badgerBytes) + max(before-after, 0)
 	}
 	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.bytesSinceDue, f.padded = flattenRounds, group, 0, false
@@ -272,6 +273,9 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	quiet := f.writtenBytes < f.memTableBytes/8 || f.eager && f.writtenBytes < f.memTableBytes
 	f.periodStart, f.writtenBytes = now, 0
 	if f.isRunning() {
+		if !quiet { // Flatten begins again with each new table, so it might never end
+			f.log.flattenCancelled.Store(true)
+		}
 		return false
 	}
 	if f.run != nil {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -236,6 +237,21 @@ func TestDeletedValuesCountAsKeptVersions(t *testing.T) {
 }
 
 func TestLargeValuesDoNotCountAsKeptVersions(t *testing.T) {
+	s := testStore(t, 1)
+	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("k"), Value: make([]byte, 100_000)}}})
+	require.Less(t, s.keptBytesMax(), uint64(100_000), "violation of progress: rewrites of a large value postpone a run")
+}
+
+func TestRunEndsWithTheQuietPeriods(t *testing.T) {
+	f := flattener{log: &badgerLogger{}, memTableBytes: 1 << 20, run: &flattenRun{done: make(chan struct{})}}
+	for _, f.eager = range []bool{true, false} {
+		f.noteWritten(1 << 19)
+		f.isQuiet(time.Now())
+		require.Equal(t, !f.eager, f.log.flattenCancelled.Load(), "violation of progress: eager: %v", f.eager)
+	}
+}
+
+func TestKeptVersionsAreLimitedByTheTables(t *testing.T) {
 	s := testStore(t, 1)
 	s.flattener.noteSaved(s.LastGroup(), 1<<30, 0, 0)
 	require.Less(t, s.keptBytesMax(), uint64(1<<30), "violation of progress: a run refuses transfers in vain")

@@ -59,8 +59,9 @@ func (s *Store) Save(batch storage.Batch) error {
 		if err != nil {
 			return s.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
 		}
-		s.flattener.noteSaved(number, batch.Bytes(), before, s.tableBytes())
-		s.flattener.noteLoad(batch.Bytes(), txnBytes(c.writes))
+		badgerBytes := storage.BatchBytesOverhead + txnBytes(c.writes)
+		s.flattener.noteSaved(number, badgerBytes, before, s.tableBytes())
+		s.flattener.noteLoad(batch.Bytes(), badgerBytes)
 	}
 	// The mark must be written after the group, so that it is never ahead of what is durable.
 	if err := s.mark.set(number); err != nil {
