@@ -130,6 +130,9 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 		if err.Outcome == Unknown {
 			f.maybeApplied.Store(true) // the result of a repeated checkpoint is incomplete, see session.execute
 		}
+		if err.Code == CodeTooManyRecords && err.Request.Session == c.SessionID() {
+			c.session.forceCheckpoint() // the request that we settle may be what keeps the records
+		}
 		err.Outcome = NotApplied
 		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
 	case f.isIdempotent():

@@ -570,6 +570,31 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 	})
 }
 
+func TestOutcomeAtTheLimitOfRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
+		lost := loseRequest(t, w, c)
+		var floor atomic.Uint64
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			switch op, _ := wire.DecodeSessionOp(r.Payload); {
+			case op.Kind == wire.SessionSettle && op.Number >= floor.Load():
+				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				return
+			case op.Kind == wire.SessionCheckpoint:
+				floor.Store(op.Number)
+			}
+			done(m.execute(&r))
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if r, err := c.Outcome(ctx, lost); err != nil || r.Outcome != clients.NotApplied {
+			t.Errorf("violation of progress: %+v, %v", r, err)
+		}
+	})
+}
+
 // At the limit of rule O10, a replica refuses the requests of an ended session without saying that it has ended.
 func TestEndedSessionAtTheLimitOfRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
