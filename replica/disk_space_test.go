@@ -183,6 +183,7 @@ type smallDisk struct {
 	storage.Store
 	freeBytes uint64
 	collected bool
+	relaxed   bool // whether a batch has changed the state without CollectEagerly
 
 	headroomBytes, compactionBytes uint64
 	awaitedGroup                   uint64
@@ -200,6 +201,7 @@ func (d *smallDisk) Usage() storage.Usage {
 
 func (d *smallDisk) Save(b storage.Batch) error {
 	d.collected = d.collected || b.CollectEagerly
+	d.relaxed = d.relaxed || b.ChangesState() && !b.CollectEagerly
 	return d.Store.Save(b)
 }
 
@@ -488,6 +490,21 @@ func TestFullCopyReplacesChangesThatDoNotFit(t *testing.T) {
 		"violation of boundedness: it has taken more changes than its disk has room for")
 	disk.freeBytes = 250 * valueBytes
 	c.awaitReturn()
+}
+
+// The store follows the last batch that has changed the state, and a learner installs one in every round.
+func TestInstalledStateKeepsTheCollectionEager(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	disk := c.useSmallDisks()[2]
+	disk.freeBytes, disk.headroomBytes = 1000*valueBytes, 2000*valueBytes
+	c.isolate(3)
+	c.overwrite(300, 20)
+	disk.relaxed = false
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(20 * time.Second)
+	c.checkSameState(0, 1, 2)
+	require.False(t, disk.relaxed, "violation of progress: a nearly full disk tolerates garbage again")
 }
 
 // The state has 300 values, and 40 of them change.

@@ -146,6 +146,7 @@ func (n *Node) saveReceived(votes bool) error {
 		// Ask the store, because a release among the unsaved changes is dropped with the old epoch.
 		batch.Hold = storage.HoldNone // release the held state, because this replica no longer votes
 	}
+	batch.CollectEagerly = n.diskLevel != spaceAmple && batch.ChangesState()
 	if err := n.bases.save(batch, false); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
 	}
