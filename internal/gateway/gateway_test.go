@@ -187,20 +187,38 @@ type rawClient struct {
 	frameReader *wire.FrameReader
 }
 
-// connect opens a connection and its stream, without sending anything.
-func (f *fixture) connect() *rawClient {
-	f.t.Helper()
+func (f *fixture) dial() (*quic.Conn, error) {
 	socket := f.sockets[0]
 	f.sockets = f.sockets[1:]
 	transport := &quic.Transport{Conn: socket}
 	f.t.Cleanup(func() { transport.Close(); socket.Close() })
-	conn, err := transport.Dial(context.Background(), f.address, &tls.Config{
+	return transport.Dial(context.Background(), f.address, &tls.Config{
 		GetClientCertificate: f.userCertificate, InsecureSkipVerify: true, NextProtos: []string{clientproto.ALPN},
 	}, nil)
+}
+
+// connect opens a connection and its stream, without sending anything.
+func (f *fixture) connect() *rawClient {
+	f.t.Helper()
+	conn, err := f.dial()
 	require.NoError(f.t, err)
 	stream, err := conn.OpenStream()
 	require.NoError(f.t, err)
 	return &rawClient{t: f.t, conn: conn, stream: stream, frameReader: wire.NewFrameReader(stream, wire.ClientFrameMax)}
+}
+
+// wantRefused checks that the gateway closes a new connection. This may happen before we could open a stream.
+func (f *fixture) wantRefused(code quic.ApplicationErrorCode, reason string) {
+	f.t.Helper()
+	conn, err := f.dial()
+	if err == nil {
+		<-conn.Context().Done()
+		err = context.Cause(conn.Context())
+	}
+	var closed *quic.ApplicationError
+	require.ErrorAs(f.t, err, &closed)
+	require.Equal(f.t, code, closed.ErrorCode)
+	require.Contains(f.t, closed.ErrorMessage, reason)
 }
 
 // handshake connects and exchanges hellos.
@@ -425,7 +443,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 1})
 		r.handshake()
-		r.connect().wantClosed(clientproto.CloseTooManyConns, "use another")
+		r.wantRefused(clientproto.CloseTooManyConns, "use another")
 	})
 }
 
@@ -598,7 +616,7 @@ func TestDrainAndClose(t *testing.T) {
 		p.conn.CloseWithError(0, "")
 		<-closed
 		silent.wantClosed(clientproto.CloseStopping, "stopping")
-		r.connect().wantClosed(clientproto.CloseStopping, "stopping")
+		r.wantRefused(clientproto.CloseStopping, "stopping")
 	})
 }
 

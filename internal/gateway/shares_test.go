@@ -55,7 +55,7 @@ func TestConnectionsAreShared(t *testing.T) {
 		for range 3 {
 			r.handshake()
 		}
-		r.connect().wantClosed(clientproto.CloseTooManyConns, `user "greedy" has 3 connections`)
+		r.wantRefused(clientproto.CloseTooManyConns, `user "greedy" has 3 connections`)
 		r.asUser("modest").handshake()
 	})
 }
@@ -70,7 +70,7 @@ func TestConnectionWithLargeCertificatesCountsTwice(t *testing.T) {
 			return &tls.Certificate{Certificate: slices.Repeat(own.Certificate, 16), PrivateKey: own.PrivateKey}, err
 		}
 		first := r.handshake()
-		r.connect().wantClosed(clientproto.CloseTooManyConns, `user "greedy" has 2 connections`)
+		r.wantRefused(clientproto.CloseTooManyConns, `user "greedy" has 2 connections`)
 		<-r.serveErrs
 		first.conn.CloseWithError(0, "")
 		<-r.serveErrs
