@@ -99,6 +99,9 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 	if c.rangeCount > 0 {
 		c.keyCount += state.ScanKeysPaidBy(len(payload))
 	}
+	if len(f) == 0 { // it is never packed, so it takes a whole instance
+		c.bytes += 2 * accessBytes
+	}
 	return c
 }
 

@@ -233,6 +233,12 @@ func TestLeasesOfARequestCountAsMemory(t *testing.T) {
 	}
 }
 
+func TestEmptyCommandCountsAsAnInstance(t *testing.T) {
+	if bytes := commandCost(t, &wire.Op{Kind: wire.OpTxn}).bytes; bytes < 500 {
+		t.Errorf("violation of boundedness: an empty transaction counts as %d bytes", bytes)
+	}
+}
+
 func TestLongKeyCountsForEachOfItsLeases(t *testing.T) {
 	f := append(slices.Repeat(epaxos.Footprint{{Space: epaxos.SpaceSession}}, 200), epaxos.Access{Key: string(make([]byte, 4096))})
 	if bytes := costOf(make([]byte, 200*4096), f).bytes; bytes < 190*keyCopies*4096 {
