@@ -46,7 +46,7 @@ func measureAgentAttack(t *testing.T, attack agentAttack) {
 	defer running.Wait()
 	defer cancel()
 	worst := worstCase{startedAt: time.Now()}
-	running.Go(func() { worst.sampleMemory(ctx, agent.pid) })
+	running.Go(func() { worst.sampleMemory(ctx, func() int { return agent.pid }) })
 	running.Go(func() {
 		worst.probe(ctx, "set", probeInterval, nil, func(*rawConn) error {
 			if reply := victim.do("set", "v", "1"); reply != "+OK" {

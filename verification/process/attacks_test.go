@@ -56,6 +56,7 @@ var attacks = []attack{
 	{"large-txns", nil, []flood{largeTxns}},
 	{"medium-values", nil, []flood{mediumValues}},
 	{"empty-txns", nil, []flood{mediumAndEmpty, longKeyGets}},
+	{withOutage + "empty-txns", nil, []flood{emptyTxns}},
 	{"slow-large-txns", deleteKeys(31_000, 31), []flood{slowLargeTxns}},
 	{"unfinished-frames", nil, []flood{{conns: 32, run: (*attacker).beginFrame}}},
 	{"three-flows", nil, []flood{largeTxns, longKeyGets, longKeepAlives}},
@@ -235,7 +236,8 @@ var (
 	mediumAndEmpty = commands(64, func(*rawConn) wire.Op {
 		return txn(2*min(rand.IntN(8), 1), func(int) wire.Op { return put(randomKey(16), 15<<10) })
 	})
-	manyKeys = commands(4, func(*rawConn) wire.Op { // as many as a request may have
+	emptyTxns = commands(2048, func(*rawConn) wire.Op { return wire.Op{Kind: wire.OpTxn} })
+	manyKeys  = commands(4, func(*rawConn) wire.Op { // as many as a request may have
 		return txn(4000, func(int) wire.Op { return put(randomKey(16), 1) })
 	})
 	hotKey = commands(1024, func(*rawConn) wire.Op { // each copies a large value

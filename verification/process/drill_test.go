@@ -115,7 +115,7 @@ func newDrill(t *testing.T) *drill {
 	})
 	require.NoError(t, d.cluster.Start(ctx))
 	for _, r := range d.cluster.Replicas {
-		go d.memory.sampleMemory(ctx, r.PID())
+		go d.memory.sampleMemory(ctx, r.PID)
 		client, err := d.cluster.Dial(ctx, r.ID)
 		require.NoError(t, err)
 		t.Cleanup(func() { client.Close() })
@@ -196,7 +196,6 @@ func (d *drill) writeLarge(ctx context.Context, mib int, interval time.Duration)
 // restart starts a replica, and waits until it leads a write.
 func (d *drill) restart(id epaxos.ReplicaID) {
 	require.NoError(d, d.cluster.Replica(id).Start(d.ctx))
-	go d.memory.sampleMemory(d.ctx, d.cluster.Replica(id).PID())
 	d.awaitWrite(id)
 }
 

@@ -232,8 +232,8 @@ func measureAttack(t *testing.T, name string) {
 	defer running.Wait()
 	defer cancel()
 	worst := worstCase{startedAt: time.Now()}
+	stopSampling := worst.sampleReplicas(t, c)
 	for i, r := range replicas {
-		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 		if alone {
 			continue
 		}
@@ -299,6 +299,7 @@ func measureAttack(t *testing.T, name string) {
 	})
 	cancel()
 	running.Wait()
+	stopSampling()
 
 	worst.delays = append(worst.delays, 0) // there is none with -alone
 	slices.Sort(worst.delays)
@@ -316,23 +317,27 @@ func measureAttack(t *testing.T, name string) {
 	case err := <-c.Crashes():
 		t.Error(err)
 	default:
-		checkNextStart(t, c, &victim)
+		checkNextStart(t, c, &victim, memoryMiB*5/4)
 	}
 }
 
 // checkNextStart kills all replicas. They must start with what the attack has left on their disks, and serve the victim.
-func checkNextStart(t *testing.T, c *cluster.Cluster, victim *profile.Profile) {
+func checkNextStart(t *testing.T, c *cluster.Cluster, victim *profile.Profile, anonymousMiBMax int) {
 	for _, r := range c.Replicas {
 		if r.Running() {
 			require.NoError(t, r.Kill())
 		}
 	}
+	var worst worstCase
+	stopSampling := worst.sampleReplicas(t, c)
 	for _, r := range c.Replicas {
 		require.NoError(t, r.Start(t.Context()))
 	}
 	for _, r := range c.Replicas {
 		awaitService(t, r, victim)
 	}
+	stopSampling()
+	assert.LessOrEqual(t, worst.anonymousMiB, anonymousMiBMax, "during the next start")
 }
 
 // limitProcesses returns the control groups for -cgroup. That of the attacker has no limit without -cores.
@@ -519,10 +524,10 @@ func (w *worstCase) record(name string, began time.Time, err error) {
 	}
 }
 
-// sampleMemory records the peaks of the resident memory of a process until ctx ends.
-func (w *worstCase) sampleMemory(ctx context.Context, pid int) {
+// sampleMemory records the peaks of the resident memory of a process and its successors until ctx ends.
+func (w *worstCase) sampleMemory(ctx context.Context, pid func() int) {
 	for cluster.Sleep(ctx) {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // a crash is reported elsewhere
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid())) // a crash is reported elsewhere
 		mib := func(field string) int {
 			_, rest, _ := strings.Cut(string(status), field)
 			number, _, _ := strings.Cut(rest, "kB")
@@ -533,6 +538,16 @@ func (w *worstCase) sampleMemory(ctx context.Context, pid int) {
 		w.totalMiB, w.anonymousMiB = max(w.totalMiB, mib("VmHWM:")), max(w.anonymousMiB, mib("RssAnon:"))
 		w.mu.Unlock()
 	}
+}
+
+// sampleReplicas samples the memory of all replicas, also after their restarts, until stop is called or the test ends.
+func (w *worstCase) sampleReplicas(t *testing.T, c *cluster.Cluster) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	for _, r := range c.Replicas {
+		running.Go(func() { w.sampleMemory(ctx, r.PID) })
+	}
+	return func() { cancel(); running.Wait() }
 }
 
 // setLocalReaders applies -local.

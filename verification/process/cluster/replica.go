@@ -29,7 +29,8 @@ type Replica struct {
 	configPath string
 	flags      []string
 	outputFile *os.File
-	process    *process // the current or last process; nil before the first
+	process    *process     // the current or last process; nil before the first
+	pid        atomic.Int64 // of process
 }
 
 // process is one run of a replica.
@@ -53,8 +54,8 @@ func (r *Replica) Running() bool {
 	}
 }
 
-// PID returns the ID of the current or last process.
-func (r *Replica) PID() int { return r.process.cmd.Process.Pid }
+// PID returns the ID of the current or last process. It may be called while another goroutine restarts the replica.
+func (r *Replica) PID() int { return int(r.pid.Load()) }
 
 // StartMayExit starts a process that is allowed to exit by itself, for example because its directory is corrupt.
 // Otherwise, use Start.
@@ -78,6 +79,7 @@ func (r *Replica) StartMayExit() error {
 		return fmt.Errorf("start replica %d: %w", r.ID, err)
 	}
 	r.process = p
+	r.pid.Store(int64(p.cmd.Process.Pid))
 	go r.reap(p)
 	if groups := r.cluster.options.ControlGroups; int(r.ID) <= len(groups) {
 		if err := os.WriteFile(filepath.Join(groups[r.ID-1], "cgroup.procs"), fmt.Append(nil, r.PID()), 0o600); err != nil {
