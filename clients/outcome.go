@@ -34,8 +34,9 @@ func (r Resolution) Value() (Result, error) {
 // is available until their session expires or deletes their records in a checkpoint. For its own requests, this client
 // remembers an unknown outcome for at least 250 further requests, or 8 MiB of their results, unless its user reaches
 // the limit for recorded results (CodeTooManyRecords). At twice that limit, only an administrator can settle a request
-// that has no record. For others, Outcome makes a checkpoint of its own session, which may forget its unknown outcomes,
-// and tries again until the context ends. If an error says "not applied", it means this call, and not the request.
+// that has no record. For other users, Outcome tries again until the context ends. If the request is this client's
+// own, it also makes a checkpoint, which may forget unknown outcomes. If an error says "not applied", it means this
+// call, and not the request.
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
 	for {
 		outcome, checkpointed := c.session.lookupOutcome(id)
