@@ -507,6 +507,21 @@ func TestInstalledStateKeepsTheCollectionEager(t *testing.T) {
 	require.False(t, disk.relaxed, "violation of progress: a nearly full disk tolerates garbage again")
 }
 
+// A batch that only has the record of a proposal also changes the state if it releases old states.
+func TestReleaseKeepsTheCollectionEager(t *testing.T) {
+	c := newTestCluster(t, 1)
+	disk := c.useSmallDisks()[0]
+	disk.freeBytes = 199
+	c.runFor(time.Second)
+	disk.relaxed, disk.awaitedGroup = false, disk.LastGroup()+1
+	for range 20 {
+		c.runFor(50 * time.Millisecond)
+		require.NoError(t, c.executeAs(wire.FirstUser, shopDelete))
+	}
+	require.GreaterOrEqual(t, disk.Kept(), disk.awaitedGroup)
+	require.False(t, disk.relaxed, "violation of progress: a nearly full disk tolerates garbage again")
+}
+
 // The state has 300 values, and 40 of them change.
 func TestChangesWaitForRoomIfACopyNeedsMore(t *testing.T) {
 	c := newRenewingCluster(t, 3)
