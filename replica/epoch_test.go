@@ -153,6 +153,22 @@ func TestLaggingReplicaCatchesUpAfterLeaderRestart(t *testing.T) {
 	}
 }
 
+// A replica that has missed the end of an epoch must learn of it without a new connection, because the others no
+// longer respond as voters of that epoch (rule M7).
+func TestEndedEpochIsReported(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.isolate(3)
+	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
+	c.runFor(time.Second)
+	require.Equal(t, []epaxos.Epoch{2, 2, 1}, c.epochs())
+	c.drop = func(e epaxos.Envelope) bool { // messages of the next epoch would also reveal the end
+		_, ended := e.Message.(epaxos.Ended)
+		return e.To == 3 && !ended && epaxos.EpochOf(e.Message) == 2
+	}
+	c.runFor(10 * time.Second)
+	require.Equal(t, []epaxos.Epoch{2, 2, 2}, c.epochs(), "violation of progress: nobody reports the end")
+}
+
 // Two replicas have begun an epoch but still receive messages of the previous one. They must not respond with Ended
 // to each other forever.
 func TestEndedIsNotSentForever(t *testing.T) {
