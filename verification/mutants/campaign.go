@@ -152,11 +152,8 @@ func (c *campaign) printTable() {
 	}
 	for _, r := range c.results {
 		row := []string{r.mutant.name, r.mutant.rule, r.mutant.description, "none", "", "", ""}
-		switch {
-		case r.violation != nil:
+		if r.violation != nil {
 			row[3], row[4], row[5] = r.detector.String(), r.violation.invariant, r.violation.searchLength()
-		case r.mutant.equivalenceReason != "":
-			row[3] = "none (equivalent)"
 		}
 		row[6] = fmt.Sprintf("%.2f", r.cpuTime.Seconds())
 		rows = append(rows, row)
@@ -180,22 +177,18 @@ func (c *campaign) printTable() {
 	}
 }
 
-// summarize prints the totals. It returns an error that lists the bugs that no detector found, except for those with an
-// explanation.
+// summarize prints the totals. It returns an error that lists the bugs that no detector found.
 func (c *campaign) summarize() error {
 	var spent []time.Duration
 	var survivors []string
 	killed := map[string]bool{}
 	for _, r := range c.results {
-		switch {
-		case r.violation != nil:
-			killed[r.mutant.name] = true
-			spent = append(spent, r.cpuTime)
-		case r.mutant.equivalenceReason != "":
-			fmt.Fprintf(c.out, "\n%s cannot be noticed: %s\n", r.mutant.name, r.mutant.equivalenceReason)
-		default:
+		if r.violation == nil {
 			survivors = append(survivors, r.mutant.name)
+			continue
 		}
+		killed[r.mutant.name] = true
+		spent = append(spent, r.cpuTime)
 	}
 	if len(spent) > 0 {
 		slices.Sort(spent)

@@ -11,14 +11,13 @@ import (
 
 // mutant is a planted bug.
 type mutant struct {
-	name              string
-	rule              string // the violated rule of docs/protocol.md
-	description       string // a description in one sentence
-	knownFrom         string // an implementation or paper with this bug
-	equivalenceReason string // why the edits change no behavior that a detector could see; usually empty
-	inShortSet        bool   // whether it also runs with -short
-	detectors         []detector
-	edits             []edit
+	name        string
+	rule        string // the violated rule of docs/protocol.md
+	description string // a description in one sentence
+	knownFrom   string // an implementation or paper with this bug
+	inShortSet  bool   // whether it also runs with -short
+	detectors   []detector
+	edits       []edit
 }
 
 // edit replaces lines in a file.
@@ -95,8 +94,6 @@ func (m *mutant) parseField(line string) error {
 		m.description = value
 	case "source":
 		m.knownFrom = value
-	case "equivalent":
-		m.equivalenceReason = value
 	case "short":
 		m.inShortSet = value == "yes"
 	case "detector":

@@ -196,18 +196,17 @@ func TestParseViolation(t *testing.T) {
 	}
 }
 
-// TestSurvivorsFailTheCampaign checks that a bug that was not found causes an error unless it has an explanation, and
-// that the table contains both.
+// TestSurvivorsFailTheCampaign checks that a bug that was not found causes an error, and that the table names the
+// detector of one that was found.
 func TestSurvivorsFailTheCampaign(t *testing.T) {
 	var out bytes.Buffer
 	c := campaign{out: &out}
 	c.addResult(result{mutant: mutant{name: "A", rule: "A1"}, detector: detector{dir: "sim"}, violation: &violation{invariant: "once", seedCount: 7}})
-	c.addResult(result{mutant: mutant{name: "B", equivalenceReason: "the same"}})
 	if err := c.summarize(); err != nil {
 		t.Error(err)
 	}
-	c.addResult(result{mutant: mutant{name: "C"}})
-	if err := c.summarize(); err == nil || !strings.HasSuffix(err.Error(), ": C") {
+	c.addResult(result{mutant: mutant{name: "B"}})
+	if err := c.summarize(); err == nil || !strings.HasSuffix(err.Error(), ": B") {
 		t.Errorf("verdict %v", err)
 	}
 	c.printTable()
