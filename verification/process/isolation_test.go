@@ -337,6 +337,8 @@ func checkNextStart(t *testing.T, c *cluster.Cluster, victim *profile.Profile, a
 		awaitService(t, r, victim)
 	}
 	stopSampling()
+	t.Logf("the next start takes %d MiB of anonymous memory", worst.anonymousMiB)
+	assert.Positive(t, worst.anonymousMiB, "the next start was not sampled")
 	assert.LessOrEqual(t, worst.anonymousMiB, anonymousMiBMax, "during the next start")
 }
 
