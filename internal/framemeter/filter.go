@@ -22,8 +22,9 @@ const (
 
 // ConnGroup holds what the connections of a user share. It is safe for concurrent use.
 type ConnGroup struct {
-	timeSlice   *timeslice.Slice
-	wakeupBytes atomic.Int64 // the sum of the positive Meter.wakeupBytes
+	timeSlice       *timeslice.Slice
+	wakeupBytes     atomic.Int64 // the sum of the positive Meter.wakeupBytes
+	sharedDatagrams atomic.Int64 // the sum of Meter.queued above ownDatagramsMax
 }
 
 // NewConnGroup returns a group without connections. After each time slice, they wait until yield returns.
@@ -42,7 +43,7 @@ type PacketFilter struct {
 // BlocksReset reports whether the stateless resets with a token must be dropped.
 func (f *PacketFilter) BlocksReset(token ResetToken) bool { return f.resets.contains(token) }
 
-// Admit reports whether a packet may go to quic-go, and counts it for the ConnGroup of its connection if so.
+// Admit reports whether a packet may go to quic-go, and counts it for its connection if so.
 func (f *PacketFilter) Admit(packet []byte) bool {
 	id, ok := destinationOf(packet)
 	if !ok {
@@ -69,9 +70,18 @@ func destinationOf(packet []byte) (id connID, ok bool) {
 // cannotWake is the Meter.wakeupBytes of a connection that waits in the Meter or has ended.
 const cannotWake = -1
 
-// admit counts the largest packet that the connection has received since it last ran. The first one is not enough,
-// because a tiny one could precede it.
+// admit reports whether the connection may receive a datagram, and counts it if so.
 func (m *Meter) admit(bytes int64) bool {
+	ok := m.hasQueueRoom() && m.admitWakeup(bytes)
+	if ok {
+		m.addQueued(1)
+	}
+	return ok
+}
+
+// admitWakeup counts the largest packet that the connection has received since it last ran. The first one is not
+// enough, because a tiny one could precede it.
+func (m *Meter) admitWakeup(bytes int64) bool {
 	g, counted := m.group.Load(), m.wakeupBytes.Load()
 	switch {
 	case g == nil:
@@ -89,7 +99,7 @@ func (m *Meter) admit(bytes int64) bool {
 	return true
 }
 
-// resetWakeup stops counting the packet that admit has counted. state is 0 or cannotWake.
+// resetWakeup stops counting the packet that admitWakeup has counted. state is 0 or cannotWake.
 func (m *Meter) resetWakeup(state int64) {
 	if bytes := m.wakeupBytes.Swap(state); bytes > 0 {
 		m.group.Load().wakeupBytes.Add(-bytes)

@@ -80,7 +80,9 @@ type Meter struct {
 	filter           *PacketFilter
 	timeSlice        atomic.Pointer[timeslice.Slice] // may be nil
 	group            atomic.Pointer[ConnGroup]       // nil until Join
-	wakeupBytes      atomic.Int64                    // what admit has counted, or cannotWake
+	wakeupBytes      atomic.Int64                    // what admitWakeup has counted, or cannotWake
+	queued           atomic.Int64                    // admitted datagrams that quic-go has not reported, or queueClosed
+	lastChecksum     qlog.DatagramPayloadChecksum    // only the goroutine of the connection uses it
 
 	mu             sync.Mutex
 	limit          Limit  // nil until SetLimit
@@ -338,8 +340,8 @@ func (m *Meter) checkLimit() bool {
 // noteEvent returns the work that an event has taken, and false for a received packet that exceeds the limit.
 func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 	if e, dropped := event.(qlog.PacketDropped); dropped {
-		if e.Trigger == qlog.PacketDropDOSPrevention && e.Header.PacketType == "" {
-			return 0, true // the reader of the socket reports these, and must never wait
+		if isQueueOverflow(&e) {
+			return 0, true // the reader of the socket must never wait
 		}
 		return packetWork, true
 	}
@@ -405,6 +407,9 @@ func isCrypto(frame qlog.Frame) bool {
 // RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection,
 // except that the reader of the socket reports those for which the queue has no room.
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
+	if m.isDequeued(e) {
+		m.addQueued(-1)
+	}
 	work, ok := m.noteEvent(e)
 	if work > 0 {
 		m.resetWakeup(0)
@@ -475,5 +480,6 @@ func (m *Meter) Close() error {
 	defer m.mu.Unlock()
 	m.forgetConnIDs(never)
 	m.resetWakeup(cannotWake)
+	m.closeQueue()
 	return nil
 }
