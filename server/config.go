@@ -254,7 +254,7 @@ func (c *Config) memoryLimits() memoryLimits {
 
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),
-		handshakeBytes:  max(share(transport.DefaultHandshakesMax*transport.HandshakeBytes, 4), 16<<20),
+		handshakeBytes:  max(share(transport.DefaultHandshakesMax*transport.HandshakeBytes, 8), 16<<20),
 		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
 		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
 		versionBytes:    versionBytes,

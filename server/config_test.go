@@ -10,7 +10,7 @@ import (
 
 func TestHandshakesFollowTheMemory(t *testing.T) {
 	for memory, want := range map[int64]int{
-		0: transport.DefaultHandshakesMax, 2 << 30: transport.DefaultHandshakesMax, 256 << 20: 163, 1 << 20: 40,
+		0: transport.DefaultHandshakesMax, 4 << 30: transport.DefaultHandshakesMax, 256 << 20: 81, 1 << 20: 40,
 	} {
 		require.Equal(t, want, (&Config{MemoryBytes: memory}).handshakesMax(), "with %d bytes", memory)
 	}
