@@ -17,7 +17,7 @@ import (
 // and release most such objects if it becomes too much (docs/protocol.md, rule U23).
 
 const (
-	// defragmentInterval is the shortest time between two calls of releaseMemory.
+	// defragmentInterval is the shortest time between two evictions, unless the heap has become nearly full.
 	defragmentInterval = time.Second
 	// evictedAgeMin is the age below which a call in the callTable is never evicted.
 	evictedAgeMin = 500 * time.Millisecond
@@ -40,22 +40,26 @@ type fragmentationMonitor struct {
 	liveBytes, unusedBytes int64 // the last measurement
 	// lostBytes is what was still unused at the end of the last cycle of the collector. Within a cycle, much more can be
 	// unused, but new objects fill it.
-	lostBytes int64
-	isHandled bool          // whether releaseMemory has followed this cycle
-	nextAt    time.Duration // see defragmentInterval
+	lostBytes     int64
+	isHandled     bool          // whether an eviction has followed this cycle
+	nextAt        time.Duration // see defragmentInterval
+	wasNearlyFull bool          // at the last eviction
 }
 
-// update reports whether the caller must release memory, because the heap is fragmented or nearly full.
-func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes, limit int64) bool {
+// update reports whether the caller must evict requests, because the heap is fragmented or nearly full, and whether it
+// must also defragment the heap.
+func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes, limit int64) (evict, defragment bool) {
 	if liveBytes != m.liveBytes { // a collection has ended
 		m.lostBytes, m.isHandled = m.unusedBytes, false
 	}
 	m.liveBytes, m.unusedBytes, m.lostBytes = liveBytes, unusedBytes, min(m.lostBytes, unusedBytes)
-	if m.isHandled || now < m.nextAt || !m.isFragmented(limit) && !m.isNearlyFull(limit) {
-		return false
+	isDue, nearlyFull := !m.isHandled && now >= m.nextAt, m.isNearlyFull(limit)
+	defragment = isDue && m.isFragmented(limit)
+	// An eviction for fragmentation alone spares running reads, and the heap can overflow before the next one is due.
+	if evict = defragment || nearlyFull && (isDue || !m.wasNearlyFull); evict {
+		m.nextAt, m.isHandled, m.wasNearlyFull = now+defragmentInterval, true, nearlyFull
 	}
-	m.nextAt, m.isHandled = now+defragmentInterval, true
-	return true
+	return evict, defragment
 }
 
 func (m *fragmentationMonitor) isFragmented(limit int64) bool {
@@ -66,14 +70,13 @@ func (m *fragmentationMonitor) isNearlyFull(limit int64) bool {
 	return m.liveBytes+m.lostBytes > limit/6*5
 }
 
-// releaseMemory ends the requests with which restricted users keep much memory. A shortage alone takes nothing back, so
+// evictRequests ends the requests with which restricted users keep much memory. A shortage alone takes nothing back, so
 // a user could fill its shares before it, and add what no share counts (rule U19).
-func (s *Server) releaseMemory(now time.Duration) {
+func (s *Server) evictRequests(now time.Duration) {
 	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
-	s.queries.evict(int(s.config.MemoryBytes/keptQueryMemoryDivisor), s.fragmentation.isNearlyFull(s.config.MemoryBytes))
-	if s.fragmentation.isFragmented(s.config.MemoryBytes) {
-		s.defragment()
-	} else {
+	nearlyFull := s.fragmentation.isNearlyFull(s.config.MemoryBytes)
+	s.queries.evict(int(s.config.MemoryBytes/keptQueryMemoryDivisor), nearlyFull)
+	if nearlyFull {
 		s.log.Warn("the heap is nearly full, so the replica drops waiting requests: raise limits.memory")
 	}
 }

@@ -39,12 +39,26 @@ func TestOnlyLastingFragmentationCounts(t *testing.T) {
 		var m fragmentationMonitor
 		got := 0
 		for i := range seconds * time.Second / heapCheckInterval {
-			if m.update(i*heapCheckInterval, test.live+int64(i/4%2), test.unused[i%4], limit) {
+			if evict, _ := m.update(i*heapCheckInterval, test.live+int64(i/4%2), test.unused[i%4], limit); evict {
 				got++
 				require.Positive(t, m.lostBytes, "it must still count for a shortage")
 			}
 		}
 		require.Equal(t, test.want, got, name)
+	}
+}
+
+// Rule U19. The heap grew by a quarter of the limit in the second after a defragmentation.
+func TestNearlyFullHeapDoesNotWaitForTheNextEviction(t *testing.T) {
+	const limit, unused = 600, 150
+	m := fragmentationMonitor{unusedBytes: unused}
+	for i, step := range []struct {
+		live              int64
+		evict, defragment bool
+	}{{300, true, true}, {310, false, false}, {360, true, false}, {370, false, false}, {300, false, false}, {380, false, false}} {
+		evict, defragment := m.update(time.Duration(i)*heapCheckInterval, step.live, unused, limit)
+		require.Equal(t, step.evict, evict, "violation of boundedness: eviction in step %d", i)
+		require.Equal(t, step.defragment, defragment, "violation of progress: defragmentation in step %d", i)
 	}
 }
 
@@ -162,7 +176,7 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		require.Positive(t, ranAtFirst["light"])
 		s.inbox.runOnLoop(func() {
 			s.config.MemoryBytes = 256 << 20
-			s.releaseMemory(s.now())
+			s.evictRequests(s.now())
 		})
 		time.Sleep(time.Second)
 		runtime.GC()
@@ -171,7 +185,7 @@ func TestFragmentationEvictsLongReads(t *testing.T) {
 		mu.Unlock()
 		assert.Nil(t, value.Value(), "violation of boundedness: reads keep the writes of another user")
 
-		s.inbox.runOnLoop(func() { s.releaseMemory(s.now()) })
+		s.inbox.runOnLoop(func() { s.evictRequests(s.now()) })
 		time.Sleep(time.Second)
 		mu.Lock()
 		want := map[string]int{"heavy": 2, "light": ranAtFirst["light"], "many": 5 + ranAtFirst["many"]}

@@ -58,8 +58,14 @@ func (s *Server) checkMemory(now time.Duration) {
 	if s.heap.update(now, liveBytes, s.fragmentation.lostBytes, c.MemoryBytes) {
 		go runtime.GC()
 	}
-	if c.UnusedHeapBytes != nil && s.fragmentation.update(now, liveBytes, c.UnusedHeapBytes(), c.MemoryBytes) {
-		s.releaseMemory(now)
+	if c.UnusedHeapBytes != nil {
+		evict, defragment := s.fragmentation.update(now, liveBytes, c.UnusedHeapBytes(), c.MemoryBytes)
+		if evict {
+			s.evictRequests(now)
+		}
+		if defragment {
+			s.defragment()
+		}
 	}
 	short := s.heap.short
 	s.scheduler.throttle.setShortOfMemory(short)
