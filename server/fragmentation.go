@@ -57,7 +57,10 @@ func (m *fragmentationMonitor) update(now time.Duration, liveBytes, unusedBytes,
 	defragment = isDue && m.isFragmented(limit)
 	// An eviction for fragmentation alone spares running reads, and the heap can overflow before the next one is due.
 	if evict = defragment || nearlyFull && (isDue || !m.wasNearlyFull); evict {
-		m.nextAt, m.isHandled, m.wasNearlyFull = now+defragmentInterval, true, nearlyFull
+		m.wasNearlyFull = nearlyFull
+	}
+	if evict && isDue {
+		m.nextAt, m.isHandled = now+defragmentInterval, true
 	}
 	return evict, defragment
 }
@@ -75,7 +78,7 @@ func (m *fragmentationMonitor) isNearlyFull(limit int64) bool {
 func (s *Server) evictRequests(now time.Duration) {
 	s.calls.evictOlderThan(now-evictedAgeMin, int(s.config.MemoryBytes/keptMemoryDivisor), s.isAdmin)
 	nearlyFull := s.fragmentation.isNearlyFull(s.config.MemoryBytes)
-	s.queries.evict(int(s.config.MemoryBytes/keptQueryMemoryDivisor), nearlyFull)
+	s.queries.evict(now, int(s.config.MemoryBytes/keptQueryMemoryDivisor), nearlyFull)
 	if nearlyFull {
 		s.log.Warn("the heap is nearly full, so the replica drops waiting requests: raise limits.memory")
 	}
@@ -176,19 +179,21 @@ func spanBytesMax(size int) int {
 // keptBytes. These release the unsaved writes that they do not need.
 //
 // We cannot count what the state machine and the store allocate for a running read. So it also ends if it was already
-// running at the last call. If there is no time to wait for the next call, it counts as runningQueryBytes.
-func (q *queryPool) evict(keptBytes int, isUrgent bool) {
+// running at a call defragmentInterval ago. If there is no time to wait for this, it counts as runningQueryBytes.
+func (q *queryPool) evict(now time.Duration, keptBytes int, isUrgent bool) {
 	q.mu.Lock()
 	pinned := map[string]int{}
 	byArrival := func(a, b *query) int { return cmp.Compare(a.call.id, b.call.id) }
 	for _, one := range slices.SortedFunc(maps.Keys(q.open), byArrival) {
 		user, bytes := one.call.user(), preparedScanBytesMax
 		isRestricted := !one.admin && user != ""
-		if isRestricted && one.wasRunning {
+		if isRestricted && one.evictAt != 0 && now >= one.evictAt {
 			one.evicted.Store(true)
 			continue
 		}
-		one.wasRunning = one.isRunning
+		if one.isRunning && one.evictAt == 0 {
+			one.evictAt = now + defragmentInterval
+		}
 		if one.isRunning && isUrgent {
 			bytes += runningQueryBytes
 		}

@@ -60,6 +60,8 @@ func TestNearlyFullHeapDoesNotWaitForTheNextEviction(t *testing.T) {
 		require.Equal(t, step.evict, evict, "violation of boundedness: eviction in step %d", i)
 		require.Equal(t, step.defragment, defragment, "violation of progress: defragmentation in step %d", i)
 	}
+	_, defragment := m.update(defragmentInterval, 390, unused, limit)
+	require.True(t, defragment, "violation of progress: the early eviction postpones the next defragmentation")
 }
 
 func TestFragmentationEvictsWaitingReads(t *testing.T) { checkEviction(t, 0, evictionLimit/2) }
@@ -260,7 +262,8 @@ func TestNearlyFullHeapEndsRunningReadsAtOnce(t *testing.T) {
 		queries = append(queries, &query{call: c, writes: &pinnedUnsavedWrites{}, isRunning: true})
 		q.open[queries[id]] = struct{}{}
 	}
-	q.evict(evictionLimit/keptQueryMemoryDivisor, true)
+	q.evict(0, 2*evictionLimit, false)
+	q.evict(heapCheckInterval, evictionLimit/keptQueryMemoryDivisor, true) // it must spare the read that fits
 	for i, one := range queries {
 		require.Equal(t, i > 0, one.evicted.Load(), "violation of boundedness: read %d", i)
 	}

@@ -124,9 +124,9 @@ type query struct {
 	evicted atomic.Bool
 
 	// queryPool.mu guards these.
-	writes     *pinnedUnsavedWrites
-	isRunning  bool
-	wasRunning bool // isRunning at the last call of queryPool.evict
+	writes    *pinnedUnsavedWrites
+	isRunning bool
+	evictAt   time.Duration // from when queryPool.evict ends it; 0 until it has seen it running
 }
 
 func newQueryPool(bytes int) *queryPool {
