@@ -1,7 +1,6 @@
 package framemeter
 
 import (
-	"encoding/binary"
 	"math"
 	"slices"
 	"time"
@@ -24,46 +23,45 @@ const (
 	never = time.Duration(math.MaxInt64)
 )
 
-type connID uint64
-
 // connIDs keeps a PacketFilter informed of all IDs with which a packet can reach a connection.
 type connIDs struct {
 	entries []connIDEntry
 	// quic-go's probe timeout without the delay of ACKs, and its highest value since the previous packet.
 	timeout, peakTimeout time.Duration
+	retiredAt            time.Duration // when the client has last retired an ID
 }
 
 type connIDEntry struct {
-	id        connID
+	id        quic.ConnectionID
 	number    uint64        // the sequence number; 0 for all IDs of the handshake, which we never forget
 	expiresAt time.Duration // since Meter.createdAt, or never
 }
 
 // addConnID makes the filter find the meter by an ID. mu must be held.
-func (m *Meter) addConnID(raw quic.ConnectionID, number uint64) {
-	if raw.Len() != ConnIDBytes {
-		return
-	}
-	id := connID(binary.BigEndian.Uint64(raw.Bytes()))
+func (m *Meter) addConnID(id quic.ConnectionID, number uint64) {
 	// The client chooses the first ID, and may use it for another connection once quic-go has forgotten it.
 	if previous, _ := m.filter.meters.Swap(id, m); previous != m {
 		m.connIDs.entries = append(m.connIDs.entries, connIDEntry{id: id, number: number, expiresAt: never})
 	}
 }
 
-// addSentConnIDs adds the IDs of which a packet tells the client. mu must be held.
+// addSentConnIDs adds the IDs of which a packet tells the client, and forgets expired ones. quic-go only forgets these
+// before it sends, so they still lead to a connection that blocks in the event for a received packet. mu must be held.
 func (m *Meter) addSentConnIDs(e *qlog.PacketSent) {
-	m.addConnID(e.Header.SrcConnectionID, 0)
+	if e.Header.PacketType != qlog.PacketType1RTT {
+		m.addConnID(e.Header.SrcConnectionID, 0)
+	}
 	for _, frame := range e.Frames {
 		if f, ok := frame.Frame.(*qlog.NewConnectionIDFrame); ok {
+			m.forgetConnIDs(m.connIDs.retiredAt)
 			m.addConnID(f.ConnectionID, f.SequenceNumber)
 		}
 	}
 }
 
-// retireConnID lets an ID expire, and forgets those that have expired. mu must be held.
+// retireConnID lets an ID expire. mu must be held.
 func (m *Meter) retireConnID(number uint64, now time.Duration) {
-	m.forgetConnIDs(now)
+	m.connIDs.retiredAt = now
 	for i, e := range m.connIDs.entries {
 		if e.number == number && number != 0 && e.expiresAt == never {
 			m.connIDs.entries[i].expiresAt = now + retiredTimeouts*m.connIDs.peakTimeout

@@ -1,9 +1,10 @@
 package framemeter
 
 import (
-	"encoding/binary"
 	"sync"
 	"sync/atomic"
+
+	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/timeslice"
 )
@@ -37,7 +38,7 @@ func NewConnGroup(yield func()) *ConnGroup { return &ConnGroup{timeSlice: timesl
 // drops the packets of all users.
 type PacketFilter struct {
 	resets blockedResets
-	meters sync.Map // from each connID of a connection to its *Meter
+	meters sync.Map // from each quic.ConnectionID of a connection to its *Meter
 }
 
 // BlocksReset reports whether the stateless resets with a token must be dropped.
@@ -53,18 +54,21 @@ func (f *PacketFilter) Admit(packet []byte) bool {
 	return !found || m.(*Meter).admit(int64(len(packet)))
 }
 
-// destinationOf returns false if a packet cannot have an ID of ours. A long header counts too, because a packet with a
-// short one may follow it in the datagram.
-func destinationOf(packet []byte) (id connID, ok bool) {
-	const longHeaderBit, lengthOffset = 0x80, 5 // RFC 8999
-	switch {
-	case len(packet) <= lengthOffset+ConnIDBytes:
-		return 0, false
-	case packet[0]&longHeaderBit == 0:
-		return connID(binary.BigEndian.Uint64(packet[1:])), true
-	default:
-		return connID(binary.BigEndian.Uint64(packet[lengthOffset+1:])), packet[lengthOffset] == ConnIDBytes
+// destinationOf returns false if a packet has no valid ID. The one in a long header may have another length than ours,
+// because the client chooses the first ID of a connection.
+func destinationOf(packet []byte) (id quic.ConnectionID, ok bool) {
+	const longHeaderBit, lengthOffset, lengthMax = 0x80, 5, 20 // RFC 9000, section 17.2
+	if len(packet) <= lengthOffset {
+		return id, false
 	}
+	rest, length := packet[1:], ConnIDBytes
+	if packet[0]&longHeaderBit != 0 {
+		rest, length = packet[lengthOffset+1:], int(packet[lengthOffset])
+	}
+	if length > min(len(rest), lengthMax) {
+		return id, false
+	}
+	return quic.ConnectionIDFromBytes(rest[:length]), true
 }
 
 // cannotWake is the Meter.wakeupBytes of a connection that waits in the Meter or has ended.
@@ -99,8 +103,12 @@ func (m *Meter) admitWakeup(bytes int64) bool {
 	return true
 }
 
-// resetWakeup stops counting the packet that admitWakeup has counted. state is 0 or cannotWake.
+// resetWakeup notes that the connection has run, so that the packet of admitWakeup no longer counts. state is 0 or
+// cannotWake.
 func (m *Meter) resetWakeup(state int64) {
+	if m.fullSince.Load() != 0 {
+		m.fullSince.Store(0)
+	}
 	if bytes := m.wakeupBytes.Swap(state); bytes > 0 {
 		m.group.Load().wakeupBytes.Add(-bytes)
 	}

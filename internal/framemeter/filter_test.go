@@ -143,8 +143,8 @@ func TestRetiredIDsCountUntilTheyExpire(t *testing.T) {
 		m.RecordEvent(qlog.MetricsUpdated{SmoothedRTT: time.Millisecond}) // after the next frame, in the same packet
 		receiveCopies(m, 1, &qlog.RetireConnectionIDFrame{SequenceNumber: 1})
 		for number := uint64(2); time.Since(m.createdAt) < 31*time.Second; number++ {
+			expired := m.connIDs.retiredAt >= 30*time.Second // quic-go forgets it when it sends the next ID
 			rotate(number)
-			expired := time.Since(m.createdAt) >= 30*time.Second
 			require.Equal(t, expired, filter.Admit(packetTo(1)), "violation of boundedness: after %d further IDs", number)
 			time.Sleep(100 * time.Millisecond)
 		}

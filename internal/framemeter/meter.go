@@ -82,6 +82,7 @@ type Meter struct {
 	group            atomic.Pointer[ConnGroup]       // nil until Join
 	wakeupBytes      atomic.Int64                    // what admitWakeup has counted, or cannotWake
 	queued           atomic.Int64                    // admitted datagrams that quic-go has not reported, or queueClosed
+	fullSince        atomic.Int64                    // since when the queue is full and the connection has not run, or 0
 	lastChecksum     qlog.DatagramPayloadChecksum    // only the goroutine of the connection uses it
 
 	mu             sync.Mutex

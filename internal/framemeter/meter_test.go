@@ -75,7 +75,8 @@ func TestCryptoFramesAreLimited(t *testing.T) {
 		for kind, delay := range map[qlog.PacketType]time.Duration{
 			qlog.PacketTypeInitial: time.Minute, qlog.PacketType1RTT: refusedPacketDelay,
 		} {
-			m, began := Tracer(t.Context(), time.Minute, nil)(t.Context(), false, quic.ConnectionID{}).(*Meter), time.Now()
+			tracer := Tracer(t.Context(), time.Minute, &PacketFilter{})
+			m, began := tracer(t.Context(), false, quic.ConnectionID{}).(*Meter), time.Now()
 			packet := qlog.PacketReceived{
 				Header: qlog.PacketHeader{PacketType: kind},
 				Frames: slices.Repeat([]qlog.Frame{{Frame: &qlog.CryptoFrame{Offset: 1, Length: 1}}}, cryptoFramesMax),
@@ -95,7 +96,7 @@ func TestCryptoFramesAreLimited(t *testing.T) {
 
 // limitedMeter returns a meter, and the amount that it has last reported.
 func limitedMeter() (m *Meter, held *int) {
-	m, held = &Meter{createdAt: time.Now(), resetTokens: resetTokens{}}, new(int)
+	m, held = &Meter{createdAt: time.Now(), filter: &PacketFilter{}, resetTokens: resetTokens{}}, new(int)
 	m.SetLimit(func(bytes int) bool { *held = bytes; return bytes != Abusive })
 	return m, held
 }

@@ -1,35 +1,56 @@
 package framemeter
 
 import (
+	"time"
+
 	"github.com/quic-go/quic-go/qlog"
 	"github.com/quic-go/quic-go/qlogwriter"
 )
 
-// quic-go queues up to 256 datagrams for each connection, and each takes 1.5 KiB, even if it is tiny or invalid. A
-// client can fill the queues of all its connections while they wait for a processor or for their end.
+// Each datagram in the queue of a connection takes 1.5 KiB, even if it is tiny or invalid. A client can fill the queues
+// of all its connections while they wait for a processor or for their end.
 const (
+	// quicDatagramsMax is the capacity of a queue in quic-go.
+	quicDatagramsMax = 256
 	// ownDatagramsMax is what each connection may have queued. It exceeds the 32 that quic-go keeps until it has their
 	// keys, so that the packet which brings these keys has room.
 	ownDatagramsMax = 48
 	// sharedDatagramsMax limits the further ones of all connections of a ConnGroup.
 	sharedDatagramsMax = 2048
+	// staleCountAge is the time after which we assume that a queue is empty, if its connection neither runs nor waits in
+	// the Meter. The count can be too high, because we cannot tell each datagram from the events for its packets, and
+	// quic-go reports none for an ID that it has forgotten. Anybody who has seen the ID can cause this.
+	staleCountAge = time.Second
 )
 
 // queueClosed is the Meter.queued of a connection that has ended.
 const queueClosed = -1
 
-// hasQueueRoom reports whether the connection may receive another datagram.
+// hasQueueRoom reports whether the connection may receive another datagram. Only the reader of the socket calls it.
 func (m *Meter) hasQueueRoom() bool {
 	g := m.group.Load()
-	return m.queued.Load() < ownDatagramsMax || g != nil && g.sharedDatagrams.Load() < sharedDatagramsMax
+	if m.queued.Load() < ownDatagramsMax || g != nil && g.sharedDatagrams.Load() < sharedDatagramsMax {
+		return true
+	}
+	if m.wakeupBytes.Load() == cannotWake {
+		return false
+	}
+	now := int64(time.Since(m.createdAt)) + 1 // never 0
+	m.fullSince.CompareAndSwap(0, now)
+	if since := m.fullSince.Load(); since == 0 || now-since < int64(staleCountAge) {
+		return false
+	}
+	m.fullSince.Store(0)
+	m.addQueued(-quicDatagramsMax)
+	return true
 }
 
-// addQueued changes the number of queued datagrams, but not below 0: the first ones arrive before the filter knows the
-// connection. A datagram for an ID that quic-go has forgotten counts until the connection ends, but these are rare.
+// addQueued changes the number of queued datagrams, within the capacity of the queue. It could otherwise fall below 0,
+// because the first ones arrive before the filter knows the connection.
 func (m *Meter) addQueued(delta int64) {
-	for old := m.queued.Load(); old != queueClosed && old+delta >= 0; old = m.queued.Load() {
-		if m.queued.CompareAndSwap(old, old+delta) {
-			m.updateShared(old, old+delta)
+	for before := m.queued.Load(); before != queueClosed; before = m.queued.Load() {
+		if after := min(max(before+delta, 0), quicDatagramsMax); m.queued.CompareAndSwap(before, after) {
+			m.updateShared(before, after)
 			return
 		}
 	}
@@ -54,7 +75,7 @@ func (m *Meter) isDequeued(event qlogwriter.Event) bool {
 		header, checksum = e.Header, e.DatagramPayloadChecksum
 	case qlog.PacketDropped:
 		if isQueueOverflow(&e) {
-			return true
+			return false
 		}
 		header, checksum = e.Header, e.DatagramPayloadChecksum
 	default:

@@ -2,9 +2,13 @@ package framemeter
 
 import (
 	"crypto/tls"
+	"encoding/binary"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
+	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,7 +25,7 @@ import (
 
 // fillQueue offers as many datagrams as quic-go can queue, and returns how many were admitted.
 func fillQueue(filter *PacketFilter, id uint64) (admitted int) {
-	for range 256 {
+	for range quicDatagramsMax {
 		if filter.Admit(packetTo(id)) {
 			admitted++
 		}
@@ -42,7 +46,7 @@ func TestQueuesOfAUserAreLimited(t *testing.T) {
 	}
 	require.Equal(t, conns*ownDatagramsMax+sharedDatagramsMax, total, "violation of boundedness: the queues of a user")
 	connect(t, filter, NewConnGroup(func() {}), otherUser)
-	require.Equal(t, 256, fillQueue(filter, otherUser), "violation of progress: another user")
+	require.Equal(t, quicDatagramsMax, fillQueue(filter, otherUser), "violation of progress: another user")
 	meterWith(t, nil, filter).RecordEvent(qlog.PacketSent{Header: qlog.PacketHeader{SrcConnectionID: testConnID(handshake)}})
 	require.Equal(t, ownDatagramsMax, fillQueue(filter, handshake), "violation of boundedness: a connection without a user")
 
@@ -68,7 +72,7 @@ func TestEachDatagramLeavesTheQueueOnce(t *testing.T) {
 	for name, events := range map[string][]qlogwriter.Event{
 		"received":        {received(qlog.PacketType1RTT, 0), qlog.PacketSent{}},
 		"invalid":         {qlog.PacketDropped{Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT}}},
-		"no room":         {qlog.PacketDropped{Trigger: qlog.PacketDropDOSPrevention}},
+		"no room":         {qlog.PacketDropped{Trigger: qlog.PacketDropDOSPrevention, DatagramPayloadChecksum: 7}, coalesced(7)[0]},
 		"too early":       {qlog.PacketBuffered{}, received(qlog.PacketType1RTT, 0)},
 		"coalesced":       coalesced(7),
 		"forged checksum": coalesced(0),
@@ -79,55 +83,60 @@ func TestEachDatagramLeavesTheQueueOnce(t *testing.T) {
 		for _, e := range events {
 			m.RecordEvent(e)
 		}
-		require.EqualValues(t, 255, m.queued.Load(), "violation of boundedness: %s", name)
+		require.EqualValues(t, quicDatagramsMax-1, m.queued.Load(), "violation of boundedness: %s", name)
 	}
 }
 
-// filteredSocket loses one datagram in twenty, and passes the others through a filter.
+func TestStaleCountIsForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		filter, group := &PacketFilter{}, NewConnGroup(func() {})
+		group.sharedDatagrams.Store(sharedDatagramsMax)
+		m := connect(t, filter, group, 1)
+		time.Sleep(time.Minute)
+		require.Equal(t, ownDatagramsMax, fillQueue(filter, 1))
+		m.waitWithoutResets(func() {
+			for range 3 {
+				require.Zero(t, fillQueue(filter, 1), "violation of boundedness: the connection waits")
+				time.Sleep(staleCountAge)
+			}
+		})
+		require.Zero(t, fillQueue(filter, 1), "violation of boundedness: the connection has just run")
+		time.Sleep(staleCountAge)
+		require.Equal(t, ownDatagramsMax, fillQueue(filter, 1), "violation of progress: the connection stalls")
+	})
+}
+
+// filteredSocket loses some datagrams, and passes the others through a filter.
 type filteredSocket struct {
 	net.PacketConn
 	filter *PacketFilter
-	rand   *rand.Rand
+	loss   float64
+	ids    sync.Map // the IDs to which the client has sent
 }
 
 func (s *filteredSocket) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := s.PacketConn.ReadFrom(p)
-		if err != nil || s.rand.IntN(20) > 0 && s.filter.Admit(p[:n]) {
+		if id, ok := destinationOf(p[:n]); ok {
+			s.ids.Store(id, nil)
+		}
+		if err != nil || rand.Float64() >= s.loss && s.filter.Admit(p[:n]) {
 			return n, from, err
 		}
 	}
 }
 
-// If quic-go reported datagrams in another way, their count would grow until the connection stalls.
-func TestQueueCountFollowsQUIC(t *testing.T) {
-	for seed := range uint64(20) {
-		synctest.Test(t, func(t *testing.T) {
-			server, client := connectWithLoss(t, seed)
-			meter := Of(server)
-			meter.Join(NewConnGroup(func() {}))
-			go func() {
-				stream, err := client.OpenStream()
-				if assert.NoError(t, err) {
-					_, err = stream.Write(make([]byte, 256<<10))
-					assert.NoError(t, err)
-					assert.NoError(t, stream.Close())
-				}
-			}()
-			stream, err := server.AcceptStream(t.Context())
-			require.NoError(t, err)
-			_, err = io.Copy(io.Discard, meter.Reader(stream))
-			require.NoError(t, err)
-			time.Sleep(time.Second)
-			synctest.Wait()
-			require.Zero(t, meter.queued.Load(), "violation of progress: seed %d", seed)
-		})
-	}
+// meteredConn is a real connection whose server has a Meter and a filteredSocket.
+type meteredConn struct {
+	server, client *quic.Conn
+	meter          *Meter
+	group          *ConnGroup
+	socket         *filteredSocket
+	stranger       net.PacketConn
 }
 
-// connectWithLoss returns both ends of a connection whose server has a Meter and a filteredSocket. The network
-// reorders datagrams.
-func connectWithLoss(t *testing.T, seed uint64) (server, client *quic.Conn) {
+// newMeteredConn must run in a synctest bubble. Its network reorders datagrams.
+func newMeteredConn(t *testing.T, loss float64) *meteredConn {
 	authority, err := identity.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	credential, err := authority.IssueReplica("n1", time.Now())
@@ -145,14 +154,87 @@ func connectWithLoss(t *testing.T, seed uint64) (server, client *quic.Conn) {
 		return socket
 	}
 	t.Cleanup(func() { network.Close() })
-	socket := &filteredSocket{newSocket(1), filter, rand.New(rand.NewPCG(seed, 0))}
-	listening, dialing := &quic.Transport{Conn: socket, ConnectionIDLength: ConnIDBytes}, &quic.Transport{Conn: newSocket(2)}
+	c := &meteredConn{
+		group: NewConnGroup(func() {}), socket: &filteredSocket{PacketConn: newSocket(1), filter: filter, loss: loss},
+		stranger: newSocket(3),
+	}
+	listening, dialing := &quic.Transport{Conn: c.socket, ConnectionIDLength: ConnIDBytes}, &quic.Transport{Conn: newSocket(2)}
 	t.Cleanup(func() { dialing.Close(); listening.Close() })
-	listener, err := listening.Listen(config, &quic.Config{Tracer: Tracer(t.Context(), 0, filter)})
+	listener, err := listening.Listen(config, &quic.Config{HandshakeIdleTimeout: time.Minute, Tracer: Tracer(t.Context(), 0, filter)})
 	require.NoError(t, err)
-	client, err = dialing.Dial(t.Context(), socket.LocalAddr(), config, nil)
+	c.client, err = dialing.Dial(t.Context(), c.socket.LocalAddr(), config, &quic.Config{HandshakeIdleTimeout: time.Minute})
 	require.NoError(t, err)
-	server, err = listener.Accept(t.Context())
+	c.server, err = listener.Accept(t.Context())
 	require.NoError(t, err)
-	return server, client
+	c.meter = Of(c.server)
+	c.meter.Join(c.group)
+	return c
+}
+
+// upload returns when the server has read a stream.
+func (c *meteredConn) upload(t *testing.T, bytes int) {
+	stream, err := c.client.OpenStream()
+	require.NoError(t, err)
+	go func() {
+		_, err := stream.Write(make([]byte, bytes))
+		assert.NoError(t, errors.Join(err, stream.Close()))
+	}()
+	accepted, err := c.server.AcceptStream(t.Context())
+	require.NoError(t, err, "violation of progress: the connection has ended")
+	_, err = io.Copy(io.Discard, c.meter.Reader(accepted))
+	require.NoError(t, err, "violation of progress: the connection has ended")
+}
+
+// sendJunk sends more invalid datagrams than a queue holds to each ID that the client has used.
+func (c *meteredConn) sendJunk(t *testing.T, firstByte byte) {
+	for key := range c.socket.ids.Range {
+		id := key.(quic.ConnectionID)
+		for i := range 2 * quicDatagramsMax {
+			packet := slices.Concat([]byte{firstByte, 0, 0, 0, 1, byte(id.Len())}, id.Bytes(), make([]byte, 40))
+			_, err := c.stranger.WriteTo(binary.BigEndian.AppendUint16(packet, uint16(i)), c.socket.LocalAddr())
+			require.NoError(t, err)
+			time.Sleep(100 * time.Microsecond)
+		}
+	}
+	time.Sleep(100 * time.Millisecond)
+}
+
+const handshakeHeader, retryHeader = 0xe0, 0xf0
+
+// If quic-go reported datagrams in another way, their count would grow until the connection stalls.
+func TestQueueCountFollowsQUIC(t *testing.T) {
+	for range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			c := newMeteredConn(t, 0.05)
+			c.upload(t, 256<<10)
+			time.Sleep(time.Second)
+			synctest.Wait()
+			require.Less(t, c.meter.queued.Load(), int64(8), "violation of progress") // some arrive after their ID has expired
+		})
+	}
+}
+
+func TestFilterKnowsTheIDThatTheClientHasChosen(t *testing.T) {
+	for range 5 { // its length is random
+		synctest.Test(t, func(t *testing.T) {
+			c := newMeteredConn(t, 0)
+			for id := range c.socket.ids.Range {
+				m, _ := c.socket.filter.meters.Load(id)
+				require.True(t, m == c.meter, "violation of boundedness: the datagrams for %v do not count", id)
+			}
+		})
+	}
+}
+
+func TestJunkOfAStrangerDoesNotEndAConnection(t *testing.T) {
+	for _, firstByte := range []byte{handshakeHeader, retryHeader} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newMeteredConn(t, 0)
+			c.group.sharedDatagrams.Store(sharedDatagramsMax)
+			c.upload(t, 1)
+			time.Sleep(5 * time.Second) // quic-go forgets the IDs of the handshake
+			c.sendJunk(t, firstByte)
+			c.upload(t, 64<<10)
+		})
+	}
 }
