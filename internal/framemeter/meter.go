@@ -369,7 +369,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 			m.cryptoCount += cryptoFramesMax // a client has nothing more to say to TLS (RFC 9001, sections 4.4 and 6)
 		}
 		cost, ok := m.noteFrames(e.Frames)
-		return packetWork + cost, ok
+		return packetWork + min(cost, overheadMax), ok // more would only delay the end of the connection
 	case qlog.KeyUpdated:
 		if e.KeyType == qlog.KeyTypeClient1RTT {
 			m.handshake = HandshakeHooks{} // after an abort, the listener would forget the connection without closing it

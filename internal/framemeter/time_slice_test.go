@@ -129,3 +129,10 @@ func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
 		}
 	})
 }
+
+func TestAbusivePacketWaitsForFewSlices(t *testing.T) {
+	yields := 0
+	m := meterWith(t, timeslice.New(func() { yields++ }), &PacketFilter{})
+	receiveCopies(m, 700, &qlog.RetireConnectionIDFrame{SequenceNumber: 3})
+	require.Equal(t, 8, yields, "violation of progress: a client can delay the end of its connection for minutes")
+}
