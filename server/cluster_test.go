@@ -99,6 +99,19 @@ func TestClusterSurvivesAbort(t *testing.T) {
 	c.awaitConvergence()
 }
 
+// An address may have about 41 handshakes at a time with this memory.
+func TestServedClientsDoNotCountAsHandshakes(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := newCluster(t, 1)
+	c.Configure = func(config *server.Config) { config.MemoryBytes = 256 << 20 }
+	c.StartAll()
+	for range 60 {
+		_, err := c.Dial(ctx).Get(ctx, "a")
+		require.NoError(t, err)
+	}
+}
+
 // TestEmbeddedExecute checks that a program can use its own replica without a client.
 func TestEmbeddedExecute(t *testing.T) {
 	t.Parallel()

@@ -234,6 +234,7 @@ func (s *Server) openNetwork() error {
 		Status:    s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
 		IsAdmin: s.isAdmin, OpenRequestsMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
 		Congested: s.congested.Load, Pace: s.scheduler.throttle.pace, OnRefused: s.countFailure,
+		OnAdmitted:      transport.ReleaseHandshakeSlot,
 		RequestBytesMax: memory.requestBytes, UnsentBytesMax: memory.clientBytes, QUICFrameBytesMax: memory.clientBytes,
 		ConnsMax: memory.connectionBytes / gateway.ConnBytes, WindowBytesMax: memory.windowBytes,
 	})

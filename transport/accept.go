@@ -25,7 +25,7 @@ func (h *Host) acceptLoop() {
 			}
 			return
 		}
-		releaseHandshakeSlot(conn)
+		noteCaller(conn)
 		if isExempt(conn) && !h.confirmExemption(conn) {
 			h.wg.Go(func() { closeConn(conn, CloseBusy, "a member was expected at your address; connect again") })
 			continue
@@ -86,6 +86,7 @@ func (h *Host) servePeer(conn *quic.Conn) {
 		}
 		defer h.nonMembers.release(call.Caller)
 	}
+	ReleaseHandshakeSlot(conn)
 	stopWithHost := closeWhenDone(h.ctx, conn)
 	g, err := acceptHello(h.ctx, conn)
 	var p *peer

@@ -28,8 +28,6 @@ const (
 )
 
 const (
-	// handshakeSlotTimeout is longer than the longest handshake in QUIC (twice handshakeIdleTimeout).
-	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
 	// slowHandshakeInterval is a further wait for the handshakes that may be those of Config.PausedUser.
@@ -48,7 +46,7 @@ const (
 var errTooManyHandshakes = fmt.Errorf("too many handshakes at the same time: %w",
 	tls.AlertError(clientproto.HandshakeAborted&0xff))
 
-// admission limits the connections without a completed handshake. It prevents strangers from using up our memory, and
+// admission limits the connections that no other limit counts yet. It prevents strangers from using up our memory, and
 // a single address from using up the limit for all.
 type admission struct {
 	mu                   sync.Mutex
@@ -89,8 +87,8 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 	return h.bySource[source].count < h.limit-h.total
 }
 
-// handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
-// after handshakeSlotTimeout.
+// handshakeSlot is the share of one handshake in the limit. The connection keeps it until it ends, or until another
+// limit has admitted it. A refusal is not enough, because the caller can delay the end of a connection that we close.
 type handshakeSlot struct {
 	release  func() // it may be called repeatedly
 	source   sourceHandshakes
@@ -129,7 +127,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	if !ok {
 		return nil, errTooManyHandshakes
 	}
-	held, release := context.WithTimeout(ctx, handshakeSlotTimeout)
+	held, release := context.WithCancel(ctx)
 	releaseOwn := sync.OnceFunc(func() { a.release(kind, source) })
 	context.AfterFunc(held, releaseOwn)
 	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own}
@@ -280,11 +278,18 @@ func (a *admission) mustVerifySource(addr net.Addr) bool {
 	return !a.unverifiedHandshakes.hasRoom(sourceOf(addr))
 }
 
-// releaseHandshakeSlot releases the slot of a connection whose handshake has completed, and notes its caller.
-func releaseHandshakeSlot(conn *quic.Conn) {
+// noteCaller records who has completed a handshake from the source of a connection.
+func noteCaller(conn *quic.Conn) {
 	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
 		caller, _ := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0]) // the handshake has checked it
 		s.source.lastCaller.Store(&caller)
+	}
+}
+
+// ReleaseHandshakeSlot stops counting a connection from Host.AcceptClient for Config.HandshakesMax. The caller must
+// count it for a limit of its own until it has ended. It is safe for concurrent use.
+func ReleaseHandshakeSlot(conn *quic.Conn) {
+	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
 		s.release()
 	}
 }

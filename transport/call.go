@@ -88,6 +88,7 @@ func (s *callServer) admit(conn *quic.Conn) (call *IncomingCall, ok bool) {
 		closeConn(conn, CloseBusy, "too many calls at the same time")
 		return nil, false
 	}
+	ReleaseHandshakeSlot(conn)
 	return call, true
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -78,7 +79,7 @@ func TestLargeHandshakesAreLimited(t *testing.T) {
 				go dialer.Dial(t.Context(), socket.LocalAddr(), config, dialConfig())
 				time.Sleep(10 * time.Millisecond)
 			}
-			time.Sleep(2 * handshakeSlotTimeout)
+			time.Sleep(4 * handshakeIdleTimeout)
 			return int(rejections.Swap(0))
 		}
 		const count = largeHandshakesMax/2 + 8
@@ -88,6 +89,68 @@ func TestLargeHandshakesAreLimited(t *testing.T) {
 		require.Equal(t, count, countParsed(count, 3500), "violation of progress: a small chain is stopped")
 		require.Zero(t, countParsed(1, 24<<10), "violation of boundedness: a stopped handshake continues")
 	})
+}
+
+// blockingSocket sends nothing from when isBlocked is set until unblock is closed. No connection can end meanwhile.
+type blockingSocket struct {
+	net.PacketConn
+	isBlocked atomic.Bool
+	unblock   chan struct{}
+}
+
+func (s *blockingSocket) WriteTo(p []byte, to net.Addr) (int, error) {
+	if s.isBlocked.Load() {
+		<-s.unblock
+	}
+	return s.PacketConn.WriteTo(p, to)
+}
+
+// A caller can delay the end of a connection that we close. One user thus took a replica to 3.5 times its memory.
+func TestRefusedConnectionKeepsItsHandshakeSlot(t *testing.T) {
+	for _, protocol := range []string{identity.CallProtocol, identity.PeerProtocol, identity.ClientProtocol} {
+		for isRefused, want := range map[bool]int{true: 1, false: 0} {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, network := newFakeCluster(t, 1)
+				socket := &blockingSocket{unblock: make(chan struct{})}
+				host := cluster.startFake(network, 1, func(c *Config) {
+					socket.PacketConn, c.Conn = c.Conn, socket
+				})
+				unblock := sync.OnceFunc(func() { close(socket.unblock) })
+				defer unblock()
+				if isRefused {
+					host.calls.openCount, host.nonMembers.openCount = callsMax, callsMax
+					host.openClientCount.Store(DefaultClientsMax)
+				}
+				outsider, err := cluster.identities.Authority.IssueReplica("outsider", time.Now())
+				if protocol == identity.ClientProtocol {
+					outsider, err = cluster.identities.Authority.IssueClient("alice", time.Now())
+				}
+				require.NoError(t, err)
+				config := outsider.ClientConfig()
+				getCertificate := config.GetClientCertificate
+				config.NextProtos = []string{protocol}
+				config.GetClientCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+					socket.isBlocked.Store(true)
+					return getCertificate(info)
+				}
+				dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
+				defer dialer.Close()
+				_, err = dialer.Dial(t.Context(), host.Addr(), config, dialConfig())
+				require.NoError(t, err)
+				if protocol == identity.ClientProtocol && !isRefused {
+					conn, err := host.AcceptClient(t.Context())
+					require.NoError(t, err)
+					require.Equal(t, 1, host.admission.openHandshakes(), "violation of boundedness: the caller may refuse it")
+					ReleaseHandshakeSlot(conn)
+				}
+				time.Sleep(time.Minute)
+				require.Equal(t, want, host.admission.openHandshakes(), "violation of boundedness: %s", protocol)
+				unblock()
+				time.Sleep(time.Second)
+				require.Zero(t, host.admission.openHandshakes(), "violation of progress: %s", protocol)
+			})
+		}
+	}
 }
 
 func TestCancelledHandshakeIsNoRefusal(t *testing.T) {

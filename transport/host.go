@@ -184,7 +184,8 @@ func (h *Host) QueuedBytes(to epaxos.ReplicaID, flow Flow) int {
 }
 
 // AcceptClient returns the next client connection. Its certificate has already been verified. The caller must close
-// the connection. AcceptClient fails when ctx ends or the host is closed.
+// the connection, and must call ReleaseHandshakeSlot if it keeps it. AcceptClient fails when ctx ends or the host is
+// closed.
 func (h *Host) AcceptClient(ctx context.Context) (*quic.Conn, error) {
 	select {
 	case conn := <-h.acceptedClients:

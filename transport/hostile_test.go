@@ -176,6 +176,7 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 		near = append(near, caller.dial(cluster, 1, alice, identity.ClientProtocol))
 		conn, err := one.AcceptClient(context.Background())
 		require.NoError(t, err)
+		ReleaseHandshakeSlot(conn)
 		far = append(far, conn)
 	}
 	awaitNoHandshakes(t, one)

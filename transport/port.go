@@ -70,7 +70,6 @@ func (p *Port) acceptLoop(ctx context.Context) {
 		if err != nil {
 			return // if the socket has failed, the calls of this replica report it
 		}
-		releaseHandshakeSlot(conn)
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.CallProtocol:
 			p.wg.Go(func() { p.calls.serve(ctx, conn) })

@@ -89,7 +89,9 @@ type Config struct {
 	Pace func(user string, took time.Duration) time.Duration
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
-	Log       *slog.Logger
+	// OnAdmitted is called when a connection begins to count for ConnsMax, which lasts until it has ended. It may be nil.
+	OnAdmitted func(*quic.Conn)
+	Log        *slog.Logger
 
 	// Users share these capacities (rule U7).
 	ConnsMax        int // client connections; default 4096
@@ -141,6 +143,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.OnRefused == nil {
 		c.OnRefused = func(wire.Code) {}
+	}
+	if c.OnAdmitted == nil {
+		c.OnAdmitted = func(*quic.Conn) {}
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -203,6 +208,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 		return err
 	}
 	defer g.wg.Done()
+	g.config.OnAdmitted(qc)
 	frames := framemeter.Of(qc)
 	frames.Join(c.user.group)
 	frames.OnRefused(c.awaitClosingSlot)

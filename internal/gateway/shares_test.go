@@ -3,8 +3,12 @@ package gateway_test
 import (
 	"crypto/tls"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"github.com/quic-go/quic-go"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -51,12 +55,16 @@ func TestSharesSurviveReconnects(t *testing.T) {
 
 func TestConnectionsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4}).asUser("greedy")
+		var admitted atomic.Int64
+		r := newFixture(t, gateway.Config{
+			Proposer: proposerFunc(echo), ConnsMax: 4, OnAdmitted: func(*quic.Conn) { admitted.Add(1) },
+		}).asUser("greedy")
 		for range 3 {
 			r.handshake()
 		}
 		r.wantRefused(clientproto.CloseTooManyConns, `user "greedy" has 3 connections`)
 		r.asUser("modest").handshake()
+		require.EqualValues(t, 4, admitted.Load(), "violation of boundedness: a refused connection counts for no limit")
 	})
 }
 

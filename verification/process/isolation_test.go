@@ -122,6 +122,8 @@ var attackNeeds = map[string]struct {
 	"nested-polls":          {seconds: 20},
 	"one-voter-searches":    {seconds: 25, memoryMiB: 1024},
 	"outage-sweep":          {seconds: 16, memoryMiB: 1024},
+	"refused-calls":         {seconds: 30},
+	"refused-clients":       {seconds: 30},
 	"rejoin-versions":       {seconds: 75},
 	"pack-pins":             {seconds: 20},
 	"pack-pins-held":        {seconds: 56},
