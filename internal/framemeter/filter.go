@@ -103,12 +103,8 @@ func (m *Meter) admitWakeup(bytes int64) bool {
 	return true
 }
 
-// resetWakeup notes that the connection has run, so that the packet of admitWakeup no longer counts. state is 0 or
-// cannotWake.
+// resetWakeup stops counting the packet that admitWakeup has counted. state is 0 or cannotWake.
 func (m *Meter) resetWakeup(state int64) {
-	if m.fullSince.Load() != 0 {
-		m.fullSince.Store(0)
-	}
 	if bytes := m.wakeupBytes.Swap(state); bytes > 0 {
 		m.group.Load().wakeupBytes.Add(-bytes)
 	}

@@ -82,7 +82,7 @@ type Meter struct {
 	group            atomic.Pointer[ConnGroup]       // nil until Join
 	wakeupBytes      atomic.Int64                    // what admitWakeup has counted, or cannotWake
 	queued           atomic.Int64                    // admitted datagrams that quic-go has not reported, or queueClosed
-	fullSince        atomic.Int64                    // since when the queue is full and the connection has not run, or 0
+	fullSince        atomic.Int64                    // since when the queue has been full and has not moved, or 0
 	lastChecksum     qlog.DatagramPayloadChecksum    // only the goroutine of the connection uses it
 
 	mu             sync.Mutex
@@ -410,6 +410,7 @@ func isCrypto(frame qlog.Frame) bool {
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	if m.isDequeued(e) {
 		m.addQueued(-1)
+		m.fullSince.Store(0)
 	}
 	work, ok := m.noteEvent(e)
 	if work > 0 {
@@ -465,6 +466,7 @@ func (m *Meter) waitWithoutResets(wait func()) {
 	m.filter.resets.add(tokens, 1)
 	m.resetWakeup(cannotWake)
 	wait()
+	m.fullSince.Store(0)
 	m.resetWakeup(0)
 	m.filter.resets.add(tokens, -1)
 }

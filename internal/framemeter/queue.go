@@ -17,9 +17,10 @@ const (
 	ownDatagramsMax = 48
 	// sharedDatagramsMax limits the further ones of all connections of a ConnGroup.
 	sharedDatagramsMax = 2048
-	// staleCountAge is the time after which we assume that a queue is empty, if its connection neither runs nor waits in
-	// the Meter. The count can be too high, because we cannot tell each datagram from the events for its packets, and
-	// quic-go reports none for an ID that it has forgotten. Anybody who has seen the ID can cause this.
+	// staleCountAge is the time after which we assume that a full queue is empty, if it does not move although its
+	// connection does not wait in the Meter. The count can be too high, because we cannot tell each datagram from the
+	// events for its packets, and quic-go reports none for an ID that it has forgotten. Anybody who has seen the ID can
+	// cause this. If the connection has only lacked a processor, it gets ownDatagramsMax more.
 	staleCountAge = time.Second
 )
 

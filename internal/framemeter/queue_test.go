@@ -234,6 +234,14 @@ func TestJunkOfAStrangerDoesNotEndAConnection(t *testing.T) {
 			c.upload(t, 1)
 			time.Sleep(5 * time.Second) // quic-go forgets the IDs of the handshake
 			c.sendJunk(t, firstByte)
+			responses, err := c.server.OpenUniStream()
+			require.NoError(t, err)
+			go func() { // the connection keeps running, although it receives nothing
+				for err := error(nil); err == nil; time.Sleep(100 * time.Millisecond) {
+					_, err = responses.Write(make([]byte, 60))
+				}
+			}()
+			defer func() { responses.CancelWrite(0); time.Sleep(time.Second) }()
 			c.upload(t, 64<<10)
 		})
 	}
