@@ -37,13 +37,14 @@ func (h *Host) acceptLoop() {
 		case identity.CallProtocol:
 			h.wg.Go(func() { h.calls.serve(h.ctx, conn) })
 		default:
-			limitFrames(conn)
+			limitFrames(h.ctx, conn)
 			h.enqueueClient(conn)
 		}
 	}
 }
 
-func limitFrames(conn *quic.Conn) {
+func limitFrames(ctx context.Context, conn *quic.Conn) {
+	framemeter.Of(conn).OnRefused(func() { awaitClosingTurn(ctx, conn) })
 	framemeter.Of(conn).SetLimit(func(bytes int) bool {
 		if bytes > quicFrameBytesMax {
 			go closeConn(conn, CloseBusy, "too many QUIC frames")
@@ -80,7 +81,7 @@ func (h *Host) enqueueClient(conn *quic.Conn) {
 func (h *Host) servePeer(conn *quic.Conn) {
 	// TLS also admits removed and revoked replicas. We need their hello to tell them why they are refused.
 	if h.peerWithCertificateOf(conn) == nil {
-		call, ok := h.nonMembers.admit(conn)
+		call, ok := h.nonMembers.admit(h.ctx, conn)
 		if !ok {
 			return
 		}

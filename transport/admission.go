@@ -23,7 +23,7 @@ const (
 	// DefaultHandshakesMax is the default for Config.HandshakesMax.
 	DefaultHandshakesMax = 1280
 	// HandshakeBytes is about the most memory that a caller can make a handshake hold. While one waits, quic-go queues
-	// 256 packets for it, even if they are invalid.
+	// 256 packets for it, even if they are invalid. After the handshake, it has fewer, and up to quicFrameBytesMax.
 	HandshakeBytes = 400 << 10
 )
 
@@ -63,6 +63,7 @@ type admission struct {
 
 	// These are semaphores for the handshakes whose certificates are being verified, with and without intermediates.
 	verifyingChain, verifyingLeaf chan struct{}
+	closing                       chan struct{} // a semaphore, see awaitClosingTurn
 }
 
 // handshakeCounter counts the handshakes in progress.
@@ -92,7 +93,8 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 type handshakeSlot struct {
 	release  func() // it may be called repeatedly
 	source   sourceHandshakes
-	waitTime atomic.Int64 // nanoseconds in awaitTurn
+	closing  chan struct{} // that of the admission
+	waitTime atomic.Int64  // nanoseconds in awaitTurn
 }
 
 type slotKey struct{}
@@ -112,6 +114,7 @@ func newAdmission(handshakesMax int, pausedUser func() string) *admission {
 		verifyingLeaf:        make(chan struct{}, 1),
 		yield:                runtime.Gosched,
 		pausedUser:           pausedUser,
+		closing:              make(chan struct{}, 1),
 		slowTurn:             make(chan struct{}, 1),
 	}
 }
@@ -130,7 +133,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	held, release := context.WithCancel(ctx)
 	releaseOwn := sync.OnceFunc(func() { a.release(kind, source) })
 	context.AfterFunc(held, releaseOwn)
-	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own}
+	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own, closing: a.closing}
 	ctx, abort := context.WithCancel(context.WithValue(ctx, slotKey{}, s)) // an aborted handshake keeps its slot
 	hooks := framemeter.HandshakeHooks{Abort: abort, TimeSlice: own.timeSlice, AdmitLarge: func() bool {
 		_, ok := a.take(&a.largeHandshakes, source)
@@ -291,6 +294,18 @@ func noteCaller(conn *quic.Conn) {
 func ReleaseHandshakeSlot(conn *quic.Conn) {
 	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
 		s.release()
+	}
+}
+
+// awaitClosingTurn blocks until no other connection that has exceeded quicFrameBytesMax is handling its last packets,
+// or ctx ends. quic-go handles up to 32 before it notices a close, and their frames can far exceed HandshakeBytes.
+func awaitClosingTurn(ctx context.Context, conn *quic.Conn) {
+	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
+		select {
+		case s.closing <- struct{}{}:
+			context.AfterFunc(conn.Context(), func() { <-s.closing })
+		case <-ctx.Done():
+		}
 	}
 }
 

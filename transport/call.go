@@ -78,11 +78,11 @@ func newCallServer(handle CallHandler) *callServer {
 }
 
 // admit applies the limits of a call to a connection until release. If there is no room, it closes the connection.
-func (s *callServer) admit(conn *quic.Conn) (call *IncomingCall, ok bool) {
+func (s *callServer) admit(ctx context.Context, conn *quic.Conn) (call *IncomingCall, ok bool) {
 	call = &IncomingCall{
 		Certificate: conn.ConnectionState().TLS.PeerCertificates[0], Addr: conn.RemoteAddr(), frames: framemeter.Of(conn),
 	}
-	limitFrames(conn)
+	limitFrames(ctx, conn)
 	call.Caller, _ = identity.NameOf(call.Certificate) // TLS has read it
 	if !s.acquire(call) {
 		closeConn(conn, CloseBusy, "too many calls at the same time")
@@ -94,7 +94,7 @@ func (s *callServer) admit(conn *quic.Conn) (call *IncomingCall, ok bool) {
 
 // serve serves the call on a connection, and closes it.
 func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
-	call, ok := s.admit(conn)
+	call, ok := s.admit(ctx, conn)
 	if !ok {
 		return
 	}

