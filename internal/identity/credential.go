@@ -151,6 +151,7 @@ const (
 	chainLengthMax = 5
 	chainBytesMax  = 12 << 10
 	chainURIsMax   = 32 // a URI of two bytes takes 150 bytes of memory
+	timestampsMax  = 16 // signed certificate timestamps; one of three bytes takes 30
 )
 
 // CheckChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.

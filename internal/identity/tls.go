@@ -95,6 +95,9 @@ func (c *Credential) verifyRemote(m *keyMaterial, state tls.ConnectionState) (Na
 	if err := CheckChainSize(state.PeerCertificates); err != nil {
 		return Name{}, err
 	}
+	if count := len(state.SignedCertificateTimestamps); count > timestampsMax {
+		return Name{}, fmt.Errorf("%d signed certificate timestamps: the limit is %d", count, timestampsMax)
+	}
 	name, err := NameOf(state.PeerCertificates[0])
 	if err != nil {
 		return Name{}, err
