@@ -92,6 +92,7 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 // limit has admitted it. A refusal is not enough, because the caller can delay the end of a connection that we close.
 type handshakeSlot struct {
 	release  func() // it may be called repeatedly
+	endTLS   func() // closes framemeter.HandshakeHooks.TLSEnded
 	source   sourceHandshakes
 	closing  chan struct{} // that of the admission
 	waitTime atomic.Int64  // nanoseconds in awaitTurn
@@ -133,15 +134,17 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	held, release := context.WithCancel(ctx)
 	releaseOwn := sync.OnceFunc(func() { a.release(kind, source) })
 	context.AfterFunc(held, releaseOwn)
-	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own, closing: a.closing}
+	tlsEnded, endTLS := context.WithCancel(context.WithoutCancel(ctx))
+	s := &handshakeSlot{release: func() { release(); releaseOwn() }, endTLS: endTLS, source: own, closing: a.closing}
 	ctx, abort := context.WithCancel(context.WithValue(ctx, slotKey{}, s)) // an aborted handshake keeps its slot
-	hooks := framemeter.HandshakeHooks{Abort: abort, TimeSlice: own.timeSlice, AdmitLarge: func() bool {
+	hooks := framemeter.HandshakeHooks{Abort: abort, TLSEnded: tlsEnded.Done(), TimeSlice: own.timeSlice}
+	hooks.AdmitLarge = func() bool {
 		_, ok := a.take(&a.largeHandshakes, source)
 		if ok {
 			context.AfterFunc(held, func() { a.release(&a.largeHandshakes, source) })
 		}
 		return ok
-	}}
+	}
 	return framemeter.WithHandshakeHooks(ctx, hooks), nil
 }
 
@@ -186,6 +189,7 @@ func (a *admission) paceHandshakes(ctx context.Context, config *tls.Config) *tls
 		if !ok {
 			return next(hello)
 		}
+		context.AfterFunc(hello.Context(), s.endTLS)
 		if err := a.awaitTurn(ctx, s); err != nil {
 			return nil, err
 		}

@@ -91,6 +91,25 @@ func TestLargeHandshakesAreLimited(t *testing.T) {
 	})
 }
 
+// The packet that exceeds the limit for TLS also completes the certificates, which can take 1.3 MiB once they are parsed.
+func TestFailedHandshakeIsNotStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 1)
+		host := cluster.startFake(network, 1, nil)
+		config := cluster.identities.Replicas[0].ClientConfig()
+		pair, _ := config.GetClientCertificate(nil)
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &tls.Certificate{Certificate: [][]byte{make([]byte, 20<<10)}, PrivateKey: pair.PrivateKey}, nil
+		}
+		dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
+		defer dialer.Close()
+		_, err := dialer.Dial(t.Context(), host.Addr(), config, dialConfig())
+		require.NoError(t, err) // the caller does not wait for our verdict
+		time.Sleep(2 * time.Second)
+		require.Zero(t, host.admission.openHandshakes(), "violation of boundedness: the handshake keeps its certificates")
+	})
+}
+
 // blockingSocket sends nothing from when isBlocked is set until unblock is closed. No connection can end meanwhile.
 type blockingSocket struct {
 	net.PacketConn

@@ -13,10 +13,13 @@ import (
 // We only see a packet after quic-go has handled it, so all limits may be exceeded by one.
 const largeFlightBytes = 4 << 10
 
-// HandshakeHooks let a Meter limit the handshake of its connection. It calls each function at most once.
+// HandshakeHooks let a Meter limit the handshake of its connection. It calls AdmitLarge at most once.
 type HandshakeHooks struct {
 	// Abort must cancel the context that crypto/tls uses, so that it looks at no further packet.
 	Abort func()
+	// TLSEnded is closed when crypto/tls has given up or finished. A handshake that it has given up does not wait, because
+	// it is about to end, and may hold parsed certificates until then.
+	TLSEnded <-chan struct{}
 	// AdmitLarge reports whether the client may send large certificates. It must not block.
 	AdmitLarge func() bool
 	// TimeSlice applies until Meter.SetTimeSlice or Meter.Stop. It may be nil.

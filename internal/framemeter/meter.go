@@ -118,8 +118,8 @@ type run struct {
 }
 
 // Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot close a connection. So if a
-// handshake has too many frames or bytes, the Meter aborts TLS (see HandshakeHooks), and blocks the connection until
-// handshakeTimeout has passed or ctx ends.
+// handshake has too many frames or bytes, the Meter blocks the connection until handshakeTimeout has passed or ctx
+// ends, and aborts TLS (see HandshakeHooks).
 func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration, filter *PacketFilter,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
@@ -338,7 +338,7 @@ func (m *Meter) checkLimit() bool {
 	return bytes <= m.allowed
 }
 
-// noteEvent returns the work that an event has taken, and false for a received packet that exceeds the limit.
+// noteEvent returns the work that an event has taken, and false if what the client has sent exceeds a limit.
 func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 	if e, dropped := event.(qlog.PacketDropped); dropped {
 		if isQueueOverflow(&e) {
@@ -390,7 +390,10 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 			m.sent.noteMigration()
 		}
 	case qlog.ParametersSet:
-		m.overdue = m.overdue || e.MaxAckDelay > ackDelayMax
+		if e.MaxAckDelay > ackDelayMax { // an invalid frame can end the connection before the event for this packet
+			m.overdue = true
+			return 0, false
+		}
 	case qlog.MetricsUpdated:
 		m.sent.noteMetrics(&e)
 		m.connIDs.noteMetrics(&e)
@@ -416,32 +419,36 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	if work > 0 {
 		m.resetWakeup(0)
 	}
-	switch {
-	case ok:
-	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
-		m.pauseAfterRefusal()
-	default:
-		m.stopHandshake()
+	if !ok {
+		if packet, isPacket := e.(qlog.PacketReceived); isPacket && packet.Header.PacketType == qlog.PacketType1RTT {
+			m.pauseAfterRefusal()
+		} else {
+			m.stopHandshake()
+		}
 	}
 	if s := m.timeSlice.Load(); s != nil && work > 0 {
 		if slice, mustWait := s.Spend(time.Duration(work) * timePerWork); mustWait {
-			m.waitWithoutResets(func() { s.Await(slice) })
+			m.waitWithoutResets(func() { s.Await(m.handshakeHooks().TLSEnded, slice) })
 		}
 	}
 }
 
-// stopHandshake aborts TLS before it blocks, because quic-go still handles its queued packets afterwards.
-func (m *Meter) stopHandshake() {
+func (m *Meter) handshakeHooks() HandshakeHooks {
 	m.mu.Lock()
-	abort := m.handshake.Abort
-	m.handshake = HandshakeHooks{}
-	m.mu.Unlock()
-	if abort != nil {
-		abort()
-	}
+	defer m.mu.Unlock()
+	return m.handshake
+}
+
+// stopHandshake blocks, and then aborts TLS, because quic-go still handles its queued packets afterwards.
+func (m *Meter) stopHandshake() {
+	hooks := m.handshakeHooks()
 	select {
 	case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
+	case <-hooks.TLSEnded:
 	case <-m.cancelled:
+	}
+	if hooks.Abort != nil {
+		hooks.Abort()
 	}
 }
 

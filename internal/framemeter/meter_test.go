@@ -288,6 +288,15 @@ func TestAckDelayIsLimited(t *testing.T) {
 	}
 }
 
+// quic-go reports no packet that ends with an invalid frame, but it has used the parameters in it.
+func TestLongAckDelayStopsTheHandshakeAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := Tracer(t.Context(), time.Minute, nil)(t.Context(), false, quic.ConnectionID{}).(*Meter)
+		m.RecordEvent(qlog.ParametersSet{Initiator: qlog.InitiatorRemote, MaxAckDelay: 16 * time.Second})
+		require.Equal(t, time.Minute, time.Since(m.createdAt), "violation of boundedness: closed connections pile up")
+	})
+}
+
 func TestRoundTripIsLimited(t *testing.T) {
 	m, held := limitedMeter()
 	m.RecordEvent(qlog.MetricsUpdated{LatestRTT: 4 * time.Minute})

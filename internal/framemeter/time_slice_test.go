@@ -136,3 +136,16 @@ func TestAbusivePacketWaitsForFewSlices(t *testing.T) {
 	receiveCopies(m, 700, &qlog.RetireConnectionIDFrame{SequenceNumber: 3})
 	require.Equal(t, 8, yields, "violation of progress: a client can delay the end of its connection for minutes")
 }
+
+func TestFailedHandshakeDoesNotWaitForItsSlice(t *testing.T) {
+	tlsEnded, yields := make(chan struct{}), 0
+	slice := timeslice.New(func() {
+		if yields++; yields == 1 {
+			close(tlsEnded)
+		}
+	})
+	ctx := WithHandshakeHooks(t.Context(), HandshakeHooks{TimeSlice: slice, TLSEnded: tlsEnded})
+	slice.Spend(100 * timeslice.Length)
+	Tracer(ctx, 0, &PacketFilter{})(ctx, false, quic.ConnectionID{}).(*Meter).RecordEvent(qlog.PacketDropped{})
+	require.Equal(t, 1, yields, "violation of boundedness: it keeps its parsed certificates")
+}

@@ -32,7 +32,7 @@ func (s *Slice) Use(work time.Duration) { s.UseUntil(nil, work) }
 // UseUntil is like Use, but gives up its place in the queue when done is closed.
 func (s *Slice) UseUntil(done <-chan struct{}, work time.Duration) {
 	if number, mustWait := s.Spend(min(work, Length)); mustWait {
-		s.await(done, number)
+		s.Await(done, number)
 	}
 }
 
@@ -47,18 +47,22 @@ func (s *Slice) Spend(work time.Duration) (number int64, mustWait bool) {
 func (s *Slice) Backlog() int64 { return s.totalWork.Load()/int64(Length) - s.current.Load() }
 
 // Await yields once for each slice up to this one. These can be many, because each goroutine can add some. It does not
-// wait for later work, so a quiet goroutine is only behind one piece of work of each busy one.
-func (s *Slice) Await(number int64) { s.await(nil, number) }
-
-func (s *Slice) await(done <-chan struct{}, number int64) {
+// wait for later work, so a quiet goroutine is only behind one piece of work of each busy one. It gives up when done
+// is closed, which may be nil. The work then still delays the others.
+func (s *Slice) Await(done <-chan struct{}, number int64) {
 	select {
 	case s.yielding <- struct{}{}:
 	case <-done:
 		return
 	}
+	defer func() { <-s.yielding }()
 	for s.current.Load() < number {
+		select {
+		case <-done:
+			return
+		default:
+		}
 		s.yield()
 		s.current.Add(1)
 	}
-	<-s.yielding
 }

@@ -11,7 +11,7 @@ func TestEachUsedSliceCostsAYield(t *testing.T) {
 	yields := 0
 	slice := New(func() { yields++ })
 	last, _ := slice.Spend(200 * Length)
-	slice.Await(last)
+	slice.Await(nil, last)
 	require.Equal(t, 200, yields, "violation of boundedness: work is forgiven")
 }
 
