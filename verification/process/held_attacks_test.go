@@ -31,10 +31,15 @@ func init() {
 	}
 	clients := []flood{unread.atFirst(), flood{conns: 1, run: (*attacker).fillClosingQueues}.atFirst()}
 	handshakes := []flood{flood{conns: 160, run: (*attacker).fillHandshakeQueue}.atFirst()}
+	chains := []flood{
+		parsedChains.after(2500 * time.Millisecond),
+		flood{conns: 60, run: (*attacker).fillHandshakeQueue}.atFirst().after(4 * time.Second),
+	}
 	all := slices.Concat(writes, clients, handshakes)
 	attacks = append(attacks,
 		attack{"held-shares", holdShares, all},
 		attack{oneDown + "held-shares", holdShares, all},
+		attack{oneDown + "held-chains", holdSharesAndClosedConns, slices.Concat(writes, clients, chains)},
 		attack{"held-shares-control", putLargeValue, all},
 	)
 }
@@ -69,6 +74,18 @@ func (a *attacker) fillClosingQueues(string) {
 		time.Sleep(3 * time.Millisecond)
 	}
 	select {}
+}
+
+func holdSharesAndClosedConns(c *rawConn) {
+	a := attacker{profile: *c.profile}
+	for range closedConns.conns {
+		go func() {
+			for {
+				a.leaveClosedConn(c.addr)
+			}
+		}()
+	}
+	holdShares(c)
 }
 
 func holdShares(c *rawConn) {

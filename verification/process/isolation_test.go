@@ -103,6 +103,7 @@ var attackNeeds = map[string]struct {
 	"copies":                {seconds: 50},
 	"decode-shares":         {seconds: 28},
 	"down-all-shares":       {seconds: 45},
+	"down-held-chains":      {seconds: 18, alone: true},
 	"down-held-shares":      {seconds: 18},
 	"down-plain-disjoint":   {memoryMiB: 1024},
 	"down-plain-overlaps":   {memoryMiB: 1024},
