@@ -299,7 +299,7 @@ func TestManyTimestampsAreRefused(t *testing.T) {
 	pair.SignedCertificateTimestamps = slices.Repeat([][]byte{{1}}, timestampsMax+1)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	_, err := handshake(config, c.Replicas[0].ServerConfig(nil))
-	require.ErrorContains(t, err, "17 signed certificate timestamps", "violation of boundedness")
+	require.ErrorContains(t, err, "17 signed certificate timestamps", "violation of boundedness: timestamps")
 }
 
 func TestLargeChainsAreRefused(t *testing.T) {
