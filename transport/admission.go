@@ -23,7 +23,7 @@ const (
 	// DefaultHandshakesMax is the default for Config.HandshakesMax.
 	DefaultHandshakesMax = 1280
 	// HandshakeBytes is about the most memory that a caller can make a handshake hold. While one waits, quic-go queues
-	// 256 packets for it, even if they are invalid. After the handshake, it has fewer, and up to quicFrameBytesMax.
+	// 256 packets for it, even if they are invalid. After the handshake, it has fewer, and about quicFrameBytesMax.
 	HandshakeBytes = 400 << 10
 )
 

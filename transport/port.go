@@ -74,8 +74,10 @@ func (p *Port) acceptLoop(ctx context.Context) {
 		case identity.CallProtocol:
 			p.wg.Go(func() { p.calls.serve(ctx, conn) })
 		case identity.PeerProtocol:
+			limitFrames(ctx, conn)
 			p.wg.Go(func() { closeConn(conn, CloseHelloRefused, reason) })
 		default:
+			limitFrames(ctx, conn)
 			p.wg.Go(func() { clientproto.Close(conn, clientproto.CloseWaiting, reason) })
 		}
 	}

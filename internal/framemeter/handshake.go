@@ -13,7 +13,7 @@ import (
 // We only see a packet after quic-go has handled it, so all limits may be exceeded by one.
 const largeFlightBytes = 4 << 10
 
-// HandshakeHooks let a Meter limit the handshake of its connection. It calls AdmitLarge at most once.
+// HandshakeHooks let a Meter limit the handshake of its connection. It calls each function at most once.
 type HandshakeHooks struct {
 	// Abort must cancel the context that crypto/tls uses, so that it looks at no further packet.
 	Abort func()

@@ -101,7 +101,7 @@ type Meter struct {
 	cryptoCount    int   // all CRYPTO frames so far
 	cryptoOffset   int64 // the end of the highest one
 	handshakeBytes int
-	handshake      HandshakeHooks // zero once TLS has ended
+	handshake      HandshakeHooks // zero once TLS has succeeded or was aborted
 	tooLarge       bool           // whether handshake.AdmitLarge has returned false
 	overhead       overhead
 	sent           sentHistory
@@ -445,8 +445,12 @@ func (m *Meter) stopHandshake() {
 	select {
 	case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
 	case <-hooks.TLSEnded:
+		return
 	case <-m.cancelled:
 	}
+	m.mu.Lock()
+	m.handshake = HandshakeHooks{} // the abort closes TLSEnded, but the queued packets must still wait for their slices
+	m.mu.Unlock()
 	if hooks.Abort != nil {
 		hooks.Abort()
 	}
@@ -472,8 +476,11 @@ func (m *Meter) waitWithoutResets(wait func()) {
 	m.mu.Unlock()
 	m.filter.resets.add(tokens, 1)
 	m.resetWakeup(cannotWake)
+	began := time.Now()
 	wait()
-	m.fullSince.Store(0)
+	if since := m.fullSince.Load(); since != 0 { // the wait does not count for staleCountAge
+		m.fullSince.CompareAndSwap(since, since+int64(time.Since(began)))
+	}
 	m.resetWakeup(0)
 	m.filter.resets.add(tokens, -1)
 }

@@ -20,7 +20,7 @@ const (
 	// staleCountAge is the time after which we assume that a full queue is empty, if it does not move although its
 	// connection does not wait in the Meter. The count can be too high, because we cannot tell each datagram from the
 	// events for its packets, and quic-go reports none for an ID that it has forgotten. Anybody who has seen the ID can
-	// cause this. If the connection has only lacked a processor, it gets ownDatagramsMax more.
+	// cause this. If the connection has only lacked a processor, it can exceed its limit.
 	staleCountAge = time.Second
 )
 

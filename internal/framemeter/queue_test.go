@@ -101,7 +101,10 @@ func TestStaleCountIsForgotten(t *testing.T) {
 			}
 		})
 		require.Zero(t, fillQueue(filter, 1), "violation of boundedness: the connection has just run")
-		time.Sleep(staleCountAge)
+		for range 4 { // it waits for the time slices of a busy user
+			time.Sleep(staleCountAge / 4)
+			m.waitWithoutResets(func() { time.Sleep(time.Millisecond) })
+		}
 		require.Equal(t, ownDatagramsMax, fillQueue(filter, 1), "violation of progress: the connection stalls")
 	})
 }

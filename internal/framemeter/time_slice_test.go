@@ -1,6 +1,7 @@
 package framemeter
 
 import (
+	"context"
 	"runtime"
 	"slices"
 	"sync"
@@ -148,4 +149,15 @@ func TestFailedHandshakeDoesNotWaitForItsSlice(t *testing.T) {
 	slice.Spend(100 * timeslice.Length)
 	Tracer(ctx, 0, &PacketFilter{})(ctx, false, quic.ConnectionID{}).(*Meter).RecordEvent(qlog.PacketDropped{})
 	require.Equal(t, 1, yields, "violation of boundedness: it keeps its parsed certificates")
+}
+
+func TestAbortedHandshakeWaitsForItsSlice(t *testing.T) {
+	tlsEnded, abort := context.WithCancel(t.Context())
+	slice := timeslice.New(func() {})
+	ctx := WithHandshakeHooks(t.Context(), HandshakeHooks{TimeSlice: slice, TLSEnded: tlsEnded.Done(), Abort: abort})
+	m := Tracer(ctx, 0, &PacketFilter{})(ctx, false, quic.ConnectionID{}).(*Meter)
+	m.stopHandshake()
+	slice.Spend(100 * timeslice.Length)
+	m.RecordEvent(qlog.PacketDropped{})
+	require.Zero(t, slice.Backlog(), "violation of boundedness: all stopped handshakes handle their queues at once")
 }
