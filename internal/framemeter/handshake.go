@@ -44,3 +44,14 @@ func (h *HandshakeHooks) admits(frames []qlog.Frame) bool {
 	}
 	return true
 }
+
+// HasLargeHandshake reports whether the client has sent more than 4 KiB to TLS at once, usually because of its
+// certificates.
+func (m *Meter) HasLargeHandshake() bool {
+	if m == nil {
+		return false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.cryptoOffset > largeFlightBytes
+}

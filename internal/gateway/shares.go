@@ -8,6 +8,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/share"
 )
 
@@ -33,9 +34,6 @@ var resourceNames = [resourceCount]string{
 const (
 	// ConnBytes is the approximate memory for a connection with a full receive window that has not grown.
 	ConnBytes = 192 << 10
-	// largeChainBytes is the size above which the certificates of a client count as another connection. crypto/tls keeps
-	// them parsed, which can take 16 times their size, so the largest that we accept take about ConnBytes.
-	largeChainBytes = 4 << 10
 	// requestOverheadBytes is the approximate memory for an open request without its payload.
 	requestOverheadBytes = 1 << 10
 	// largestRequestBytes is the memory for the largest request with its footprint.
@@ -46,13 +44,11 @@ const (
 	windowGrowthDivisor = 8
 )
 
-// connWeight returns how much of the resource connections a connection takes.
+// connWeight returns how much of the resource connections a connection takes. crypto/tls keeps the certificates of a
+// client parsed, which can take 16 times their size, so the largest that we accept take about ConnBytes. It also keeps
+// whatever the client has attached to them.
 func connWeight(qc *quic.Conn) int {
-	bytes := 0
-	for _, cert := range qc.ConnectionState().TLS.PeerCertificates {
-		bytes += len(cert.Raw)
-	}
-	if bytes > largeChainBytes {
+	if framemeter.Of(qc).HasLargeHandshake() {
 		return 2
 	}
 	return 1

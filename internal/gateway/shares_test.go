@@ -89,6 +89,19 @@ func TestConnectionWithLargeCertificatesCountsTwice(t *testing.T) {
 	})
 }
 
+func TestConnectionWithALargeStapleCountsTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4}).asUser("greedy")
+		original := r.userCertificate
+		r.userCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			own, err := original(info)
+			return &tls.Certificate{Certificate: own.Certificate, PrivateKey: own.PrivateKey, OCSPStaple: make([]byte, 16<<10)}, err
+		}
+		r.handshake()
+		r.wantRefused(clientproto.CloseTooManyConns, `user "greedy" has 2 connections`)
+	})
+}
+
 func TestIncompleteRequestsCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestBytesMax: 400 << 10}).asUser("greedy")
