@@ -25,10 +25,7 @@ import (
 // first replica while it is idle, keep them, and only then add the load that causes the shortage. They need -nice=0.
 
 func init() {
-	writes := []flood{
-		allShares[1].atOthers(), largeTxns.atOthers(),
-		commands(64, func(*rawConn) wire.Op { return put(randomLongKey(), 1900) }).atOthers(),
-	}
+	writes := writesAtOthers()
 	clients := []flood{unread.atFirst(), flood{conns: 1, run: (*attacker).fillClosingQueues}.atFirst()}
 	handshakes := []flood{flood{conns: 160, run: (*attacker).fillHandshakeQueue}.atFirst()}
 	chains := []flood{
@@ -42,6 +39,13 @@ func init() {
 		attack{oneDown + "held-chains", holdSharesAndClosedConns, slices.Concat(writes, clients, chains)},
 		attack{"held-shares-control", putLargeValue, all},
 	)
+}
+
+func writesAtOthers() []flood {
+	return []flood{
+		allShares[1].atOthers(), largeTxns.atOthers(),
+		commands(64, func(*rawConn) wire.Op { return put(randomLongKey(), 1900) }).atOthers(),
+	}
 }
 
 // atLiveReplicas calls f with a connection to each replica that is up, and with its number among count of them.
@@ -88,35 +92,41 @@ func holdSharesAndClosedConns(c *rawConn) {
 	holdShares(c)
 }
 
-func holdShares(c *rawConn) {
-	const batches, keysPerBatch = 80, 100
-	write := func(count int, op func(n int) wire.Op) {
-		atLiveReplicas(c, func(c *rawConn, first, step int) {
-			for n := first; n < count; n += step {
-				orExit(0, c.do(command(op(n))))
-			}
-		})
-	}
-	putKeys := func(suffix string) {
-		write(batches, func(n int) wire.Op {
-			return txn(keysPerBatch, func(i int) wire.Op { return put(fmt.Sprintf("a/g/%0180d%s", n*keysPerBatch+i, suffix), 0) })
-		})
-	}
-	putLargeValue(c)
-	mustDo(c, command(put("a/v", 17<<10)), command(put("a/w", 0)))
+// writeEverywhere divides count commands between the replicas that are up.
+func writeEverywhere(c *rawConn, count int, op func(n int) wire.Op) {
+	atLiveReplicas(c, func(c *rawConn, first, step int) {
+		for n := first; n < count; n += step {
+			orExit(0, c.do(command(op(n))))
+		}
+	})
+}
+
+func fillSessionAndTimerShares(c *rawConn) {
 	for _, kind := range []wire.SessionOpKind{wire.SessionOpen, wire.SessionGrantLease} {
 		for range 12 {
 			ids := openSessions(c, kind, 1000, time.Hour)
 			mustDo(c, requestsOf(len(ids), func(i int) wire.ClientRequest { return sessionOp(ids[i], wire.SessionCheckpoint, 0) })...)
 		}
 	}
-	write(520, func(n int) wire.Op {
+	writeEverywhere(c, 520, func(n int) wire.Op {
 		return txn(250, func(i int) wire.Op {
 			op := put(fmt.Sprintf("a/t%06d", n*250+i), 0)
 			op.Expiry.TTLMillis = 3_600_000
 			return op
 		})
 	})
+}
+
+func holdShares(c *rawConn) {
+	const batches, keysPerBatch = 80, 100
+	putKeys := func(suffix string) {
+		writeEverywhere(c, batches, func(n int) wire.Op {
+			return txn(keysPerBatch, func(i int) wire.Op { return put(fmt.Sprintf("a/g/%0180d%s", n*keysPerBatch+i, suffix), 0) })
+		})
+	}
+	putLargeValue(c)
+	mustDo(c, command(put("a/v", 17<<10)), command(put("a/w", 0)))
+	fillSessionAndTimerShares(c)
 	putKeys("")
 	overwrite := command(txn(64, func(i int) wire.Op { return put(fmt.Sprintf("a/d/%02d%s", i, randomValue()[i:][:1000]), 0) }))
 	mustDo(c, overwrite)
