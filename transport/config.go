@@ -77,7 +77,7 @@ type Config struct {
 	HeartbeatInterval time.Duration // 0 means DefaultHeartbeatInterval
 	SuspectAfter      time.Duration // time without a frame after which a peer is suspected; 0 means DefaultSuspectAfter
 	ClientsMax        int           // limit for client connections; 0 means DefaultClientsMax
-	HandshakesMax     int           // limit for handshakes in progress; 0 means DefaultHandshakesMax
+	HandshakesMax     int           // limit for handshakes and refused connections; 0 means DefaultHandshakesMax
 
 	// Busy reports whether the replica is short of processor time, so that we compress less and read fewer packets of
 	// handshakes. It must be fast, and safe for concurrent use. Nil means never.

@@ -45,8 +45,8 @@ func (h *HandshakeHooks) admits(frames []qlog.Frame) bool {
 	return true
 }
 
-// HasLargeHandshake reports whether the client has sent more than 4 KiB to TLS at once, usually because of its
-// certificates.
+// HasLargeHandshake reports whether the client has sent more than 4 KiB for its hello, or for its certificates and
+// what is attached to them.
 func (m *Meter) HasLargeHandshake() bool {
 	if m == nil {
 		return false
