@@ -21,7 +21,6 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/identity"
-	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/transport"
 )
 
@@ -30,18 +29,7 @@ import (
 var (
 	// Connections with one more certificate that takes much more memory when it is parsed.
 	largeChains = flood{conns: 40, firstOnly: true, run: func(a *attacker, addr string) {
-		p := a.profile
-		p.TLS = withChain(p.TLS, largeChain)
-		c, err := dialRaw(&p, addr, attackerIP)
-		if err != nil {
-			a.failed.Add(1)
-			return
-		}
-		defer c.close()
-		a.connects.Add(1)
-		for c.do(wire.ClientRequest{Kind: wire.RequestPing}) == nil {
-			time.Sleep(time.Second)
-		}
+		a.holdConn(addr, withChain(a.profile.TLS, largeChain))
 	}}
 	largeChainCalls = flood{conns: 32, firstOnly: true, run: func(a *attacker, addr string) {
 		a.call(addr, withChain(a.profile.TLS, largeChain), []byte("{"), 0)

@@ -47,8 +47,13 @@ func init() {
 
 func (a *attacker) holdTimestamps(addr string) {
 	time.Sleep(time.Duration(chainDials.Add(1)%118) * 20 * time.Millisecond)
+	a.holdConn(addr, withTimestamps(a.profile.TLS))
+}
+
+// holdConn connects with config, and keeps the connection open.
+func (a *attacker) holdConn(addr string, config *tls.Config) {
 	p := a.profile
-	p.TLS = withTimestamps(p.TLS)
+	p.TLS = config
 	c, err := dialRaw(&p, addr, attackerIP)
 	if err != nil {
 		a.failed.Add(1)
