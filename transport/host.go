@@ -27,8 +27,9 @@ const (
 	// initialWindowBytes is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It does not slow
 	// down a new connection: the receive window starts above the congestion window, and grows at least as fast.
 	initialWindowBytes = 64 << 10
-	// quicFrameBytesMax limits the memory for the frames of a call, and of a client until the gateway serves it.
-	quicFrameBytesMax = 256 << 10
+	// quicFrameBytesMax limits the memory for the frames of a call, and of a client until the gateway serves it. It has
+	// room for about 50 unread short frames, so that a caller can send most of its first receive window again.
+	quicFrameBytesMax = 384 << 10
 	// extraLaneWindowBytes limits the receive windows of all lanes but the first. It costs no throughput, because such
 	// lanes only exist while packet loss keeps the congestion windows far below this size.
 	extraLaneWindowBytes = 512 << 10

@@ -4,7 +4,8 @@
 //
 // Flow control only limits the bytes of received frames, but quic-go keeps each separately until the application reads
 // it. A frame of 128 bytes holds a whole packet buffer, and one of a single byte about 150 bytes, so a receive window
-// of 64 KiB can take 10 MiB. Sent frames stay until the client acknowledges them, and can take 30 MiB.
+// of 64 KiB can take 10 MiB. It can take far more if the client surrounds each frame with garbage of the same size,
+// because Go then cannot reuse its page. Sent frames stay until the client acknowledges them, and can take 30 MiB.
 //
 // The estimates depend on the internals of quic-go 0.67. After an upgrade, run the attacks in
 // verification/process/quic_attacks_test.go.
@@ -34,10 +35,11 @@ const (
 )
 
 const (
-	// A frame takes bufferedFrameBytes if its length is at least bufferedFrameMin, and otherwise up to tinyFrameBytes.
-	bufferedFrameMin   = 128
+	// bufferedFrameBytes is what a frame or a datagram counts. A frame of less than 128 bytes takes less by itself, but
+	// the client chooses its size, and can thus make it keep pageBytes.
 	bufferedFrameBytes = 1536
-	tinyFrameBytes     = 288
+	// pageBytes is what an unread short frame counts before Join. Nothing else would release the pages of such frames.
+	pageBytes = 8 << 10
 	// longFrameMin is the length from which a frame does not count, because the receive window covers most of its memory.
 	// Only the bytes beyond all earlier frames count for this, because quic-go cuts off what it already has.
 	longFrameMin = 1000
@@ -49,6 +51,8 @@ const (
 	runFrames = 8
 	// cryptoFramesMax limits the frames for TLS, which quic-go keeps in the same way. A handshake needs about 20.
 	cryptoFramesMax = 128
+	// pendingCryptoMax limits those that wait behind a gap, each of which can keep pageBytes.
+	pendingCryptoMax = 24
 	// cryptoOffsetMax limits the messages for TLS. crypto/tls accepts 256 KiB of certificates from anybody, and
 	// parses them into up to 19 MiB before we can look at them.
 	cryptoOffsetMax = 20 << 10
@@ -95,11 +99,12 @@ type Meter struct {
 	highestOffset  int64 // the end of the highest frame
 	oldOffset      int64 // highestOffset at the last call of AgeFrames
 	runs           []run // the unread short frames, in the order of their arrival
-	count, bytes   int   // their number and memory
+	count          int   // their number
 	oldCountMax    int   // count at the last call of AgeFrames
 	peakCount      int
-	cryptoCount    int   // all CRYPTO frames so far
-	cryptoOffset   int64 // the end of the highest one
+	cryptoCount    int             // all CRYPTO frames so far
+	cryptoOffset   int64           // the end of the highest one
+	cryptoStreams  [2]cryptoStream // of Initial and Handshake packets
 	handshakeBytes int
 	handshake      HandshakeHooks // zero once TLS has succeeded or was aborted
 	tooLarge       bool           // whether handshake.AdmitLarge has returned false
@@ -113,8 +118,8 @@ type Meter struct {
 
 // run contains frames that end at or before an offset.
 type run struct {
-	end          int64
-	count, bytes int
+	end   int64
+	count int
 }
 
 // Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot close a connection. So if a
@@ -159,8 +164,8 @@ func (m *Meter) SetTimeSlice(s *timeslice.Slice) *timeslice.Slice {
 	return m.timeSlice.Swap(s)
 }
 
-// Join makes the connection use the time slice of a group, and subjects it to the limits of the PacketFilter. It must
-// be called at most once.
+// Join makes the connection use the time slice of a group, and subjects it to the limits of the PacketFilter. Its
+// unread frames count less from now on, so the caller must also watch HeldBytesMax. Join must be called at most once.
 func (m *Meter) Join(g *ConnGroup) {
 	if m == nil {
 		return
@@ -226,6 +231,18 @@ func (m *Meter) AgeFrames() (oldCount int) {
 	return oldCount + m.sent.ageFrames()
 }
 
+// HeldBytesMax estimates how much of the heap the frames and the queued datagrams of the connection keep, if each
+// unread short frame is surrounded by garbage.
+func (m *Meter) HeldBytesMax() int {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	longFrames := max(m.highestOffset-m.readOffset, 0) / longFrameMin
+	return m.count*pageBytes + int(longFrames+max(m.queued.Load(), 0))*bufferedFrameBytes + m.sent.bytes()
+}
+
 // Reader returns a reader for the stream of the connection. Frames count until they are read through it.
 func (m *Meter) Reader(stream io.Reader) io.Reader {
 	if m == nil {
@@ -251,7 +268,7 @@ func (m *Meter) noteRead(bytes int) {
 	m.readOffset += int64(bytes)
 	done := 0
 	for ; done < len(m.runs) && m.runs[done].end <= m.readOffset; done++ {
-		m.count, m.bytes = m.count-m.runs[done].count, m.bytes-m.runs[done].bytes
+		m.count -= m.runs[done].count
 	}
 	if done == len(m.runs) {
 		m.runs = m.runs[:0]
@@ -306,27 +323,28 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 	if m.highestOffset = max(m.highestOffset, end); isLong || end <= m.readOffset {
 		return
 	}
-	bytes := tinyFrameBytes
-	if f.Length >= bufferedFrameMin {
-		bytes = bufferedFrameBytes
-	}
 	if len(m.runs) == 0 || m.runs[len(m.runs)-1].count == runFrames {
 		m.runs = append(m.runs, run{})
 	}
 	last := &m.runs[len(m.runs)-1]
-	last.end, last.count, last.bytes = max(last.end, end), last.count+1, last.bytes+bytes
-	m.count, m.bytes, m.peakCount = m.count+1, m.bytes+bytes, max(m.peakCount, m.count+1)
+	last.end, last.count = max(last.end, end), last.count+1
+	m.count, m.peakCount = m.count+1, max(m.peakCount, m.count+1)
 }
 
 func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
 		m.tooLarge || m.overhead.overflowed() || m.overdue || m.numberTooHigh || len(m.resetTokens) > resetTokensMax ||
-		len(m.connIDs.entries) > connIDsMax
+		len(m.connIDs.entries) > connIDsMax ||
+		len(m.cryptoStreams[0].pending)+len(m.cryptoStreams[1].pending) > pendingCryptoMax
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
 func (m *Meter) checkLimit() bool {
-	bytes := (max(m.bytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
+	frameBytes := bufferedFrameBytes
+	if m.group.Load() == nil {
+		frameBytes = pageBytes
+	}
+	bytes := (max(m.count*frameBytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
 	if m.isAbusive() {
 		bytes = Abusive
 	}
@@ -360,6 +378,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 		if e.Header.PacketType != qlog.PacketType1RTT {
 			m.handshakeBytes += e.Raw.Length
 			m.addConnID(e.Header.DestConnectionID, 0)
+			m.noteCryptoFrames(&e)
 		}
 		if e.Header.PacketType == qlog.PacketTypeHandshake && !m.handshake.admits(e.Frames) {
 			m.tooLarge = true

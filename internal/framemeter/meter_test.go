@@ -24,21 +24,73 @@ func receive(m *Meter, offset, count, length int64) {
 	m.RecordEvent(packet)
 }
 
+// servedMeter returns a meter that has joined a group.
+func servedMeter() *Meter {
+	m := &Meter{filter: &PacketFilter{}}
+	m.Join(NewConnGroup(func() {}))
+	return m
+}
+
+func TestFramesCountAsPagesBeforeJoin(t *testing.T) {
+	m, held := limitedMeter()
+	receive(m, 1, 96, 1)
+	require.Equal(t, 96*pageBytes, *held, "violation of boundedness: a call can fragment the heap")
+	m.Join(NewConnGroup(func() {}))
+	receive(m, 0, 0, 0)
+	require.Equal(t, 96*bufferedFrameBytes, *held)
+}
+
+func TestHeldBytesIncludeWhatTheLimitIgnores(t *testing.T) {
+	m := servedMeter()
+	receive(m, 0, 3, 1)
+	receive(m, 3, 5, longFrameMin)
+	require.True(t, m.admit(100))
+	require.Equal(t, 3*pageBytes+(5+1)*bufferedFrameBytes, m.HeldBytesMax(), "violation of boundedness: held bytes")
+	m.noteRead(3 + 5*longFrameMin)
+	receive(m, 0, 0, 0)
+	require.Zero(t, m.HeldBytesMax())
+}
+
+func TestPendingCryptoFramesAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, kind := range []qlog.PacketType{qlog.PacketTypeInitial, qlog.PacketTypeHandshake} {
+			m := Tracer(t.Context(), time.Minute, &PacketFilter{})(t.Context(), false, quic.ConnectionID{}).(*Meter)
+			receive := func(kind qlog.PacketType, offset, count, length int64) {
+				packet := qlog.PacketReceived{Header: qlog.PacketHeader{PacketType: kind}}
+				for i := range count {
+					packet.Frames = append(packet.Frames, qlog.Frame{Frame: &qlog.CryptoFrame{Offset: offset + i, Length: length}})
+				}
+				m.RecordEvent(packet)
+			}
+			if kind == qlog.PacketTypeHandshake {
+				receive(qlog.PacketTypeInitial, 0, 1, 1000) // it fills no gap of the other stream
+			}
+			receive(kind, 1, pendingCryptoMax, 1)
+			receive(kind, 1, pendingCryptoMax, 1) // retransmitted
+			receive(kind, 0, 1, 1)
+			receive(kind, 100, pendingCryptoMax, 1)
+			require.Zero(t, time.Since(m.createdAt), "violation of progress: frames count although quic-go does not keep them")
+			receive(kind, 200, 1, 1)
+			require.Equal(t, time.Minute, time.Since(m.createdAt), "violation of boundedness: frames behind a gap")
+		}
+	})
+}
+
 func TestMeterCountsUnreadFrames(t *testing.T) {
 	const frames = 32 * stepFrames
-	m, held := &Meter{}, 0
+	m, held := servedMeter(), 0
 	read := func(n int) {
 		_, err := io.Copy(io.Discard, m.Reader(bytes.NewReader(make([]byte, n))))
 		require.NoError(t, err)
 	}
 	receive(m, frames, frames, 1) // behind a gap, and before there is a limit
 	m.SetLimit(func(bytes int) bool { held = bytes; return true })
-	require.Equal(t, frames*tinyFrameBytes, held)
+	require.Equal(t, frames*bufferedFrameBytes, held)
 	receive(m, 0, frames, 1)
 	receive(m, 2*frames, frames, longFrameMin)
-	require.Equal(t, 2*frames*tinyFrameBytes, held)
+	require.Equal(t, 2*frames*bufferedFrameBytes, held)
 	read(frames + frames/2)
-	require.GreaterOrEqual(t, held, frames/2*tinyFrameBytes)
+	require.GreaterOrEqual(t, held, frames/2*bufferedFrameBytes)
 	read(frames / 2)
 	receive(m, 0, frames, 1) // retransmitted
 	require.Equal(t, 2*frames*entryBytes, held)
@@ -47,7 +99,7 @@ func TestMeterCountsUnreadFrames(t *testing.T) {
 
 func TestOverlappingFramesAreShort(t *testing.T) {
 	for _, direction := range []int64{1, -1} {
-		m, held := &Meter{}, 0
+		m, held := servedMeter(), 0
 		m.SetLimit(func(bytes int) bool { held = bytes; return true })
 		for i := range int64(stepFrames + 1) {
 			receive(m, longFrameMin+direction*i, 1, longFrameMin)
@@ -58,14 +110,14 @@ func TestOverlappingFramesAreShort(t *testing.T) {
 
 func TestLimitIsNotCalledAfterItsEnd(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
-		m, calls := &Meter{}, 0
+		m, calls := servedMeter(), 0
 		m.SetLimit(func(int) bool { calls++; return stopped })
-		receive(m, 0, stepFrames, bufferedFrameMin)
+		receive(m, 0, stepFrames, 100)
 		if stopped {
 			m.Stop()
 		}
-		receive(m, 0, stepFrames, bufferedFrameMin)
-		m.noteRead(stepFrames * bufferedFrameMin)
+		receive(m, 0, stepFrames, 100)
+		m.noteRead(stepFrames * 100)
 		require.Equal(t, 1, calls)
 	}
 }

@@ -160,7 +160,7 @@ func TestUnreadErrorsKeepOnlyWhatIsSent(t *testing.T) {
 // stop counting when they are read or their connection ends.
 func TestShortFramesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const pings = 100 // about 1,000 frames, or 300 KiB
+		const pings = 20 // about 200 frames, or 300 KiB
 		blocked := make(chan struct{})
 		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 1 << 20, Status: func() []byte { <-blocked; return nil }})
 		sendBytewise := func(p *rawClient, count int) error {
@@ -224,7 +224,7 @@ func TestResponsesWaitForAcknowledgements(t *testing.T) {
 func TestLossDoesNotDisconnectAClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pings = 10_000
-		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 1 << 20})
+		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 2 << 20}) // half of the least that a replica has
 		r.delay.Store(int64(70 * ms))
 		c := r.handshake()
 		go func() {
