@@ -25,34 +25,35 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Rule U23 does not release the frames of calls. Each of them keeps a page of the heap if it is surrounded by frames that
-// repeat what the replica has read, which count for nothing. These attacks need -nice=0.
-// They can still exceed the bound for the memory (docs/limits.md).
+// Rule U23 cannot release the frames of calls, and of connections that wait for their end. Each of them keeps a page of the
+// heap if it is surrounded by frames that repeat what the replica has read, which count for nothing. These attacks need
+// -nice=0.
 
 func init() {
 	floods := append(writesAtOthers(), flood{conns: 160, run: (*attacker).fillHandshakeQueue}.atFirst(),
 		flood{conns: 1, run: (*attacker).fillLargeConns}.atFirst())
-	attacks = append(attacks, attack{"call-pins", holdAndPin, floods}, attack{oneDown + "call-pins", holdAndPin, floods})
+	attacks = append(attacks, attack{"call-pins", holdAndPin, floods}, attack{oneDown + "call-pins", holdAndPin, floods},
+		attack{oneDown + "closing-pins", holdAndPinClosingConns, floods})
 }
 
-const callPrefixBytes = 200
+const readBytesMin = 200
 
-// pinningCall is a call whose request the replica has read up to callPrefixBytes.
-type pinningCall struct {
+// pinningConn is a connection whose stream the replica has read up to at least readBytesMin.
+type pinningConn struct {
 	*tappedConn
 	socket *net.UDPConn
 	offset uint32 // of the next frame that stays
 }
 
-func dialPinningCall(c *rawConn) *pinningCall {
-	p := &pinningCall{socket: orExit(listenNear(c.addr, attackerIP)), offset: 2 * callPrefixBytes}
+func dialPinningCall(c *rawConn) *pinningConn {
+	p := &pinningConn{socket: orExit(listenNear(c.addr, attackerIP)), offset: 2 * readBytesMin}
 	p.tappedConn = &tappedConn{PacketConn: p.socket, remote: orExit(net.ResolveUDPAddr("udp", c.addr)), number: 1 << 20}
 	config := c.profile.TLS.Clone()
 	config.KeyLogWriter, config.NextProtos = p.tappedConn, []string{identity.CallProtocol}
 	transport := &quic.Transport{Conn: p.tappedConn, ConnectionIDLength: connIDBytes}
 	conn := orExit(transport.Dial(context.Background(), p.remote, config, nil))
 	time.Sleep(50 * time.Millisecond)
-	orExit(conn.OpenStream()).Write([]byte(strings.Repeat(" ", callPrefixBytes)))
+	orExit(conn.OpenStream()).Write([]byte(strings.Repeat(" ", readBytesMin)))
 	time.Sleep(50 * time.Millisecond)
 	p.muted.Store(true)
 	transport.Close()
@@ -65,7 +66,7 @@ func appendStreamFrame(packet []byte, offset uint32, data []byte) []byte {
 }
 
 // pin fills some pages of a size class with frames, of which one stays in each page. It returns the number of packets.
-func (p *pinningCall) pin(class, pages int) (count int) {
+func (p *pinningConn) pin(class, pages int) (count int) {
 	data := randomValue()[:class-15]
 	perPacket, perPage := min(1420/(8+len(data)), 22), 8192/class
 	var packets []byte
@@ -88,7 +89,7 @@ func (p *pinningCall) pin(class, pages int) (count int) {
 // pinPages uses one size class after the other, because new frames fill the gaps in theirs after a collection.
 func pinPages(c *rawConn, extend bool) {
 	began := time.Now()
-	calls := make([]*pinningCall, 16)
+	calls := make([]*pinningConn, 16)
 	var dialing sync.WaitGroup
 	for i := range calls {
 		dialing.Go(func() { calls[i] = dialPinningCall(c) })
@@ -99,7 +100,7 @@ func pinPages(c *rawConn, extend bool) {
 			return
 		}
 		for _, p := range calls {
-			p.PacketConn.WriteTo(p.out.seal(*p.connID.Load(), 1<<21, appendStreamFrame(nil, callPrefixBytes, []byte("{}\n"))), p.remote)
+			p.PacketConn.WriteTo(p.out.seal(*p.connID.Load(), 1<<21, appendStreamFrame(nil, readBytesMin, []byte("{}\n"))), p.remote)
 		}
 	})
 	next, interval := time.Now(), time.Second/40_000
@@ -113,8 +114,8 @@ func pinPages(c *rawConn, extend bool) {
 	}
 }
 
-// holdAndPin only takes memory that rules U19 and U23 do not take back.
-func holdAndPin(c *rawConn) {
+// holdMemory only takes memory that rules U19 and U23 do not take back.
+func holdMemory(c *rawConn) {
 	putLargeValue(c)
 	fillSessionAndTimerShares(c)
 	atLiveReplicas(c, func(c *rawConn, _, _ int) { // the journal
@@ -135,12 +136,68 @@ func holdAndPin(c *rawConn) {
 	for _, r := range partial { // incomplete requests, which have no deadline
 		r.stream.Write(append(endian.BigEndian.AppendUint32(nil, 3700<<10), make([]byte, 3690<<10)...))
 	}
+}
+
+func holdAndPin(c *rawConn) {
+	holdMemory(c)
 	// The first round makes the replica release what it can, so that the second one can take this room, too.
 	began := time.Now()
 	pinPages(c, false)
 	time.Sleep(5500*time.Millisecond - time.Since(began))
 	pinPages(c, true)
 	dialLargeConns(c)
+}
+
+// holdAndPinClosingConns lets each connection keep fewer frames than rule U23 or any share would notice in time.
+func holdAndPinClosingConns(c *rawConn) {
+	holdMemory(c)
+	dialLargeConns(c)
+	pings := repeatRequest(wire.RequestPing, 25)
+	var conns []*pinningConn
+	for _, s := range largeConns {
+		s.sendFrames(appendStreamFrame(nil, helloBytes(), pings)...)
+		conns = append(conns, &pinningConn{s.tappedConn, s.socket.UDPConn, 4000})
+	}
+	next, interval := time.Now().Add(100*time.Millisecond), time.Second/60_000
+	for _, class := range []int{128, 112, 96, 80, 64} {
+		for _, p := range conns {
+			for range 8 {
+				time.Sleep(time.Until(next))
+				next = next.Add(time.Duration(p.pin(class, 4)) * interval)
+			}
+		}
+	}
+	for _, s := range largeConns {
+		s.provokeClose()
+	}
+}
+
+func helloBytes() uint32 {
+	hello := wire.ClientHello{FormatMin: wire.FormatMin, FormatMax: wire.Format}
+	return uint32(wire.FrameLengthBytes + len(wire.AppendClientHello(nil, &hello)))
+}
+
+// repeatRequest returns count frames with a request of this kind.
+func repeatRequest(kind wire.RequestKind, count int) []byte {
+	return bytes.Repeat(clientproto.AppendFrame(nil, func(b []byte) []byte {
+		return wire.AppendClientRequest(b, &wire.ClientRequest{ID: 1, Kind: kind})
+	}), count)
+}
+
+// sendMany sends count packets at once. They must have the same size.
+func (s *stallingConn) sendMany(count int, frames func(i int) []byte) {
+	var packets []byte
+	for i := range count {
+		s.number++
+		packets = append(packets, s.out.seal(*s.connID.Load(), s.number, frames(i))...)
+	}
+	sendPackets(s.socket.UDPConn, s.remote.(*net.UDPAddr), packets, len(packets)/count, 1_000_000)
+}
+
+// provokeClose makes the replica close the connection, whose queue of packets then delays its end.
+func (s *stallingConn) provokeClose() {
+	s.sendFrames(bytes.Repeat(append([]byte{pathChallengeFrame}, make([]byte, 8)...), 100)...)
+	s.sendMany(68, func(int) []byte { return []byte{pingFrame, 0, 0, 0} })
 }
 
 var largeConns []*stallingConn
@@ -179,33 +236,18 @@ func dialLargeConns(c *rawConn) {
 
 // fillLargeConns fills the receive windows with frames that count for nothing, and then the queues of packets.
 func (a *attacker) fillLargeConns(string) {
-	send := func(s *stallingConn, count int, frames func(i int) []byte) {
-		var packets []byte
-		for i := range count {
-			s.number++
-			packets = append(packets, s.out.seal(*s.connID.Load(), s.number, frames(i))...)
-		}
-		sendPackets(s.socket.UDPConn, s.remote.(*net.UDPAddr), packets, len(packets)/count, 1_000_000)
-	}
-	hello := wire.ClientHello{FormatMin: wire.FormatMin, FormatMax: wire.Format}
-	var statuses []byte // their responses stay in flight
-	for range 25 {
-		statuses = clientproto.AppendFrame(statuses, func(b []byte) []byte {
-			return wire.AppendClientRequest(b, &wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
-		})
-	}
+	statuses := repeatRequest(wire.RequestStatus, 25) // their responses stay in flight
 	for _, s := range largeConns {
-		s.sendFrames(appendStreamFrame(nil, uint32(wire.FrameLengthBytes+len(wire.AppendClientHello(nil, &hello))), statuses)...)
+		s.sendFrames(appendStreamFrame(nil, helloBytes(), statuses)...)
 		time.Sleep(3 * time.Millisecond)
 	}
 	for _, s := range largeConns {
-		send(s, 30, func(i int) []byte { return appendStreamFrame(nil, uint32(1000+128*i), randomValue()[:128]) })
-		send(s, 60, func(i int) []byte { return appendStreamFrame(nil, uint32(5000+1000*i), randomValue()[:1000]) })
+		s.sendMany(30, func(i int) []byte { return appendStreamFrame(nil, uint32(1000+128*i), randomValue()[:128]) })
+		s.sendMany(60, func(i int) []byte { return appendStreamFrame(nil, uint32(5000+1000*i), randomValue()[:1000]) })
 		time.Sleep(4 * time.Millisecond)
 	}
 	for _, s := range largeConns {
-		s.sendFrames(bytes.Repeat(append([]byte{pathChallengeFrame}, make([]byte, 8)...), 100)...)
-		send(s, 68, func(int) []byte { return []byte{pingFrame, 0, 0, 0} })
+		s.provokeClose()
 		time.Sleep(2 * time.Millisecond)
 	}
 	select {}
