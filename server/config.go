@@ -47,7 +47,8 @@ type Config struct {
 	CAFile, CertFile, KeyFile string // PEM files
 
 	// LiveHeapBytes returns how much of MemoryBytes is in use, without garbage. Above two thirds, restricted users get
-	// smaller shares (rule U19). A process that is only a replica should return /gc/heap/live:bytes of runtime/metrics.
+	// smaller shares (rule U19). Their connections may hold half of the rest (rule U24). A process that is only a replica
+	// should return /gc/heap/live:bytes of runtime/metrics.
 	// It is called up to 20 times per second, and must not block. While it stays at one high value, the replica calls
 	// runtime.GC at growing intervals. If it is nil, the replica never detects a shortage.
 	LiveHeapBytes func() int64

@@ -55,6 +55,7 @@ func (s *Server) checkMemory(now time.Duration) {
 	}
 	s.heap.nextCheckAt = now + heapCheckInterval
 	liveBytes := c.LiveHeapBytes()
+	hasCollected := liveBytes != s.heap.liveBytes
 	if s.heap.update(now, liveBytes, s.fragmentation.lostBytes, c.MemoryBytes) {
 		go runtime.GC()
 	}
@@ -66,6 +67,9 @@ func (s *Server) checkMemory(now time.Duration) {
 		if defragment {
 			s.defragment()
 		}
+	}
+	if hasCollected { // rule U24
+		s.gateway.LimitConnMemory(int(c.MemoryBytes-liveBytes-s.fragmentation.lostBytes) / 2)
 	}
 	short := s.heap.short
 	s.scheduler.throttle.setShortOfMemory(short)

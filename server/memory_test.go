@@ -1,13 +1,18 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"testing"
 
+	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -68,4 +73,27 @@ func TestShortageOfMemoryShrinksShares(t *testing.T) {
 	s := c.Start(0)
 	poll.Until(t, "a saturated voter", func() (any, bool) { return nil, s.AnySaturated() })
 	require.Equal(t, 2, s.LongReadsMax())
+}
+
+// Rule U24.
+func TestFullHeapRefusesConnections(t *testing.T) {
+	t.Parallel()
+	const limit = 256 << 20
+	c := newCluster(t, 1)
+	c.Configure = func(config *server.Config) {
+		config.MemoryBytes, config.LiveHeapBytes = limit, func() int64 { return limit }
+	}
+	c.Start(0)
+	require.NoError(t, c.dialGreedy(t.Context()).Close())
+	greedy := must(profile.Load(filepath.Join(c.Dir, "greedy.yaml")))(t)
+	config := greedy.TLS.Clone()
+	config.NextProtos = []string{identity.ClientProtocol}
+	const count = 64 // above the least limit of the rule, and within the share of the user
+	ended := make(chan error, count)
+	for i := 0; i < count && len(ended) == 0; i++ {
+		conn := must(quic.DialAddr(t.Context(), greedy.Endpoints[0], config, nil))(t)
+		defer conn.CloseWithError(0, "")
+		context.AfterFunc(conn.Context(), func() { ended <- context.Cause(conn.Context()) })
+	}
+	require.ErrorContains(t, <-ended, "short of memory", "violation of boundedness: a full heap admits all connections")
 }

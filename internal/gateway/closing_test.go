@@ -123,6 +123,21 @@ func TestClosingConnectionKeepsNoResponse(t *testing.T) {
 	}
 }
 
+func TestEvictedConnectionKeepsNoIncompleteRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestBytesMax: 400 << 10}).asUser("greedy")
+		stuck, same := r.handshake(), r.handshake()
+		stuck.send(append(wire.AppendFrameLength(nil, 280<<10), make([]byte, 40<<10)...))
+		time.Sleep(100 * ms)
+		resume := r.stall(stuck)
+		<-r.receive(stuck, 100, &qlog.PathChallengeFrame{})
+		same.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: make([]byte, 50<<10)})
+		require.Equal(t, wire.CodeOK, same.readResponse().Code, "violation of boundedness: the request stays")
+		resume()
+		require.ErrorContains(t, <-r.serveErrs, "too many QUIC frames")
+	})
+}
+
 func TestClosingConnectionKeepsNoRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}})

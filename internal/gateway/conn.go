@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -46,7 +47,7 @@ type conn struct {
 	wake         chan struct{}
 
 	// frameUsage.mu protects these.
-	evicted      bool // whether it is being closed for its QUIC frames
+	evicted      bool // whether it is being closed for its QUIC frames or its memory
 	evictedBytes int  // what it held at that time
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
@@ -60,11 +61,12 @@ type conn struct {
 	outbox           [][]byte  // chunks of frames for the writer
 	writeStartedAt   time.Time // start of the write in progress; zero if there is none
 	closeReason      error     // only scheduleClose sets it; checkTimeouts then closes the connection
-	cancelWrites     func()    // makes the writes of writeLoop fail; nil until that has begun
+	cancelStream     func()    // makes reads and writes of the stream fail; nil until writeLoop has begun
 	lingerTimer      *time.Timer
 
-	unsentBytes atomic.Int64 // the countedBytes of the outbox and the write in progress; changed under mu
-	discarding  atomic.Bool  // whether the connection no longer sends anything
+	unsentBytes     atomic.Int64 // the countedBytes of the outbox and the write in progress; changed under mu
+	incompleteBytes atomic.Int64 // the size of the large frame that is being read
+	discarding      atomic.Bool  // whether the connection no longer sends anything
 }
 
 type connState uint8
@@ -136,6 +138,9 @@ func (c *conn) serve() error {
 	<-written
 	<-c.ended
 	c.stopTimer()
+	if errors.Is(err, os.ErrDeadlineExceeded) { // see discardOutbox
+		err = context.Cause(c.quic.Context())
+	}
 	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseDone {
 		return nil
 	}

@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,9 +21,6 @@ const writePartBytes = 32 << 10
 // evictionsMax limits the connections that one change closes. The choice of each visits all connections while writers
 // wait, and a shortage of memory can put thousands above the limit.
 const evictionsMax = 16
-
-// oldFrameBytes is what a frame counts in Defragment. Each of its objects can keep a page.
-const oldFrameBytes = 32 << 10
 
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
 // far below the limit. We cannot prevent the other frames, so at the limit we close a connection: the largest one
@@ -65,29 +63,6 @@ func (c *conn) limitFrames(bytes int) bool {
 			"more than those of any other user: send less", worst.user.name, f.byUser[worst.user]))
 	}
 	return !c.evicted
-}
-
-// Defragment closes connections whose QUIC frames have outlasted the previous call (rule U23). Each restricted user
-// keeps those with the fewest, within Config.QUICFrameBytesMax.
-func (g *Gateway) Defragment() {
-	g.mu.Lock()
-	conns := g.connList()
-	g.mu.Unlock()
-	oldCounts := map[*conn]int{}
-	for _, c := range conns { // before the lock, which a meter takes while it holds its own
-		if count := framemeter.Of(c.quic).AgeFrames(); count > 0 && !g.config.IsAdmin(c.user.name) {
-			oldCounts[c] = count
-		}
-	}
-	conns = slices.SortedFunc(maps.Keys(oldCounts), func(a, b *conn) int { return oldCounts[a] - oldCounts[b] })
-	f, byUser := &g.frameUsage, map[*user]int{}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, c := range slices.DeleteFunc(conns, func(c *conn) bool { return c.evicted }) {
-		if byUser[c.user] += oldCounts[c]; byUser[c.user] > g.config.QUICFrameBytesMax/oldFrameBytes {
-			f.evict(c, "the replica needs the memory of packets that have long been unread or unacknowledged: connect again")
-		}
-	}
 }
 
 // releaseFrames stops counting a connection that has ended.
@@ -141,7 +116,7 @@ func (c *conn) exceedsFrameShare() bool {
 
 // evict begins to close a connection. mu must be held.
 func (f *frameUsage) evict(c *conn, reason string) {
-	go clientproto.Close(c.quic, clientproto.CloseTooManyConns, reason)
+	go c.close(closeError{clientproto.CloseTooManyConns, errors.New(reason)})
 	c.evicted, c.evictedBytes = true, f.byConn[c]
 	c.user.evictedBytes += c.evictedBytes
 	f.set(c, 0)

@@ -129,12 +129,13 @@ type fixture struct {
 
 func newFixture(t *testing.T, config gateway.Config) *fixture {
 	t.Helper()
-	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, serveErrs: make(chan error, 16)}
+	const clientsMax = 80
+	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, serveErrs: make(chan error, clientsMax)}
 	network := &simnet.Simnet{Router: &r.router}
 	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{
 		LatencyFunc: func(simnet.Packet) time.Duration { return time.Duration(r.delay.Load()) },
 	})
-	for i := range 5 {
+	for i := range clientsMax {
 		r.sockets = append(r.sockets, network.NewEndpoint(
 			&net.UDPAddr{IP: net.IPv4(10, 0, 1, byte(i)), Port: 9000}, simnet.NodeBiDiLinkSettings{}))
 	}

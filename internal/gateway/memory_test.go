@@ -2,11 +2,14 @@ package gateway_test
 
 import (
 	"bytes"
+	"context"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/quic-go/quic-go/qlog"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
@@ -244,6 +247,95 @@ func TestLossDoesNotDisconnectAClient(t *testing.T) {
 			c.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
 			c.readResponse()
 		}
+	})
+}
+
+// Rule U24.
+func TestConnMemoryIsLimited(t *testing.T) {
+	const limit = 8 << 20
+	holders := map[string]func(*fixture, *rawClient){
+		"an incomplete request": func(_ *fixture, c *rawClient) {
+			c.send(append(wire.AppendFrameLength(nil, 3<<20), make([]byte, 40<<10)...))
+		},
+		"an unread response": func(_ *fixture, c *rawClient) {
+			c.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
+		},
+		"short frames": func(r *fixture, c *rawClient) { <-r.receive(c, 384, &qlog.StreamFrame{Offset: 1000, Length: 1}) },
+	}
+	for name, hold := range holders {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newFixture(t, gateway.Config{
+					Status:  func() []byte { return make([]byte, 3<<20) },
+					IsAdmin: func(user string) bool { return user == "admin" },
+				})
+				connect := func(user string, count int) (conns []*rawClient) {
+					for range count {
+						conns = append(conns, r.asUser(user).handshake())
+						hold(r, conns[len(conns)-1])
+					}
+					return conns
+				}
+				greedy := connect("greedy", 4)
+				spared := slices.Concat(connect("modest", 2), connect("admin", 4), []*rawClient{r.asUser("greedy").handshake()})
+				time.Sleep(time.Second)
+				r.gateway.LimitConnMemory(limit)
+				time.Sleep(time.Second)
+				require.Equal(t, 2, countOpen(greedy), "violation of boundedness: connections with %s", name)
+				require.Equal(t, len(spared), countOpen(spared), "violation of progress: other connections are closed")
+			})
+		})
+	}
+}
+
+func countOpen(conns []*rawClient) (count int) {
+	for _, c := range conns {
+		if c.conn.Context().Err() == nil {
+			count++
+		}
+	}
+	return count
+}
+
+// Rule U24. Whatever the estimates miss, the limit falls until only a few connections are left.
+func TestFullHeapLimitsIdleConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const kept = 32 // as much as the largest request
+		r := newFixture(t, gateway.Config{IsAdmin: func(user string) bool { return user == "admin" }})
+		var greedy, admin []*rawClient
+		for range kept + 5 {
+			greedy, admin = append(greedy, r.asUser("greedy").handshake()), append(admin, r.asUser("admin").handshake())
+		}
+		r.gateway.LimitConnMemory(-1)
+		time.Sleep(time.Second)
+		require.Equal(t, kept, countOpen(greedy), "violation of boundedness: idle connections")
+		require.Equal(t, len(admin), countOpen(admin))
+		refused := r.asUser("greedy").connect()
+		time.Sleep(time.Second)
+		require.ErrorContains(t, context.Cause(refused.conn.Context()), "short of memory", "violation of boundedness: new ones")
+		r.asUser("admin").handshake()
+		r.asUser("other").handshake()
+
+		r.gateway.LimitConnMemory(1 << 30)
+		r.asUser("greedy").handshake()
+	})
+}
+
+// Rule U24.
+func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, frameBytes = 16 << 20, 8 << 10
+		r := newFixture(t, gateway.Config{}).asUser("greedy")
+		ending, large, idle := r.handshake(), r.handshake(), r.handshake()
+		r.stall(ending)
+		<-r.receive(ending, limit/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		<-r.receive(large, limit/2/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		for _, open := range []int{1, 0} {
+			r.gateway.LimitConnMemory(limit)
+			time.Sleep(time.Second)
+			require.Equal(t, open, countOpen([]*rawClient{large}), "violation of boundedness: an evicted connection is free")
+		}
+		require.NoError(t, idle.conn.Context().Err())
 	})
 }
 

@@ -168,13 +168,13 @@ func (c *conn) scheduleClose(code quic.ApplicationErrorCode, why error) {
 	}
 }
 
-// discardOutbox drops the unsent frames and subtracts their bytes from the counters. It also ends the write in
-// progress, whose buffer would otherwise stay for as long as the client delays the end of the connection. mu must be
-// held.
+// discardOutbox drops the unsent frames and subtracts their bytes from the counters. It also ends the write and the
+// read in progress, whose buffers would otherwise stay for as long as the client delays the end of the connection. mu
+// must be held.
 func (c *conn) discardOutbox() {
 	c.discarding.Store(true)
-	if c.cancelWrites != nil {
-		c.cancelWrites()
+	if c.cancelStream != nil {
+		c.cancelStream()
 	}
 	c.outbox = nil
 	c.addUnsent(-int(c.unsentBytes.Load()))
@@ -234,9 +234,9 @@ func (c *conn) wakeWriter() {
 func (c *conn) writeLoop() {
 	ctx, cancel := context.WithCancel(c.quic.Context())
 	defer cancel()
-	context.AfterFunc(ctx, func() { _ = c.stream.SetWriteDeadline(time.Now()) }) // it cannot fail
+	context.AfterFunc(ctx, func() { _ = c.stream.SetDeadline(time.Now()) }) // it cannot fail
 	c.mu.Lock()
-	c.cancelWrites = cancel
+	c.cancelStream = cancel
 	c.mu.Unlock()
 	for {
 		select {

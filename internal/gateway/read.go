@@ -83,6 +83,8 @@ func (c *conn) paceLargeFrame(size int) {
 // user's requestBytes, which readLargeFrame releases.
 func (c *conn) readLargeFrame(input io.Reader, size int) error {
 	frame := make([]byte, size)
+	c.incompleteBytes.Store(int64(size))
+	defer c.incompleteBytes.Store(0)
 	if _, err := io.ReadFull(input, frame); err != nil {
 		c.gateway.shares.release(c.user.name, requestBytes, size)
 		return err

@@ -58,7 +58,8 @@ func connWeight(qc *quic.Conn) int {
 type shares struct {
 	isAdmin            func(user string) bool
 	shortOfMemory      atomic.Bool
-	scarceRequestBytes int // the most requestBytes for a restricted user while memory is short
+	connBytesMax       atomic.Int64 // see Gateway.LimitConnMemory; 0 before its first call
+	scarceRequestBytes int          // the most requestBytes for a restricted user while memory is short
 
 	mu    sync.Mutex
 	pools [resourceCount]*share.Pool
@@ -89,6 +90,10 @@ func (s *shares) takeWithin(user string, r resource, n int, scarce bool) error {
 	defer s.mu.Unlock()
 	p := s.pools[r]
 	if scarce && p.Held(user)+n > s.scarceRequestBytes && !s.isAdmin(user) {
+		return errShortOfMemory
+	}
+	if limit := int(s.connBytesMax.Load()); r == connections && limit > 0 && (p.Held(user)+n)*ConnBytes > limit &&
+		!s.isAdmin(user) {
 		return errShortOfMemory
 	}
 	if p.Take(user, false, n) || s.isAdmin(user) && p.Take(user, true, n) {
@@ -134,7 +139,7 @@ func (s *shares) windowGrowthLimit(user string) int {
 }
 
 // SetShortOfMemory sets whether restricted users get smaller shares of the memory (rule U19). Connections and
-// keep-alives are spared, because leases depend on them.
+// keep-alives are spared, because leases depend on them. LimitConnMemory is the last resort.
 func (g *Gateway) SetShortOfMemory(short bool) {
 	g.shares.shortOfMemory.Store(short)
 	g.shares.mu.Lock()
