@@ -130,6 +130,8 @@ func TestEvictedConnectionKeepsNoIncompleteRequest(t *testing.T) {
 		stuck.send(append(wire.AppendFrameLength(nil, 280<<10), make([]byte, 40<<10)...))
 		time.Sleep(100 * ms)
 		resume := r.stall(stuck)
+		stuck.send([]byte{0}) // quic-go waits for the socket to take its acknowledgement
+		time.Sleep(100 * ms)
 		<-r.receive(stuck, 100, &qlog.PathChallengeFrame{})
 		same.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: make([]byte, 50<<10)})
 		require.Equal(t, wire.CodeOK, same.readResponse().Code, "violation of boundedness: the request stays")
