@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"encoding/json"
+	"hash/maphash"
 	"slices"
 	"strconv"
 	"strings"
@@ -407,18 +408,20 @@ const (
 	busyKeysMax    = 64
 )
 
+var busyKeySeed = maphash.MakeSeed()
+
 // busyKeyCounter counts the writes to the busiest keys in a period. It uses the algorithm Space-Saving (Metwally,
 // Agrawal and El Abbadi, ICDT 2005): an unknown key takes over the smallest counter.
 type busyKeyCounter struct {
 	periodStart     time.Duration
 	totalWrites     uint64
-	counts          []keyCount
-	index           map[string]int // position of each key in counts
-	previousBusiest []BusyKey      // the busiest keys of the previous period
+	counts          [busyKeysMax]keyCount // unused ones are zero
+	previousBusiest []BusyKey             // the busiest keys of the previous period
 }
 
 type keyCount struct {
 	key                 string
+	hash                uint64 // of the key, so that a search does not read the other keys
 	count, overestimate uint64 // the writes to the key are between count-overestimate and count
 }
 
@@ -434,31 +437,23 @@ func (b *busyKeyCounter) add(now time.Duration, f epaxos.Footprint) {
 
 func (b *busyKeyCounter) countKey(key string) {
 	b.totalWrites++
-	if i, known := b.index[key]; known {
-		b.counts[i].count++
-		return
-	}
-	i, one := len(b.counts), keyCount{key: strings.Clone(key), count: 1}
-	if i < busyKeysMax {
-		b.counts = append(b.counts, one)
-	} else {
-		i = 0
-		for j := range b.counts {
-			if b.counts[j].count < b.counts[i].count {
-				i = j
-			}
+	hash, smallest := maphash.String(busyKeySeed, key), &b.counts[0]
+	for i := range b.counts {
+		c := &b.counts[i]
+		if c.hash == hash && c.key == key {
+			c.count++
+			return
 		}
-		delete(b.index, b.counts[i].key)
-		one.overestimate = b.counts[i].count
-		one.count += one.overestimate
-		b.counts[i] = one
+		if c.count < smallest.count {
+			smallest = c
+		}
 	}
-	b.index[key] = i
+	*smallest = keyCount{key: strings.Clone(key), hash: hash, count: smallest.count + 1, overestimate: smallest.count}
 }
 
 // rotate begins a new period if the current one is over, and keeps the busiest keys in previousBusiest.
 func (b *busyKeyCounter) rotate(now time.Duration) {
-	if b.index != nil && now-b.periodStart < busyKeysPeriod {
+	if b.previousBusiest != nil && now-b.periodStart < busyKeysPeriod {
 		return
 	}
 	b.previousBusiest = []BusyKey{}
@@ -473,8 +468,8 @@ func (b *busyKeyCounter) rotate(now time.Duration) {
 	slices.SortFunc(b.previousBusiest, func(a, c BusyKey) int {
 		return cmp.Or(cmp.Compare(c.Rate, a.Rate), cmp.Compare(a.Key, c.Key))
 	})
-	clear(b.counts)
-	b.periodStart, b.totalWrites, b.counts, b.index = now, 0, b.counts[:0], map[string]int{}
+	clear(b.counts[:])
+	b.periodStart, b.totalWrites = now, 0
 }
 
 // BusyKeys returns the keys that clients of this replica have written most often in the last ten seconds, busiest
