@@ -21,8 +21,7 @@ type proposer struct{ server *Server }
 
 // Propose implements gateway.Proposer. It passes a request to the handler for its kind.
 func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
-	done = p.server.withMetrics(&request, done)
-	answered := func(reply Reply, err error) { done(answerOf(reply, err)) }
+	answered := p.server.withMetrics(&request, done)
 	r := epaxos.Request{
 		Session: request.Session, Number: request.Number, Payload: request.Payload, User: request.User,
 		CertIssuedAt: request.CertIssuedAt,

@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -277,12 +276,14 @@ func (i *instruments) all() []prometheus.Collector {
 	}
 }
 
-// withMetrics wraps done so that it also records the latency of the request, counts a failure and calls audit.
-func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(gateway.Answer) {
-	duration, began := s.instruments.latency.histogramFor(r), time.Now()
-	return func(a gateway.Answer) {
+// withMetrics returns a function that passes the answer for a reply to done. It also records the latency of the
+// request, counts a failure and calls audit.
+func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(Reply, error) {
+	duration, began := s.instruments.latency.histogramFor(r), s.now()
+	return func(reply Reply, err error) {
+		a := answerOf(reply, err)
 		if duration != nil {
-			duration.Observe(time.Since(began).Seconds())
+			duration.Observe((s.now() - began).Seconds())
 		}
 		if a.Code != wire.CodeOK {
 			s.countFailure(a.Code)
