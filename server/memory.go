@@ -23,6 +23,7 @@ type heapMonitor struct {
 	nextCheckAt time.Duration
 	shortUntil  time.Duration
 	liveBytes   int64         // the last measurement
+	roomBytes   int64         // what it has left of the limit (rule U24); 0 before the first check
 	measuredAt  time.Duration // when liveBytes has changed, or a collection was requested
 	acceptedAge time.Duration // see measurementAgeMin
 }
@@ -55,7 +56,6 @@ func (s *Server) checkMemory(now time.Duration) {
 	}
 	s.heap.nextCheckAt = now + heapCheckInterval
 	liveBytes := c.LiveHeapBytes()
-	hasCollected := liveBytes != s.heap.liveBytes
 	if s.heap.update(now, liveBytes, s.fragmentation.lostBytes, c.MemoryBytes) {
 		go runtime.GC()
 	}
@@ -68,8 +68,9 @@ func (s *Server) checkMemory(now time.Duration) {
 			s.defragment()
 		}
 	}
-	if hasCollected { // rule U24
-		s.gateway.LimitConnMemory(int(c.MemoryBytes-liveBytes-s.fragmentation.lostBytes) / 2)
+	if room := max(c.MemoryBytes-liveBytes-s.fragmentation.lostBytes, 1); room != s.heap.roomBytes {
+		s.heap.roomBytes = room
+		s.gateway.LimitConnMemory(int(room / 2))
 	}
 	short := s.heap.short
 	s.scheduler.throttle.setShortOfMemory(short)

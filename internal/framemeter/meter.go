@@ -35,10 +35,12 @@ const (
 )
 
 const (
-	// bufferedFrameBytes is what a frame or a datagram counts. A frame of less than 128 bytes takes less by itself, but
-	// the client chooses its size, and can thus make it keep pageBytes.
+	// A frame takes bufferedFrameBytes if its length is at least bufferedFrameMin, and otherwise up to tinyFrameBytes.
+	bufferedFrameMin   = 128
 	bufferedFrameBytes = 1536
-	// pageBytes is what an unread short frame counts before Join. Nothing else would release the pages of such frames.
+	tinyFrameBytes     = 288
+	// pageBytes is what an unread short frame keeps among garbage. An honest client can have thousands of such frames,
+	// so its Limit only counts them like this before Join. Afterwards, HeldBytesMax does.
 	pageBytes = 8 << 10
 	// longFrameMin is the length from which a frame does not count, because the receive window covers most of its memory.
 	// Only the bytes beyond all earlier frames count for this, because quic-go cuts off what it already has.
@@ -99,7 +101,7 @@ type Meter struct {
 	highestOffset  int64 // the end of the highest frame
 	oldOffset      int64 // highestOffset at the last call of AgeFrames
 	runs           []run // the unread short frames, in the order of their arrival
-	count          int   // their number
+	count, bytes   int   // their number and memory
 	oldCountMax    int   // count at the last call of AgeFrames
 	peakCount      int
 	cryptoCount    int             // all CRYPTO frames so far
@@ -118,8 +120,8 @@ type Meter struct {
 
 // run contains frames that end at or before an offset.
 type run struct {
-	end   int64
-	count int
+	end          int64
+	count, bytes int
 }
 
 // Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot close a connection. So if a
@@ -268,7 +270,7 @@ func (m *Meter) noteRead(bytes int) {
 	m.readOffset += int64(bytes)
 	done := 0
 	for ; done < len(m.runs) && m.runs[done].end <= m.readOffset; done++ {
-		m.count -= m.runs[done].count
+		m.count, m.bytes = m.count-m.runs[done].count, m.bytes-m.runs[done].bytes
 	}
 	if done == len(m.runs) {
 		m.runs = m.runs[:0]
@@ -323,12 +325,16 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 	if m.highestOffset = max(m.highestOffset, end); isLong || end <= m.readOffset {
 		return
 	}
+	bytes := tinyFrameBytes
+	if f.Length >= bufferedFrameMin {
+		bytes = bufferedFrameBytes
+	}
 	if len(m.runs) == 0 || m.runs[len(m.runs)-1].count == runFrames {
 		m.runs = append(m.runs, run{})
 	}
 	last := &m.runs[len(m.runs)-1]
-	last.end, last.count = max(last.end, end), last.count+1
-	m.count, m.peakCount = m.count+1, max(m.peakCount, m.count+1)
+	last.end, last.count, last.bytes = max(last.end, end), last.count+1, last.bytes+bytes
+	m.count, m.bytes, m.peakCount = m.count+1, m.bytes+bytes, max(m.peakCount, m.count+1)
 }
 
 func (m *Meter) isAbusive() bool {
@@ -340,11 +346,11 @@ func (m *Meter) isAbusive() bool {
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
 func (m *Meter) checkLimit() bool {
-	frameBytes := bufferedFrameBytes
+	unreadBytes := m.bytes
 	if m.group.Load() == nil {
-		frameBytes = pageBytes
+		unreadBytes = m.count * pageBytes
 	}
-	bytes := (max(m.count*frameBytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
+	bytes := (max(unreadBytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
 	if m.isAbusive() {
 		bytes = Abusive
 	}

@@ -33,7 +33,7 @@ func servedMeter() *Meter {
 
 func TestFramesCountAsPagesBeforeJoin(t *testing.T) {
 	m, held := limitedMeter()
-	receive(m, 1, 96, 1)
+	receive(m, 1, 96, bufferedFrameMin)
 	require.Equal(t, 96*pageBytes, *held, "violation of boundedness: a call can fragment the heap")
 	m.Join(NewConnGroup(func() {}))
 	receive(m, 0, 0, 0)
@@ -85,12 +85,12 @@ func TestMeterCountsUnreadFrames(t *testing.T) {
 	}
 	receive(m, frames, frames, 1) // behind a gap, and before there is a limit
 	m.SetLimit(func(bytes int) bool { held = bytes; return true })
-	require.Equal(t, frames*bufferedFrameBytes, held)
+	require.Equal(t, frames*tinyFrameBytes, held)
 	receive(m, 0, frames, 1)
 	receive(m, 2*frames, frames, longFrameMin)
-	require.Equal(t, 2*frames*bufferedFrameBytes, held)
+	require.Equal(t, 2*frames*tinyFrameBytes, held)
 	read(frames + frames/2)
-	require.GreaterOrEqual(t, held, frames/2*bufferedFrameBytes)
+	require.GreaterOrEqual(t, held, frames/2*tinyFrameBytes)
 	read(frames / 2)
 	receive(m, 0, frames, 1) // retransmitted
 	require.Equal(t, 2*frames*entryBytes, held)
@@ -112,12 +112,12 @@ func TestLimitIsNotCalledAfterItsEnd(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
 		m, calls := servedMeter(), 0
 		m.SetLimit(func(int) bool { calls++; return stopped })
-		receive(m, 0, stepFrames, 100)
+		receive(m, 0, stepFrames, bufferedFrameMin)
 		if stopped {
 			m.Stop()
 		}
-		receive(m, 0, stepFrames, 100)
-		m.noteRead(stepFrames * 100)
+		receive(m, 0, stepFrames, bufferedFrameMin)
+		m.noteRead(stepFrames * bufferedFrameMin)
 		require.Equal(t, 1, calls)
 	}
 }

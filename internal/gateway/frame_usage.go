@@ -71,7 +71,17 @@ func (c *conn) releaseFrames() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c.user.evictedBytes -= c.evictedBytes
+	c.released = true
 	f.set(c, 0)
+}
+
+// raiseEvictedBytes makes an evicted connection count at least this much until it has ended. frameUsage.mu must be
+// held.
+func (c *conn) raiseEvictedBytes(bytes int) {
+	if c.evicted && !c.released && bytes > c.evictedBytes {
+		c.user.evictedBytes += bytes - c.evictedBytes
+		c.evictedBytes = bytes
+	}
 }
 
 // awaitClosingSlot blocks until no other evicted connection of the user is handling its last packets. quic-go handles
@@ -117,8 +127,8 @@ func (c *conn) exceedsFrameShare() bool {
 // evict begins to close a connection. mu must be held.
 func (f *frameUsage) evict(c *conn, reason string) {
 	go c.close(closeError{clientproto.CloseTooManyConns, errors.New(reason)})
-	c.evicted, c.evictedBytes = true, f.byConn[c]
-	c.user.evictedBytes += c.evictedBytes
+	c.evicted = true
+	c.raiseEvictedBytes(f.byConn[c])
 	f.set(c, 0)
 }
 

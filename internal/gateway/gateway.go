@@ -173,6 +173,7 @@ type Gateway struct {
 	slowness         atomic.Int64 // the duration that SetSlowness last announced
 	openRequestCount atomic.Int64 // requests that the proposer has
 	unsentBytes      atomic.Int64 // bytes of responses that clients have not read
+	connMemoryMax    atomic.Int64 // see LimitConnMemory; 0 before its first call
 	timerIdle        atomic.Bool  // whether timerLoop sleeps for idleTickInterval, unless timerWake wakes it
 	timerWake        chan struct{}
 
@@ -237,11 +238,14 @@ func (g *Gateway) admitConn(c *conn) (quic.ApplicationErrorCode, error) {
 	if g.closed {
 		return errStopping.code, errStopping
 	}
-	if err := g.shares.take(name, connections, c.weight); err != nil {
-		return clientproto.CloseTooManyConns, err
-	}
 	if g.users[name] == nil {
 		g.users[name] = newUser(name, g.config.Pace)
+	}
+	if err := g.checkConnMemory(g.users[name], c.weight); err != nil {
+		return clientproto.CloseTooManyConns, err
+	}
+	if err := g.shares.take(name, connections, c.weight); err != nil {
+		return clientproto.CloseTooManyConns, err
 	}
 	c.user, g.conns[c.quic] = g.users[name], c
 	g.wg.Add(1)

@@ -129,7 +129,7 @@ type fixture struct {
 
 func newFixture(t *testing.T, config gateway.Config) *fixture {
 	t.Helper()
-	const clientsMax = 80
+	const clientsMax = 110
 	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, serveErrs: make(chan error, clientsMax)}
 	network := &simnet.Simnet{Router: &r.router}
 	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{

@@ -163,7 +163,7 @@ func TestUnreadErrorsKeepOnlyWhatIsSent(t *testing.T) {
 // stop counting when they are read or their connection ends.
 func TestShortFramesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const pings = 20 // about 200 frames, or 300 KiB
+		const pings = 100 // about 1,000 frames, or 300 KiB
 		blocked := make(chan struct{})
 		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 1 << 20, Status: func() []byte { <-blocked; return nil }})
 		sendBytewise := func(p *rawClient, count int) error {
@@ -227,7 +227,7 @@ func TestResponsesWaitForAcknowledgements(t *testing.T) {
 func TestLossDoesNotDisconnectAClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pings = 10_000
-		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 2 << 20}) // half of the least that a replica has
+		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 1 << 20})
 		r.delay.Store(int64(70 * ms))
 		c := r.handshake()
 		go func() {
@@ -252,7 +252,7 @@ func TestLossDoesNotDisconnectAClient(t *testing.T) {
 
 // Rule U24.
 func TestConnMemoryIsLimited(t *testing.T) {
-	const limit = 8 << 20
+	const limit = 3 << 20 // with the largest request, there is room for two connections
 	holders := map[string]func(*fixture, *rawClient){
 		"an incomplete request": func(_ *fixture, c *rawClient) {
 			c.send(append(wire.AppendFrameLength(nil, 3<<20), make([]byte, 40<<10)...))
@@ -300,24 +300,50 @@ func countOpen(conns []*rawClient) (count int) {
 // Rule U24. Whatever the estimates miss, the limit falls until only a few connections are left.
 func TestFullHeapLimitsIdleConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const kept = 32 // as much as the largest request
+		const kept = 16 + 32 // the least limit, and as much as the largest request
 		r := newFixture(t, gateway.Config{IsAdmin: func(user string) bool { return user == "admin" }})
 		var greedy, admin []*rawClient
-		for range kept + 5 {
+		for range kept + 2 {
 			greedy, admin = append(greedy, r.asUser("greedy").handshake()), append(admin, r.asUser("admin").handshake())
 		}
 		r.gateway.LimitConnMemory(-1)
 		time.Sleep(time.Second)
 		require.Equal(t, kept, countOpen(greedy), "violation of boundedness: idle connections")
 		require.Equal(t, len(admin), countOpen(admin))
-		refused := r.asUser("greedy").connect()
-		time.Sleep(time.Second)
-		require.ErrorContains(t, context.Cause(refused.conn.Context()), "short of memory", "violation of boundedness: new ones")
+		r.asUser("greedy").wantNoMemory()
 		r.asUser("admin").handshake()
 		r.asUser("other").handshake()
 
 		r.gateway.LimitConnMemory(1 << 30)
 		r.asUser("greedy").handshake()
+	})
+}
+
+func (f *fixture) wantNoMemory() {
+	conn, err := f.dial()
+	if err == nil {
+		time.Sleep(100 * ms)
+		err = context.Cause(conn.Context())
+	}
+	require.ErrorContains(f.t, err, "short of memory", "violation of boundedness: a new connection is admitted")
+}
+
+// Rule U24.
+func TestAdmittedConnectionsLeaveRoomForTheLargestRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count = 20
+		r := newFixture(t, gateway.Config{}).asUser("modest")
+		r.gateway.LimitConnMemory(count * gateway.ConnBytes)
+		var conns []*rawClient
+		for range count {
+			conns = append(conns, r.handshake())
+		}
+		r.wantNoMemory()
+		conns[0].send(append(wire.AppendFrameLength(nil, wire.ClientFrameMax), make([]byte, 40<<10)...))
+		time.Sleep(100 * ms)
+		r.gateway.LimitConnMemory(count * gateway.ConnBytes)
+		time.Sleep(time.Second)
+		require.Equal(t, count, countOpen(conns), "violation of progress: the busy connection is closed")
 	})
 }
 
@@ -327,15 +353,19 @@ func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
 		const limit, frameBytes = 16 << 20, 8 << 10
 		r := newFixture(t, gateway.Config{}).asUser("greedy")
 		ending, large, idle := r.handshake(), r.handshake(), r.handshake()
-		r.stall(ending)
+		resume := r.stall(ending)
 		<-r.receive(ending, limit/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
-		<-r.receive(large, limit/2/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		<-r.receive(large, limit/4*3/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		for _, open := range []int{1, 0} {
 			r.gateway.LimitConnMemory(limit)
 			time.Sleep(time.Second)
 			require.Equal(t, open, countOpen([]*rawClient{large}), "violation of boundedness: an evicted connection is free")
 		}
 		require.NoError(t, idle.conn.Context().Err())
+		r.wantNoMemory()
+		resume()
+		time.Sleep(time.Second)
+		r.handshake()
 	})
 }
 

@@ -236,7 +236,9 @@ func (c *conn) writeLoop() {
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = c.stream.SetDeadline(time.Now()) }) // it cannot fail
 	c.mu.Lock()
-	c.cancelStream = cancel
+	if c.cancelStream = cancel; c.discarding.Load() {
+		cancel()
+	}
 	c.mu.Unlock()
 	for {
 		select {

@@ -58,8 +58,7 @@ func connWeight(qc *quic.Conn) int {
 type shares struct {
 	isAdmin            func(user string) bool
 	shortOfMemory      atomic.Bool
-	connBytesMax       atomic.Int64 // see Gateway.LimitConnMemory; 0 before its first call
-	scarceRequestBytes int          // the most requestBytes for a restricted user while memory is short
+	scarceRequestBytes int // the most requestBytes for a restricted user while memory is short
 
 	mu    sync.Mutex
 	pools [resourceCount]*share.Pool
@@ -90,10 +89,6 @@ func (s *shares) takeWithin(user string, r resource, n int, scarce bool) error {
 	defer s.mu.Unlock()
 	p := s.pools[r]
 	if scarce && p.Held(user)+n > s.scarceRequestBytes && !s.isAdmin(user) {
-		return errShortOfMemory
-	}
-	if limit := int(s.connBytesMax.Load()); r == connections && limit > 0 && (p.Held(user)+n)*ConnBytes > limit &&
-		!s.isAdmin(user) {
 		return errShortOfMemory
 	}
 	if p.Take(user, false, n) || s.isAdmin(user) && p.Take(user, true, n) {
