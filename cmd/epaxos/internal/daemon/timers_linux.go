@@ -10,10 +10,10 @@ import (
 // Linux may delay the timers of a thread by its timer slack, in nanoseconds.
 const (
 	timerSlackDefaultNanos = 50_000
-	timerSlackNanos        = 1_000_000
+	timerSlackNanos        = 2_000_000
 )
 
-// init lets Linux delay the timers of a replica by a millisecond. While a process is busy, a thread of Go's
+// init lets Linux delay the timers of a replica by two milliseconds. While a process is busy, a thread of Go's
 // runtime wakes up after every 20 microseconds plus the slack. With the default slack, it uses a tenth of our CPU time.
 // A thread inherits the slack of its creator, so a change does not reach the runtime's thread, which is already
 // running. We therefore set the slack and then execute the program again, in the same process.
