@@ -185,19 +185,21 @@ type scheduler struct {
 	throttle     *throttle
 
 	recentBytes *share.Pool    // bytes of the commands within commandLifetime
+	largeBytes  map[string]int // by user, the part of recentBytes for commands that have started above its MinShare
 	charges     []memoryCharge // the commands that count in recentBytes, oldest first
 }
 
 type memoryCharge struct {
-	user  string
-	bytes int
-	at    time.Duration
+	user       string
+	bytes      int
+	largeBytes int // the part of bytes that counts for scheduler.largeBytes
+	at         time.Duration
 }
 
 func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
 	return scheduler{
 		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
-		isAdmin: isAdmin, throttle: newThrottle(),
+		isAdmin: isAdmin, throttle: newThrottle(), largeBytes: map[string]int{},
 	}
 }
 
@@ -267,8 +269,13 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 }
 
 // admitsRecent reports whether recentBytes has room for a command. It only looks up the rights if they matter.
+//
+// Large commands do not use up the least share. Otherwise, another user who shrinks the shares could make a single one
+// hold back all small commands of its user for commandLifetime. Deferred attempts do: small commands cause them.
 func (s *scheduler) admitsRecent(user string, bytes int) bool {
-	return s.recentBytes.Admits(user, false, bytes) || s.isAdmin(user) && s.recentBytes.Admits(user, true, bytes)
+	return s.recentBytes.Admits(user, false, bytes) ||
+		s.recentBytes.Held(user)-s.largeBytes[user]+bytes <= s.recentBytes.MinShare() ||
+		s.isAdmin(user) && s.recentBytes.Admits(user, true, bytes)
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
@@ -293,7 +300,12 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
 	}
 	if c.class.countsAsRecent() {
-		s.chargeRecent(memoryCharge{c.user(), voters * c.cost.bytes, now})
+		charge := memoryCharge{user: c.user(), bytes: voters * c.cost.bytes, at: now}
+		if charge.bytes > s.recentBytes.MinShare() {
+			charge.largeBytes = charge.bytes
+			s.largeBytes[charge.user] += charge.bytes
+		}
+		s.chargeRecent(charge)
 	}
 }
 
@@ -302,7 +314,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 // would starve behind these calls.
 func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 	r := &c.Requests[0]
-	s.chargeRecent(memoryCharge{r.Originator(), costOf(r.Payload, c.Footprint).bytes, now})
+	s.chargeRecent(memoryCharge{user: r.Originator(), bytes: costOf(r.Payload, c.Footprint).bytes, at: now})
 }
 
 // chargeProposedRead adds a read that has become a command to recentBytes, unless it has counted from its start. If
@@ -313,7 +325,7 @@ func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 		return
 	}
 	w, bytes := c.window, voters*c.cost.bytes
-	s.chargeRecent(memoryCharge{c.user(), bytes, now})
+	s.chargeRecent(memoryCharge{user: c.user(), bytes: bytes, at: now})
 	if now-w.proposedSince >= commandLifetime {
 		w.proposedSince, w.proposedBytes = now, 0
 	}
@@ -324,7 +336,11 @@ func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 
 func (s *scheduler) expireCharges(now time.Duration) {
 	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
-		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
+		c := &s.charges[0]
+		s.recentBytes.Add(c.user, -c.bytes)
+		if c.largeBytes > 0 {
+			s.largeBytes[c.user] -= c.largeBytes
+		}
 	}
 }
 
@@ -333,6 +349,7 @@ func (s *scheduler) chargeRecent(next memoryCharge) {
 	s.recentBytes.Add(next.user, next.bytes)
 	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == next.at {
 		s.charges[n-1].bytes += next.bytes
+		s.charges[n-1].largeBytes += next.largeBytes
 	} else {
 		s.charges = append(s.charges, next)
 	}

@@ -123,7 +123,7 @@ func TestReadsThatBecomeCommandsCountAsRecent(t *testing.T) {
 	s.chargeProposedRead(0, 3, read(0, classMultiRead, one)[0])
 	require.Equal(t, 1800, s.recentBytes.Held("greedy"), "a large read counts twice")
 
-	s.chargeRecent(memoryCharge{"greedy", 48 * 3000, 0})
+	s.chargeRecent(memoryCharge{user: "greedy", bytes: 48 * 3000})
 	s.chargeProposedRead(0, 3, read(0, classRead, one)[0])
 	s.chargeProposedRead(0, 3, read(0, classRead, one)[0]) // one such read holds back no others
 	read(0, classRead, map[string]int{})
@@ -338,6 +338,18 @@ func TestRecentCommandsShrinkWhileAVoterIsSaturated(t *testing.T) {
 	s.wantStarts(0, map[string]int{"root": 30})
 	s.setSaturated(false)
 	s.wantStarts(commandLifetime, map[string]int{"greedy": 32})
+}
+
+func TestLargeCommandDoesNotHoldBackSmallOnesOfItsUser(t *testing.T) {
+	const smallBytes, smallCount = 100, 10
+	s := newSchedulerTest(t, 64*3*smallCount*smallBytes)
+	s.setSaturated(true)
+	s.send(1, "user", classCommand, cost{bytes: 32 * smallCount * smallBytes}) // twice its share
+	s.send(3*smallCount, "user", classCommand, cost{bytes: smallBytes})
+	s.wantStarts(0, map[string]int{"user": 1 + smallCount})
+	s.wantStarts(commandLifetime, map[string]int{"user": 2 * smallCount})
+	s.send(1000, "user", classCommand, cost{bytes: smallBytes})
+	s.wantStarts(commandLifetime, map[string]int{"user": (16 - 2) * smallCount})
 }
 
 func TestSlowCallDoesNotShortenAPause(t *testing.T) {
