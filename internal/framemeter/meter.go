@@ -234,7 +234,7 @@ func (m *Meter) AgeFrames() (oldCount int) {
 }
 
 // HeldBytesMax estimates how much of the heap the frames and the queued datagrams of the connection keep, if each
-// unread short frame is surrounded by garbage.
+// datagram and each unread short frame is surrounded by garbage.
 func (m *Meter) HeldBytesMax() int {
 	if m == nil {
 		return 0
@@ -242,7 +242,7 @@ func (m *Meter) HeldBytesMax() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	longFrames := max(m.highestOffset-m.readOffset, 0) / longFrameMin
-	return m.count*pageBytes + int(longFrames+max(m.queued.Load(), 0))*bufferedFrameBytes + m.sent.bytes()
+	return (m.count+int(max(m.queued.Load(), 0)))*pageBytes + int(longFrames)*bufferedFrameBytes + m.sent.bytes()
 }
 
 // Reader returns a reader for the stream of the connection. Frames count until they are read through it.

@@ -45,7 +45,7 @@ func TestHeldBytesIncludeWhatTheLimitIgnores(t *testing.T) {
 	receive(m, 0, 3, 1)
 	receive(m, 3, 5, longFrameMin)
 	require.True(t, m.admit(100))
-	require.Equal(t, 3*pageBytes+(5+1)*bufferedFrameBytes, m.HeldBytesMax(), "violation of boundedness: held bytes")
+	require.Equal(t, (3+1)*pageBytes+5*bufferedFrameBytes, m.HeldBytesMax(), "violation of boundedness: held bytes")
 	m.noteRead(3 + 5*longFrameMin)
 	receive(m, 0, 0, 0)
 	require.Zero(t, m.HeldBytesMax())
