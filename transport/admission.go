@@ -22,9 +22,9 @@ import (
 const (
 	// DefaultHandshakesMax is the default for Config.HandshakesMax.
 	DefaultHandshakesMax = 1280
-	// HandshakeBytes is about the most memory that a caller can make a handshake hold. While one waits, quic-go queues
-	// 256 packets for it, even if they are invalid. After the handshake, it has fewer, and about quicFrameBytesMax. With
-	// a page for each of its frames, it can keep an estimated half as much again.
+	// HandshakeBytes is about the most that a caller can make a handshake allocate. While one waits, quic-go queues
+	// 256 packets for it, even if they are invalid. After the handshake, it has fewer, and about quicFrameBytesMax. If
+	// garbage surrounds these objects, their pages can take several times as much (docs/limits.md).
 	HandshakeBytes = 400 << 10
 )
 

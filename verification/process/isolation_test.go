@@ -109,6 +109,7 @@ var attackNeeds = map[string]struct {
 	"down-plain-overlaps":   {memoryMiB: 1024},
 	"down-written-overlaps": {memoryMiB: 1024},
 	"down-range-walk":       {seconds: 22},
+	"down-serial-pins":      {seconds: 22},
 	"down-slow-scans":       {seconds: 45},
 	"forward-overflow":      {seconds: 20},
 	"expiry-burst":          {seconds: 160, memoryMiB: 4096},
