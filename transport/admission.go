@@ -29,7 +29,7 @@ const (
 )
 
 const (
-	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
+	// handshakeInterval is the least mean time between key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
 	// slowHandshakeInterval is a further wait for the handshakes that may be those of Config.PausedUser.
 	slowHandshakeInterval = 9 * handshakeInterval
@@ -245,12 +245,17 @@ func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
 
 // awaitInterval keeps two key exchanges apart. The caller must hold a.turn.
 func (a *admission) awaitInterval() {
-	time.Sleep(time.Until(a.nextTurnAt))
+	wait := time.Until(a.nextTurnAt)
+	time.Sleep(wait)
+	late := time.Duration(0) // a late timer must not lower the rate
+	if wait > 0 {
+		late = min(time.Since(a.nextTurnAt), handshakeInterval)
+	}
 	// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes,
 	// and we delay the next handshake by that time.
 	yieldedAt := time.Now()
 	a.yield()
-	a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))
+	a.nextTurnAt = time.Now().Add(handshakeInterval - late + min(time.Since(yieldedAt), handshakeBackoffMax))
 }
 
 // mayBePaused reports whether a user is paused, and the source has not shown that it is somebody else.
