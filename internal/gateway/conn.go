@@ -48,7 +48,8 @@ type conn struct {
 
 	// frameUsage.mu protects these.
 	evicted      bool // whether it is being closed for its QUIC frames or its memory
-	evictedBytes int  // the most that it was found to hold since then
+	evictedBytes int  // what its frames counted at that time
+	closingBytes int  // its last heldBytesMax since then
 	released     bool // whether it has ended, and no longer counts
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.

@@ -31,8 +31,8 @@ func (g *Gateway) Defragment() {
 }
 
 // LimitConnMemory sets how many bytes of the heap the connections of each restricted user may keep (rule U24). The
-// gateway refuses connections that would exceed this even if all were idle. For users who exceed it by more than the
-// largest request, it now begins to close the largest connections. LimitConnMemory does not block.
+// gateway refuses connections that would exceed this even if all were idle. For users who exceed it by more than
+// largestRequestBytes, it now begins to close the largest connections. LimitConnMemory does not block.
 func (g *Gateway) LimitConnMemory(bytes int) {
 	g.connMemoryMax.Store(int64(max(bytes, connMemoryMin)))
 	go g.evictLargestConns()
@@ -44,14 +44,29 @@ func (g *Gateway) evictLargestConns() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range measured {
-		c.raiseEvictedBytes(c.bytes)
-	}
-	for _, c := range slices.DeleteFunc(measured, measuredConn.isEvicted) {
-		if kept[c.user] += c.bytes; kept[c.user] > max(limit-c.user.evictedBytes, connMemoryMin)+largestRequestBytes {
-			f.evict(c.conn, "the replica is short of memory: use fewer connections, send less at a time, or use another replica")
-			c.raiseEvictedBytes(c.bytes)
+		if c.evicted {
+			c.setClosingBytes(c.bytes)
 		}
 	}
+	for _, c := range slices.DeleteFunc(measured, measuredConn.isEvicted) {
+		if kept[c.user] += c.bytes; kept[c.user] > max(limit-c.user.closingBytes, connMemoryMin)+largestRequestBytes {
+			f.evict(c.conn, "the replica is short of memory: use fewer connections, send less at a time, or use another replica")
+		}
+	}
+}
+
+// setClosingBytes sets what an evicted connection counts until it has ended. frameUsage.mu must be held.
+func (c *conn) setClosingBytes(bytes int) {
+	if !c.released { // it can end after it was measured
+		c.user.closingBytes += bytes - c.closingBytes
+		c.closingBytes = bytes
+	}
+}
+
+// exceedsConnMemory reports whether this many bytes are more than LimitConnMemory allows for a user.
+func (g *Gateway) exceedsConnMemory(u *user, bytes int) bool {
+	limit := int(g.connMemoryMax.Load())
+	return limit > 0 && bytes > limit && !g.config.IsAdmin(u.name)
 }
 
 var errNoMemoryForConn = fmt.Errorf("%w, because the replica is short of memory: use fewer connections, or another "+
@@ -60,10 +75,9 @@ var errNoMemoryForConn = fmt.Errorf("%w, because the replica is short of memory:
 // checkConnMemory returns an error if LimitConnMemory leaves a user no room for a connection of this weight.
 func (g *Gateway) checkConnMemory(u *user, weight int) error {
 	g.frameUsage.mu.Lock()
-	bytes := u.evictedBytes
+	bytes := u.closingBytes
 	g.frameUsage.mu.Unlock()
-	bytes += (g.shares.held(u.name, connections) + weight) * ConnBytes
-	if limit := int(g.connMemoryMax.Load()); limit > 0 && bytes > limit && !g.config.IsAdmin(u.name) {
+	if g.exceedsConnMemory(u, bytes+(g.shares.held(u.name, connections)+weight)*ConnBytes) {
 		return errNoMemoryForConn
 	}
 	return nil

@@ -49,9 +49,9 @@ func (c *conn) limitFrames(bytes int) bool {
 	if c.gateway.shares.shortOfMemory.Load() {
 		limit /= share.ScarceDivisor
 	}
-	if bytes > f.byConn[c] && c.user.evictedBytes > limit {
+	if bytes > f.byConn[c] && (c.user.evictedBytes > limit || c.gateway.exceedsConnMemory(c.user, c.user.closingBytes)) {
 		f.evict(c, fmt.Sprintf("the connections of user %q that are being closed still take %d bytes: send less",
-			c.user.name, c.user.evictedBytes))
+			c.user.name, max(c.user.evictedBytes, c.user.closingBytes)))
 		return false
 	}
 	f.set(c, bytes)
@@ -71,17 +71,9 @@ func (c *conn) releaseFrames() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c.user.evictedBytes -= c.evictedBytes
+	c.setClosingBytes(0)
 	c.released = true
 	f.set(c, 0)
-}
-
-// raiseEvictedBytes makes an evicted connection count at least this much until it has ended. frameUsage.mu must be
-// held.
-func (c *conn) raiseEvictedBytes(bytes int) {
-	if c.evicted && !c.released && bytes > c.evictedBytes {
-		c.user.evictedBytes += bytes - c.evictedBytes
-		c.evictedBytes = bytes
-	}
 }
 
 // awaitClosingSlot blocks until no other evicted connection of the user is handling its last packets. quic-go handles
@@ -127,8 +119,8 @@ func (c *conn) exceedsFrameShare() bool {
 // evict begins to close a connection. mu must be held.
 func (f *frameUsage) evict(c *conn, reason string) {
 	go c.close(closeError{clientproto.CloseTooManyConns, errors.New(reason)})
-	c.evicted = true
-	c.raiseEvictedBytes(f.byConn[c])
+	c.evicted, c.evictedBytes = true, f.byConn[c]
+	c.user.evictedBytes += c.evictedBytes
 	f.set(c, 0)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -329,9 +330,9 @@ func (f *fixture) wantNoMemory() {
 }
 
 // Rule U24.
-func TestAdmittedConnectionsLeaveRoomForTheLargestRequest(t *testing.T) {
+func TestAdmittedConnectionsLeaveRoomForALargeRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const count = 20
+		const count, requestBytes = 30, 3 << 20
 		r := newFixture(t, gateway.Config{}).asUser("modest")
 		r.gateway.LimitConnMemory(count * gateway.ConnBytes)
 		var conns []*rawClient
@@ -339,9 +340,9 @@ func TestAdmittedConnectionsLeaveRoomForTheLargestRequest(t *testing.T) {
 			conns = append(conns, r.handshake())
 		}
 		r.wantNoMemory()
-		conns[0].send(append(wire.AppendFrameLength(nil, wire.ClientFrameMax), make([]byte, 40<<10)...))
+		conns[0].send(append(wire.AppendFrameLength(nil, requestBytes), make([]byte, 40<<10)...))
 		time.Sleep(100 * ms)
-		r.gateway.LimitConnMemory(count * gateway.ConnBytes)
+		r.gateway.LimitConnMemory(count*gateway.ConnBytes - requestBytes/2) // the request is part of the heap
 		time.Sleep(time.Second)
 		require.Equal(t, count, countOpen(conns), "violation of progress: the busy connection is closed")
 	})
@@ -352,7 +353,7 @@ func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, frameBytes = 16 << 20, 8 << 10
 		r := newFixture(t, gateway.Config{}).asUser("greedy")
-		ending, large, idle := r.handshake(), r.handshake(), r.handshake()
+		ending, large, growing, idle := r.handshake(), r.handshake(), r.handshake(), r.handshake()
 		resume := r.stall(ending)
 		<-r.receive(ending, limit/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		<-r.receive(large, limit/4*3/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
@@ -361,11 +362,62 @@ func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
 			time.Sleep(time.Second)
 			require.Equal(t, open, countOpen([]*rawClient{large}), "violation of boundedness: an evicted connection is free")
 		}
-		require.NoError(t, idle.conn.Context().Err())
+		r.receive(growing, 200, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		r.wantNoMemory()
+		require.Equal(t, 1, countOpen([]*rawClient{growing, idle}), "violation of boundedness: another connection grows")
+		require.NoError(t, idle.conn.Context().Err())
 		resume()
 		time.Sleep(time.Second)
 		r.handshake()
+	})
+}
+
+// Rule U24.
+func TestFreedMemoryOfAnEvictedConnectionDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count = 60
+		r := newFixture(t, gateway.Config{}).asUser("modest")
+		var idle []*rawClient
+		for range count {
+			idle = append(idle, r.handshake())
+		}
+		large := r.handshake()
+		large.send(append(wire.AppendFrameLength(nil, 4<<20), make([]byte, 40<<10)...))
+		time.Sleep(100 * ms)
+		r.stall(large)
+		for range 2 {
+			r.gateway.LimitConnMemory(count/2*gateway.ConnBytes + 1<<20)
+			time.Sleep(100 * ms)
+		}
+		require.Equal(t, count, countOpen(idle), "violation of progress: idle connections pay for a freed request")
+	})
+}
+
+// Rule U24.
+func TestConnectionThatEndsDuringAMeasurementDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var measuring atomic.Bool
+		ended := make(chan struct{})
+		r := newFixture(t, gateway.Config{IsAdmin: func(string) bool {
+			if measuring.Swap(false) {
+				<-ended
+			}
+			return false
+		}}).asUser("greedy")
+		c := r.handshake()
+		resume := r.stall(c)
+		<-r.receive(c, 1000, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		<-r.receive(c, 100, &qlog.PathChallengeFrame{})
+		measuring.Store(true)
+		r.gateway.LimitConnMemory(4 << 20)
+		synctest.Wait()
+		resume()
+		<-r.serveErrs
+		close(ended)
+		synctest.Wait()
+		next := r.connect()
+		time.Sleep(time.Second)
+		require.NoError(t, next.conn.Context().Err(), "violation of progress: the user stays locked out")
 	})
 }
 

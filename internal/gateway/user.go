@@ -41,6 +41,7 @@ type user struct {
 	refusalTime    atomic.Int64  // nanoseconds for which paceRefusals has not slept yet
 	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
 	evictedBytes   int           // the sum of conn.evictedBytes; under frameUsage.mu
+	closingBytes   int           // the sum of conn.closingBytes; under frameUsage.mu
 
 	mu          sync.Mutex
 	serviceTime time.Duration // 0 until the replica has been overloaded
