@@ -48,9 +48,9 @@ type Config struct {
 
 	// LiveHeapBytes returns how much of MemoryBytes is in use, without garbage. Above two thirds, restricted users get
 	// smaller shares (rule U19). Their connections may hold half of the rest (rule U24). A process that is only a replica
-	// should return /gc/heap/live:bytes of runtime/metrics.
-	// It is called up to 20 times per second, and must not block. While it stays at one high value, the replica calls
-	// runtime.GC at growing intervals. If it is nil, the replica never detects a shortage.
+	// should return /gc/heap/live:bytes of runtime/metrics. It is called up to 20 times per second, and must not block.
+	// While it stays at one high value, the replica calls runtime.GC at growing intervals. If it is nil, the replica never
+	// detects a shortage.
 	LiveHeapBytes func() int64
 	// UnusedHeapBytes must return /memory/classes/heap/unused:bytes of runtime/metrics. If this stays above a sixth of
 	// MemoryBytes, the replica may drop caches and waiting requests (rule U23). It also drops such requests if both
