@@ -243,7 +243,7 @@ func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
 	}, s.source.turn)
 }
 
-// awaitInterval keeps two key exchanges apart. The caller must hold a.turn.
+// awaitInterval limits the rate of key exchanges. The caller must hold a.turn.
 func (a *admission) awaitInterval() {
 	wait := time.Until(a.nextTurnAt)
 	time.Sleep(wait)

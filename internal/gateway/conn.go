@@ -49,7 +49,7 @@ type conn struct {
 	// frameUsage.mu protects these.
 	evicted      bool // whether it is being closed for its QUIC frames or its memory
 	evictedBytes int  // what its frames counted at that time
-	closingBytes int  // its last heldBytesMax since then
+	closingBytes int  // what it counts for LimitConnMemory since then
 	released     bool // whether it has ended, and no longer counts
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.

@@ -39,18 +39,23 @@ func (g *Gateway) LimitConnMemory(bytes int) {
 }
 
 func (g *Gateway) evictLargestConns() {
-	measured := g.measureConns((*conn).heldBytesMax)
+	quicBytes := map[*conn]int{} // closing a connection frees the rest at once
+	measured := g.measureConns(func(c *conn) int {
+		quicBytes[c] = c.weight*ConnBytes + framemeter.Of(c.quic).HeldBytesMax()
+		return quicBytes[c] + int(c.incompleteBytes.Load()+c.unsentBytes.Load())
+	})
 	f, limit, kept := &g.frameUsage, int(g.connMemoryMax.Load()), map[*user]int{}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range measured {
 		if c.evicted {
-			c.setClosingBytes(c.bytes)
+			c.setClosingBytes(quicBytes[c.conn])
 		}
 	}
 	for _, c := range slices.DeleteFunc(measured, measuredConn.isEvicted) {
 		if kept[c.user] += c.bytes; kept[c.user] > max(limit-c.user.closingBytes, connMemoryMin)+largestRequestBytes {
 			f.evict(c.conn, "the replica is short of memory: use fewer connections, send less at a time, or use another replica")
+			c.setClosingBytes(quicBytes[c.conn]) // the later ones of this user are evicted anyway
 		}
 	}
 }
@@ -81,11 +86,6 @@ func (g *Gateway) checkConnMemory(u *user, weight int) error {
 		return errNoMemoryForConn
 	}
 	return nil
-}
-
-// heldBytesMax estimates how much of the heap the end of the connection can release.
-func (c *conn) heldBytesMax() int {
-	return c.weight*ConnBytes + int(c.incompleteBytes.Load()+c.unsentBytes.Load()) + framemeter.Of(c.quic).HeldBytesMax()
 }
 
 // measuredConn is a connection with its size at some time.

@@ -361,9 +361,10 @@ func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
 			r.gateway.LimitConnMemory(limit)
 			time.Sleep(time.Second)
 			require.Equal(t, open, countOpen([]*rawClient{large}), "violation of boundedness: an evicted connection is free")
+			r.wantNoMemory()
 		}
 		r.receive(growing, 200, &qlog.StreamFrame{Offset: 1000, Length: 1})
-		r.wantNoMemory()
+		time.Sleep(100 * ms)
 		require.Equal(t, 1, countOpen([]*rawClient{growing, idle}), "violation of boundedness: another connection grows")
 		require.NoError(t, idle.conn.Context().Err())
 		resume()
@@ -384,12 +385,14 @@ func TestFreedMemoryOfAnEvictedConnectionDoesNotCount(t *testing.T) {
 		large := r.handshake()
 		large.send(append(wire.AppendFrameLength(nil, 4<<20), make([]byte, 40<<10)...))
 		time.Sleep(100 * ms)
-		r.stall(large)
+		resume := r.stall(large)
 		for range 2 {
 			r.gateway.LimitConnMemory(count/2*gateway.ConnBytes + 1<<20)
 			time.Sleep(100 * ms)
 		}
 		require.Equal(t, count, countOpen(idle), "violation of progress: idle connections pay for a freed request")
+		resume()
+		require.ErrorContains(t, <-r.serveErrs, "short of memory")
 	})
 }
 
