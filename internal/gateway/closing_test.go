@@ -157,8 +157,14 @@ func TestClosingConnectionKeepsNoRequests(t *testing.T) {
 
 func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}, RequestTimeout: 100 * ms})
-		r.stall(r.asUser("removed").handshake())
+		r := newFixture(t, gateway.Config{
+			Proposer: &manualProposer{}, RequestTimeout: 100 * ms, Status: func() []byte { <-t.Context().Done(); return nil },
+		})
+		removed := r.asUser("removed").handshake()
+		// Its reader would otherwise close the connection before the timer does.
+		removed.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
+		time.Sleep(100 * ms)
+		r.stall(removed)
 		r.gateway.Disconnect(func(string, uint64) error { return errors.New("it was removed") })
 		other := r.asUser("other").handshake()
 		other.sendRequest(command(1))
