@@ -58,34 +58,34 @@ func (m *Meter) HasLargeHandshake() bool {
 	return m.cryptoOffset > largeFlightBytes
 }
 
-// cryptoStream follows the frames for TLS that quic-go keeps. It passes the others on at once.
-type cryptoStream struct {
+// cryptoFrameTracker tracks which frames for TLS wait in quic-go, because an earlier one is missing.
+type cryptoFrameTracker struct {
 	readOffset int64
 	pending    []qlog.CryptoFrame // those behind a gap, by their offsets
 }
 
 // noteCryptoFrames must be called for each packet of the handshake. mu must be held.
 func (m *Meter) noteCryptoFrames(e *qlog.PacketReceived) {
-	stream := &m.cryptoStreams[0]
+	tracker := &m.cryptoFrames[0]
 	if e.Header.PacketType == qlog.PacketTypeHandshake {
-		stream = &m.cryptoStreams[1]
+		tracker = &m.cryptoFrames[1]
 	}
 	for _, frame := range e.Frames {
-		if f, ok := frame.Frame.(*qlog.CryptoFrame); ok && len(stream.pending) <= pendingCryptoMax {
-			stream.add(*f)
+		if f, ok := frame.Frame.(*qlog.CryptoFrame); ok && len(tracker.pending) <= pendingCryptoMax {
+			tracker.add(*f)
 		}
 	}
 }
 
-func (s *cryptoStream) add(f qlog.CryptoFrame) {
+func (t *cryptoFrameTracker) add(f qlog.CryptoFrame) {
 	covers := func(p qlog.CryptoFrame) bool { return p.Offset <= f.Offset && f.Offset+f.Length <= p.Offset+p.Length }
-	if slices.ContainsFunc(s.pending, covers) {
+	if slices.ContainsFunc(t.pending, covers) {
 		return
 	}
-	s.pending = append(s.pending, f)
-	slices.SortFunc(s.pending, func(a, b qlog.CryptoFrame) int { return cmp.Compare(a.Offset, b.Offset) })
-	for len(s.pending) > 0 && s.pending[0].Offset <= s.readOffset {
-		s.readOffset = max(s.readOffset, s.pending[0].Offset+s.pending[0].Length)
-		s.pending = slices.Delete(s.pending, 0, 1)
+	t.pending = append(t.pending, f)
+	slices.SortFunc(t.pending, func(a, b qlog.CryptoFrame) int { return cmp.Compare(a.Offset, b.Offset) })
+	for len(t.pending) > 0 && t.pending[0].Offset <= t.readOffset {
+		t.readOffset = max(t.readOffset, t.pending[0].Offset+t.pending[0].Length)
+		t.pending = slices.Delete(t.pending, 0, 1)
 	}
 }

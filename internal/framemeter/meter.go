@@ -104,9 +104,9 @@ type Meter struct {
 	count, bytes   int   // their number and memory
 	oldCountMax    int   // count at the last call of AgeFrames
 	peakCount      int
-	cryptoCount    int             // all CRYPTO frames so far
-	cryptoOffset   int64           // the end of the highest one
-	cryptoStreams  [2]cryptoStream // of Initial and Handshake packets
+	cryptoCount    int                   // all CRYPTO frames so far
+	cryptoOffset   int64                 // the end of the highest one
+	cryptoFrames   [2]cryptoFrameTracker // of Initial and Handshake packets
 	handshakeBytes int
 	handshake      HandshakeHooks // zero once TLS has succeeded or was aborted
 	tooLarge       bool           // whether handshake.AdmitLarge has returned false
@@ -341,7 +341,7 @@ func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
 		m.tooLarge || m.overhead.overflowed() || m.overdue || m.numberTooHigh || len(m.resetTokens) > resetTokensMax ||
 		len(m.connIDs.entries) > connIDsMax ||
-		len(m.cryptoStreams[0].pending)+len(m.cryptoStreams[1].pending) > pendingCryptoMax
+		len(m.cryptoFrames[0].pending)+len(m.cryptoFrames[1].pending) > pendingCryptoMax
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
