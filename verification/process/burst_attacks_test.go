@@ -34,6 +34,12 @@ var burstRequests = map[string]func(i int, lease epaxos.SessionID) wire.ClientRe
 	"puts":  func(i int, _ epaxos.SessionID) wire.ClientRequest { return command(put(folder(i)+"k", 8)) },
 	"hot":   func(int, epaxos.SessionID) wire.ClientRequest { return command(put("v-hot", 8)) },
 	"blobs": func(i int, _ epaxos.SessionID) wire.ClientRequest { return command(put(folder(i)+"b", 64<<10)) },
+	"uneven": func(i int, _ epaxos.SessionID) wire.ClientRequest { // the largest request, a medium one, and small ones
+		if i == 0 {
+			return command(txn(4, func(j int) wire.Op { return put(fmt.Sprint(folder(i), "b", j), 975<<10) }))
+		}
+		return command(put(folder(i)+"b", max(8, (2-i)*180<<10)))
+	},
 	"multigets": func(int, epaxos.SessionID) wire.ClientRequest {
 		return read(wire.Linearizable, txn(100, func(i int) wire.Op { return get(fmt.Sprintf("v-multi/%092d", i)) }))
 	},

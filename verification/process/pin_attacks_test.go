@@ -32,12 +32,14 @@ import (
 func init() {
 	floods := append(writesAtOthers(), flood{conns: 160, run: (*attacker).fillHandshakeQueue}.atFirst(),
 		flood{conns: 1, run: (*attacker).fillLargeConns}.atFirst())
+	queuePins := flood{conns: 1, run: (*attacker).pinHandshakeQueues}.atFirst()
 	attacks = append(attacks, attack{"call-pins", holdAndPin, floods}, attack{oneDown + "call-pins", holdAndPin, floods},
 		attack{oneDown + "closing-pins", holdAndPinClosingConns, floods},
 		attack{oneDown + "serial-pins", pinSerially, append(slices.Clone(floods[:4]),
 			flood{conns: 2, run: (*attacker).holdSessions}.atSecond(), spreadRewrites.atOthers())},
-		attack{oneDown + "queue-pins", holdMemory,
-			append(writesAtOthers(), flood{conns: 1, run: (*attacker).pinHandshakeQueues}.atFirst())})
+		attack{oneDown + "queue-pins", holdMemory, append(writesAtOthers(), queuePins)},
+		// The victim is the only one who writes during this shortage. Give it bursts.
+		attack{oneDown + "quiet-shortage", fillSessionAndTimerShares, []flood{queuePins}})
 }
 
 const readBytesMin = 200
