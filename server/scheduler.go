@@ -30,7 +30,7 @@ const (
 	classCount
 )
 
-// countsAsRecent reports whether the calls of a class count towards scheduler.recentBytes.
+// countsAsRecent reports whether the calls of a class count towards scheduler.recent.
 func (c callClass) countsAsRecent() bool {
 	return c == classCommand || c == classContended || c == classMultiRead
 }
@@ -51,9 +51,6 @@ const (
 	// pauseMax limits the pause of a window or a user. That of a window is derived from the busy time during a call,
 	// which can be very long if the call has waited for a quorum.
 	pauseMax = time.Second
-	// commandLifetime is about the time for which all replicas keep a command in memory (rules K). If a voter lags, they
-	// keep it until a renewal (rule M16).
-	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
 	// snapshotInterval is the time between two snapshots of a restricted user. Each forces a
@@ -137,9 +134,9 @@ type window struct {
 	sparedFrom  time.Duration // the time from which the next keep-alive may pass the throttle
 
 	// These are only used for classRead, see scheduler.chargeProposedRead.
-	proposedBytes  int // what its reads have added to recentBytes since proposedSince
+	proposedBytes  int // what its reads have added to scheduler.recent since proposedSince
 	proposedSince  time.Duration
-	needsRoomUntil time.Duration // until then, a read only starts if recentBytes has room
+	needsRoomUntil time.Duration // until then, a read only starts if scheduler.recent has room
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
@@ -183,23 +180,13 @@ type scheduler struct {
 	lastClass    callClass     // the class that was served last
 	windows      map[string]*[classCount]window
 	throttle     *throttle
-
-	recentBytes *share.Pool    // bytes of the commands within commandLifetime
-	largeBytes  map[string]int // by user, the part of recentBytes for commands that have started above its MinShare
-	charges     []memoryCharge // the commands that count in recentBytes, oldest first
-}
-
-type memoryCharge struct {
-	user       string
-	bytes      int
-	largeBytes int // the part of bytes that counts for scheduler.largeBytes
-	at         time.Duration
+	recent       recentCommands
 }
 
 func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
 	return scheduler{
-		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
-		isAdmin: isAdmin, throttle: newThrottle(), largeBytes: map[string]int{},
+		costOf: measure, windows: map[string]*[classCount]window{}, recent: newRecentCommands(recentBytes),
+		isAdmin: isAdmin, throttle: newThrottle(),
 	}
 }
 
@@ -237,7 +224,7 @@ func (s *scheduler) push(c *call) {
 // pop returns the next call that may start, or nil. We multiply the bytes of a command by the number of voters. The
 // user may send as much to each of the other voters, and this replica keeps those commands in memory, too.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
-	s.expireCharges(now)
+	s.recent.expire(now)
 	fits := func(c *call) bool {
 		if c.window.load >= c.window.size || now < c.window.pausedUntil {
 			return false
@@ -256,7 +243,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			return false
 		}
 		needsRoom := c.class.countsAsRecent() || now < c.window.needsRoomUntil
-		return !needsRoom || s.admitsRecent(c.user(), voters*c.cost.bytes)
+		return !needsRoom || s.admitsRecent(now, c.user(), voters*c.cost.bytes)
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
@@ -268,25 +255,21 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	return nil
 }
 
-// admitsRecent reports whether recentBytes has room for a command. It only looks up the rights if they matter.
-//
-// Large commands do not use up the least share. Otherwise, another user who shrinks the shares could make a single one
-// hold back all small commands of its user for commandLifetime. Deferred attempts do: small commands cause them.
-func (s *scheduler) admitsRecent(user string, bytes int) bool {
-	return s.recentBytes.Admits(user, false, bytes) ||
-		s.recentBytes.Held(user)-s.largeBytes[user]+bytes <= s.recentBytes.MinShare() ||
-		s.isAdmin(user) && s.recentBytes.Admits(user, true, bytes)
+// admitsRecent reports whether the recent commands leave room for another one. It only looks up the rights if they
+// matter.
+func (s *scheduler) admitsRecent(now time.Duration, user string, bytes int) bool {
+	return s.recent.admits(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes)
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
 // heaviestUsers get even less time (rule U19).
 func (s *scheduler) setSaturated(saturated bool, heaviestUsers ...string) {
 	s.throttle.setSaturated(saturated, heaviestUsers...)
-	s.recentBytes.SetScarce(saturated)
+	s.recent.bytes.SetScarce(saturated)
 }
 
-// markStarted adds the load of a call to its window, and the bytes of a command to recentBytes. The call must come from
-// pop, and the node must have accepted it.
+// markStarted adds the load of a call to its window, and the bytes of a command to the recent ones. The call must come
+// from pop, and the node must have accepted it.
 func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	if c.class == classPoll || c.class == classImmediate {
 		return
@@ -300,24 +283,19 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
 	}
 	if c.class.countsAsRecent() {
-		charge := memoryCharge{user: c.user(), bytes: voters * c.cost.bytes, at: now}
-		if charge.bytes > s.recentBytes.MinShare() {
-			charge.largeBytes = charge.bytes
-			s.largeBytes[charge.user] += charge.bytes
-		}
-		s.chargeRecent(charge)
+		s.recent.chargeStarted(now, c.user(), voters*c.cost.bytes)
 	}
 }
 
-// chargeDeferred adds a further attempt of a deferred request to recentBytes. All replicas do this, because the one
-// that admits the next calls of the user may have forwarded the request. The attempt itself never waits for room: it
-// would starve behind these calls.
+// chargeDeferred adds a further attempt of a deferred request to the recent commands. All replicas do this, because the
+// one that admits the next calls of the user may have forwarded the request. The attempt itself never waits for room:
+// it would starve behind these calls.
 func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 	r := &c.Requests[0]
-	s.chargeRecent(memoryCharge{user: r.Originator(), bytes: costOf(r.Payload, c.Footprint).bytes, at: now})
+	s.recent.charge(memoryCharge{user: r.Originator(), bytes: costOf(r.Payload, c.Footprint).bytes, at: now})
 }
 
-// chargeProposedRead adds a read that has become a command to recentBytes, unless it has counted from its start. If
+// chargeProposedRead adds a read that has become a command to the recent ones, unless it has counted from its start. If
 // there are many, the next reads need room. A few must not have this effect, or the reads of a user would wait for each
 // of its writes.
 func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
@@ -325,33 +303,12 @@ func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 		return
 	}
 	w, bytes := c.window, voters*c.cost.bytes
-	s.chargeRecent(memoryCharge{user: c.user(), bytes: bytes, at: now})
+	s.recent.charge(memoryCharge{user: c.user(), bytes: bytes, at: now})
 	if now-w.proposedSince >= commandLifetime {
 		w.proposedSince, w.proposedBytes = now, 0
 	}
-	if w.proposedBytes += bytes; w.proposedBytes > s.recentBytes.MinShare() {
+	if w.proposedBytes += bytes; w.proposedBytes > s.recent.bytes.MinShare() {
 		w.needsRoomUntil = now + commandLifetime
-	}
-}
-
-func (s *scheduler) expireCharges(now time.Duration) {
-	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
-		c := &s.charges[0]
-		s.recentBytes.Add(c.user, -c.bytes)
-		if c.largeBytes > 0 {
-			s.largeBytes[c.user] -= c.largeBytes
-		}
-	}
-}
-
-func (s *scheduler) chargeRecent(next memoryCharge) {
-	s.expireCharges(next.at) // a replica without clients never calls pop
-	s.recentBytes.Add(next.user, next.bytes)
-	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == next.at {
-		s.charges[n-1].bytes += next.bytes
-		s.charges[n-1].largeBytes += next.largeBytes
-	} else {
-		s.charges = append(s.charges, next)
 	}
 }
 

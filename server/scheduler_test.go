@@ -33,6 +33,13 @@ func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
 	}
 }
 
+// emptyBuckets makes users count as if they had exceeded their guaranteed rate.
+func (s *schedulerTest) emptyBuckets(now time.Duration, users ...string) {
+	for _, user := range users {
+		s.recent.usageOf(user).bucketFullAt = now + refillTimeMax
+	}
+}
+
 // wantStarts starts all calls that may start in a cluster of three, and compares their numbers by user.
 func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (started []*call) {
 	s.t.Helper()
@@ -110,7 +117,7 @@ func TestDeferredAttemptsCountAsRecentCommands(t *testing.T) {
 	for i := range time.Duration(10) {
 		s.chargeDeferred((2+i)*commandLifetime, attempt)
 	}
-	require.Len(t, s.charges, 1, "violation of boundedness: charges stay while no call arrives")
+	require.Len(t, s.recent.charges, 1, "violation of boundedness: charges stay while no call arrives")
 }
 
 func TestReadsThatBecomeCommandsCountAsRecent(t *testing.T) {
@@ -121,9 +128,9 @@ func TestReadsThatBecomeCommandsCountAsRecent(t *testing.T) {
 	}
 	one := map[string]int{"greedy": 1}
 	s.chargeProposedRead(0, 3, read(0, classMultiRead, one)[0])
-	require.Equal(t, 1800, s.recentBytes.Held("greedy"), "a large read counts twice")
+	require.Equal(t, 1800, s.recent.bytes.Held("greedy"), "a large read counts twice")
 
-	s.chargeRecent(memoryCharge{user: "greedy", bytes: 48 * 3000})
+	s.recent.charge(memoryCharge{user: "greedy", bytes: 48 * 3000})
 	s.chargeProposedRead(0, 3, read(0, classRead, one)[0])
 	s.chargeProposedRead(0, 3, read(0, classRead, one)[0]) // one such read holds back no others
 	read(0, classRead, map[string]int{})
@@ -304,6 +311,7 @@ func TestSteadyLoadDoesNotKeepOutALargeCommand(t *testing.T) {
 	s.send(1, "modest", classMultiRead, cost{bytes: 10})
 	s.wantStarts(0, map[string]int{"modest": 1})
 	s.send(2, "modest", classCommand, cost{bytes: 5000})
+	s.emptyBuckets(0, "modest")
 	s.wantStarts(0, map[string]int{"modest": 1})
 }
 
@@ -314,6 +322,7 @@ func TestLargeCommandsLeaveAnEvenShare(t *testing.T) {
 		s.send(1, "greedy", classMultiRead, cost{bytes: 21_000})
 		s.wantStarts(0, map[string]int{"greedy": 1})
 		s.send(28, "modest", classCommand, cost{bytes: 1000})
+		s.emptyBuckets(0, "modest")
 		s.wantStarts(0, map[string]int{"modest": want})
 	}
 }
@@ -322,6 +331,7 @@ func TestLargeCommandsOfTwoUsersLeaveRoomForSmallOnes(t *testing.T) {
 	s := newSchedulerTest(t, 16*3000)
 	s.send(3, "a", classCommand, cost{bytes: 4000})
 	s.send(3, "b", classCommand, cost{bytes: 4000})
+	s.emptyBuckets(0, "a", "b", "modest")
 	s.wantStarts(0, map[string]int{"a": 2, "b": 2})
 	s.send(10, "modest", classCommand, cost{bytes: 50})
 	s.wantStarts(0, map[string]int{"modest": 5})
@@ -333,6 +343,7 @@ func TestRecentCommandsShrinkWhileAVoterIsSaturated(t *testing.T) {
 	s := newSchedulerTest(t, 64*3*commandBytes)
 	s.setSaturated(true)
 	s.send(48, "greedy", classCommand, cost{bytes: commandBytes})
+	s.emptyBuckets(0, "greedy", "root")
 	s.wantStarts(0, map[string]int{"greedy": 16})
 	s.send(30, "root", classCommand, cost{bytes: commandBytes})
 	s.wantStarts(0, map[string]int{"root": 30})
@@ -346,9 +357,11 @@ func TestLargeCommandDoesNotHoldBackSmallOnesOfItsUser(t *testing.T) {
 	s.setSaturated(true)
 	s.send(1, "user", classCommand, cost{bytes: 32 * smallCount * smallBytes}) // twice its share
 	s.send(3*smallCount, "user", classCommand, cost{bytes: smallBytes})
+	s.emptyBuckets(0, "user")
 	s.wantStarts(0, map[string]int{"user": 1 + smallCount})
 	s.wantStarts(commandLifetime, map[string]int{"user": 2 * smallCount})
 	s.send(1000, "user", classCommand, cost{bytes: smallBytes})
+	s.emptyBuckets(commandLifetime, "user")
 	s.wantStarts(commandLifetime, map[string]int{"user": (16 - 2) * smallCount})
 }
 

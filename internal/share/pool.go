@@ -82,23 +82,42 @@ func (p *Pool) Admits(user string, admin bool, n int) bool {
 // shareBesideLargest returns the share of a user if the other one with the most only counts with three sevenths of the
 // capacity. It is 0 if none has that much.
 func (p *Pool) shareBesideLargest(user string) int {
-	even, largest := p.capacity/7*3, 0
+	even, largest := p.capacity/7*3, p.largestBeside(user)
+	if largest <= even {
+		return 0
+	}
+	share := p.shareWithout(user, largest-even)
+	if p.scarce {
+		return min(share, p.capacity/ScarceDivisor)
+	}
+	return share
+}
+
+// ShareWithoutLargest returns what a restricted user might hold if the resource were not scarce, and the other user
+// with the most held nothing.
+func (p *Pool) ShareWithoutLargest(user string) int {
+	return p.shareWithout(user, p.largestBeside(user))
+}
+
+// shareWithout returns the share of a restricted user if the others held less by this amount.
+func (p *Pool) shareWithout(user string, ignored int) int {
+	left := p.capacity - (p.total - p.held[user] - ignored)
+	return left - max(left/4, p.capacity/16)
+}
+
+// largestBeside returns the most that any other user holds, except the service.
+func (p *Pool) largestBeside(user string) (largest int) {
 	//lint:ordered the maximum does not depend on the order
 	for other, held := range p.held {
 		if other != user && other != "" {
 			largest = max(largest, held)
 		}
 	}
-	if largest <= even {
-		return 0
-	}
-	left := p.capacity - (p.total - p.held[user] - largest + even)
-	share := left - max(left/4, p.capacity/16)
-	if p.scarce {
-		return min(share, p.capacity/ScarceDivisor)
-	}
-	return share
+	return largest
 }
+
+// Capacity returns the size of the resource.
+func (p *Pool) Capacity() int { return p.capacity }
 
 // MinShare returns what Admits lets every user hold.
 func (p *Pool) MinShare() int { return p.capacity / 64 }

@@ -1,0 +1,109 @@
+package server
+
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+const (
+	// commandLifetime is about the time for which all replicas keep a command in memory (rules K). If a voter lags, they
+	// keep it until a renewal (rule M16).
+	commandLifetime = time.Second
+	// refillTimeMax is the time in which the empty token bucket of a user fills. At a quarter of the capacity in each
+	// commandLifetime, it then has three quarters, which is the share of a user who is alone.
+	refillTimeMax = (share.ScarceDivisor - 1) * commandLifetime
+)
+
+// recentCommands divides the memory for the commands that have started within commandLifetime (rule U7). It is not safe
+// for concurrent use.
+type recentCommands struct {
+	bytes   *share.Pool
+	users   map[string]*recentUsage
+	charges []memoryCharge // the commands that count in bytes, oldest first
+}
+
+// recentUsage is what recentCommands knows of a user besides its total.
+type recentUsage struct {
+	largeBytes   int           // the part of the total for commands that have started above the MinShare of the pool
+	bucketFullAt time.Duration // when the token bucket for its guaranteed rate is full again
+}
+
+type memoryCharge struct {
+	user       string
+	bytes      int
+	largeBytes int // the part of bytes that counts for recentUsage.largeBytes
+	at         time.Duration
+}
+
+func newRecentCommands(capacity int) recentCommands {
+	return recentCommands{bytes: share.NewPool(capacity), users: map[string]*recentUsage{}}
+}
+
+// admits reports whether a restricted user may start a command. Expired charges must have been removed.
+//
+// Large commands do not use up the least share. Otherwise, a single one could hold back all small commands of its user
+// for commandLifetime. Deferred attempts do: small commands cause them.
+//
+// A user who stays within its guaranteed rate is neither affected by scarcity nor by the heaviest other user. So no
+// single user can make it wait.
+func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool {
+	if r.bytes.Admits(user, false, bytes) {
+		return true
+	}
+	usage, total := r.usageOf(user), r.bytes.Held(user)+bytes
+	if total-usage.largeBytes <= r.bytes.MinShare() {
+		return true
+	}
+	return r.refillTimeAfter(now, usage, bytes) <= refillTimeMax && total <= r.bytes.ShareWithoutLargest(user)
+}
+
+// refillTimeAfter returns how long the token bucket of a user needs to fill if bytes are taken from it now.
+func (r *recentCommands) refillTimeAfter(now time.Duration, usage *recentUsage, bytes int) time.Duration {
+	lifetimes := float64(bytes) * share.ScarceDivisor / float64(r.bytes.Capacity())
+	return max(usage.bucketFullAt-now, 0) + time.Duration(lifetimes*float64(commandLifetime))
+}
+
+func (r *recentCommands) usageOf(user string) *recentUsage {
+	usage := r.users[user]
+	if usage == nil {
+		usage = &recentUsage{}
+		r.users[user] = usage
+	}
+	return usage
+}
+
+// chargeStarted counts a command that admits has let start.
+func (r *recentCommands) chargeStarted(now time.Duration, user string, bytes int) {
+	c := memoryCharge{user: user, bytes: bytes, at: now}
+	if bytes > r.bytes.MinShare() {
+		c.largeBytes = bytes
+	}
+	r.charge(c)
+}
+
+// charge counts a command, even if there is no room. Its time must not be before that of the previous one.
+func (r *recentCommands) charge(c memoryCharge) {
+	r.expire(c.at) // a replica without clients only gets here
+	r.bytes.Add(c.user, c.bytes)
+	usage := r.usageOf(c.user)
+	usage.largeBytes += c.largeBytes
+	usage.bucketFullAt = c.at + min(r.refillTimeAfter(c.at, usage, c.bytes), refillTimeMax)
+	if n := len(r.charges); n > 0 && r.charges[n-1].user == c.user && r.charges[n-1].at == c.at {
+		r.charges[n-1].bytes += c.bytes
+		r.charges[n-1].largeBytes += c.largeBytes
+	} else {
+		r.charges = append(r.charges, c)
+	}
+}
+
+// expire removes the charges that are older than commandLifetime.
+func (r *recentCommands) expire(now time.Duration) {
+	for ; len(r.charges) > 0 && now-r.charges[0].at >= commandLifetime; r.charges = r.charges[1:] {
+		c := &r.charges[0]
+		r.bytes.Add(c.user, -c.bytes)
+		if c.largeBytes > 0 {
+			r.users[c.user].largeBytes -= c.largeBytes
+		}
+	}
+}
