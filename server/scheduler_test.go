@@ -168,6 +168,19 @@ func TestExpensiveCallsLeaveTimeForOthers(t *testing.T) {
 	s.wantStarts(5*busy, map[string]int{"greedy": 1})
 }
 
+// Another user can make a large call slow by taking the processors.
+func TestSmallCallsPassThePauseOfTheirWindow(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.send(1, "user", classCommand, cost{keyCount: windowMax})
+	c := s.wantStarts(0, map[string]int{"user": 1})[0]
+	c.window.adjust(0, 3, c.load, 2*delayTarget)
+	c.window.load -= c.load
+	s.send(2, "user", classCommand, cost{keyCount: 1})
+	s.send(1, "user", classCommand, cost{keyCount: windowMin})
+	s.wantStarts(0, map[string]int{"user": 2})
+	s.wantStarts(pauseMax, map[string]int{"user": 1})
+}
+
 // The background work for another user can keep a replica busy. Pauses would then halve the rate of a steady writer.
 func TestSmallCallsDoNotPauseTheirWindow(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
@@ -366,7 +379,7 @@ func TestLargeCommandDoesNotHoldBackSmallOnesOfItsUser(t *testing.T) {
 }
 
 func TestSlowCallDoesNotShortenAPause(t *testing.T) {
-	w := window{size: windowMin, pausedUntil: 2 * pauseMax}
+	w := window{size: windowMin, bulkPausedUntil: 2 * pauseMax}
 	w.adjust(0, 3, windowMin, 2*delayTarget)
-	require.Equal(t, 2*pauseMax, w.pausedUntil)
+	require.Equal(t, 2*pauseMax, w.bulkPausedUntil)
 }
