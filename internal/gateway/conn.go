@@ -47,10 +47,10 @@ type conn struct {
 	wake         chan struct{}
 
 	// frameUsage.mu protects these.
-	evicted      bool // whether it is being closed for its QUIC frames or its memory
-	evictedBytes int  // what its frames counted at that time
-	closingBytes int  // what it counts for LimitConnMemory since then
-	released     bool // whether it has ended, and no longer counts
+	evicted           bool // whether it is being closed for its QUIC frames or its memory
+	evictedFrameBytes int  // what its frames counted for Config.QUICFrameBytesMax at that time
+	evictedHeapBytes  int  // what its frames and datagrams have since counted for LimitConnMemory
+	released          bool // whether it has ended, and no longer counts
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex

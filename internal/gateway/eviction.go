@@ -39,32 +39,35 @@ func (g *Gateway) LimitConnMemory(bytes int) {
 }
 
 func (g *Gateway) evictLargestConns() {
-	quicBytes := map[*conn]int{} // closing a connection frees the rest at once
+	heldBytes := map[*conn]int{}
 	measured := g.measureConns(func(c *conn) int {
-		quicBytes[c] = c.weight*ConnBytes + framemeter.Of(c.quic).HeldBytesMax()
-		return quicBytes[c] + int(c.incompleteBytes.Load()+c.unsentBytes.Load())
+		heldBytes[c] = framemeter.Of(c.quic).HeldBytesMax()
+		return c.weight*ConnBytes + heldBytes[c] + int(c.incompleteBytes.Load()+c.unsentBytes.Load())
 	})
-	f, limit, kept := &g.frameUsage, int(g.connMemoryMax.Load()), map[*user]int{}
+	f, limit := &g.frameUsage, int(g.connMemoryMax.Load())
+	kept, closing := map[*user]int{}, map[*user]int{}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range measured {
-		if c.evicted {
-			c.setClosingBytes(quicBytes[c.conn])
+		if c.evicted && !c.released { // closing has freed its requests and responses
+			closing[c.user] += c.weight*ConnBytes + heldBytes[c.conn]
+			c.setEvictedHeapBytes(heldBytes[c.conn])
 		}
 	}
 	for _, c := range slices.DeleteFunc(measured, measuredConn.isEvicted) {
-		if kept[c.user] += c.bytes; kept[c.user] > max(limit-c.user.closingBytes, connMemoryMin)+largestRequestBytes {
+		if kept[c.user] += c.bytes; kept[c.user] > max(limit-closing[c.user], connMemoryMin)+largestRequestBytes {
 			f.evict(c.conn, "the replica is short of memory: use fewer connections, send less at a time, or use another replica")
-			c.setClosingBytes(quicBytes[c.conn]) // the later ones of this user are evicted anyway
+			c.setEvictedHeapBytes(heldBytes[c.conn])
 		}
 	}
 }
 
-// setClosingBytes sets what an evicted connection counts until it has ended. frameUsage.mu must be held.
-func (c *conn) setClosingBytes(bytes int) {
+// setEvictedHeapBytes sets what the frames and datagrams of an evicted connection count until it has ended.
+// frameUsage.mu must be held.
+func (c *conn) setEvictedHeapBytes(bytes int) {
 	if !c.released { // it can end after it was measured
-		c.user.closingBytes += bytes - c.closingBytes
-		c.closingBytes = bytes
+		c.user.evictedHeapBytes += bytes - c.evictedHeapBytes
+		c.evictedHeapBytes = bytes
 	}
 }
 
@@ -80,7 +83,7 @@ var errNoMemoryForConn = fmt.Errorf("%w, because the replica is short of memory:
 // checkConnMemory returns an error if LimitConnMemory leaves a user no room for a connection of this weight.
 func (g *Gateway) checkConnMemory(u *user, weight int) error {
 	g.frameUsage.mu.Lock()
-	bytes := u.closingBytes
+	bytes := u.evictedHeapBytes
 	g.frameUsage.mu.Unlock()
 	if g.exceedsConnMemory(u, bytes+(g.shares.held(u.name, connections)+weight)*ConnBytes) {
 		return errNoMemoryForConn

@@ -49,9 +49,9 @@ func (c *conn) limitFrames(bytes int) bool {
 	if c.gateway.shares.shortOfMemory.Load() {
 		limit /= share.ScarceDivisor
 	}
-	if bytes > f.byConn[c] && (c.user.evictedBytes > limit || c.gateway.exceedsConnMemory(c.user, c.user.closingBytes)) {
+	if bytes > f.byConn[c] && (c.user.evictedFrameBytes > limit || c.gateway.exceedsConnMemory(c.user, c.user.evictedHeapBytes)) {
 		f.evict(c, fmt.Sprintf("the connections of user %q that are being closed still take %d bytes: send less",
-			c.user.name, max(c.user.evictedBytes, c.user.closingBytes)))
+			c.user.name, max(c.user.evictedFrameBytes, c.user.evictedHeapBytes)))
 		return false
 	}
 	f.set(c, bytes)
@@ -70,8 +70,8 @@ func (c *conn) releaseFrames() {
 	f := &c.gateway.frameUsage
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	c.user.evictedBytes -= c.evictedBytes
-	c.setClosingBytes(0)
+	c.user.evictedFrameBytes -= c.evictedFrameBytes
+	c.setEvictedHeapBytes(0)
 	c.released = true
 	f.set(c, 0)
 }
@@ -119,8 +119,8 @@ func (c *conn) exceedsFrameShare() bool {
 // evict begins to close a connection. mu must be held.
 func (f *frameUsage) evict(c *conn, reason string) {
 	go c.close(closeError{clientproto.CloseTooManyConns, errors.New(reason)})
-	c.evicted, c.evictedBytes = true, f.byConn[c]
-	c.user.evictedBytes += c.evictedBytes
+	c.evicted, c.evictedFrameBytes = true, f.byConn[c]
+	c.user.evictedFrameBytes += c.evictedFrameBytes
 	f.set(c, 0)
 }
 

@@ -355,7 +355,7 @@ func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
 		r := newFixture(t, gateway.Config{}).asUser("greedy")
 		ending, large, growing, idle := r.handshake(), r.handshake(), r.handshake(), r.handshake()
 		resume := r.stall(ending)
-		<-r.receive(ending, limit/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		<-r.receive(ending, limit/frameBytes+1, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		<-r.receive(large, limit/4*3/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		for _, open := range []int{1, 0} {
 			r.gateway.LimitConnMemory(limit)
@@ -393,6 +393,24 @@ func TestFreedMemoryOfAnEvictedConnectionDoesNotCount(t *testing.T) {
 		require.Equal(t, count, countOpen(idle), "violation of progress: idle connections pay for a freed request")
 		resume()
 		require.ErrorContains(t, <-r.serveErrs, "short of memory")
+	})
+}
+
+// Rule U24.
+func TestEvictedIdleConnectionsDoNotCloseTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{}).asUser("modest")
+		smallest := r.handshake()
+		for range 80 {
+			c := r.handshake()
+			defer r.stall(c)()
+			<-r.receive(c, 1, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		}
+		r.gateway.LimitConnMemory(4 << 20)
+		time.Sleep(100 * ms)
+		r.receive(smallest, 200, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		time.Sleep(100 * ms)
+		require.NoError(t, smallest.conn.Context().Err(), "violation of progress: the kept connection is closed")
 	})
 }
 

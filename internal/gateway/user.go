@@ -34,14 +34,14 @@ type user struct {
 	group *framemeter.ConnGroup // limits the time for the packets of all its connections
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
-	decodeSlots    chan struct{}
-	largeFrameTurn chan struct{} // a semaphore, see conn.paceLargeFrame
-	closingSlot    chan struct{} // a semaphore, see conn.awaitClosingSlot
-	unpacedTime    atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
-	refusalTime    atomic.Int64  // nanoseconds for which paceRefusals has not slept yet
-	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
-	evictedBytes   int           // the sum of conn.evictedBytes; under frameUsage.mu
-	closingBytes   int           // the sum of conn.closingBytes; under frameUsage.mu
+	decodeSlots       chan struct{}
+	largeFrameTurn    chan struct{} // a semaphore, see conn.paceLargeFrame
+	closingSlot       chan struct{} // a semaphore, see conn.awaitClosingSlot
+	unpacedTime       atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
+	refusalTime       atomic.Int64  // nanoseconds for which paceRefusals has not slept yet
+	unsentBytes       atomic.Int64  // bytes of responses that the user's clients have not read
+	evictedFrameBytes int           // the sum of conn.evictedFrameBytes; under frameUsage.mu
+	evictedHeapBytes  int           // the sum of conn.evictedHeapBytes; under frameUsage.mu
 
 	mu          sync.Mutex
 	serviceTime time.Duration // 0 until the replica has been overloaded
