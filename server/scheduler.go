@@ -128,11 +128,11 @@ func leaseBytes(f epaxos.Footprint) int {
 // window limits the calls that one user has in flight in one class. Further calls wait, so they fill neither the queues
 // to peers nor those inside the nodes, where they would be ahead of other users.
 type window struct {
-	size            int
-	load            int           // load of the calls in flight; the last one may take it above size
-	pausedUntil     time.Duration // no call starts before this time
-	bulkPausedUntil time.Duration // no call with a load of windowMin starts before this time
-	sparedFrom      time.Duration // the time from which the next keep-alive may pass the throttle
+	size             int
+	load             int           // load of the calls in flight; the last one may take it above size
+	pausedUntil      time.Duration // no call starts before this time
+	largePausedUntil time.Duration // see pausesLarge
+	sparedFrom       time.Duration // the time from which the next keep-alive may pass the throttle
 
 	// These are only used for classRead, see scheduler.chargeProposedRead.
 	proposedBytes  int // what its reads have added to scheduler.recent since proposedSince
@@ -147,18 +147,23 @@ type window struct {
 //
 // If a single call is too much, the window pauses. Otherwise, expensive calls would follow each other without a gap,
 // and another user would wait for one of them in each of the turns that a write takes. The pause is multiplied by the
-// voters, because the user can fill it with such calls at the other ones. Small calls neither cause a pause nor wait
-// for it, because another user can make any large call slow. The throttle limits them if they are slow themselves.
+// voters, because the user can fill it with such calls at the other ones. Small calls cause no pause, and only wait for
+// it behind a large one, because another user can make any large call slow. The throttle limits them if they are slow.
 func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Duration) {
 	switch {
 	case busyTime > delayTarget && load >= w.size:
 		w.size = windowMin
-		w.bulkPausedUntil = max(w.bulkPausedUntil, now+min(2*time.Duration(voters)*busyTime, pauseMax))
+		w.largePausedUntil = max(w.largePausedUntil, now+min(2*time.Duration(voters)*busyTime, pauseMax))
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
-	case busyTime < delayTarget/2 && w.load > w.size/2:
+	case busyTime < delayTarget/2 && w.load > w.size/2 && now >= w.largePausedUntil:
 		w.size = min(w.size+load, windowMax)
 	}
+}
+
+// pausesLarge reports whether a call of this cost must wait for the pause after a slow one, see adjust.
+func (w *window) pausesLarge(now time.Duration, c cost) bool {
+	return now < w.largePausedUntil && c.load() >= windowMin
 }
 
 // pauseAfter pauses the window if a call has kept the event loop busy for more than a turn.
@@ -235,13 +240,14 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if !spared && !s.throttle.allows(c.user(), c.window.load) {
 			return false
 		}
-		if c.cost == (cost{}) || c.isSessionOp() { // only the size of a session can change while a call waits
+		// Only the size of a session can change while a call waits.
+		if c.cost == (cost{}) || c.isSessionOp() && !c.window.pausesLarge(now, c.cost) {
 			c.cost = s.costOf(c)
 		}
 		if c.cost.load() > windowMax && c.window.load > 0 {
 			return false // it is too much for any window, so it runs alone
 		}
-		if c.cost.load() >= windowMin && now < c.window.bulkPausedUntil {
+		if c.window.pausesLarge(now, c.cost) {
 			return false
 		}
 		if c.isBulkCommand() && !s.throttle.allowsBulk(c.user()) {

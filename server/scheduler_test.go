@@ -175,9 +175,14 @@ func TestSmallCallsPassThePauseOfTheirWindow(t *testing.T) {
 	c := s.wantStarts(0, map[string]int{"user": 1})[0]
 	c.window.adjust(0, 3, c.load, 2*delayTarget)
 	c.window.load -= c.load
-	s.send(2, "user", classCommand, cost{keyCount: 1})
+	s.send(2, "user", classCommand, cost{keyCount: windowMin - 1})
 	s.send(1, "user", classCommand, cost{keyCount: windowMin})
-	s.wantStarts(0, map[string]int{"user": 2})
+	for _, c := range s.wantStarts(0, map[string]int{"user": 2}) {
+		c.window.adjust(0, 3, c.load, 0)
+		c.window.load -= c.load
+	}
+	require.Equal(t, windowMin, c.window.size, "the window grows during its pause")
+	s.wantStarts(0, nil)
 	s.wantStarts(pauseMax, map[string]int{"user": 1})
 }
 
@@ -379,7 +384,7 @@ func TestLargeCommandDoesNotHoldBackSmallOnesOfItsUser(t *testing.T) {
 }
 
 func TestSlowCallDoesNotShortenAPause(t *testing.T) {
-	w := window{size: windowMin, bulkPausedUntil: 2 * pauseMax}
+	w := window{size: windowMin, largePausedUntil: 2 * pauseMax}
 	w.adjust(0, 3, windowMin, 2*delayTarget)
-	require.Equal(t, 2*pauseMax, w.bulkPausedUntil)
+	require.Equal(t, 2*pauseMax, w.largePausedUntil)
 }
