@@ -38,8 +38,31 @@ func init() {
 		attack{oneDown + "serial-pins", pinSerially, append(slices.Clone(floods[:4]),
 			flood{conns: 2, run: (*attacker).holdSessions}.atSecond(), spreadRewrites.atOthers())},
 		attack{oneDown + "queue-pins", holdMemory, append(writesAtOthers(), queuePins)},
+		attack{oneDown + "pinned-bursts", holdMemory, []flood{queuePins, {conns: 1, run: (*attacker).sendFullBurst}}},
 		// The victim is the only one who writes during this shortage. Give it bursts.
 		attack{oneDown + "quiet-shortage", fillSessionAndTimerShares, []flood{queuePins}})
+}
+
+// sendFullBurst waits until its guaranteed rate (rule U7) allows a full share, and sends it at the same moment as to the
+// other replicas.
+func (a *attacker) sendFullBurst(addr string) {
+	const interval, valueBytes, shareBytes = 3100 * time.Millisecond, 64 << 10, 8 << 20 // for three voters with 256 MiB
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil {
+		time.Sleep(probeInterval)
+		return
+	}
+	defer c.close()
+	burst := requestsOf(shareBytes/valueBytes-4, func(int) wire.ClientRequest {
+		return command(put(randomKey(16), valueBytes))
+	})
+	for err == nil {
+		time.Sleep(time.Until(time.Now().Truncate(interval).Add(interval)))
+		err = c.send(burst...)
+		for i := 0; i < len(burst) && err == nil; i++ {
+			_, err = c.receive()
+		}
+	}
 }
 
 const readBytesMin = 200
