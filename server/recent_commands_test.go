@@ -53,6 +53,7 @@ func TestUserWithinItsGuaranteedRateNeverWaits(t *testing.T) {
 	}
 }
 
+// Large commands can add one more in each commandLifetime, see share.Pool.Admits.
 func TestHeavyUserOnlyGetsItsGuaranteedRate(t *testing.T) {
 	const lifetimes = 100
 	for _, pause := range []time.Duration{commandLifetime / 100, commandLifetime, 3 * commandLifetime / 2, refillTimeMax} {
