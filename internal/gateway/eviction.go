@@ -35,7 +35,22 @@ func (g *Gateway) Defragment() {
 // largestRequestBytes, it now begins to close the largest connections. LimitConnMemory does not block.
 func (g *Gateway) LimitConnMemory(bytes int) {
 	g.connMemoryMax.Store(int64(max(bytes, connMemoryMin)))
-	go g.evictLargestConns()
+	select {
+	case g.evictionWake <- struct{}{}:
+	default:
+	}
+}
+
+// evictionLoop applies the limits of LimitConnMemory. It skips those that are replaced while it visits the connections.
+func (g *Gateway) evictionLoop() {
+	for {
+		select {
+		case <-g.stop:
+			return
+		case <-g.evictionWake:
+			g.evictLargestConns()
+		}
+	}
 }
 
 func (g *Gateway) evictLargestConns() {

@@ -176,6 +176,7 @@ type Gateway struct {
 	connMemoryMax    atomic.Int64 // see LimitConnMemory; 0 before its first call
 	timerIdle        atomic.Bool  // whether timerLoop sleeps for idleTickInterval, unless timerWake wakes it
 	timerWake        chan struct{}
+	evictionWake     chan struct{} // has an element if evictionLoop has not seen the last connMemoryMax
 
 	mu      sync.Mutex
 	closed  bool
@@ -185,7 +186,7 @@ type Gateway struct {
 	users   map[string]*user // users by name; only the certificate authority can create names
 }
 
-// New returns a gateway and starts its timer goroutine. Close must be called to stop it.
+// New returns a gateway and starts its goroutines. Close must be called to stop them.
 func New(config Config) *Gateway {
 	g := &Gateway{
 		config: config.withDefaults(), members: slices.Clone(config.Members), epoch: config.Epoch,
@@ -194,6 +195,8 @@ func New(config Config) *Gateway {
 	}
 	g.shares = newShares(&g.config)
 	g.frameUsage.byConn, g.frameUsage.byUser = map[*conn]int{}, map[*user]int{}
+	g.evictionWake = make(chan struct{}, 1)
+	g.wg.Go(g.evictionLoop)
 	g.wg.Add(1)
 	go g.timerLoop()
 	return g
