@@ -45,7 +45,7 @@ func TestUserWithinItsGuaranteedRateNeverWaits(t *testing.T) {
 			// The burst also fits into the share that the user has alone. One byte is left for rounding.
 			for left := min(tokens, 3*testRate-held) - 1; left > 0; {
 				bytes := 1 + random.IntN(left)
-				require.True(t, r.admits(now, "victim", bytes), "violation of isolation: seed %d waits at %v", seed, now)
+				require.True(t, r.admits(now, "victim", bytes), "violation of progress: seed %d waits at %v", seed, now)
 				r.chargeStarted(now, "victim", bytes)
 				left, tokens, held, sent[i%100] = left-bytes, tokens-bytes, held+bytes, sent[i%100]+bytes
 			}

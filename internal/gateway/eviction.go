@@ -64,7 +64,7 @@ func (g *Gateway) evictLargestConns() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range measured {
-		if c.evicted && !c.released { // closing has freed its requests and responses
+		if c.evicted { // closing has freed its requests and responses
 			closing[c.user] += c.weight*ConnBytes + heldBytes[c.conn]
 			c.setEvictedHeapBytes(heldBytes[c.conn])
 		}
