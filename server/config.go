@@ -220,7 +220,7 @@ type memoryLimits struct {
 	journalBytes, timerBytes int
 	// clientBytes applies once each to QUIC frames, unread responses and the states of long reads.
 	clientBytes                  int
-	requestBytes                 int // open requests
+	requestBytes                 int // applies once each to open requests and watches
 	commandBytes                 int // recent commands, see commandLifetime
 	sessionBytes                 int // applies once each to sessions and leases
 	versionBytes                 int // versions of one key that an earlier state may keep, see snapshots.VersionMeter

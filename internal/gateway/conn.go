@@ -89,7 +89,7 @@ type request struct {
 	resource   resource // requests or watches
 	arrivedAt  time.Time
 	deadline   time.Time
-	bytes      int // how much it holds of the resource requestBytes
+	bytes      int // how much it holds of its memoryResource
 	aheadCount int // requests of the same user that were open when it arrived
 	answered   atomic.Bool
 	refused    atomic.Bool // whether the answer is an error
@@ -312,9 +312,17 @@ func (r *request) clientNotReading() bool {
 	return c == nil || c.clientNotReading()
 }
 
+// memoryResource returns the resource for which the memory of the request counts.
+func (r *request) memoryResource() resource {
+	if r.resource == watches {
+		return watchBytes
+	}
+	return requestBytes
+}
+
 // reserve implements Request.Reserve.
 func (r *request) reserve(bytes int) error {
-	err := r.gateway.shares.take(r.user.name, requestBytes, bytes)
+	err := r.gateway.shares.take(r.user.name, r.memoryResource(), bytes)
 	if err == nil {
 		r.bytes += bytes
 	}
@@ -344,7 +352,7 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 		return err
 	}
 	scarce := g.shares.shortOfMemory.Load() && (r.bytes > 2*requestOverheadBytes || !maintainsSession(sent))
-	if err := g.shares.takeWithin(user, requestBytes, r.bytes, scarce); err != nil {
+	if err := g.shares.takeWithin(user, r.memoryResource(), r.bytes, scarce); err != nil {
 		g.shares.release(user, r.resource, 1)
 		return err
 	}
@@ -382,7 +390,7 @@ func (r *request) done(answer Answer) {
 	r.refused.Store(answer.Code != wire.CodeOK)
 	g := r.gateway
 	g.shares.release(r.user.name, r.resource, 1)
-	g.shares.release(r.user.name, requestBytes, r.bytes)
+	g.shares.release(r.user.name, r.memoryResource(), r.bytes)
 	if r.resource == requests && (answer.Code == wire.CodeOK || answer.Code == wire.CodeTimeout) {
 		r.user.updateServiceTime(r.aheadCount, time.Since(r.arrivedAt), r.deadline.Sub(r.arrivedAt), g.config.Congested())
 	}

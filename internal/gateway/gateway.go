@@ -98,7 +98,7 @@ type Config struct {
 	WindowBytesMax  int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
 	OpenRequestsMax int // requests that the proposer has, without watches; default 65536
 	WatchesMax      int // watches that the proposer has; default 16384
-	RequestBytesMax int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
+	RequestBytesMax int // bytes of memory for requests, even incomplete ones, and again for watches; default 128 MiB
 
 	OpenPerConnMax int // requests and watches of one connection without a response; default 8192
 	// OutboxBytesMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of

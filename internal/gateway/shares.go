@@ -23,12 +23,13 @@ const (
 	windowBytes          // bytes by which QUIC has enlarged receive windows
 	requests             // requests that the proposer has, without watches
 	watches
-	requestBytes // memory for requests and watches, from their first byte until the proposer responds
+	requestBytes // memory for requests, from their first byte until the proposer responds
+	watchBytes   // the same for watches once they are decoded, which wait for long and must not keep requests out
 	resourceCount
 )
 
 var resourceNames = [resourceCount]string{
-	"connections", "bytes of receive windows", "open requests", "watches", "bytes of open requests",
+	"connections", "bytes of receive windows", "open requests", "watches", "bytes of open requests", "bytes of watches",
 }
 
 const (
@@ -58,7 +59,7 @@ func connWeight(qc *quic.Conn) int {
 type shares struct {
 	isAdmin            func(user string) bool
 	shortOfMemory      atomic.Bool
-	scarceRequestBytes int // the most requestBytes for a restricted user while memory is short
+	scarceRequestBytes int // the most requestBytes, and watchBytes, for a restricted user while memory is short
 
 	mu    sync.Mutex
 	pools [resourceCount]*share.Pool
@@ -72,12 +73,13 @@ func newShares(c *Config) *shares {
 		requests:     share.NewPool(c.OpenRequestsMax),
 		watches:      share.NewPool(c.WatchesMax),
 		requestBytes: share.NewPool(c.RequestBytesMax),
+		watchBytes:   share.NewPool(c.RequestBytesMax),
 	}}
 }
 
 // take adds n to what a user holds of a resource, or returns an error that wraps ErrShareExhausted.
 func (s *shares) take(user string, r resource, n int) error {
-	return s.takeWithin(user, r, n, r == requestBytes && s.shortOfMemory.Load())
+	return s.takeWithin(user, r, n, (r == requestBytes || r == watchBytes) && s.shortOfMemory.Load())
 }
 
 var errShortOfMemory = fmt.Errorf("%w, because the replica is short of memory: send less at a time, or use another "+

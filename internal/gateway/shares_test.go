@@ -20,9 +20,10 @@ func TestSharesSurviveReconnects(t *testing.T) {
 		config  gateway.Config
 		request wire.ClientRequest
 	}{
-		"requests": {gateway.Config{OpenRequestsMax: 16}, wire.ClientRequest{Kind: wire.RequestRead}},
-		"watches":  {gateway.Config{WatchesMax: 16}, wire.ClientRequest{Kind: wire.RequestWatch}},
-		"bytes":    {gateway.Config{RequestBytesMax: 40_000}, wire.ClientRequest{Kind: wire.RequestRead, Payload: make([]byte, 1400)}},
+		"requests":         {gateway.Config{OpenRequestsMax: 16}, wire.ClientRequest{Kind: wire.RequestRead}},
+		"watches":          {gateway.Config{WatchesMax: 16}, wire.ClientRequest{Kind: wire.RequestWatch}},
+		"bytes":            {gateway.Config{RequestBytesMax: 40_000}, wire.ClientRequest{Kind: wire.RequestRead, Payload: make([]byte, 1400)}},
+		"bytes of watches": {gateway.Config{RequestBytesMax: 40_000}, wire.ClientRequest{Kind: wire.RequestWatch, Payload: make([]byte, 1400)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -51,6 +52,21 @@ func TestSharesSurviveReconnects(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Another user can shrink a share until the waiting watches fill it.
+func TestWatchesLeaveRoomForRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}, RequestBytesMax: 40_000})
+		c := r.asUser("user").handshake()
+		for i, kind := range []wire.RequestKind{wire.RequestWatch, wire.RequestRead} {
+			for id := range 20 {
+				c.sendRequest(wire.ClientRequest{ID: uint64(20*i + id), Kind: kind, Payload: make([]byte, 1400)})
+			}
+			synctest.Wait()
+			require.Equal(t, 12*(i+1), r.gateway.OpenRequestCount(), "violation of progress: they have one share")
+		}
+	})
 }
 
 func TestConnectionsAreShared(t *testing.T) {
