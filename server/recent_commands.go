@@ -25,8 +25,9 @@ type recentCommands struct {
 
 // recentUsage is what recentCommands knows of a user besides its total.
 type recentUsage struct {
-	largeBytes   int           // the part of the total for commands that have started above the MinShare of the pool
-	bucketFullAt time.Duration // when the token bucket for its guaranteed rate is full again
+	largeBytes    int           // the part of the total for commands that have started above the MinShare of the pool
+	reservedBytes int           // the part of the total for reads that may still become commands
+	bucketFullAt  time.Duration // when the token bucket for its guaranteed rate is full again
 }
 
 type memoryCharge struct {
@@ -55,7 +56,8 @@ func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool 
 	if total-usage.largeBytes <= r.bytes.MinShare() {
 		return true
 	}
-	return r.refillTimeAfter(now, usage, bytes) <= refillTimeMax && total <= r.bytes.ShareWithoutLargest(user)
+	withinRate := r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) <= refillTimeMax
+	return withinRate && total <= r.bytes.ShareWithoutLargest(user)
 }
 
 // refillTimeAfter returns how long the token bucket of a user needs to fill if bytes are taken from it now.
@@ -71,6 +73,20 @@ func (r *recentCommands) usageOf(user string) *recentUsage {
 		r.users[user] = usage
 	}
 	return usage
+}
+
+// reserve keeps room for a read that admits has let start, until releaseReservation.
+func (r *recentCommands) reserve(read *call, bytes int) {
+	read.reservedBytes += bytes
+	r.bytes.Add(read.user(), bytes)
+	r.usageOf(read.user()).reservedBytes += bytes
+}
+
+// releaseReservation frees what a call has reserved, if anything.
+func (r *recentCommands) releaseReservation(c *call) {
+	if c.reservedBytes > 0 {
+		r.reserve(c, -c.reservedBytes)
+	}
 }
 
 // chargeStarted counts a command that admits has let start.

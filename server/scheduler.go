@@ -30,10 +30,7 @@ const (
 	classCount
 )
 
-// countsAsRecent reports whether the calls of a class count towards scheduler.recent.
-func (c callClass) countsAsRecent() bool {
-	return c == classCommand || c == classContended || c == classMultiRead
-}
+func (c callClass) isCommand() bool { return c == classCommand || c == classContended }
 
 const (
 	// These are the bounds and the initial value of window.size, in units of load. A unit takes each replica about 10 µs.
@@ -229,7 +226,8 @@ func (s *scheduler) push(c *call) {
 }
 
 // pop returns the next call that may start, or nil. We multiply the bytes of a command by the number of voters. The
-// user may send as much to each of the other voters, and this replica keeps those commands in memory, too.
+// user may send as much to each of the other voters, and this replica keeps those commands in memory, too. A read of
+// several keys reserves these bytes, because it may become a command. callTable.remove releases them.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
 	s.recent.expire(now)
 	fits := func(c *call) bool {
@@ -253,13 +251,16 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c.isBulkCommand() && !s.throttle.allowsBulk(c.user()) {
 			return false
 		}
-		needsRoom := c.class.countsAsRecent() || now < c.window.needsRoomUntil
+		needsRoom := c.class.isCommand() || c.class == classMultiRead || now < c.window.needsRoomUntil
 		return !needsRoom || s.admitsRecent(now, c.user(), voters*c.cost.bytes)
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
 		if c, ok := s.waiting[s.lastClass].Pop(fits); ok {
 			s.waitingCount--
+			if c.class == classMultiRead { // the node may propose it before markStarted
+				s.recent.reserve(c, voters*c.cost.bytes)
+			}
 			return c
 		}
 	}
@@ -293,7 +294,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	if w := c.window; c.class == classKeepAlive && !s.throttle.allows(c.user(), w.load-c.load) {
 		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
 	}
-	if c.class.countsAsRecent() {
+	if c.class.isCommand() {
 		s.recent.chargeStarted(now, c.user(), voters*c.cost.bytes)
 	}
 }
@@ -306,14 +307,15 @@ func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 	s.recent.charge(memoryCharge{user: r.Originator(), bytes: costOf(r.Payload, c.Footprint).bytes, at: now})
 }
 
-// chargeProposedRead adds a read that has become a command to the recent ones, unless it has counted from its start. If
-// there are many, the next reads need room. A few must not have this effect, or the reads of a user would wait for each
-// of its writes.
+// chargeProposedRead adds a read that has become a command to the recent ones. If many of them had no reservation,
+// the next reads need room. A few must not have this effect, or the reads of a user would wait for each of its writes.
 func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
-	if c.class.countsAsRecent() {
+	w, bytes := c.window, voters*c.cost.bytes
+	if c.class == classMultiRead {
+		s.recent.releaseReservation(c)
+		s.recent.chargeStarted(now, c.user(), bytes)
 		return
 	}
-	w, bytes := c.window, voters*c.cost.bytes
 	s.recent.charge(memoryCharge{user: c.user(), bytes: bytes, at: now})
 	if now-w.proposedSince >= commandLifetime {
 		w.proposedSince, w.proposedBytes = now, 0
@@ -381,7 +383,7 @@ func (s *Server) operationCount(payload []byte) int {
 
 // isBulkCommand reports whether a call is a command that fills the smallest window. Its cost must be set.
 func (c *call) isBulkCommand() bool {
-	return (c.class == classCommand || c.class == classContended) && c.cost.load() >= windowMin
+	return c.class.isCommand() && c.cost.load() >= windowMin
 }
 
 // isSessionOp reports whether a call is an operation on a session or a lease.

@@ -137,6 +137,29 @@ func TestReadsThatBecomeCommandsCountAsRecent(t *testing.T) {
 	s.wantStarts(commandLifetime, one)
 }
 
+func TestReadsOfSeveralKeysOnlyCountUntilTheyEnd(t *testing.T) {
+	s := newSchedulerTest(t, 16*3000)
+	s.setSaturated(true)
+	s.emptyBuckets(0, "user")
+	s.send(100, "user", classMultiRead, cost{bytes: 1000})
+	const now = commandLifetime // the bucket has enough for four of them, and so has the share
+	end := func(c *call) {
+		open := callTable{open: map[epaxos.ProposalID]*call{1: c}, recent: &s.recent}
+		open.remove(1)
+	}
+	for range 3 {
+		for _, c := range s.wantStarts(now, map[string]int{"user": 4}) {
+			end(c)
+		}
+	}
+	for _, c := range s.wantStarts(now, map[string]int{"user": 4}) {
+		s.chargeProposedRead(now, 3, c)
+		end(c)
+	}
+	s.wantStarts(now, nil)
+	s.wantStarts(now+commandLifetime, map[string]int{"user": 4})
+}
+
 func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
 	w := window{size: windowInitial}
 	for _, test := range []struct {
@@ -286,7 +309,7 @@ func TestLargeReadOfOneKeyCountsAsACommand(t *testing.T) {
 	s.submitRead(&gateway.Request{
 		Consistency: wire.Linearizable, Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{compare}}),
 	}, func(_ Reply, err error) { t.Fatal(err) })
-	if !s.inbox.waiting.calls[0].class.countsAsRecent() {
+	if s.inbox.waiting.calls[0].class != classMultiRead {
 		t.Error("violation of boundedness: its bytes do not count")
 	}
 }

@@ -256,6 +256,7 @@ type call struct {
 	opCount       int // number of operations in the payload; 0 if unknown
 	window        *window
 	load          int           // its part of window.load; 0 until it has started
+	reservedBytes int           // see recentCommands.reserve
 	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
@@ -297,9 +298,10 @@ func (c *call) abortReason() error {
 type callTable struct {
 	lastID            atomic.Uint64
 	open              map[epaxos.ProposalID]*call
-	lastExpiryCheckAt time.Time     // last run of expireCalls
-	nextDelayCheckAt  time.Duration // see reportDelayedUsers
-	latePollsLeft     bool          // whether expireCalls has left polls for the next tick
+	recent            *recentCommands // those of the scheduler
+	lastExpiryCheckAt time.Time       // last run of expireCalls
+	nextDelayCheckAt  time.Duration   // see reportDelayedUsers
+	latePollsLeft     bool            // whether expireCalls has left polls for the next tick
 }
 
 // callExpiryInterval is the interval at which deadlines are checked.
@@ -396,13 +398,14 @@ func (c *callTable) isAwaited(id epaxos.ProposalID) bool {
 	return one != nil && !one.abandoned()
 }
 
-// remove removes a call and frees its place in the window of its user. It returns nil if the call is not open.
+// remove removes a call, and frees its place in its window and its reservation. It returns nil if it is not open.
 func (c *callTable) remove(id epaxos.ProposalID) *call {
 	one := c.open[id]
 	if one != nil {
 		delete(c.open, id)
 		one.window.load -= one.load
 		one.load = 0
+		c.recent.releaseReservation(one)
 	}
 	return one
 }
