@@ -300,6 +300,7 @@ func measureAttack(t *testing.T, name string) {
 	}
 	summary := runAttacker(t, c, name, attackerGroup, func() {
 		startLateLoad(ctx, t, &worst, &running, &victim, replicas)
+		startIdleLoad(ctx, t, &worst, &running, &victim, replicas[0].Addr)
 		meanwhile()
 	})
 	cancel()

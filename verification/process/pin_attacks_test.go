@@ -38,6 +38,8 @@ func init() {
 		attack{oneDown + "serial-pins", pinSerially, append(slices.Clone(floods[:4]),
 			flood{conns: 2, run: (*attacker).holdSessions}.atSecond(), spreadRewrites.atOthers())},
 		attack{oneDown + "queue-pins", holdMemory, append(writesAtOthers(), queuePins)},
+		attack{oneDown + "watch-pins", holdMemory, append(writesAtOthers(), queuePins,
+			flood{conns: 2, depth: 1000, request: largeTokens.request}.atFirst())},
 		attack{oneDown + "pinned-bursts", holdMemory, []flood{queuePins, {conns: 1, run: (*attacker).sendFullBurst}}},
 		// The victim is the only one who writes during this shortage. Give it bursts.
 		attack{oneDown + "quiet-shortage", fillSessionAndTimerShares, []flood{queuePins}})
