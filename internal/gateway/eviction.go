@@ -59,26 +59,24 @@ func (g *Gateway) evictLargestConns() {
 		heldBytes[c] = framemeter.Of(c.quic).HeldBytesMax()
 		return c.weight*ConnBytes + heldBytes[c] + int(c.incompleteBytes.Load()+c.unsentBytes.Load())
 	})
-	f, limit := &g.frameUsage, int(g.connMemoryMax.Load())
-	kept, closing := map[*user]int{}, map[*user]int{}
+	f, limit, kept := &g.frameUsage, int(g.connMemoryMax.Load()), map[*user]int{}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range measured {
-		if c.evicted { // closing has freed its requests and responses
-			closing[c.user] += c.weight*ConnBytes + heldBytes[c.conn]
+		if c.evicted {
 			c.setEvictedHeapBytes(heldBytes[c.conn])
 		}
 	}
 	for _, c := range slices.DeleteFunc(measured, measuredConn.isEvicted) {
-		if kept[c.user] += c.bytes; kept[c.user] > max(limit-closing[c.user], connMemoryMin)+largestRequestBytes {
+		if kept[c.user] += c.bytes; kept[c.user] > max(limit-c.user.evictedHeapBytes, connMemoryMin)+largestRequestBytes {
 			f.evict(c.conn, "the replica is short of memory: use fewer connections, send less at a time, or use another replica")
-			c.setEvictedHeapBytes(heldBytes[c.conn])
+			c.setEvictedHeapBytes(heldBytes[c.conn]) // the later ones of this user are evicted anyway
 		}
 	}
 }
 
-// setEvictedHeapBytes sets what the frames and datagrams of an evicted connection count until it has ended.
-// frameUsage.mu must be held.
+// setEvictedHeapBytes sets what the frames and datagrams of an evicted connection count until it has ended. Its
+// ConnBytes only count for admission, or each eviction would cause the next one. frameUsage.mu must be held.
 func (c *conn) setEvictedHeapBytes(bytes int) {
 	if !c.released { // it can end after it was measured
 		c.user.evictedHeapBytes += bytes - c.evictedHeapBytes

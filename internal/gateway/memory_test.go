@@ -400,17 +400,23 @@ func TestFreedMemoryOfAnEvictedConnectionDoesNotCount(t *testing.T) {
 func TestEvictedIdleConnectionsDoNotCloseTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{}).asUser("modest")
-		smallest := r.handshake()
-		for range 80 {
+		const limit, keptCount = 12 << 20, 96 // with the largest request
+		var kept []*rawClient
+		for range keptCount - 16 { // frames take some of the room
+			kept = append(kept, r.handshake())
+		}
+		for range 70 {
 			c := r.handshake()
 			defer r.stall(c)()
 			<-r.receive(c, 1, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		}
-		r.gateway.LimitConnMemory(4 << 20)
+		r.gateway.LimitConnMemory(limit)
 		time.Sleep(100 * ms)
-		r.receive(smallest, 200, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		r.receive(kept[0], 200, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		time.Sleep(100 * ms)
-		require.NoError(t, smallest.conn.Context().Err(), "violation of progress: the kept connection is closed")
+		r.gateway.LimitConnMemory(limit)
+		time.Sleep(100 * ms)
+		require.Equal(t, len(kept), countOpen(kept), "violation of progress: kept connections are closed")
 	})
 }
 
