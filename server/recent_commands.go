@@ -25,7 +25,7 @@ type recentCommands struct {
 
 // recentUsage is what recentCommands knows of a user besides its total.
 type recentUsage struct {
-	largeBytes    int           // the part of the total for commands that have started above the MinShare of the pool
+	largeBytes    int           // the part of the total for commands and reservations above the MinShare of the pool
 	reservedBytes int           // the part of the total for reads that may still become commands
 	bucketFullAt  time.Duration // when the token bucket for its guaranteed rate is full again
 }
@@ -75,27 +75,26 @@ func (r *recentCommands) usageOf(user string) *recentUsage {
 	return usage
 }
 
-// reserve keeps room for a read that admits has let start, until releaseReservation.
-func (r *recentCommands) reserve(read *call, bytes int) {
-	read.reservedBytes += bytes
-	r.bytes.Add(read.user(), bytes)
-	r.usageOf(read.user()).reservedBytes += bytes
+// largePart returns how much of a command or a reservation counts for recentUsage.largeBytes.
+func (r *recentCommands) largePart(bytes int) int {
+	if bytes > r.bytes.MinShare() {
+		return bytes
+	}
+	return 0
 }
 
-// releaseReservation frees what a call has reserved, if anything.
-func (r *recentCommands) releaseReservation(c *call) {
-	if c.reservedBytes > 0 {
-		r.reserve(c, -c.reservedBytes)
-	}
+// setReservation sets the room that a read keeps, because it may become a command. admits must have let it start.
+func (r *recentCommands) setReservation(read *call, bytes int) {
+	usage, before := r.usageOf(read.user()), read.reservedBytes
+	r.bytes.Add(read.user(), bytes-before)
+	usage.reservedBytes += bytes - before
+	usage.largeBytes += r.largePart(bytes) - r.largePart(before)
+	read.reservedBytes = bytes
 }
 
 // chargeStarted counts a command that admits has let start.
 func (r *recentCommands) chargeStarted(now time.Duration, user string, bytes int) {
-	c := memoryCharge{user: user, bytes: bytes, at: now}
-	if bytes > r.bytes.MinShare() {
-		c.largeBytes = bytes
-	}
-	r.charge(c)
+	r.charge(memoryCharge{user: user, bytes: bytes, largeBytes: r.largePart(bytes), at: now})
 }
 
 // charge counts a command, even if there is no room. Its time must not be before that of the previous one.

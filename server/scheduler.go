@@ -259,7 +259,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c, ok := s.waiting[s.lastClass].Pop(fits); ok {
 			s.waitingCount--
 			if c.class == classMultiRead { // the node may propose it before markStarted
-				s.recent.reserve(c, voters*c.cost.bytes)
+				s.recent.setReservation(c, voters*c.cost.bytes)
 			}
 			return c
 		}
@@ -307,12 +307,12 @@ func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 	s.recent.charge(memoryCharge{user: r.Originator(), bytes: costOf(r.Payload, c.Footprint).bytes, at: now})
 }
 
-// chargeProposedRead adds a read that has become a command to the recent ones. If many of them had no reservation,
-// the next reads need room. A few must not have this effect, or the reads of a user would wait for each of its writes.
+// chargeProposedRead adds a read that has become a command to the recent ones. If many small reads do this, the next
+// ones need room. A few must not have this effect, or the reads of a user would wait for each of its writes.
 func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 	w, bytes := c.window, voters*c.cost.bytes
 	if c.class == classMultiRead {
-		s.recent.releaseReservation(c)
+		s.recent.setReservation(c, 0)
 		s.recent.chargeStarted(now, c.user(), bytes)
 		return
 	}

@@ -406,6 +406,20 @@ func TestLargeCommandDoesNotHoldBackSmallOnesOfItsUser(t *testing.T) {
 	s.wantStarts(commandLifetime, map[string]int{"user": (16 - 2) * smallCount})
 }
 
+func TestLargeReadDoesNotHoldBackSmallCommandsOfItsUser(t *testing.T) {
+	s := newSchedulerTest(t, 64*3000)
+	s.setSaturated(true)
+	s.emptyBuckets(0, "user")
+	s.send(1, "user", classMultiRead, cost{bytes: 32_000}) // twice its share
+	read := s.wantStarts(0, map[string]int{"user": 1})[0]
+	s.send(2, "user", classCommand, cost{bytes: 1000})
+	s.wantStarts(0, map[string]int{"user": 1})
+	s.recent.setReservation(read, 0)
+	s.recent.expire(commandLifetime)
+	require.Zero(t, s.recent.bytes.Total())
+	require.Equal(t, recentUsage{bucketFullAt: refillTimeMax}, *s.recent.users["user"])
+}
+
 func TestSlowCallDoesNotShortenAPause(t *testing.T) {
 	w := window{size: windowMin, largePausedUntil: 2 * pauseMax}
 	w.adjust(0, 3, windowMin, 2*delayTarget)

@@ -256,7 +256,7 @@ type call struct {
 	opCount       int // number of operations in the payload; 0 if unknown
 	window        *window
 	load          int           // its part of window.load; 0 until it has started
-	reservedBytes int           // see recentCommands.reserve
+	reservedBytes int           // see recentCommands.setReservation
 	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
@@ -405,7 +405,9 @@ func (c *callTable) remove(id epaxos.ProposalID) *call {
 		delete(c.open, id)
 		one.window.load -= one.load
 		one.load = 0
-		c.recent.releaseReservation(one)
+		if one.reservedBytes > 0 {
+			c.recent.setReservation(one, 0)
+		}
 	}
 	return one
 }
