@@ -400,12 +400,12 @@ func TestFreedMemoryOfAnEvictedConnectionDoesNotCount(t *testing.T) {
 func TestEvictedIdleConnectionsDoNotCloseTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{}).asUser("modest")
-		const limit, keptCount = 12 << 20, 96 // with the largest request
+		const limit, keptCount = 6 << 20, 64 // with the largest request
 		var kept []*rawClient
 		for range keptCount - 16 { // frames take some of the room
 			kept = append(kept, r.handshake())
 		}
-		for range 70 {
+		for range 60 {
 			c := r.handshake()
 			defer r.stall(c)()
 			<-r.receive(c, 1, &qlog.StreamFrame{Offset: 1000, Length: 1})
