@@ -1161,9 +1161,9 @@ func (a *attacker) readSteadily(addr string) {
 	}
 	defer c.close()
 	go io.Copy(io.Discard, c.stream)
-	compare := wire.Compare{Target: wire.CompareValue, Relation: wire.Equal, Key: []byte("a/"), Value: make([]byte, 32<<10)}
-	request := read(wire.Linearizable, wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{compare}})
-	for ticks := time.Tick(4 * time.Millisecond); c.send(request) == nil; <-ticks {
+	// Its keys are too long for a query, so it becomes a command (rule Q10).
+	request := read(wire.Linearizable, txn(5, func(int) wire.Op { return get(randomKey(wire.KeyMax)) }))
+	for ticks := time.Tick(16 * time.Millisecond); c.send(request) == nil; <-ticks {
 		a.applied.Add(1)
 	}
 }

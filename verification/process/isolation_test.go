@@ -107,6 +107,7 @@ var attackNeeds = map[string]struct {
 	"down-held-shares":      {seconds: 18},
 	"down-plain-disjoint":   {memoryMiB: 1024},
 	"down-plain-overlaps":   {memoryMiB: 1024},
+	"down-plain-queries":    {memoryMiB: 1024},
 	"down-written-overlaps": {memoryMiB: 1024},
 	"down-range-walk":       {seconds: 22},
 	"down-serial-pins":      {seconds: 22},

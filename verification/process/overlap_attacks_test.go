@@ -16,6 +16,14 @@ func init() {
 			{conns: 1, run: sendTogether(1, overlappingRead())},
 		}},
 		attack{oneDown + withPlainVictim + "disjoint", fillIndex(225), []flood{{conns: 1, run: sendTogether(16, disjointRead())}}},
+		// Peers charge no user for these queries, and they never become commands.
+		attack{oneDown + withPlainVictim + "queries", fillIndex(225), []flood{
+			flood{conns: 2, depth: 16, request: always(disjointRead())}.atFirst(),
+		}},
+		attack{"wide-queries", nil, []flood{
+			{conns: 1, depth: 64, request: always(disjointRead())},
+			{conns: 1, depth: 32, request: always(read(wire.Linearizable, txn(1000, func(i int) wire.Op { return get(indexedKey(i)) })))},
+		}},
 		attack{oneDown + "written-overlaps", fillIndex(215), []flood{{conns: 1, run: (*attacker).writeFourRanges}}},
 	)
 }
