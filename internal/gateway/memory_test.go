@@ -402,10 +402,10 @@ func TestEvictedIdleConnectionsDoNotCloseTheOthers(t *testing.T) {
 		r := newFixture(t, gateway.Config{}).asUser("modest")
 		const limit, keptCount = 6 << 20, 64 // with the largest request
 		var kept []*rawClient
-		for range keptCount - 16 { // frames take some of the room
+		for range keptCount - 8 { // frames take some of the room
 			kept = append(kept, r.handshake())
 		}
-		for range 60 {
+		for range 52 {
 			c := r.handshake()
 			defer r.stall(c)()
 			<-r.receive(c, 1, &qlog.StreamFrame{Offset: 1000, Length: 1})
@@ -414,9 +414,10 @@ func TestEvictedIdleConnectionsDoNotCloseTheOthers(t *testing.T) {
 		time.Sleep(100 * ms)
 		r.receive(kept[0], 200, &qlog.StreamFrame{Offset: 1000, Length: 1})
 		time.Sleep(100 * ms)
-		r.gateway.LimitConnMemory(limit)
+		require.Equal(t, len(kept), countOpen(kept), "violation of progress: a kept connection cannot receive")
+		r.gateway.LimitConnMemory(limit) // the one with the frames is now the largest
 		time.Sleep(100 * ms)
-		require.Equal(t, len(kept), countOpen(kept), "violation of progress: kept connections are closed")
+		require.Equal(t, len(kept)-1, countOpen(kept[1:]), "violation of progress: one eviction causes the next")
 	})
 }
 
