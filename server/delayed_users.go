@@ -32,10 +32,17 @@ func (s *Server) reportDelayedUsers(now time.Duration) {
 		return
 	}
 	s.calls.nextDelayCheckAt = now + delayCheckInterval
+	s.node.SetDelayedUsers(s.delayedUsers(now))
+}
+
+// delayedUsers returns the sorted names of the users who are delayed at this replica.
+func (s *Server) delayedUsers(now time.Duration) []string {
 	users := s.calls.usersWaitingSince(now - delayedAfter - 2*s.longestRoundTrip())
+	// No pause of another user shortens the wait for a user's own share.
+	users = slices.DeleteFunc(users, func(user string) bool { return s.scheduler.recent.hasHeldBack(now, user) })
 	users = append(users, s.lateHandshakes.usersSince(now-delayedAfter)...)
 	slices.Sort(users)
-	s.node.SetDelayedUsers(slices.Compact(users))
+	return slices.Compact(users)
 }
 
 // noteHandshake makes a user count as delayed if its handshake has waited long. We do not know whose handshakes are

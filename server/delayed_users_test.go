@@ -106,6 +106,18 @@ func TestPollsAndRecentCallsAreNoDelay(t *testing.T) {
 	require.Equal(t, []string{"reader", "writer"}, calls.usersWaitingSince(1))
 }
 
+func TestUserAboveItsShareIsNotDelayed(t *testing.T) {
+	scheduled := newSchedulerTest(t, 16*3000)
+	scheduled.send(13, "greedy", classCommand, cost{bytes: 1000})
+	scheduled.wantStarts(0, map[string]int{"greedy": 12})
+	s := &Server{scheduler: scheduled.scheduler}
+	s.calls.open = map[epaxos.ProposalID]*call{
+		1: {request: epaxos.Request{User: "greedy"}}, 2: {request: epaxos.Request{User: "modest"}},
+	}
+	require.Equal(t, []string{"modest"}, s.delayedUsers(2*delayedAfter), "violation of progress: others would be paused")
+	require.Equal(t, []string{"greedy", "modest"}, s.delayedUsers(commandLifetime))
+}
+
 func TestLateHandshakeDelaysItsUser(t *testing.T) {
 	s := &Server{startedAt: time.Now()}
 	s.users.Store(&userTable{"late": {}, "prompt": {}, "revoked": {NotBefore: uint64(s.startedAt.Unix()) + 1}})

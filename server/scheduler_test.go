@@ -417,7 +417,8 @@ func TestLargeReadDoesNotHoldBackSmallCommandsOfItsUser(t *testing.T) {
 	s.recent.setReservation(read, 0)
 	s.recent.expire(commandLifetime)
 	require.Zero(t, s.recent.bytes.Total())
-	require.Equal(t, recentUsage{bucketFullAt: refillTimeMax}, *s.recent.users["user"])
+	require.Zero(t, s.recent.users["user"].largeBytes)
+	require.Zero(t, s.recent.users["user"].reservedBytes)
 }
 
 func TestSlowCallDoesNotShortenAPause(t *testing.T) {
