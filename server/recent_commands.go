@@ -47,8 +47,8 @@ func newRecentCommands(capacity int) recentCommands {
 // Large commands do not use up the least share. Otherwise, a single one could hold back all small commands of its user
 // for commandLifetime. Deferred attempts do: small commands cause them.
 //
-// A user who stays within its guaranteed rate ignores scarcity and the heaviest other user. So it gets at least the share
-// that it would have without any one of the others.
+// A user who stays within its guaranteed rate ignores scarcity and the heaviest other user. So it gets at least the
+// share that it would have without any one of the others.
 func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool {
 	if r.bytes.Admits(user, false, bytes) {
 		return true

@@ -49,9 +49,10 @@ func (c *conn) limitFrames(bytes int) bool {
 	if c.gateway.shares.shortOfMemory.Load() {
 		limit /= share.ScarceDivisor
 	}
-	if bytes > f.byConn[c] && (c.user.evictedFrameBytes > limit || c.gateway.exceedsConnMemory(c.user, c.user.evictedHeapBytes)) {
+	u := c.user
+	if bytes > f.byConn[c] && (u.evictedFrameBytes > limit || c.gateway.exceedsConnMemory(u, u.evictedHeapBytes)) {
 		f.evict(c, fmt.Sprintf("the connections of user %q that are being closed still take %d bytes: send less",
-			c.user.name, max(c.user.evictedFrameBytes, c.user.evictedHeapBytes)))
+			u.name, max(u.evictedFrameBytes, u.evictedHeapBytes)))
 		return false
 	}
 	f.set(c, bytes)
