@@ -59,12 +59,12 @@ func startIdleLoad(ctx context.Context, t *testing.T, worst *worstCase, running 
 		c, err := dialRaw(victim, addr, victimIP)
 		require.NoError(t, err)
 		context.AfterFunc(ctx, c.close)
-		running.Go(func() { t.Logf("%d idle watches were refused", keepIdleWatches(c, *victimIdleWatchesFlag)) })
+		running.Go(func() { t.Logf("%d idle watches were refused", keepIdleWatches(c, "v-idle/", *victimIdleWatchesFlag)) })
 	}
 }
 
 // keepIdleWatches watches keys that never change, until the connection ends. It does not repeat a refused poll.
-func keepIdleWatches(c *rawConn, count int) (refusals int) {
+func keepIdleWatches(c *rawConn, prefix string, count int) (refusals int) {
 	keys, started := map[uint64][]byte{}, 0
 	poll := func(key, token []byte) {
 		keys[c.lastID+1] = key
@@ -73,7 +73,7 @@ func keepIdleWatches(c *rawConn, count int) (refusals int) {
 	}
 	for {
 		if started < count { // the first poll of a watch does not wait
-			poll(fmt.Appendf(nil, "v-idle/%025d", started), nil)
+			poll(fmt.Appendf(nil, "%s%025d", prefix, started), nil)
 			started++
 		}
 		r, err := c.receive()

@@ -41,6 +41,7 @@ func init() {
 		attack{oneDown + "watch-pins", holdMemory, append(writesAtOthers(), queuePins,
 			flood{conns: 2, depth: 1000, request: largeTokens.request}.atFirst())},
 		attack{oneDown + "pinned-bursts", holdMemory, []flood{queuePins, {conns: 1, run: (*attacker).sendFullBurst}}},
+		attack{"idle-shortage", holdMemoryAndConns, nil}, // with -victim-rate=3000
 		// The victim is the only one who writes during this shortage. Give it bursts.
 		attack{oneDown + "quiet-shortage", fillSessionAndTimerShares, []flood{queuePins}})
 }
@@ -166,6 +167,20 @@ func holdMemory(c *rawConn) {
 	}
 	for _, r := range partial { // incomplete requests, which have no deadline
 		r.stream.Write(append(endian.BigEndian.AppendUint32(nil, 3700<<10), make([]byte, 3690<<10)...))
+	}
+}
+
+// holdMemoryAndConns causes a lasting shortage at the first replica without any further work.
+func holdMemoryAndConns(c *rawConn) {
+	holdMemory(c)
+	for range 3 {
+		watcher := orExit(dialRaw(c.profile, c.addr, attackerIP))
+		go keepIdleWatches(watcher, "a/", 4000)
+	}
+	p := *c.profile
+	p.TLS = withLargeHandshake(p.TLS)
+	for err := error(nil); err == nil; {
+		_, err = dialRaw(&p, c.addr, attackerIP)
 	}
 }
 
