@@ -32,17 +32,10 @@ func (s *Server) reportDelayedUsers(now time.Duration) {
 		return
 	}
 	s.calls.nextDelayCheckAt = now + delayCheckInterval
-	s.node.SetDelayedUsers(s.delayedUsers(now))
-}
-
-// delayedUsers returns the sorted names of the users who are delayed at this replica.
-func (s *Server) delayedUsers(now time.Duration) []string {
-	users := s.calls.usersWaitingSince(now - delayedAfter - 2*s.longestRoundTrip())
-	// No pause of another user shortens the wait for a user's own share.
-	users = slices.DeleteFunc(users, func(user string) bool { return s.scheduler.recent.hasHeldBack(now, user) })
+	users := s.calls.usersWaitingSince(now, now-delayedAfter-2*s.longestRoundTrip())
 	users = append(users, s.lateHandshakes.usersSince(now-delayedAfter)...)
 	slices.Sort(users)
-	return slices.Compact(users)
+	s.node.SetDelayedUsers(slices.Compact(users))
 }
 
 // noteHandshake makes a user count as delayed if its handshake has waited long. We do not know whose handshakes are
@@ -92,11 +85,12 @@ func (s *Server) longestRoundTrip() (longest time.Duration) {
 	return longest
 }
 
-// usersWaitingSince returns the sorted names of the users with a call that has arrived before this time.
-func (c *callTable) usersWaitingSince(at time.Duration) []string {
+// usersWaitingSince returns the sorted names of the users with a call that has arrived before this time. A user
+// who sends more than its share has no claim on the time of others, so the calls of that window do not count.
+func (c *callTable) usersWaitingSince(now, at time.Duration) []string {
 	users := map[string]bool{}
 	for _, one := range c.open {
-		if one.progress.arrivedAt < at && !one.waitsByDesign() && one.user() != "" {
+		if one.progress.arrivedAt < at && !one.waitsByDesign() && now >= one.window.aboveShareUntil && one.user() != "" {
 			users[one.user()] = true
 		}
 	}

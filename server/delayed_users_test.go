@@ -103,19 +103,22 @@ func TestPollsAndRecentCallsAreNoDelay(t *testing.T) {
 		5: {read: &replica.Read{User: "pretender", Consistency: wire.SessionConsistency}},
 		6: {request: epaxos.Request{User: "recent"}, progress: writeProgress{arrivedAt: 2}},
 	}}
-	require.Equal(t, []string{"reader", "writer"}, calls.usersWaitingSince(1))
+	for _, c := range calls.open {
+		c.window = &window{}
+	}
+	require.Equal(t, []string{"reader", "writer"}, calls.usersWaitingSince(2, 1))
 }
 
 func TestUserAboveItsShareIsNotDelayed(t *testing.T) {
-	scheduled := newSchedulerTest(t, 16*3000)
-	scheduled.send(13, "greedy", classCommand, cost{bytes: 1000})
-	scheduled.wantStarts(0, map[string]int{"greedy": 12})
-	s := &Server{scheduler: scheduled.scheduler}
-	s.calls.open = map[epaxos.ProposalID]*call{
-		1: {request: epaxos.Request{User: "greedy"}}, 2: {request: epaxos.Request{User: "modest"}},
-	}
-	require.Equal(t, []string{"modest"}, s.delayedUsers(2*delayedAfter), "violation of progress: others would be paused")
-	require.Equal(t, []string{"greedy", "modest"}, s.delayedUsers(commandLifetime))
+	s := newSchedulerTest(t, 16*3000)
+	s.send(13, "greedy", classCommand, cost{bytes: 1000})
+	calls := callTable{open: map[epaxos.ProposalID]*call{1: s.wantStarts(0, map[string]int{"greedy": 12})[0]}}
+	require.Empty(t, calls.usersWaitingSince(2*delayedAfter, delayedAfter), "violation of progress: others are paused")
+	require.Equal(t, []string{"greedy"}, calls.usersWaitingSince(commandLifetime, delayedAfter))
+
+	s.send(1, "greedy", classKeepAlive, cost{})
+	calls.open[2] = s.wantStarts(0, map[string]int{"greedy": 1})[0]
+	require.Equal(t, []string{"greedy"}, calls.usersWaitingSince(2*delayedAfter, delayedAfter), "its other windows count")
 }
 
 func TestLateHandshakeDelaysItsUser(t *testing.T) {

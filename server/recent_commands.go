@@ -28,7 +28,6 @@ type recentUsage struct {
 	largeBytes    int           // the part of the total for commands and reservations above the MinShare of the pool
 	reservedBytes int           // the part of the total for reads that may still become commands
 	bucketFullAt  time.Duration // when the token bucket for its guaranteed rate is full again
-	heldBackUntil time.Duration // see hasHeldBack
 }
 
 type memoryCharge struct {
@@ -59,17 +58,6 @@ func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool 
 	}
 	withinRate := r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) <= refillTimeMax
 	return withinRate && total <= r.bytes.ShareWithoutLargest(user)
-}
-
-// noteHeldBack records that a command of a user waits for room.
-func (r *recentCommands) noteHeldBack(now time.Duration, user string) {
-	r.usageOf(user).heldBackUntil = now + commandLifetime
-}
-
-// hasHeldBack reports whether a command of a user has waited for room within commandLifetime.
-func (r *recentCommands) hasHeldBack(now time.Duration, user string) bool {
-	usage := r.users[user]
-	return usage != nil && now < usage.heldBackUntil
 }
 
 // refillTimeAfter returns how long the token bucket of a user needs to fill if bytes are taken from it now.

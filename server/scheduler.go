@@ -129,6 +129,7 @@ type window struct {
 	load             int           // load of the calls in flight; the last one may take it above size
 	pausedUntil      time.Duration // no call starts before this time
 	largePausedUntil time.Duration // see pausesLarge
+	aboveShareUntil  time.Duration // until then, its calls may be old because one has waited for scheduler.recent
 	sparedFrom       time.Duration // the time from which the next keep-alive may pass the throttle
 
 	// These are only used for classRead, see scheduler.chargeProposedRead.
@@ -252,7 +253,11 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			return false
 		}
 		needsRoom := c.class.isCommand() || c.class == classMultiRead || now < c.window.needsRoomUntil
-		return !needsRoom || s.admitsRecent(now, c.user(), voters*c.cost.bytes)
+		if needsRoom && !s.admitsRecent(now, c.user(), voters*c.cost.bytes) {
+			c.window.aboveShareUntil = now + commandLifetime
+			return false
+		}
+		return true
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
@@ -270,11 +275,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 // admitsRecent reports whether the recent commands leave room for another one. It only looks up the rights if they
 // matter.
 func (s *scheduler) admitsRecent(now time.Duration, user string, bytes int) bool {
-	if s.recent.admits(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes) {
-		return true
-	}
-	s.recent.noteHeldBack(now, user)
-	return false
+	return s.recent.admits(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes)
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
