@@ -417,7 +417,7 @@ func TestEvictedIdleConnectionsDoNotCloseTheOthers(t *testing.T) {
 		require.Equal(t, len(kept), countOpen(kept), "violation of progress: a kept connection cannot receive")
 		r.gateway.LimitConnMemory(limit) // the one with the frames is now the largest
 		time.Sleep(100 * ms)
-		require.Equal(t, len(kept)-1, countOpen(kept[1:]), "violation of progress: one eviction causes the next")
+		require.Equal(t, len(kept)-1, countOpen(kept[1:]), "violation of progress: idle ones cause further evictions")
 	})
 }
 

@@ -41,7 +41,7 @@ func init() {
 		attack{oneDown + "watch-pins", holdMemory, append(writesAtOthers(), queuePins,
 			flood{conns: 2, depth: 1000, request: largeTokens.request}.atFirst())},
 		attack{oneDown + "pinned-bursts", holdMemory, []flood{queuePins, {conns: 1, run: (*attacker).sendFullBurst}}},
-		attack{"idle-shortage", holdMemoryAndConns, nil}, // with -victim-rate=3000
+		attack{"idle-shortage", holdMemoryAndConns, nil}, // -victim-rate=3000 passes, and 7000 fails
 		// The victim is the only one who writes during this shortage. Give it bursts.
 		attack{oneDown + "quiet-shortage", fillSessionAndTimerShares, []flood{queuePins}})
 }
