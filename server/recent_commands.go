@@ -41,14 +41,15 @@ func newRecentCommands(capacity int) recentCommands {
 	return recentCommands{bytes: share.NewPool(capacity), users: map[string]*recentUsage{}}
 }
 
-// admits reports whether a restricted user may start a command. Expired charges must have been removed.
+// tryAdmit reports whether a restricted user may start a command. Expired charges must have been removed.
 //
 // Large commands do not use up the least share. Otherwise, a single one could hold back all small commands of its user
 // for commandLifetime. Deferred attempts do: small commands cause them.
 //
 // A user who stays within its guaranteed rate ignores scarcity and the heaviest other user. So it gets at least the
-// share that it would have without any one of the others.
-func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool {
+// share that it would have without any one of the others. A command that is too large for the bucket empties it.
+// Otherwise, smaller ones in other windows would keep taking the tokens for which it waits.
+func (r *recentCommands) tryAdmit(now time.Duration, user string, bytes int) bool {
 	if r.bytes.Admits(user, false, bytes) {
 		return true
 	}
@@ -56,8 +57,11 @@ func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool 
 	if total-usage.largeBytes <= r.bytes.MinShare() {
 		return true
 	}
-	withinRate := r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) <= refillTimeMax
-	return withinRate && total <= r.bytes.ShareWithoutLargest(user)
+	if r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) > refillTimeMax {
+		usage.bucketFullAt = now + refillTimeMax
+		return false
+	}
+	return total <= r.bytes.ShareWithoutLargest(user)
 }
 
 // refillTimeAfter returns how long the token bucket of a user needs to fill if bytes are taken from it now.
@@ -83,7 +87,7 @@ func (r *recentCommands) largePart(bytes int) int {
 	return 0
 }
 
-// setReservation sets the room that a read keeps, because it may become a command. admits must have let it start.
+// setReservation sets the room that a read keeps, because it may become a command. It must have been admitted.
 func (r *recentCommands) setReservation(read *call, bytes int) {
 	usage, before := r.usageOf(read.user()), read.reservedBytes
 	r.bytes.Add(read.user(), bytes-before)
@@ -92,7 +96,7 @@ func (r *recentCommands) setReservation(read *call, bytes int) {
 	read.reservedBytes = bytes
 }
 
-// chargeStarted counts a command that admits has let start.
+// chargeStarted counts a command that tryAdmit has let start.
 func (r *recentCommands) chargeStarted(now time.Duration, user string, bytes int) {
 	r.charge(memoryCharge{user: user, bytes: bytes, largeBytes: r.largePart(bytes), at: now})
 }

@@ -16,7 +16,7 @@ const (
 
 // flood starts commands of this size until one must wait, and returns their total.
 func (r *recentCommands) flood(now time.Duration, user string, bytes int) (total int) {
-	for r.expire(now); r.admits(now, user, bytes); total += bytes {
+	for r.expire(now); r.tryAdmit(now, user, bytes); total += bytes {
 		r.chargeStarted(now, user, bytes)
 	}
 	return total
@@ -45,7 +45,7 @@ func TestUserWithinItsGuaranteedRateNeverWaits(t *testing.T) {
 			// The burst also fits into the share that the user has alone. One byte is left for rounding.
 			for left := min(tokens, 3*testRate-held) - 1; left > 0; {
 				bytes := 1 + random.IntN(left)
-				require.True(t, r.admits(now, "victim", bytes), "violation of progress: seed %d waits at %v", seed, now)
+				require.True(t, r.tryAdmit(now, "victim", bytes), "violation of progress: seed %d waits at %v", seed, now)
 				r.chargeStarted(now, "victim", bytes)
 				left, tokens, held, sent[i%100] = left-bytes, tokens-bytes, held+bytes, sent[i%100]+bytes
 			}
@@ -64,6 +64,24 @@ func TestHeavyUserOnlyGetsItsGuaranteedRate(t *testing.T) {
 			require.LessOrEqual(t, r.bytes.Held("user"), 3*testRate, "violation of boundedness: more than a full share")
 		}
 		require.LessOrEqual(t, total, (lifetimes+4)*testRate, "violation of boundedness: with pauses of %v", pause)
+	}
+}
+
+// The writes are a little above the guaranteed rate, so they need minutes to empty the bucket.
+func TestSteadyWritesDoNotStarveALargeRead(t *testing.T) {
+	const step, writeBytes = commandLifetime / 100, testRate/100 + 2
+	for readAt := time.Duration(0); readAt < 240*commandLifetime; readAt += 20 * commandLifetime {
+		r := newRecentCommands(testCapacity)
+		r.bytes.SetScarce(true)
+		for now := time.Duration(0); ; now += step {
+			if r.expire(now); now >= readAt && r.tryAdmit(now, "user", testRate) {
+				break
+			}
+			require.Less(t, now-readAt, commandLifetime, "violation of progress: the read at %v starves", readAt)
+			if r.tryAdmit(now, "user", writeBytes) {
+				r.chargeStarted(now, "user", writeBytes)
+			}
+		}
 	}
 }
 

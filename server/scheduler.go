@@ -275,7 +275,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 // admitsRecent reports whether the recent commands leave room for another one. It only looks up the rights if they
 // matter.
 func (s *scheduler) admitsRecent(now time.Duration, user string, bytes int) bool {
-	return s.recent.admits(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes)
+	return s.recent.tryAdmit(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes)
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
