@@ -121,6 +121,16 @@ func TestUserAboveItsShareIsNotDelayed(t *testing.T) {
 	require.Equal(t, []string{"greedy"}, calls.usersWaitingSince(2*delayedAfter, delayedAfter), "its other windows count")
 }
 
+func TestContendedCommandThatWaitedForItsShareIsNotDelayed(t *testing.T) {
+	s := newSchedulerTest(t, 16*3000)
+	s.send(13, "greedy", classCommand, cost{bytes: 1000})
+	s.wantStarts(0, map[string]int{"greedy": 12})
+	s.wantStarts(commandLifetime-1, nil)
+	s.pushContended(s.pop(commandLifetime, 3))
+	calls := callTable{open: map[epaxos.ProposalID]*call{1: s.wantStarts(commandLifetime, map[string]int{"greedy": 1})[0]}}
+	require.Empty(t, calls.usersWaitingSince(commandLifetime, delayedAfter), "violation of progress: others are paused")
+}
+
 func TestLateHandshakeDelaysItsUser(t *testing.T) {
 	s := &Server{startedAt: time.Now()}
 	s.users.Store(&userTable{"late": {}, "prompt": {}, "revoked": {NotBefore: uint64(s.startedAt.Unix()) + 1}})

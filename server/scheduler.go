@@ -226,6 +226,14 @@ func (s *scheduler) push(c *call) {
 	s.waitingCount++
 }
 
+// pushContended queues a command from pop again, in the window for contended keys.
+func (s *scheduler) pushContended(c *call) {
+	aboveShareUntil := c.window.aboveShareUntil
+	c.class = classContended
+	s.push(c)
+	c.window.aboveShareUntil = max(c.window.aboveShareUntil, aboveShareUntil)
+}
+
 // pop returns the next call that may start, or nil. We multiply the bytes of a command by the number of voters. The
 // user may send as much to each of the other voters, and this replica keeps those commands in memory, too. A read of
 // several keys reserves these bytes, because it may become a command. callTable.remove releases them.
@@ -363,8 +371,7 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 			return
 		}
 		if c.class == classCommand && s.node.Contended(&c.request, c.footprint) {
-			c.class = classContended
-			s.scheduler.push(c)
+			s.scheduler.pushContended(c)
 		} else if s.propose(now, c); s.calls.open[c.id] == c {
 			s.scheduler.markStarted(now, voters, c)
 		}
