@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -70,6 +72,23 @@ func TestStaleReadsDoNotWaitForOtherReads(t *testing.T) {
 	case <-ctx.Done():
 		t.Error("violation of progress: a stale read waits for a quorum")
 	}
+}
+
+// Rule U7.
+func TestOnlyReadsThatAreProposedAreCharged(t *testing.T) {
+	t.Parallel()
+	s, read := startCluster(t, 1).Servers[0], gateway.Request{Kind: wire.RequestRead, Consistency: wire.Linearizable}
+	poll.Until(t, "a read", func() (string, bool) {
+		a := <-propose(s, read, txnOn(2, wire.OpGet))
+		return a.Detail, a.Code == wire.CodeOK
+	})
+	require.False(t, s.HasChargedCommands(wire.FirstUser))
+	large := txnOn(20, wire.OpGet)
+	for i := range large.Then { // too large for a query
+		large.Then[i].Key = fmt.Appendf(nil, "%01000d", i)
+	}
+	require.Equal(t, wire.CodeOK, (<-propose(s, read, large)).Code)
+	require.True(t, s.HasChargedCommands(wire.FirstUser), "violation of boundedness: a proposed read is free")
 }
 
 func TestFootprintsCountAsMemory(t *testing.T) {

@@ -52,3 +52,9 @@ func (s *Server) DelayedUsers() (users []string) {
 	s.inbox.runOnLoop(func() { users = s.scheduler.throttle.delayPause.delayedUsers })
 	return users
 }
+
+// HasChargedCommands reports whether any call of a user has ever counted as a recent command (rule U7).
+func (s *Server) HasChargedCommands(user string) (charged bool) {
+	s.inbox.runOnLoop(func() { charged = s.scheduler.recent.usageOf(user).bucketFullAt > 0 })
+	return charged
+}

@@ -374,6 +374,19 @@ func TestEvictedConnectionsCountForTheMemoryOfTheirUser(t *testing.T) {
 }
 
 // Rule U24.
+func TestConnectionThatIsClosedForItsFramesCountsAsMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 100 << 10}).asUser("greedy")
+		c := r.handshake()
+		defer r.stall(c)()
+		<-r.receive(c, 1000, &qlog.StreamFrame{Offset: 1000, Length: 1})
+		r.gateway.LimitConnMemory(4 << 20)
+		time.Sleep(100 * ms)
+		r.wantNoMemory()
+	})
+}
+
+// Rule U24.
 func TestFreedMemoryOfAnEvictedConnectionDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count = 60

@@ -296,6 +296,16 @@ func TestLargeFramesOfAUserArePacedTogether(t *testing.T) {
 }
 
 // Rule U19.
+func TestReservationOfAWatchCountsForWatches(t *testing.T) {
+	g := New(Config{RequestBytesMax: 16 << 20})
+	defer g.Close()
+	watch := &request{gateway: g, user: newUser("user", nil), resource: watches}
+	require.NoError(t, watch.reserve(largestRequestBytes))
+	require.Equal(t, largestRequestBytes, g.shares.held("user", watchBytes), "violation of boundedness: another share leaks")
+	g.SetShortOfMemory(true)
+	require.ErrorIs(t, watch.reserve(1), ErrShareExhausted, "violation of boundedness: watches ignore a shortage")
+}
+
 func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 	g := New(Config{RequestBytesMax: 16 << 20, WindowBytesMax: 8 << 20, IsAdmin: func(user string) bool { return user == "root" }})
 	defer g.Close()
