@@ -1153,7 +1153,7 @@ func (a *attacker) beginFrame(addr string) {
 	time.Sleep(probeInterval)
 }
 
-// readSteadily takes the user's share of recent commands as fast as it is released. Use it with -victim-kib.
+// readSteadily takes the user's share of recent commands as fast as it is released.
 func (a *attacker) readSteadily(addr string) {
 	c, err := dialRaw(&a.profile, addr, attackerIP)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These floods keep one dependency cycle growing without filling the window of a key. They need -rtt=70ms.
+// These floods keep one dependency cycle growing without filling the window of a key.
 var (
 	// Each empty transaction overtakes a keep-alive and leaves a gap, which the token of a new watch must contain.
 	sessionCycle = steadily(2*time.Millisecond, func(time.Time) []wire.ClientRequest {

@@ -11,8 +11,7 @@ import (
 )
 
 // multiplyCopies fills the queue of the first replica with copies of forwarded requests. Both other replicas forward
-// the same request IDs, so each copy that the home executes answers two requests, which become two new copies. It needs
-// -rtt=70ms.
+// the same request IDs, so each copy that the home executes answers two requests, which become two new copies.
 func (a *attacker) multiplyCopies(string) {
 	began := time.Now()
 	dial := func(i int) *rawConn { return orExit(dialRaw(&a.profile, a.profile.Endpoints[i], attackerIP)) }
@@ -64,7 +63,7 @@ func (a *attacker) reuseRequestIDs(c *rawConn, ops []wire.Op) {
 }
 
 // behindForwards fills the link from the second replica to the first with forwarded requests. The commands of f wait
-// behind these, but commit over the other link. It needs -rtt=70ms, -mbits=10 or 20, and -nice=0.
+// behind these, but commit over the other link. It needs -nice=0.
 func behindForwards(f flood) []flood {
 	return []flood{
 		commands(16, func(*rawConn) wire.Op { return deleteOf("a/hot") }).atFirst(), // makes this replica the home

@@ -14,7 +14,7 @@ import (
 // These attacks leave many gaps in the executed instances (rule X13).
 
 // gapsBehindLarge alternates keep-alives that wait for a large command and those that wait for nothing. It needs
-// -rtt=70ms, -mbits=20 and -nice=0.
+// -nice=0.
 var gapsBehindLarge = flood{conns: 1, run: func(a *attacker, addr string) {
 	const pairs, interval = 900, 5 * time.Second
 	c, side := orExit(dialRaw(&a.profile, addr, attackerIP)), orExit(dialRaw(&a.profile, addr, attackerIP))
@@ -51,7 +51,7 @@ func fillCacheOfOneVoter(c *rawConn) {
 	mustDo(c, countEverywhere("a/d0/c", "a/d0/y"), countEverywhere("a/d1/c", "a/d1/y"))
 }
 
-// These floods follow fillCacheOfOneVoter. They need -victim-rate=200 and -nice=0.
+// These floods follow fillCacheOfOneVoter. They need -nice=0.
 var (
 	scansAtOneVoter = flood{conns: 1, firstOnly: true, run: func(a *attacker, addr string) {
 		c := orExit(dialRaw(&a.profile, addr, attackerIP))

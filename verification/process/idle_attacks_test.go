@@ -23,8 +23,8 @@ var (
 // These attacks take a whole share, and then only keep their connections alive.
 func init() {
 	attacks = append(attacks,
-		attack{"idle-frames", holdIncompleteFrames, nil}, // with -victim-idle-watches=3000
-		attack{"idle-conns", holdAllConns, nil},          // with -victim-conns=20
+		attack{"idle-frames", holdIncompleteFrames, nil},
+		attack{"idle-conns", holdAllConns, nil},
 	)
 }
 

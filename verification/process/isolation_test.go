@@ -154,7 +154,54 @@ var attackNeeds = map[string]struct {
 	"restart-timers-of-tenants": {memoryMiB: 1024},
 }
 
+// attackFlags holds the victim or the network without which some attacks have no effect.
+var attackFlags = map[string]string{
+	"announced-keep-alives":   "-rtt=70ms -mbits=20",
+	"announced-keys":          "-rtt=70ms -mbits=20",
+	"announced-txns":          "-rtt=70ms -mbits=20",
+	"changes-and-polls":       "-victim-watches=1000",
+	"changes-and-scans":       "-victim-watches=1000",
+	"copies":                  "-rtt=70ms",
+	"cycle-gaps":              "-rtt=70ms",
+	"down-quiet-shortage":     "-victim-bursts=uneven,gets,gets,gets,gets,gets -burst-size=3",
+	"forward-overflow":        "-rtt=70ms -mbits=20",
+	"global-key-cycle":        "-rtt=70ms",
+	"global-medium-cycle":     "-rtt=70ms -mbits=20",
+	"global-session-cycle":    "-rtt=70ms",
+	"idle-conns":              "-victim-conns=20",
+	"idle-frames":             "-victim-idle-watches=3000",
+	"idle-shortage":           "-victim-rate=3000",
+	"idle-windows":            "-victim-late=upload -steady-rate=65",
+	"key-homes":               "-rtt=70ms -victim-late=hot -steady-rate=1000",
+	"link-gaps":               "-rtt=70ms -mbits=20",
+	"lost-gaps":               "-victim-queue=60 -victim-peeks=400",
+	"lost-gaps-and-saves":     "-victim-queue=60 -victim-peeks=400",
+	"many-changes":            "-victim-watches=1000",
+	"one-voter":               "-victim-rate=200",
+	"range-homes":             "-rtt=70ms -victim-late=registry -steady-rate=500",
+	"recent-reads":            "-victim-steady=multigets -steady-rate=90",
+	"repeated-work":           "-victim-steps=true",
+	"repeats-before-commands": "-victim-steps=true",
+	"repeats-before-expiries": "-victim-steps=true",
+	"steady-reads":            "-victim-kib=600",
+	"txns-of-tenants":         "-rtt=70ms -mbits=20",
+}
+
+// setAttackFlags sets the attackFlags of an attack until its test ends, except for those on the command line.
+func setAttackFlags(t *testing.T, attack string) {
+	given := map[string]bool{}
+	flag.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	for setting := range strings.FieldsSeq(attackFlags[attack]) {
+		name, value, _ := strings.Cut(setting[1:], "=")
+		if f := flag.Lookup(name); !given[name] {
+			require.NoError(t, f.Value.Set(value)) // flag.Set would make it count as given
+			t.Cleanup(func() { _ = f.Value.Set(f.DefValue) })
+		}
+	}
+}
+
 func measureAttack(t *testing.T, name string) {
+	setAttackFlags(t, name)
 	needs := attackNeeds[name]
 	alone := *aloneFlag || needs.alone
 	length, memoryMiB := max(*isolationFlag, time.Duration(needs.seconds)*time.Second), max(*memoryFlag, needs.memoryMiB)

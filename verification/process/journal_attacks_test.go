@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These attacks fill the journal that the polls of the victim search. Run them with -victim-watches=1000.
+// These attacks fill the journal that the polls of the victim search.
 
 func init() {
 	changes := flood{conns: 1, depth: 2, request: func(c *rawConn) wire.ClientRequest {

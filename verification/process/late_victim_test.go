@@ -33,9 +33,9 @@ func init() {
 		return op
 	})
 	attacks = append(attacks,
-		attack{"key-homes", nil, []flood{conflictOnKeys}},     // with -rtt=70ms -victim-late=hot -steady-rate=1000
-		attack{"range-homes", nil, []flood{conflictOnRanges}}, // with -rtt=70ms -victim-late=registry -steady-rate=500
-		attack{"idle-windows", holdReceiveWindows, nil},       // with -victim-late=upload -steady-rate=65
+		attack{"key-homes", nil, []flood{conflictOnKeys}},
+		attack{"range-homes", nil, []flood{conflictOnRanges}},
+		attack{"idle-windows", holdReceiveWindows, nil},
 	)
 }
 

@@ -41,8 +41,8 @@ func init() {
 		attack{oneDown + "watch-pins", holdMemory, append(writesAtOthers(), queuePins,
 			flood{conns: 2, depth: 1000, request: largeTokens.request}.atFirst())},
 		attack{oneDown + "pinned-bursts", holdMemory, []flood{queuePins, {conns: 1, run: (*attacker).sendFullBurst}}},
-		attack{"idle-shortage", holdMemoryAndConns, nil}, // -victim-rate=3000 passes, and 7000 fails
-		// The victim is the only one who writes during this shortage. Give it bursts.
+		attack{"idle-shortage", holdMemoryAndConns, nil}, // it fails with -victim-rate=7000
+		// The victim is the only one who writes during this shortage.
 		attack{oneDown + "quiet-shortage", fillSessionAndTimerShares, []flood{queuePins}})
 }
 

@@ -17,7 +17,7 @@ const (
 
 func init() {
 	attacks = append(attacks,
-		attack{"txns" + withTenants, nil, []flood{tenantTxns, longKeyGets}}, // needs -rtt and -mbits
+		attack{"txns" + withTenants, nil, []flood{tenantTxns, longKeyGets}},
 		attack{withRestart + "timers" + withTenants, putTenantTimers, nil},
 	)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
@@ -25,7 +26,7 @@ func startClusterWith(tb testing.TB, o cluster.Options) *cluster.Cluster {
 	ctx, cancel := context.WithTimeout(tb.Context(), scenarioTimeout)
 	defer cancel()
 	c, err := cluster.New(ctx, o)
-	if errors.Is(err, cluster.ErrCannotMount) {
+	if errors.Is(err, cluster.ErrCannotMount) || errors.Is(err, wan.ErrNoNamespaces) {
 		tb.Skip("SKIPPED, NOT PASSED: ", err)
 	}
 	require.NoError(tb, err)

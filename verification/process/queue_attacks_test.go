@@ -20,8 +20,7 @@ var (
 	victimPeeksFlag = flag.Int("victim-peeks", 0, "it reads the head of this queue so often per second, at the first replica")
 )
 
-// These attacks change the known gaps all the time, while the long reads of the victim wait for their turn. Run them
-// with -victim-queue=60 -victim-peeks=400.
+// These attacks change the known gaps all the time, while the long reads of the victim wait for their turn.
 func init() {
 	garbage := txn(1, func(int) wire.Op { return listOf("a/g/") })
 	garbage.Compares = slices.Repeat([]wire.Compare{{Target: wire.CompareValue, Relation: wire.NotEqual, Key: []byte("a/large")}}, 7)

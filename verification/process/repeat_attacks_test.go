@@ -8,7 +8,7 @@ import (
 )
 
 // Each attempt at an interrupted command repeats its other work (rule X14). These attacks try to avoid the pauses
-// between the attempts. Run them with -victim-steps.
+// between the attempts.
 
 func init() {
 	attacks = append(attacks,

@@ -17,7 +17,7 @@ var (
 
 // These attacks take from a busy victim, and need almost no processor time.
 func init() {
-	// With an M of 256 MiB, this takes most of the recent commands. Run it with -victim-steady=blobs.
+	// With an M of 256 MiB, this takes most of the recent commands.
 	large := txn(120, func(int) wire.Op { return get(randomKey(4000)) })
 	large.Compares = []wire.Compare{{Target: wire.CompareValue, Relation: wire.Equal, Key: []byte("a/"), Value: make([]byte, 700<<10)}}
 	attacks = append(attacks,
