@@ -41,27 +41,28 @@ func newRecentCommands(capacity int) recentCommands {
 	return recentCommands{bytes: share.NewPool(capacity), users: map[string]*recentUsage{}}
 }
 
-// tryAdmit reports whether a restricted user may start a command. Expired charges must have been removed.
+// fitsMinShare reports whether a command is within the least share, for which no user waits.
 //
-// Large commands do not use up the least share. Otherwise, a single one could hold back all small commands of its user
-// for commandLifetime. Deferred attempts do: small commands cause them.
+// Large commands do not use it up. Otherwise, a single one could hold back all small commands of its user for
+// commandLifetime. Deferred attempts do: small commands cause them.
+func (r *recentCommands) fitsMinShare(user string, bytes int) bool {
+	return r.bytes.Held(user)+bytes-r.usageOf(user).largeBytes <= r.bytes.MinShare()
+}
+
+// admits reports whether a restricted user has room for a command. Expired charges must have been removed.
+//
+// A user who holds at most the least share has room for any one command, so that its small ones cannot keep it out.
 //
 // A user who stays within its guaranteed rate ignores scarcity and the heaviest other user. So it gets at least the
-// share that it would have without any one of the others. A command that is too large for the bucket empties it.
-// Otherwise, smaller ones in other windows would keep taking the tokens for which it waits.
-func (r *recentCommands) tryAdmit(now time.Duration, user string, bytes int) bool {
-	if r.bytes.Admits(user, false, bytes) {
+// share that it would have without any one of the others.
+func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool {
+	held := r.bytes.Held(user)
+	if held <= r.bytes.MinShare() || r.bytes.Admits(user, false, bytes) {
 		return true
 	}
-	usage, total := r.usageOf(user), r.bytes.Held(user)+bytes
-	if total-usage.largeBytes <= r.bytes.MinShare() {
-		return true
-	}
-	if r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) > refillTimeMax {
-		usage.bucketFullAt = now + refillTimeMax
-		return false
-	}
-	return total <= r.bytes.ShareWithoutLargest(user)
+	usage := r.usageOf(user)
+	withinRate := r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) <= refillTimeMax
+	return withinRate && held+bytes <= r.bytes.ShareWithoutLargest(user)
 }
 
 // refillTimeAfter returns how long the token bucket of a user needs to fill if bytes are taken from it now.
@@ -96,7 +97,7 @@ func (r *recentCommands) setReservation(read *call, bytes int) {
 	read.reservedBytes = bytes
 }
 
-// chargeStarted counts a command that tryAdmit has let start.
+// chargeStarted counts a command that was admitted.
 func (r *recentCommands) chargeStarted(now time.Duration, user string, bytes int) {
 	r.charge(memoryCharge{user: user, bytes: bytes, largeBytes: r.largePart(bytes), at: now})
 }

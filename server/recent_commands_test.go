@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
 )
 
 const (
@@ -16,7 +18,7 @@ const (
 
 // flood starts commands of this size until one must wait, and returns their total.
 func (r *recentCommands) flood(now time.Duration, user string, bytes int) (total int) {
-	for r.expire(now); r.tryAdmit(now, user, bytes); total += bytes {
+	for r.expire(now); r.admits(now, user, bytes); total += bytes {
 		r.chargeStarted(now, user, bytes)
 	}
 	return total
@@ -45,7 +47,7 @@ func TestUserWithinItsGuaranteedRateNeverWaits(t *testing.T) {
 			// The burst also fits into the share that the user has alone. One byte is left for rounding.
 			for left := min(tokens, 3*testRate-held) - 1; left > 0; {
 				bytes := 1 + random.IntN(left)
-				require.True(t, r.tryAdmit(now, "victim", bytes), "violation of progress: seed %d waits at %v", seed, now)
+				require.True(t, r.admits(now, "victim", bytes), "violation of progress: seed %d waits at %v", seed, now)
 				r.chargeStarted(now, "victim", bytes)
 				left, tokens, held, sent[i%100] = left-bytes, tokens-bytes, held+bytes, sent[i%100]+bytes
 			}
@@ -67,22 +69,53 @@ func TestHeavyUserOnlyGetsItsGuaranteedRate(t *testing.T) {
 	}
 }
 
-// The writes are a little above the guaranteed rate, so they need minutes to empty the bucket.
-func TestSteadyWritesDoNotStarveALargeRead(t *testing.T) {
-	const step, writeBytes = commandLifetime / 100, testRate/100 + 2
-	for readAt := time.Duration(0); readAt < 240*commandLifetime; readAt += 20 * commandLifetime {
-		r := newRecentCommands(testCapacity)
-		r.bytes.SetScarce(true)
-		for now := time.Duration(0); ; now += step {
-			if r.expire(now); now >= readAt && r.tryAdmit(now, "user", testRate) {
-				break
+// Rule U7. The victim has a stream of small writes, and one large read at a time. The others take all that they can,
+// and their stale reads decide which class the scheduler tries next.
+func TestNoCallStarvesForRoom(t *testing.T) {
+	const step, voters = commandLifetime / 50, 3
+	for seed := range uint64(100) {
+		random, s := rand.New(rand.NewPCG(seed, 0)), newSchedulerTest(t, testCapacity*voters)
+		s.setSaturated(random.IntN(2) == 0)
+		attackers, attackBytes, writes := random.IntN(4), 1+random.IntN(testCapacity), random.IntN(16)
+		var read *call
+		for now := time.Duration(0); now < 20*commandLifetime; now += step {
+			for i := range attackers {
+				s.send(1, fmt.Sprint(i), classCommand, cost{bytes: attackBytes})
 			}
-			require.Less(t, now-readAt, commandLifetime, "violation of progress: the read at %v starves", readAt)
-			if r.tryAdmit(now, "user", writeBytes) {
-				r.chargeStarted(now, "user", writeBytes)
+			s.send(writes, "victim", classCommand, cost{bytes: testRate / 50 / 8})
+			if read == nil && random.IntN(50) == 0 {
+				read = &call{request: epaxos.Request{User: "victim"}, class: classMultiRead}
+				read.cost.bytes, read.progress.arrivedAt = 1+random.IntN(testCapacity), now
+				s.push(read)
+			}
+			for c := s.pop(now, voters); c != nil; c = s.pop(now, voters) {
+				s.markStarted(now, voters, c)
+				if c.window.load, s.lastClass = 0, classStale; c == read {
+					s.recent.setReservation(c, 0)
+					read = nil
+				}
+			}
+			if read != nil { // one write may be ahead of it
+				require.LessOrEqual(t, now-read.progress.arrivedAt, 2*commandLifetime, "violation of progress: seed %d", seed)
+			}
+			if queue := s.waiting[classCommand].Items("victim"); len(queue) > 0 && queue[0].progress.arrivedAt == 0 {
+				queue[0].progress.arrivedAt = now
+			} else if len(queue) > 0 {
+				require.LessOrEqual(t, now-queue[0].progress.arrivedAt, 2*commandLifetime, "violation of progress: a write, seed %d", seed)
 			}
 		}
 	}
+}
+
+func TestCallThatWaitsForSomethingElseLosesItsTicket(t *testing.T) {
+	s := newSchedulerTest(t, testCapacity*3)
+	s.send(2, "user", classMultiRead, cost{bytes: testCapacity / 2})
+	first := s.wantStarts(0, map[string]int{"user": 1})[0]
+	s.recent.setReservation(first, 0)
+	first.window.pausedUntil = time.Hour
+	s.send(1, "user", classCommand, cost{bytes: testRate})
+	s.wantStarts(commandLifetime-1, nil)
+	require.NotNil(t, s.pop(commandLifetime, 3), "violation of progress: a paused window holds back the others")
 }
 
 func TestBurstsOfManyUsersAreLimited(t *testing.T) {

@@ -186,6 +186,8 @@ type scheduler struct {
 	windows      map[string]*[classCount]window
 	throttle     *throttle
 	recent       recentCommands
+
+	lastRoomTicket uint64 // the newest call.roomTicket
 }
 
 func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
@@ -261,8 +263,8 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			return false
 		}
 		needsRoom := c.class.isCommand() || c.class == classMultiRead || now < c.window.needsRoomUntil
-		if needsRoom && !s.admitsRecent(now, c.user(), voters*c.cost.bytes) {
-			c.window.aboveShareUntil = now + commandLifetime
+		if needsRoom && !s.admitsRecent(now, c, voters*c.cost.bytes) {
+			s.markWaitingForRoom(now, c)
 			return false
 		}
 		return true
@@ -280,10 +282,41 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	return nil
 }
 
-// admitsRecent reports whether the recent commands leave room for another one. It only looks up the rights if they
-// matter.
-func (s *scheduler) admitsRecent(now time.Duration, user string, bytes int) bool {
-	return s.recent.tryAdmit(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes)
+// admitsRecent reports whether the recent commands leave room for a call. It only looks up the rights if they matter.
+func (s *scheduler) admitsRecent(now time.Duration, c *call, bytes int) bool {
+	user := c.user()
+	if s.recent.fitsMinShare(user, bytes) {
+		return true
+	}
+	return !s.hasEarlierTicket(now, c) &&
+		(s.recent.admits(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes))
+}
+
+// markWaitingForRoom records that admitsRecent has refused a call.
+func (s *scheduler) markWaitingForRoom(now time.Duration, c *call) {
+	c.window.aboveShareUntil = now + commandLifetime
+	if c.roomTicket == 0 {
+		s.lastRoomTicket++
+		c.roomTicket = s.lastRoomTicket
+	}
+}
+
+// hasEarlierTicket reports whether another call of the same user has waited for room for longer. Without this order,
+// small calls in one window would keep taking the room for which a large one in another window waits. A call that has
+// not asked for a commandLifetime waits for something else, and does not count.
+func (s *scheduler) hasEarlierTicket(now time.Duration, c *call) bool {
+	windows := s.windows[c.user()]
+	for class := range windows {
+		if now >= windows[class].aboveShareUntil {
+			continue
+		}
+		if queue := s.waiting[class].Items(c.user()); len(queue) > 0 {
+			if ticket := queue[0].roomTicket; ticket != 0 && (c.roomTicket == 0 || ticket < c.roomTicket) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).

@@ -375,7 +375,7 @@ func TestLargeCommandsOfTwoUsersLeaveRoomForSmallOnes(t *testing.T) {
 	s.emptyBuckets(0, "a", "b", "modest")
 	s.wantStarts(0, map[string]int{"a": 2, "b": 2})
 	s.send(10, "modest", classCommand, cost{bytes: 50})
-	s.wantStarts(0, map[string]int{"modest": 5})
+	s.wantStarts(0, map[string]int{"modest": 6}) // the least share, and one more
 }
 
 // Rule U18.
