@@ -36,6 +36,18 @@ type dialer struct {
 	mu         sync.Mutex
 	cancelDial context.CancelFunc // nil if there is no dial in progress
 	dialedAt   time.Duration      // start of the dial in progress, on the host's clock
+	sender     *sender            // nil if no lane group is connected
+}
+
+// endSilentGroup ends the connected lane group if the peer is suspected. It must be called when the peer has dialed us,
+// before that counts as a sign of life. The peer has then probably been restarted, and a stateless reset can take
+// seconds, because a connection whose congestion window is full only sends rare probes.
+func (d *dialer) endSilentGroup() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.sender != nil && d.peer.suspected() {
+		d.sender.cancel(closeReason{CloseRedial, "the peer has connected again after a silence"})
+	}
 }
 
 // redialNow dials at once if the peer is not connected. It cancels a dial that is older than staleDialAge, because the
@@ -105,6 +117,8 @@ func (d *dialer) runLaneGroup() (uptime time.Duration, err error) {
 		}
 		return 0, fmt.Errorf("exchange hellos: %w", err)
 	}
+	d.setSender(s)
+	defer d.setSender(nil)
 	p.connected(hello)
 	up := p.host.clock()
 	err = s.run(first)
@@ -143,6 +157,12 @@ func (d *dialer) setCancelDial(cancel context.CancelFunc) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cancelDial, d.dialedAt = cancel, d.peer.host.clock()
+}
+
+func (d *dialer) setSender(s *sender) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.sender = s
 }
 
 // resolve looks up an address and returns one that the socket can reach. This must be done before each attempt, because

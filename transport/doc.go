@@ -64,8 +64,9 @@
 //
 // A heartbeat is sent on each lane every Config.HeartbeatInterval. It is used for Suspected and RTT. Heartbeats have at
 // least 64 bytes, because a restarted peer only responds to longer packets with a stateless reset, which allows us to
-// detect a restart within milliseconds. QUIC's idle timeout is only a fallback. It is long, to avoid that the
-// congestion window is reset because of a pause of the disk or the garbage collector.
+// detect a restart within milliseconds. A full congestion window holds heartbeats back, so we also dial again if a
+// suspected peer dials us. QUIC's idle timeout is only a fallback. It is long, to avoid that the congestion window is
+// reset because of a pause of the disk or the garbage collector.
 //
 // We deliberately don't use datagrams, 0-RTT, or one stream per message.
 package transport

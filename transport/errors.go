@@ -23,7 +23,7 @@ const (
 	CloseRemoved                           // the peer was removed and can never be a member again
 	CloseTimeout                           // no hello within the timeout
 	CloseNotMember                         // this replica does not know the peer as a member
-	CloseRedial                            // the peer's entry in the members has changed
+	CloseRedial                            // the peer's entry in the members has changed, or it seems restarted
 	CloseIdle                              // the dialer no longer needs this lane
 	CloseLaneFailed                        // another lane of the same group has failed
 	CloseWrongReplica                      // the dialer has reached another replica than it wanted

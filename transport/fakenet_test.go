@@ -45,6 +45,7 @@ type fakeConn struct {
 	deadlineExpired chan struct{} // closed by a read deadline in the past
 	once            sync.Once
 	linkFreeAt      time.Time // when the bottleneck has sent what it holds; protected by net.mu
+	closed          bool      // protected by net.mu
 }
 
 func newFakeNet(latency time.Duration) *fakeNet {
@@ -98,6 +99,9 @@ func (c *fakeConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
+	if c.closed {
+		return len(p), nil // a replica that has crashed must not close its connections
+	}
 	far, found := c.net.conns[to]
 	at, ok := c.transmit(len(p))
 	if ok && found && len(p) <= pathMTU && !c.net.down[to] && !c.net.down[c.addr.AddrPort()] {
@@ -125,6 +129,7 @@ func (c *fakeConn) ReadFrom(p []byte) (int, net.Addr, error) {
 func (c *fakeConn) Close() error {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
+	c.closed = true
 	if c.net.conns[c.addr.AddrPort()] == c {
 		delete(c.net.conns, c.addr.AddrPort())
 	}

@@ -122,10 +122,11 @@ func (r *receiver) answerHello(g incomingHello) (err error) {
 	if _, err := g.stream.Write(appendHello(nil, answer)); err != nil {
 		return err
 	}
-	r.peer.markAlive()
 	if g.lane == 0 {
+		r.peer.dialer.endSilentGroup()
 		r.peer.dialer.redialNow()
 	}
+	r.peer.markAlive()
 	return g.stream.SetDeadline(time.Time{})
 }
 

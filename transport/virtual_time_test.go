@@ -158,6 +158,28 @@ func TestRestartedPeerIsDialedAtOnce(t *testing.T) {
 	})
 }
 
+// A connection whose congestion window is full only sends probes, which soon are seconds apart. So it would take long
+// to get a stateless reset, and the restarted peer would not get our votes meanwhile.
+func TestConnToARestartedPeerIsReplacedAtOnce(t *testing.T) {
+	for outage := 1100 * time.Millisecond; outage < 5*time.Second; outage += 300 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			cluster, network := newFakeCluster(t, 2)
+			one, two := cluster.startFake(network, 1, nil), cluster.startFake(network, 2, nil)
+			<-one.peerUps
+			time.Sleep(time.Second)
+			two.crash()
+			require.True(t, one.Send(2, Flow{Class: Small}, randomBytes(100<<10)))
+			time.Sleep(outage)
+			cluster.startFake(network, 2, nil)
+			restartedAt := time.Now()
+			<-one.peerUps
+			require.Less(t, time.Since(restartedAt), 14*oneWayDelay, "violation of progress: after an outage of %v", outage)
+			time.Sleep(time.Minute)
+			require.EqualValues(t, 2, one.status(t, 2).Connects, "the replicas end each other's connections")
+		})
+	}
+}
+
 // TestRedialingContinues checks that redialing finds a peer that we can reach but that is unable to reach us.
 func TestRedialingContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
