@@ -35,6 +35,7 @@ func init() {
 	attacks = append(attacks,
 		attack{withRestart + "timers", fillTimers, nil},
 		attack{withCrashes + "none", nil, nil},
+		attack{withCrashes + "large-txns", nil, []flood{largeTxns}},
 		attack{withCrashes + "nested-ranges", nil, []flood{nestedRanges, writes}},
 		attack{"long-lease-ends", putSmallValues, []flood{{conns: 1, run: (*attacker).fillLeasesAndRewrite}}},
 		attack{"cold-sessions", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).useColdSessions}}},
@@ -169,13 +170,15 @@ func (a *attacker) spread(conns []*rawConn, requests []wire.ClientRequest) {
 	running.Wait()
 }
 
-// crashRepeatedly kills a replica, and starts it again before the connections of its peers time out.
-func crashRepeatedly(t *testing.T, r *cluster.Replica, length time.Duration) {
+// crashRepeatedly kills a replica, and starts it again before the connections of its peers time out. The victim
+// writes there at once, and its ranges at the other replicas wait for this write.
+func crashRepeatedly(t *testing.T, r *cluster.Replica, victim *profile.Profile, length time.Duration) {
 	time.Sleep(4 * time.Second)
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(4 * time.Second) {
 		require.NoError(t, r.Kill())
 		time.Sleep(3 * time.Second)
 		require.NoError(t, r.Start(t.Context()))
+		awaitService(t, r, victim)
 	}
 }
 

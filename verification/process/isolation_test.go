@@ -101,6 +101,7 @@ var attackNeeds = map[string]struct {
 	"conn-watches":          {seconds: 30, memoryMiB: 4096},
 	"conn-waves":            {memoryMiB: 4096},
 	"copies":                {seconds: 50},
+	"crash-large-txns":      {seconds: 25},
 	"decode-shares":         {seconds: 28},
 	"down-all-shares":       {seconds: 45},
 	"down-held-chains":      {seconds: 18, alone: true},
@@ -162,6 +163,7 @@ var attackFlags = map[string]string{
 	"changes-and-polls":       "-victim-watches=1000",
 	"changes-and-scans":       "-victim-watches=1000",
 	"copies":                  "-rtt=70ms",
+	"costly-commands":         "-victim-steady=blobs -steady-rate=36",
 	"cycle-gaps":              "-rtt=70ms",
 	"down-quiet-shortage":     "-victim-bursts=uneven,gets,gets,gets,gets,gets -burst-size=3",
 	"forward-overflow":        "-rtt=70ms -mbits=20",
@@ -260,7 +262,7 @@ func measureAttack(t *testing.T, name string) {
 		replicas, meanwhile = withoutThird, func() { killAndAwaitRejoin(t, c.Replicas[2], &victim, length) }
 	}
 	if strings.HasPrefix(name, withCrashes) {
-		replicas, meanwhile = withoutThird, func() { crashRepeatedly(t, c.Replicas[2], length) }
+		replicas, meanwhile = withoutThird, func() { crashRepeatedly(t, c.Replicas[2], &victim, length) }
 	}
 	if strings.HasPrefix(name, withEviction) {
 		meanwhile = func() {

@@ -20,7 +20,16 @@ func init() {
 	// With an M of 256 MiB, this takes most of the recent commands.
 	large := txn(120, func(int) wire.Op { return get(randomKey(4000)) })
 	large.Compares = []wire.Compare{{Target: wire.CompareValue, Relation: wire.Equal, Key: []byte("a/"), Value: make([]byte, 700<<10)}}
+	// Each of these counts as more than a whole share, although its puts never run.
+	costly := commands(4, func(*rawConn) wire.Op {
+		return wire.Op{Kind: wire.OpTxn, Else: txn(40, func(int) wire.Op {
+			op := put(randomKey(1000), 32<<10)
+			op.Lease = epaxos.SessionID([]byte(randomKey(16)))
+			return op
+		}).Then}
+	})
 	attacks = append(attacks,
+		attack{"costly-commands", nil, []flood{costly.atFirst()}},
 		attack{"recent-reads", nil, []flood{{conns: 1, depth: 4, firstOnly: true, request: always(read(wire.Linearizable, large))}}},
 		attack{"pretended-delay", nil, []flood{{conns: 1, depth: 1, firstOnly: true, request: futureReads.request}}},
 	)
