@@ -118,6 +118,36 @@ func TestCallThatWaitsForSomethingElseLosesItsTicket(t *testing.T) {
 	require.NotNil(t, s.pop(commandLifetime, 3), "violation of progress: a paused window holds back the others")
 }
 
+// The first command for a stuck key has waited for room. Further ones keep joining it, after they have also waited.
+func TestContendedCommandsDoNotKeepATicket(t *testing.T) {
+	const step, voters = commandLifetime / 100, 3
+	for _, waitedIn := range []callClass{classCommand, classContended} {
+		s := newSchedulerTest(t, testCapacity*voters)
+		first := &call{request: epaxos.Request{User: "user"}, class: waitedIn, cost: cost{bytes: 1}}
+		s.push(first)
+		s.markWaitingForRoom(0, first)
+		if waitedIn == classCommand {
+			s.pushContended(s.pop(0, voters))
+		}
+		first.window.load = first.window.size
+		for now := time.Duration(0); now < 5*commandLifetime; now += step {
+			s.send(1, "user", classCommand, cost{bytes: testRate / 200})
+			s.send(1, "user", classCommand, cost{bytes: 1}) // for the stuck key
+			for c := s.pop(now, voters); c != nil; c = s.pop(now, voters) {
+				if c.cost.bytes == 1 {
+					s.pushContended(c)
+				} else {
+					s.markStarted(now, voters, c)
+					c.window.load = 0
+				}
+			}
+			if waitedIn == classCommand || now >= commandLifetime {
+				require.Empty(t, s.waiting[classCommand].Items("user"), "violation of progress: other keys wait at %v", now)
+			}
+		}
+	}
+}
+
 func TestBurstsOfManyUsersAreLimited(t *testing.T) {
 	const users = 8
 	r := newRecentCommands(testCapacity)

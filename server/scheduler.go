@@ -172,6 +172,12 @@ func (w *window) pauseAfter(began, ended time.Duration) {
 	}
 }
 
+// roomTicket is the place of a call among those of its user that wait for room in scheduler.recent.
+type roomTicket struct {
+	number    uint64        // lower ones have waited for longer; 0 if the call has not waited
+	expiresAt time.Duration // a call that has not asked again by then waits for something else, and holds back no other
+}
+
 // scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
 // full or the user is throttled, and a command also while the recent commands of its user fill their share of the
 // memory. Only the event loop uses it, except for the throttle.
@@ -187,7 +193,7 @@ type scheduler struct {
 	throttle     *throttle
 	recent       recentCommands
 
-	lastRoomTicket uint64 // the newest call.roomTicket
+	lastRoomTicket uint64 // the number of the newest roomTicket
 }
 
 func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
@@ -231,7 +237,7 @@ func (s *scheduler) push(c *call) {
 // pushContended queues a command from pop again, in the window for contended keys.
 func (s *scheduler) pushContended(c *call) {
 	aboveShareUntil := c.window.aboveShareUntil
-	c.class = classContended
+	c.class, c.ticket = classContended, roomTicket{}
 	s.push(c)
 	c.window.aboveShareUntil = max(c.window.aboveShareUntil, aboveShareUntil)
 }
@@ -295,25 +301,27 @@ func (s *scheduler) admitsRecent(now time.Duration, c *call, bytes int) bool {
 // markWaitingForRoom records that admitsRecent has refused a call.
 func (s *scheduler) markWaitingForRoom(now time.Duration, c *call) {
 	c.window.aboveShareUntil = now + commandLifetime
-	if c.roomTicket == 0 {
+	c.ticket.expiresAt = now + commandLifetime
+	if c.ticket.number == 0 {
 		s.lastRoomTicket++
-		c.roomTicket = s.lastRoomTicket
+		c.ticket.number = s.lastRoomTicket
 	}
 }
 
 // hasEarlierTicket reports whether another call of the same user has waited for room for longer. Without this order,
-// small calls in one window would keep taking the room for which a large one in another window waits. A call that has
-// not asked for a commandLifetime waits for something else, and does not count.
+// small calls in one window would keep taking the room for which a large one in another window waits.
 func (s *scheduler) hasEarlierTicket(now time.Duration, c *call) bool {
 	windows := s.windows[c.user()]
 	for class := range windows {
 		if now >= windows[class].aboveShareUntil {
+			continue // no ticket is valid, so we need not look up the queue
+		}
+		queue := s.waiting[class].Items(c.user())
+		if len(queue) == 0 {
 			continue
 		}
-		if queue := s.waiting[class].Items(c.user()); len(queue) > 0 {
-			if ticket := queue[0].roomTicket; ticket != 0 && (c.roomTicket == 0 || ticket < c.roomTicket) {
-				return true
-			}
+		if t := queue[0].ticket; now < t.expiresAt && (c.ticket.number == 0 || t.number < c.ticket.number) {
+			return true
 		}
 	}
 	return false

@@ -257,7 +257,7 @@ type call struct {
 	window        *window
 	load          int           // its part of window.load; 0 until it has started
 	reservedBytes int           // see recentCommands.setReservation
-	roomTicket    uint64        // the order in which calls have begun to wait for scheduler.recent; 0 if it has not
+	ticket        roomTicket    // its place among the calls that wait for scheduler.recent
 	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
