@@ -37,15 +37,20 @@ type dialer struct {
 	cancelDial context.CancelFunc // nil if there is no dial in progress
 	dialedAt   time.Duration      // start of the dial in progress, on the host's clock
 	sender     *sender            // nil if no lane group is connected
+	senderAt   time.Duration      // when sender was connected
 }
 
 // endSilentGroup ends the connected lane group if the peer is suspected. It must be called when the peer has dialed us,
 // before that counts as a sign of life. The peer has then probably been restarted, and a stateless reset can take
 // seconds, because a connection whose congestion window is full only sends rare probes.
+//
+// A silence that began with the group does not count. Our own dial may have caused it, by ending the group of the peer,
+// and two distant replicas would keep doing this to each other.
 func (d *dialer) endSilentGroup() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.sender != nil && d.peer.suspected() {
+	wasHeard := time.Duration(d.peer.lastFrameAt.Load()) > d.senderAt+stableConnAge
+	if d.sender != nil && wasHeard && d.peer.suspected() {
 		d.sender.cancel(closeReason{CloseRedial, "the peer has connected again after a silence"})
 	}
 }
@@ -162,7 +167,7 @@ func (d *dialer) setCancelDial(cancel context.CancelFunc) {
 func (d *dialer) setSender(s *sender) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.sender = s
+	d.sender, d.senderAt = s, d.peer.host.clock()
 }
 
 // resolve looks up an address and returns one that the socket can reach. This must be done before each attempt, because

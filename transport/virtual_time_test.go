@@ -166,7 +166,7 @@ func TestConnToARestartedPeerIsReplacedAtOnce(t *testing.T) {
 			cluster, network := newFakeCluster(t, 2)
 			one, two := cluster.startFake(network, 1, nil), cluster.startFake(network, 2, nil)
 			<-one.peerUps
-			time.Sleep(time.Second)
+			time.Sleep(2 * stableConnAge)
 			two.crash()
 			require.True(t, one.Send(2, Flow{Class: Small}, randomBytes(100<<10)))
 			time.Sleep(outage)
@@ -176,6 +176,26 @@ func TestConnToARestartedPeerIsReplacedAtOnce(t *testing.T) {
 			require.Less(t, time.Since(restartedAt), 14*oneWayDelay, "violation of progress: after an outage of %v", outage)
 			time.Sleep(time.Minute)
 			require.EqualValues(t, 2, one.status(t, 2).Connects, "the replicas end each other's connections")
+		})
+	}
+}
+
+// If a dial takes longer than SuspectAfter, each replica suspects the other one when its hello arrives.
+func TestDistantReplicasDoNotKeepRedialing(t *testing.T) {
+	for _, rtt := range []time.Duration{900 * time.Millisecond, 1100 * time.Millisecond, 1500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster, network := newFakeCluster(t, 2)
+			network.latency = rtt / 2
+			ignoreEvents := func(c *Config) { c.PeerUp, c.PeerDown = nil, nil }
+			one, two := cluster.startFake(network, 1, ignoreEvents), cluster.startFake(network, 2, ignoreEvents)
+			time.Sleep(20 * time.Second)
+			two.crash()
+			require.True(t, one.Send(2, Flow{Class: Small}, randomBytes(100<<10)))
+			time.Sleep(4 * time.Second)
+			two = cluster.startFake(network, 2, ignoreEvents)
+			time.Sleep(time.Minute)
+			require.EqualValues(t, 2, one.status(t, 2).Connects, "violation of progress: with a round trip of %v", rtt)
+			require.EqualValues(t, 1, two.status(t, 1).Connects, "violation of progress: with a round trip of %v", rtt)
 		})
 	}
 }
