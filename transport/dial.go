@@ -33,11 +33,11 @@ type dialer struct {
 	failedDialCount int       // failed dials; each further one may use another address of the peer
 	expectOnce      sync.Once // only the first dial exempts a connection, because strangers can cause more dials
 
-	mu         sync.Mutex
-	cancelDial context.CancelFunc // nil if there is no dial in progress
-	dialedAt   time.Duration      // start of the dial in progress, on the host's clock
-	sender     *sender            // nil if no lane group is connected
-	senderAt   time.Duration      // when sender was connected
+	mu          sync.Mutex
+	cancelDial  context.CancelFunc // nil if there is no dial in progress
+	dialedAt    time.Duration      // start of the dial in progress, on the host's clock
+	sender      *sender            // nil if no lane group is connected
+	connectedAt time.Duration      // when sender was set, on the host's clock
 }
 
 // endSilentGroup ends the connected lane group if the peer is suspected. It must be called when the peer has dialed us,
@@ -49,8 +49,8 @@ type dialer struct {
 func (d *dialer) endSilentGroup() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	wasHeard := time.Duration(d.peer.lastFrameAt.Load()) > d.senderAt+stableConnAge
-	if d.sender != nil && wasHeard && d.peer.suspected() {
+	wasStable := time.Duration(d.peer.lastFrameAt.Load()) > d.connectedAt+stableConnAge
+	if d.sender != nil && wasStable && d.peer.suspected() {
 		d.sender.cancel(closeReason{CloseRedial, "the peer has connected again after a silence"})
 	}
 }
@@ -167,7 +167,7 @@ func (d *dialer) setCancelDial(cancel context.CancelFunc) {
 func (d *dialer) setSender(s *sender) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.sender, d.senderAt = s, d.peer.host.clock()
+	d.sender, d.connectedAt = s, d.peer.host.clock()
 }
 
 // resolve looks up an address and returns one that the socket can reach. This must be done before each attempt, because
