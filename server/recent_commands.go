@@ -25,16 +25,18 @@ type recentCommands struct {
 
 // recentUsage is what recentCommands knows of a user besides its total.
 type recentUsage struct {
-	largeBytes    int           // the part of the total for commands and reservations above the MinShare of the pool
-	reservedBytes int           // the part of the total for reads that may still become commands
-	bucketFullAt  time.Duration // when the token bucket for its guaranteed rate is full again
+	largeBytes     int           // the part of the total for commands and reservations above the MinShare of the pool
+	reservedBytes  int           // the part of the total for reads that may still become commands
+	uncheckedBytes int           // the part of the total from chargeUnchecked
+	bucketFullAt   time.Duration // when the token bucket for its guaranteed rate is full again
 }
 
 type memoryCharge struct {
-	user       string
-	bytes      int
-	largeBytes int // the part of bytes that counts for recentUsage.largeBytes
-	at         time.Duration
+	user           string
+	bytes          int
+	largeBytes     int // the part of bytes that counts for recentUsage.largeBytes
+	uncheckedBytes int // the part of bytes that counts for recentUsage.uncheckedBytes
+	at             time.Duration
 }
 
 func newRecentCommands(capacity int) recentCommands {
@@ -52,15 +54,16 @@ func (r *recentCommands) fitsMinShare(user string, bytes int) bool {
 // admits reports whether a restricted user has room for a command. Expired charges must have been removed.
 //
 // A user who holds at most the least share has room for any one command, so that its small ones cannot keep it out.
+// Unchecked commands only count for this above the guaranteed rate, because they do not stop while this one waits.
 //
 // A user who stays within its guaranteed rate ignores scarcity and the heaviest other user. So it gets at least the
 // share that it would have without any one of the others.
 func (r *recentCommands) admits(now time.Duration, user string, bytes int) bool {
-	held := r.bytes.Held(user)
-	if held <= r.bytes.MinShare() || r.bytes.Admits(user, false, bytes) {
+	held, usage := r.bytes.Held(user), r.usageOf(user)
+	ignored := min(usage.uncheckedBytes, r.bytes.Capacity()/share.ScarceDivisor)
+	if held-ignored <= r.bytes.MinShare() || r.bytes.Admits(user, false, bytes) {
 		return true
 	}
-	usage := r.usageOf(user)
 	withinRate := r.refillTimeAfter(now, usage, usage.reservedBytes+bytes) <= refillTimeMax
 	return withinRate && held+bytes <= r.bytes.ShareWithoutLargest(user)
 }
@@ -102,16 +105,23 @@ func (r *recentCommands) chargeStarted(now time.Duration, user string, bytes int
 	r.charge(memoryCharge{user: user, bytes: bytes, largeBytes: r.largePart(bytes), at: now})
 }
 
+// chargeUnchecked counts a command that has started without being admitted: a deferred attempt, or a small read.
+func (r *recentCommands) chargeUnchecked(now time.Duration, user string, bytes int) {
+	r.charge(memoryCharge{user: user, bytes: bytes, uncheckedBytes: bytes, at: now})
+}
+
 // charge counts a command, even if there is no room. Its time must not be before that of the previous one.
 func (r *recentCommands) charge(c memoryCharge) {
 	r.expire(c.at) // a replica without clients only gets here
 	r.bytes.Add(c.user, c.bytes)
 	usage := r.usageOf(c.user)
 	usage.largeBytes += c.largeBytes
+	usage.uncheckedBytes += c.uncheckedBytes
 	usage.bucketFullAt = c.at + min(r.refillTimeAfter(c.at, usage, c.bytes), refillTimeMax)
 	if n := len(r.charges); n > 0 && r.charges[n-1].user == c.user && r.charges[n-1].at == c.at {
 		r.charges[n-1].bytes += c.bytes
 		r.charges[n-1].largeBytes += c.largeBytes
+		r.charges[n-1].uncheckedBytes += c.uncheckedBytes
 	} else {
 		r.charges = append(r.charges, c)
 	}
@@ -122,8 +132,10 @@ func (r *recentCommands) expire(now time.Duration) {
 	for ; len(r.charges) > 0 && now-r.charges[0].at >= commandLifetime; r.charges = r.charges[1:] {
 		c := &r.charges[0]
 		r.bytes.Add(c.user, -c.bytes)
-		if c.largeBytes > 0 {
-			r.users[c.user].largeBytes -= c.largeBytes
+		if c.largeBytes > 0 || c.uncheckedBytes > 0 {
+			usage := r.users[c.user]
+			usage.largeBytes -= c.largeBytes
+			usage.uncheckedBytes -= c.uncheckedBytes
 		}
 	}
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -69,82 +70,81 @@ func TestHeavyUserOnlyGetsItsGuaranteedRate(t *testing.T) {
 	}
 }
 
-// Rule U7. The victim has a stream of small writes, and one large read at a time. The others take all that they can,
-// and their stale reads decide which class the scheduler tries next.
+// Rule U7. The victim has a stream of small writes, deferred attempts at another replica, and clients that repeat large
+// reads. The others take all that they can, and their stale reads decide which class the scheduler tries next.
 func TestNoCallStarvesForRoom(t *testing.T) {
 	const step, voters = commandLifetime / 50, 3
 	for seed := range uint64(100) {
 		random, s := rand.New(rand.NewPCG(seed, 0)), newSchedulerTest(t, testCapacity*voters)
 		s.setSaturated(random.IntN(2) == 0)
 		attackers, attackBytes, writes := random.IntN(4), 1+random.IntN(testCapacity), random.IntN(16)
-		var read *call
+		idleReaders, deferredBytes := 1+random.IntN(3), random.IntN(2)*random.IntN(testRate*voters/50)
+		var waiting []*call // those of the victim, oldest first
+		var firstSince time.Duration
+		send := func(class callClass, bytes int) {
+			waiting = append(waiting, &call{request: epaxos.Request{User: "victim"}, class: class, cost: cost{bytes: bytes}})
+			s.push(waiting[len(waiting)-1])
+		}
 		for now := time.Duration(0); now < 20*commandLifetime; now += step {
+			if len(waiting) == 0 {
+				firstSince = now
+			}
 			for i := range attackers {
 				s.send(1, fmt.Sprint(i), classCommand, cost{bytes: attackBytes})
 			}
-			s.send(writes, "victim", classCommand, cost{bytes: testRate / 50 / 8})
-			if read == nil && random.IntN(50) == 0 {
-				read = &call{request: epaxos.Request{User: "victim"}, class: classMultiRead}
-				read.cost.bytes, read.progress.arrivedAt = 1+random.IntN(testCapacity), now
-				s.push(read)
+			s.recent.chargeUnchecked(now, "victim", deferredBytes)
+			for range writes {
+				send(classCommand, testRate/50/8)
+			}
+			for ; idleReaders > 0 && random.IntN(10) == 0; idleReaders-- {
+				send(classMultiRead, 1+random.IntN(testCapacity))
 			}
 			for c := s.pop(now, voters); c != nil; c = s.pop(now, voters) {
 				s.markStarted(now, voters, c)
-				if c.window.load, s.lastClass = 0, classStale; c == read {
+				if c.window.load, s.lastClass = 0, classStale; c.class == classMultiRead {
 					s.recent.setReservation(c, 0)
-					read = nil
+					idleReaders++
+				}
+				switch at := slices.Index(waiting, c); {
+				case at == 0:
+					waiting, firstSince = waiting[1:], now
+				case at > 0:
+					require.LessOrEqual(t, voters*c.cost.bytes, s.recent.bytes.MinShare(), "violation of progress: seed %d overtakes", seed)
+					waiting = slices.Delete(waiting, at, at+1)
 				}
 			}
-			if read != nil { // one write may be ahead of it
-				require.LessOrEqual(t, now-read.progress.arrivedAt, 2*commandLifetime, "violation of progress: seed %d", seed)
-			}
-			if queue := s.waiting[classCommand].Items("victim"); len(queue) > 0 && queue[0].progress.arrivedAt == 0 {
-				queue[0].progress.arrivedAt = now
-			} else if len(queue) > 0 {
-				require.LessOrEqual(t, now-queue[0].progress.arrivedAt, 2*commandLifetime, "violation of progress: a write, seed %d", seed)
-			}
+			require.LessOrEqual(t, now-firstSince, commandLifetime, "violation of progress: the oldest call waits, seed %d", seed)
 		}
 	}
 }
 
-func TestCallThatWaitsForSomethingElseLosesItsTicket(t *testing.T) {
+// The older call waits for something else than room.
+func TestFullWindowDoesNotHoldBackTheOthers(t *testing.T) {
 	s := newSchedulerTest(t, testCapacity*3)
 	s.send(2, "user", classMultiRead, cost{bytes: testCapacity / 2})
 	first := s.wantStarts(0, map[string]int{"user": 1})[0]
 	s.recent.setReservation(first, 0)
-	first.window.pausedUntil = time.Hour
+	first.window.load = first.window.size
 	s.send(1, "user", classCommand, cost{bytes: testRate})
-	s.wantStarts(commandLifetime-1, nil)
-	require.NotNil(t, s.pop(commandLifetime, 3), "violation of progress: a paused window holds back the others")
+	require.NotNil(t, s.pop(0, 3), "violation of progress: a full window holds back the others")
 }
 
-// The first command for a stuck key has waited for room. Further ones keep joining it, after they have also waited.
-func TestContendedCommandsDoNotKeepATicket(t *testing.T) {
-	const step, voters = commandLifetime / 100, 3
-	for _, waitedIn := range []callClass{classCommand, classContended} {
-		s := newSchedulerTest(t, testCapacity*voters)
-		first := &call{request: epaxos.Request{User: "user"}, class: waitedIn, cost: cost{bytes: 1}}
-		s.push(first)
-		s.markWaitingForRoom(0, first)
-		if waitedIn == classCommand {
-			s.pushContended(s.pop(0, voters))
-		}
-		first.window.load = first.window.size
-		for now := time.Duration(0); now < 5*commandLifetime; now += step {
-			s.send(1, "user", classCommand, cost{bytes: testRate / 200})
-			s.send(1, "user", classCommand, cost{bytes: 1}) // for the stuck key
-			for c := s.pop(now, voters); c != nil; c = s.pop(now, voters) {
-				if c.cost.bytes == 1 {
-					s.pushContended(c)
-				} else {
-					s.markStarted(now, voters, c)
-					c.window.load = 0
-				}
-			}
-			if waitedIn == classCommand || now >= commandLifetime {
-				require.Empty(t, s.waiting[classCommand].Items("user"), "violation of progress: other keys wait at %v", now)
-			}
-		}
+func TestContendedCommandKeepsItsPlace(t *testing.T) {
+	s := newSchedulerTest(t, testCapacity*3)
+	s.send(2, "user", classCommand, cost{bytes: testCapacity / 2})
+	first := s.pop(0, 3)
+	s.pushContended(first)
+	require.Same(t, first, s.pop(0, 3), "violation of progress: it waits for room again, behind later calls")
+}
+
+// If they counted as above their share, their user would not count as delayed (rule U22).
+func TestCallsThatOnlyTakeTurnsAreWithinTheirShare(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.recent.chargeStarted(0, "user", s.recent.bytes.MinShare())
+	s.send(2, "user", classCommand, cost{bytes: 1})
+	s.send(2, "user", classMultiRead, cost{bytes: 1})
+	for _, c := range s.wantStarts(0, map[string]int{"user": 4}) {
+		require.Zero(t, c.window.aboveShareUntil, "violation of progress: the user would not count as delayed")
 	}
 }
 

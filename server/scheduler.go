@@ -172,12 +172,6 @@ func (w *window) pauseAfter(began, ended time.Duration) {
 	}
 }
 
-// roomTicket is the place of a call among those of its user that wait for room in scheduler.recent.
-type roomTicket struct {
-	number    uint64        // lower ones have waited for longer; 0 if the call has not waited
-	expiresAt time.Duration // a call that has not asked again by then waits for something else, and holds back no other
-}
-
 // scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
 // full or the user is throttled, and a command also while the recent commands of its user fill their share of the
 // memory. Only the event loop uses it, except for the throttle.
@@ -192,8 +186,7 @@ type scheduler struct {
 	windows      map[string]*[classCount]window
 	throttle     *throttle
 	recent       recentCommands
-
-	lastRoomTicket uint64 // the number of the newest roomTicket
+	lastArrival  uint64 // the newest call.arrival
 }
 
 func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
@@ -229,16 +222,18 @@ func (s *scheduler) push(c *call) {
 		}
 		s.windows[c.user()] = windows
 	}
-	c.window = &windows[c.class]
+	s.lastArrival++
+	c.window, c.arrival = &windows[c.class], s.lastArrival
 	s.waiting[c.class].Push(c.user(), c)
 	s.waitingCount++
 }
 
-// pushContended queues a command from pop again, in the window for contended keys.
+// pushContended queues a command from pop again, in the window for contended keys. It stays ahead of later calls.
 func (s *scheduler) pushContended(c *call) {
-	aboveShareUntil := c.window.aboveShareUntil
-	c.class, c.ticket = classContended, roomTicket{}
+	arrival, aboveShareUntil := c.arrival, c.window.aboveShareUntil
+	c.class = classContended
 	s.push(c)
+	c.arrival = arrival
 	c.window.aboveShareUntil = max(c.window.aboveShareUntil, aboveShareUntil)
 }
 
@@ -247,34 +242,7 @@ func (s *scheduler) pushContended(c *call) {
 // several keys reserves these bytes, because it may become a command. callTable.remove releases them.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
 	s.recent.expire(now)
-	fits := func(c *call) bool {
-		if c.window.load >= c.window.size || now < c.window.pausedUntil {
-			return false
-		}
-		spared := c.class == classKeepAlive && c.window.sparedFrom <= now
-		if !spared && !s.throttle.allows(c.user(), c.window.load) {
-			return false
-		}
-		// Only the size of a session can change while a call waits.
-		if c.cost == (cost{}) || c.isSessionOp() && !c.window.pausesLarge(now, c.cost) {
-			c.cost = s.costOf(c)
-		}
-		if c.cost.load() > windowMax && c.window.load > 0 {
-			return false // it is too much for any window, so it runs alone
-		}
-		if c.window.pausesLarge(now, c.cost) {
-			return false
-		}
-		if c.isBulkCommand() && !s.throttle.allowsBulk(c.user()) {
-			return false
-		}
-		needsRoom := c.class.isCommand() || c.class == classMultiRead || now < c.window.needsRoomUntil
-		if needsRoom && !s.admitsRecent(now, c, voters*c.cost.bytes) {
-			s.markWaitingForRoom(now, c)
-			return false
-		}
-		return true
-	}
+	fits := func(c *call) bool { return s.isReady(now, c) && (!c.needsRoom(now) || s.admitRecent(now, voters, c)) }
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
 		if c, ok := s.waiting[s.lastClass].Pop(fits); ok {
@@ -288,43 +256,59 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	return nil
 }
 
-// admitsRecent reports whether the recent commands leave room for a call. It only looks up the rights if they matter.
-func (s *scheduler) admitsRecent(now time.Duration, c *call, bytes int) bool {
-	user := c.user()
-	if s.recent.fitsMinShare(user, bytes) {
+// isReady reports whether the window and the throttle let a call start. If so, its cost is set.
+func (s *scheduler) isReady(now time.Duration, c *call) bool {
+	if c.window.load >= c.window.size || now < c.window.pausedUntil {
+		return false
+	}
+	spared := c.class == classKeepAlive && c.window.sparedFrom <= now
+	if !spared && !s.throttle.allows(c.user(), c.window.load) {
+		return false
+	}
+	// Only the size of a session can change while a call waits.
+	if c.cost == (cost{}) || c.isSessionOp() && !c.window.pausesLarge(now, c.cost) {
+		c.cost = s.costOf(c)
+	}
+	if c.cost.load() > windowMax && c.window.load > 0 {
+		return false // it is too much for any window, so it runs alone
+	}
+	if c.window.pausesLarge(now, c.cost) {
+		return false
+	}
+	return !c.isBulkCommand() || s.throttle.allowsBulk(c.user())
+}
+
+// admitRecent reports whether the recent commands let a ready call start, and marks its window if its user lacks room.
+// Beyond the least share, the calls of a user get room in the order of their arrival. Otherwise, those in one window
+// could keep taking the room for which one in another window waits.
+func (s *scheduler) admitRecent(now time.Duration, voters int, c *call) bool {
+	if s.recent.fitsMinShare(c.user(), voters*c.cost.bytes) {
 		return true
 	}
-	return !s.hasEarlierTicket(now, c) &&
-		(s.recent.admits(now, user, bytes) || s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes))
-}
-
-// markWaitingForRoom records that admitsRecent has refused a call.
-func (s *scheduler) markWaitingForRoom(now time.Duration, c *call) {
-	c.window.aboveShareUntil = now + commandLifetime
-	c.ticket.expiresAt = now + commandLifetime
-	if c.ticket.number == 0 {
-		s.lastRoomTicket++
-		c.ticket.number = s.lastRoomTicket
+	first := s.firstInNeedOfRoom(now, c)
+	if !s.hasRoom(now, c.user(), voters*first.cost.bytes) {
+		c.window.aboveShareUntil = now + commandLifetime
+		return false
 	}
+	return first == c
 }
 
-// hasEarlierTicket reports whether another call of the same user has waited for room for longer. Without this order,
-// small calls in one window would keep taking the room for which a large one in another window waits.
-func (s *scheduler) hasEarlierTicket(now time.Duration, c *call) bool {
-	windows := s.windows[c.user()]
-	for class := range windows {
-		if now >= windows[class].aboveShareUntil {
-			continue // no ticket is valid, so we need not look up the queue
-		}
+// firstInNeedOfRoom returns the oldest ready call that needs room and has the same user as c. This may be c.
+func (s *scheduler) firstInNeedOfRoom(now time.Duration, c *call) *call {
+	first := c
+	for _, class := range [...]callClass{classCommand, classContended, classRead, classMultiRead} {
 		queue := s.waiting[class].Items(c.user())
-		if len(queue) == 0 {
-			continue
-		}
-		if t := queue[0].ticket; now < t.expiresAt && (c.ticket.number == 0 || t.number < c.ticket.number) {
-			return true
+		if len(queue) > 0 && queue[0].arrival < first.arrival && queue[0].needsRoom(now) && s.isReady(now, queue[0]) {
+			first = queue[0]
 		}
 	}
-	return false
+	return first
+}
+
+// hasRoom reports whether the recent commands leave room for a user. It only looks up the rights if they matter.
+func (s *scheduler) hasRoom(now time.Duration, user string, bytes int) bool {
+	return s.recent.fitsMinShare(user, bytes) || s.recent.admits(now, user, bytes) ||
+		s.isAdmin(user) && s.recent.bytes.Admits(user, true, bytes)
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
@@ -358,7 +342,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 // it would starve behind these calls.
 func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 	r := &c.Requests[0]
-	s.recent.charge(memoryCharge{user: r.Originator(), bytes: costOf(r.Payload, c.Footprint).bytes, at: now})
+	s.recent.chargeUnchecked(now, r.Originator(), costOf(r.Payload, c.Footprint).bytes)
 }
 
 // chargeProposedRead adds a read that has become a command to the recent ones. If many small reads do this, the next
@@ -370,7 +354,7 @@ func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 		s.recent.chargeStarted(now, c.user(), bytes)
 		return
 	}
-	s.recent.charge(memoryCharge{user: c.user(), bytes: bytes, at: now})
+	s.recent.chargeUnchecked(now, c.user(), bytes)
 	if now-w.proposedSince >= commandLifetime {
 		w.proposedSince, w.proposedBytes = now, 0
 	}
@@ -432,6 +416,11 @@ func (s *Server) operationCount(payload []byte) int {
 		return m.Operations(payload)
 	}
 	return 0
+}
+
+// needsRoom reports whether a call is a command or is likely to become one, so that scheduler.recent must admit it.
+func (c *call) needsRoom(now time.Duration) bool {
+	return c.class.isCommand() || c.class == classMultiRead || now < c.window.needsRoomUntil
 }
 
 // isBulkCommand reports whether a call is a command that fills the smallest window. Its cost must be set.

@@ -252,12 +252,12 @@ type call struct {
 
 	// These fields belong to the scheduler.
 	class         callClass
+	arrival       uint64 // increases in the order in which calls are queued
 	cost          cost
 	opCount       int // number of operations in the payload; 0 if unknown
 	window        *window
 	load          int           // its part of window.load; 0 until it has started
 	reservedBytes int           // see recentCommands.setReservation
-	ticket        roomTicket    // its place among the calls that wait for scheduler.recent
 	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
