@@ -287,9 +287,9 @@ func (c *Command) kind() commandKind {
 // usesUpInstances reports whether the sender of a request must leave the remaining instances to others. A user controls
 // two accounts, because it chooses when its keys and leases expire (rule U15).
 func (a *admission) usesUpInstances(r *Request) bool {
-	limit, reserve, user := a.limits.InFlight, a.limits.InFlight/16, r.Originator()
+	limit, reserve, user := a.limits.InFlight, a.limits.InFlight/4, r.Originator()
 	return a.byUser[r.Account()].commands >= limit-reserve ||
-		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-(reserve+1)/2
+		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-reserve+reserve/4
 }
 
 // reserveBytes returns what light users may have in flight, however heavy the load of another one is.

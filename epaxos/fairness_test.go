@@ -262,8 +262,10 @@ func TestL5UserAndItsExpiriesLeaveInstances(t *testing.T) {
 				b.proposeRequest(request, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(k, "/", i)})
 			}
 		}
-		modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: "m"})
-		require.True(t, b.led[modest], "violation of progress")
+		for i := range 192 { // as in docs/limits.md; each takes a round trip, so they limit the rate
+			modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint("m", i)})
+			require.True(t, b.led[modest], "violation of progress: another user only gets %d instances", i)
+		}
 	}
 }
 
