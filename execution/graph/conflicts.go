@@ -64,10 +64,14 @@ func (g *Graph) hasConflictInSlots(q *query, footprint *epaxos.FootprintIndex, u
 // hasOrderedConflict is hasKeyConflict for the ordered commands.
 func (g *Graph) hasOrderedConflict(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
 	for _, s := range g.sequences {
-		for i := range s.vertices {
-			v := &s.vertices[i]
-			if column, _ := g.columnOf(v.ID); v.ID.Slot <= slotAt(upTo, column) && v.footprint.Interferes(footprint) {
-				return true
+		for rest := s.vertices; len(rest) > 0; {
+			var candidates []Vertex
+			candidates, rest, _ = cutRun(rest, footprint, 0)
+			for i := range candidates {
+				v := &candidates[i]
+				if column, _ := g.columnOf(v.ID); v.ID.Slot <= slotAt(upTo, column) && v.footprint.Interferes(footprint) {
+					return true
+				}
 			}
 		}
 	}

@@ -202,10 +202,16 @@ func join(parts []sequence, last sequence) sequence {
 // comparisons to rule this out.
 func mayInterfere(earlier, later []Vertex, comparisons *int) bool {
 	for _, v := range later {
-		for _, w := range slices.Backward(earlier) {
-			*comparisons += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
-			if *comparisons > comparisonsPerSearchMax || v.footprint.Interferes(w.footprint) {
+		for rest := earlier; len(rest) > 0; {
+			candidates, after, compared := cutRun(rest, v.footprint, len(v.Command.Footprint))
+			if rest, *comparisons = after, *comparisons+compared; *comparisons > comparisonsPerSearchMax {
 				return true
+			}
+			for _, w := range slices.Backward(candidates) {
+				*comparisons += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
+				if *comparisons > comparisonsPerSearchMax || v.footprint.Interferes(w.footprint) {
+					return true
+				}
 			}
 		}
 	}
