@@ -42,7 +42,7 @@ var gapsBehindLarge = flood{conns: 1, run: func(a *attacker, addr string) {
 
 // fillCacheOfOneVoter makes the third replica remember so many runs of deleted keys that it forgets further ones.
 func fillCacheOfOneVoter(c *rawConn) {
-	deleteRuns(c)
+	deleteRuns(c, 4)
 	third := dialAll(c)[2]
 	for i := range 3 {
 		from, end := fmt.Appendf(nil, "a/e/%04d", i*100), fmt.Appendf(nil, "a/e/%04d", i*100+100)

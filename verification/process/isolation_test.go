@@ -122,6 +122,7 @@ var attackNeeds = map[string]struct {
 	"large-tables":          {seconds: 120},
 	"last-acks":             {seconds: 18},
 	"lease-history":         {seconds: 240},
+	"long-component":        {seconds: 20},
 	"long-lease-ends":       {seconds: 32},
 	"nested-polls":          {seconds: 20},
 	"one-voter-searches":    {seconds: 25, memoryMiB: 1024},
@@ -148,11 +149,13 @@ var attackNeeds = map[string]struct {
 	"timeout-bursts":        {seconds: 15},
 	"uncached-ranges":       {seconds: 20},
 	"uncached-values":       {seconds: 20},
+	"waiting-instances":     {seconds: 20},
 	"write-timeouts":        {seconds: 45},
 	"unyielding-reads":      {thousandsListed: 15},
 	"unacknowledged":        {seconds: 40},
 
-	"restart-timers-of-tenants": {memoryMiB: 1024},
+	"restart-timers-of-tenants":  {memoryMiB: 1024},
+	"waiting-instances-and-gets": {seconds: 20},
 }
 
 // attackFlags holds the victim or the network without which some attacks have no effect.
@@ -176,6 +179,7 @@ var attackFlags = map[string]string{
 	"idle-windows":            "-victim-late=upload -steady-rate=65",
 	"key-homes":               "-rtt=70ms -victim-late=hot -steady-rate=1000",
 	"link-gaps":               "-rtt=70ms -mbits=20",
+	"long-component":          "-rtt=70ms -victim-late=registry -steady-rate=200",
 	"lost-gaps":               "-victim-queue=60 -victim-peeks=400",
 	"lost-gaps-and-saves":     "-victim-queue=60 -victim-peeks=400",
 	"many-changes":            "-victim-watches=1000",
@@ -187,6 +191,9 @@ var attackFlags = map[string]string{
 	"repeats-before-expiries": "-victim-steps=true",
 	"steady-reads":            "-victim-kib=600",
 	"txns-of-tenants":         "-rtt=70ms -mbits=20",
+	"waiting-instances":       "-rtt=70ms -mbits=20 -victim-late=puts -steady-rate=1000",
+
+	"waiting-instances-and-gets": "-rtt=70ms -mbits=20 -victim-late=puts -steady-rate=1000",
 }
 
 // setAttackFlags sets the attackFlags of an attack until its test ends, except for those on the command line.

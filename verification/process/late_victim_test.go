@@ -20,7 +20,7 @@ import (
 )
 
 var victimLateFlag = flag.String("victim-late", "",
-	"5 s into the attack, the victim of TestIsolation starts this load at -steady-rate: hot, registry or upload")
+	"5 s into the attack, the victim of TestIsolation starts this load at -steady-rate: hot, puts, registry or upload")
 
 // These attacks cheaply take something that a later user needs.
 func init() {
@@ -76,6 +76,9 @@ func holdReceiveWindows(first *rawConn) {
 var lateRequests = map[string]func(addr string, n int) wire.ClientRequest{
 	"hot": func(string, int) wire.ClientRequest {
 		return command(wire.Op{Kind: wire.OpIncrement, Key: []byte("v-hot"), Delta: 1})
+	},
+	"puts": func(addr string, n int) wire.ClientRequest {
+		return command(put(fmt.Sprint("v-puts/", addr, "/", n%500), 8))
 	},
 	"registry": func(addr string, n int) wire.ClientRequest {
 		if n%2 == 0 {

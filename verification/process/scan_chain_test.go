@@ -142,10 +142,7 @@ var unknownKeepAlives = flood{conns: 1, run: func(a *attacker, addr string) {
 // raiseBehindChain causes a raise of the floor, and lets it follow a chain of scans. It stays below every threshold of
 // heavy load except that for deletes (rule L17). It needs -rtt=70ms and -nice=0.
 func raiseBehindChain(c *rawConn) {
-	deleteRuns(c)
-	for i := range 3 {
-		mustDo(c, countEverywhere(fmt.Sprintf("a/e/%04d", i*100), fmt.Sprintf("a/e/%04d", i*100+100)))
-	}
+	deleteRunsAndFillCache(c, 4)
 	var chain []wire.ClientRequest
 	for n := range 24 {
 		chain = append(chain, scanAndSplitRuns(n, 50)...)
@@ -165,8 +162,16 @@ func raiseBehindChain(c *rawConn) {
 // cachedGaps is a number of runs between the longest keys that fills the cache of deleted keys.
 const cachedGaps = 260
 
-// deleteRuns leaves two long runs of deleted keys, and cachedGaps short ones.
-func deleteRuns(c *rawConn) {
+// deleteRunsAndFillCache is deleteRuns, after which all replicas remember the short runs.
+func deleteRunsAndFillCache(c *rawConn, versionCount int) {
+	deleteRuns(c, versionCount)
+	for i := range 3 {
+		mustDo(c, countEverywhere(fmt.Sprintf("a/e/%04d", i*100), fmt.Sprintf("a/e/%04d", i*100+100)))
+	}
+}
+
+// deleteRuns leaves two long runs of deleted keys with versionCount versions each, and cachedGaps short ones.
+func deleteRuns(c *rawConn, versionCount int) {
 	mustDo(c, snapshotRequest(time.Hour))
 	writeInParallel(c, cachedGaps/10, func(n int) wire.Op {
 		return txn(30, func(i int) wire.Op {
@@ -174,11 +179,11 @@ func deleteRuns(c *rawConn) {
 			return []wire.Op{put(key, 0), put(key, 0), deleteOf(key)}[i%3]
 		})
 	})
-	for version := range 4 {
+	for version := range versionCount {
 		writeInParallel(c, 380, func(n int) wire.Op {
 			return txn(500, func(i int) wire.Op {
 				key := fmt.Sprintf("a/d%d/k%06d", n%2, n*500+i)
-				return []wire.Op{put(key, 0), deleteOf(key)}[version/3]
+				return []wire.Op{put(key, 0), deleteOf(key)}[version/(versionCount-1)]
 			})
 		})
 	}
