@@ -22,6 +22,8 @@ const (
 	keyBytesPerWork = 128
 )
 
+func sortWorkOf(f epaxos.Footprint) int { return len(f) + f.Size()/keyBytesPerWork }
+
 // query is a footprint whose conflicts are to be found in the slots of a column.
 type query struct {
 	footprint epaxos.Footprint
@@ -145,7 +147,7 @@ func (c *column) newBlock(key blockKey, work *uint64) *block {
 		if v.announced {
 			return &block{announced: v}
 		}
-		if sortWork += len(v.command.Footprint) + v.command.Footprint.Size()/keyBytesPerWork; sortWork > blockWorkMax {
+		if sortWork += sortWorkOf(v.command.Footprint); sortWork > blockWorkMax {
 			return &block{tooLarge: true}
 		}
 		vertices = append(vertices, v)

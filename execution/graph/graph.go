@@ -18,8 +18,8 @@ type Vertex struct {
 	Position, ComponentSize int
 
 	footprint *epaxos.FootprintIndex
-	run       *runIndex // nil if it is in no indexed run of its sequence
-	restOfRun int       // the number of vertices in that run from this one on
+	restOfRun int       // the number of vertices in its run from this one on, see makeRun; 0 if it is in none
+	runIndex  *runIndex // nil unless it is in a run with an index
 }
 
 // Graph determines the execution order of the committed instances of one epoch. Any two interfering commands are in the

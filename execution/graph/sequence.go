@@ -130,7 +130,7 @@ func (g *Graph) mayOrderEarly(e searchEntry) bool {
 }
 
 // orderFrom searches from an entry that has left the search queue, and adds what it can order to a sequence. It returns
-// the work for the search, and the number of accesses that it has compared between sequences.
+// the work for the search, and the number of accesses that it has compared with sequences or indexed.
 func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
 	v := e.vertex
 	if v.hasEntry = v.state == queued; !v.hasEntry {
@@ -146,18 +146,20 @@ func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
 }
 
 // appendOrdered moves newlyOrdered to the end of the user's sequence. The new commands must follow all that they
-// interfere with, so it first joins the sequences that contain any. It returns the number of accesses compared.
-func (g *Graph) appendOrdered(user string) (comparisons int) {
+// interfere with, so it first joins the sequences that contain any. It returns the number of accesses that it
+// has compared or indexed.
+func (g *Graph) appendOrdered(user string) int {
 	added := g.newlyOrdered
 	if len(added) == 0 {
 		return 0
 	}
 	g.newlyOrdered = nil
+	cost := comparisonCost{indexWorkMax: g.turnWork}
 	var joined []sequence
 	at := -1 // the place of the first joined sequence that still waits for its turn, if there is one
 	kept := g.sequences[:0]
 	for _, s := range g.sequences {
-		if s.user != user && !mayInterfere(s.vertices, added, &comparisons) {
+		if s.user != user && !mayInterfere(s.vertices, added, &cost) {
 			kept = append(kept, s)
 			continue
 		}
@@ -168,10 +170,10 @@ func (g *Graph) appendOrdered(user string) (comparisons int) {
 	clear(g.sequences[len(kept):])
 	if at < 0 {
 		g.sequences = append(kept, sequence{user: user, vertices: added})
-		return comparisons
+	} else {
+		g.sequences = slices.Insert(kept, at, join(joined, sequence{user: user, vertices: added}))
 	}
-	g.sequences = slices.Insert(kept, at, join(joined, sequence{user: user, vertices: added}))
-	return comparisons
+	return cost.accesses + int(cost.indexWork)
 }
 
 // join concatenates independent sequences, and then last. One that has just had its turn follows the others, and
@@ -200,16 +202,17 @@ func join(parts []sequence, last sequence) sequence {
 
 // mayInterfere reports whether a command of one list interferes with one of the other, or whether it takes too many
 // comparisons to rule this out.
-func mayInterfere(earlier, later []Vertex, comparisons *int) bool {
+func mayInterfere(earlier, later []Vertex, cost *comparisonCost) bool {
 	for _, v := range later {
 		for rest := earlier; len(rest) > 0; {
-			candidates, after, compared := cutRun(rest, v.footprint, len(v.Command.Footprint))
-			if rest, *comparisons = after, *comparisons+compared; *comparisons > comparisonsPerSearchMax {
+			if cost.accesses > comparisonsPerSearchMax {
 				return true
 			}
-			for _, w := range slices.Backward(candidates) {
-				*comparisons += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
-				if *comparisons > comparisonsPerSearchMax || v.footprint.Interferes(w.footprint) {
+			var candidates []Vertex
+			candidates, rest = nextCandidates(rest, v.footprint, len(v.Command.Footprint), cost)
+			for _, w := range candidates {
+				cost.accesses += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
+				if v.footprint.Interferes(w.footprint) {
 					return true
 				}
 			}

@@ -3,6 +3,7 @@ package graph
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,24 +11,25 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+func writeOfUser(user string, keys ...string) *epaxos.Command {
+	c := &epaxos.Command{Requests: []epaxos.Request{{User: user}}}
+	for _, key := range keys {
+		c.Footprint = append(c.Footprint, epaxos.Access{Key: key, Mode: epaxos.Write})
+	}
+	return c
+}
+
 // Rule X13: the time for overtaking a long component must not limit how many commands of others overtake it in a turn.
 func TestManyCommandsOvertakeALongComponent(t *testing.T) {
 	const length, quietCount = 3000, sequenceRefillMax
-	write := func(user string, keys ...string) *epaxos.Command {
-		c := &epaxos.Command{Requests: []epaxos.Request{{User: user}}}
-		for _, key := range keys {
-			c.Footprint = append(c.Footprint, epaxos.Access{Key: key, Mode: epaxos.Write})
-		}
-		return c
-	}
 	for _, isComponent := range []bool{false, true} {
 		g := New(threeVoters())
 		for slot := 1; slot <= length; slot++ {
-			g.Commit(id(1, slot), write("busy", "hot", fmt.Sprint("busy", slot)), epaxos.Dependencies{length})
+			g.Commit(id(1, slot), writeOfUser("busy", "hot", fmt.Sprint("busy", slot)), epaxos.Dependencies{length})
 		}
 		g.Pop()
 		for slot := 1; slot <= quietCount; slot++ {
-			command, deps := write("quiet", fmt.Sprint("quiet", slot), "quiet"), epaxos.Dependencies{0, epaxos.Slot(slot - 1)}
+			command, deps := writeOfUser("quiet", fmt.Sprint("quiet", slot), "quiet"), epaxos.Dependencies{0, epaxos.Slot(slot - 1)}
 			if isComponent {
 				deps[1] = quietCount
 			}
@@ -40,26 +42,64 @@ func TestManyCommandsOvertakeALongComponent(t *testing.T) {
 	}
 }
 
+// Neither a command nor a read may index much at once, and the command must overtake those that have no index yet.
+func TestLongSequenceIsIndexedInParts(t *testing.T) {
+	const length = 2400
+	for _, size := range []struct{ keyCount, keyBytes int }{{120, 0}, {2, 2000}} {
+		g := New(threeVoters())
+		for slot := 1; slot <= length; slot++ {
+			keys := []string{"hot"}
+			for i := 1; i < size.keyCount; i++ {
+				keys = append(keys, fmt.Sprint(slot, "/", i, strings.Repeat("x", size.keyBytes)))
+			}
+			g.Commit(id(1, slot), writeOfUser("busy", keys...), epaxos.Dependencies{length})
+		}
+		g.Pop()
+		busy, before := g.sequences[0].vertices, 0
+		wantOnePartIndexed := func() {
+			work := 0
+			for _, v := range busy {
+				if v.runIndex != nil {
+					work += sortWorkOf(v.Command.Footprint)
+				}
+			}
+			require.Greater(t, work, before, "violation of progress: nothing is indexed")
+			require.LessOrEqual(t, work-before, TurnWork+runWorkMax, "violation of boundedness: too much is indexed at once")
+			before = work
+		}
+		require.True(t, g.ConflictsExecuted(epaxos.Footprint{{Key: "quiet", Mode: epaxos.Read}}, epaxos.Dependencies{length}))
+		wantOnePartIndexed()
+		g.Commit(id(2, 1), writeOfUser("quiet", "quiet"), nil)
+		g.Yield()
+		wantOnePartIndexed()
+		require.Equal(t, id(2, 1), g.Pop().ID, "violation of progress: the command has not overtaken the component")
+	}
+}
+
 // The sequence loses vertices and is joined with others, some of which have runs, between the comparisons.
 func TestRunsAgreeWithALinearSearch(t *testing.T) {
-	for seed := range uint64(50) {
+	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		keyCount := 10 << random.IntN(12)
+		keyCount := 4 << random.IntN(14)
 		newVertex := func() Vertex {
 			c := &epaxos.Command{}
-			for range 1 + random.IntN(3) + random.IntN(30)/29*random.IntN(2*runAccessesMax)/(1+random.IntN(8)) {
+			for range random.IntN(4) + random.IntN(60)/59*random.IntN(runWorkMax/(1+random.IntN(8))*2) {
 				key := random.IntN(keyCount)
 				a := epaxos.Access{Mode: epaxos.Read + epaxos.Mode(random.IntN(3)), Key: fmt.Sprintf("%05d", key)}
-				if a.Range = random.IntN(20) == 0; a.Range {
-					a.End = fmt.Sprintf("%05d", key+random.IntN(4))
+				a.Space = epaxos.Space(random.IntN(3))
+				if a.Range = random.IntN(10) == 0; a.Range && random.IntN(30) > 0 {
+					a.End = fmt.Sprintf("%05d", max(0, key-1+random.IntN(6)))
 				}
 				c.Footprint = append(c.Footprint, a)
+			}
+			if random.IntN(300) == 0 {
+				c.Footprint = append(c.Footprint, epaxos.Access{Mode: epaxos.Everything})
 			}
 			index := c.Footprint.Index()
 			return Vertex{Command: c, footprint: &index}
 		}
 		check := func(s sequence) {
-			v, found := newVertex(), 0
+			v, found, cost := newVertex(), 0, comparisonCost{indexWorkMax: random.Uint64N(100)}
 			countConflicts := func(vertices []Vertex) (count int) {
 				for _, w := range vertices {
 					if w.footprint.Interferes(v.footprint) {
@@ -70,10 +110,11 @@ func TestRunsAgreeWithALinearSearch(t *testing.T) {
 			}
 			for rest := s.vertices; len(rest) > 0; {
 				var candidates []Vertex
-				candidates, rest, _ = cutRun(rest, v.footprint, len(v.Command.Footprint))
+				candidates, rest = nextCandidates(rest, v.footprint, len(v.Command.Footprint), &cost)
 				found += countConflicts(candidates)
 			}
 			require.Equal(t, countConflicts(s.vertices), found, "violation of order: seed %d", seed)
+			require.Equal(t, found > 0, mayInterfere(s.vertices, []Vertex{v}, &comparisonCost{}), "violation of order: seed %d", seed)
 		}
 		all := sequence{vertices: []Vertex{newVertex()}}
 		for range 20 {
