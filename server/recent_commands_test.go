@@ -148,6 +148,22 @@ func TestCallsThatOnlyTakeTurnsAreWithinTheirShare(t *testing.T) {
 	}
 }
 
+// Each read becomes a command, as if its key were being written all the time.
+func TestSmallReadsOfManyUsersAreLimited(t *testing.T) {
+	const capacity, users, voters = 32 << 20, 16, 3
+	s := newSchedulerTest(t, capacity)
+	for now := time.Duration(0); now < 8*commandLifetime; now += commandLifetime / 100 {
+		for i := range users {
+			s.send(20, fmt.Sprint(i), classRead, cost{bytes: 6000})
+		}
+		for c := s.pop(now, voters); c != nil; c = s.pop(now, voters) {
+			s.chargeProposedRead(now, voters, c)
+		}
+		limit := capacity + 3*capacity/4 + users*s.recent.bytes.MinShare()
+		require.LessOrEqual(t, s.recent.bytes.Total(), limit, "violation of boundedness: reads take too much at %v", now)
+	}
+}
+
 func TestBurstsOfManyUsersAreLimited(t *testing.T) {
 	const users = 8
 	r := newRecentCommands(testCapacity)

@@ -296,7 +296,7 @@ func (s *scheduler) admitRecent(now time.Duration, voters int, c *call) bool {
 // firstInNeedOfRoom returns the oldest ready call that needs room and has the same user as c. This may be c.
 func (s *scheduler) firstInNeedOfRoom(now time.Duration, c *call) *call {
 	first := c
-	for _, class := range [...]callClass{classCommand, classContended, classRead, classMultiRead} {
+	for _, class := range [...]callClass{classCommand, classContended, classRead, classMultiRead} { // see call.needsRoom
 		queue := s.waiting[class].Items(c.user())
 		if len(queue) > 0 && queue[0].arrival < first.arrival && queue[0].needsRoom(now) && s.isReady(now, queue[0]) {
 			first = queue[0]
@@ -354,7 +354,11 @@ func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 		s.recent.chargeStarted(now, c.user(), bytes)
 		return
 	}
-	s.recent.chargeUnchecked(now, c.user(), bytes)
+	if c.needsRoom(now) {
+		s.recent.chargeStarted(now, c.user(), bytes)
+	} else {
+		s.recent.chargeUnchecked(now, c.user(), bytes)
+	}
 	if now-w.proposedSince >= commandLifetime {
 		w.proposedSince, w.proposedBytes = now, 0
 	}
