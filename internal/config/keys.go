@@ -74,7 +74,7 @@ var keys = []Key{
 	{Name: "tls.key", kind: kindPath, Required: true,
 		Help: "private key of this replica (PEM)"},
 	{Name: "limits.in_flight", kind: kindCount, Default: "1024",
-		Help: "commands that this replica leads at the same time; further requests wait"},
+		Help: "commands that this replica leads at once, up to three quarters for one user; further requests wait"},
 	{Name: "limits.in_flight_per_key", kind: kindCount, Default: "16",
 		Help: "the same for one key and user; requests that wait for it are packed into one command"},
 	{Name: "limits.queue", kind: kindCount, Default: "16384",
