@@ -41,7 +41,7 @@ func (x *FootprintIndex) interferesWith(a *Access) bool {
 	if len(x.footprint) <= linearSearchMax {
 		return x.footprint.interferesWith(a)
 	}
-	if x.build(); x.hasEverything || a.Mode == Everything {
+	if x.Build(); x.hasEverything || a.Mode == Everything {
 		return true
 	}
 	for mode := Read; mode < Everything; mode++ {
@@ -68,7 +68,7 @@ func (x *FootprintIndex) Allows(mode Mode, space Space, key string) bool {
 	if len(x.footprint) <= linearSearchMax {
 		return false
 	}
-	x.build()
+	x.Build()
 	return x.hasEverything || x.overlaps(Write, a) || mode != Write && x.overlaps(mode, a)
 }
 
@@ -91,7 +91,8 @@ func (x *FootprintIndex) overlaps(mode Mode, a *Access) bool {
 	return last.Space == a.Space && last.Mode == mode && last.overlaps(a)
 }
 
-func (x *FootprintIndex) build() {
+// Build sorts the footprint now, unless a search has done so.
+func (x *FootprintIndex) Build() {
 	if x.sorted != nil {
 		return
 	}

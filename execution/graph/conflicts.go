@@ -4,7 +4,7 @@ import "github.com/epaxos/epaxos/epaxos"
 
 // ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have
 // been executed. It compares the footprint with the pending commands that are ordered. If one of two has a range, it
-// does the same with the other ones. It skips the runs and blocks that have an index, and each call indexes a few more.
+// does the same with the other ones. It skips the runs and blocks that have an index, and may index a few more.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	// This cheap check comes first, because a read that is ahead of this replica repeats the call in every turn.
 	behind := false
@@ -24,7 +24,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	if (!q.wideOnly || g.wideCount > 0) && g.hasConflictInSlots(&q, &index, upTo) {
 		return false
 	}
-	return !g.hasOrderedConflict(&q, &index, upTo)
+	return !g.hasOrderedConflict(&index, upTo)
 }
 
 // hasKeyConflict reports whether an unordered vertex up to a vector, that is not wide, interferes with a footprint of
@@ -62,12 +62,11 @@ func (g *Graph) hasConflictInSlots(q *query, footprint *epaxos.FootprintIndex, u
 }
 
 // hasOrderedConflict is hasKeyConflict for the ordered commands.
-func (g *Graph) hasOrderedConflict(q *query, footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
-	cost := comparisonCost{indexWork: q.indexWork, indexWorkMax: q.indexWorkMax}
+func (g *Graph) hasOrderedConflict(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
 	for _, s := range g.sequences {
 		for rest := s.vertices; len(rest) > 0; {
 			var candidates []Vertex
-			candidates, rest = nextCandidates(rest, footprint, len(q.footprint), &cost)
+			candidates, rest, _ = g.nextCandidates(rest, footprint, 0) // a read has no limit for comparisons
 			for i := range candidates {
 				v := &candidates[i]
 				if column, _ := g.columnOf(v.ID); v.ID.Slot <= slotAt(upTo, column) && v.footprint.Interferes(footprint) {

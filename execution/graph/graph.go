@@ -35,6 +35,7 @@ type Graph struct {
 	largeCount  int // number of large commands that are known and not ordered
 	globalCount int // the same for global commands
 	turnWork    uint64
+	runWork     uint64 // the work of makeRun since the last Yield
 
 	searchQueue       share.Queue[searchEntry] // committed vertices from which a search has yet to start
 	enqueuedCount     uint64

@@ -40,6 +40,7 @@ const (
 // should call it whenever it pauses although Peek or Search has more to do. Otherwise, a large component, a slow
 // command or a long search delays all others.
 func (g *Graph) Yield() {
+	g.runWork = 0
 	if len(g.sequences) > 0 || g.interrupted {
 		g.orderEarly()
 	}
@@ -130,7 +131,7 @@ func (g *Graph) mayOrderEarly(e searchEntry) bool {
 }
 
 // orderFrom searches from an entry that has left the search queue, and adds what it can order to a sequence. It returns
-// the work for the search, and the number of accesses that it has compared with sequences or indexed.
+// the work for the search, and the number of accesses that it has compared between sequences.
 func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
 	v := e.vertex
 	if v.hasEntry = v.state == queued; !v.hasEntry {
@@ -146,20 +147,18 @@ func (g *Graph) orderFrom(e searchEntry) (work uint64, comparisons int) {
 }
 
 // appendOrdered moves newlyOrdered to the end of the user's sequence. The new commands must follow all that they
-// interfere with, so it first joins the sequences that contain any. It returns the number of accesses that it
-// has compared or indexed.
-func (g *Graph) appendOrdered(user string) int {
+// interfere with, so it first joins the sequences that contain any. It returns the number of accesses compared.
+func (g *Graph) appendOrdered(user string) (comparisons int) {
 	added := g.newlyOrdered
 	if len(added) == 0 {
 		return 0
 	}
 	g.newlyOrdered = nil
-	cost := comparisonCost{indexWorkMax: g.turnWork}
 	var joined []sequence
 	at := -1 // the place of the first joined sequence that still waits for its turn, if there is one
 	kept := g.sequences[:0]
 	for _, s := range g.sequences {
-		if s.user != user && !mayInterfere(s.vertices, added, &cost) {
+		if s.user != user && !g.mayInterfere(s.vertices, added, &comparisons) {
 			kept = append(kept, s)
 			continue
 		}
@@ -173,7 +172,7 @@ func (g *Graph) appendOrdered(user string) int {
 	} else {
 		g.sequences = slices.Insert(kept, at, join(joined, sequence{user: user, vertices: added}))
 	}
-	return cost.accesses + int(cost.indexWork)
+	return comparisons
 }
 
 // join concatenates independent sequences, and then last. One that has just had its turn follows the others, and
@@ -202,16 +201,16 @@ func join(parts []sequence, last sequence) sequence {
 
 // mayInterfere reports whether a command of one list interferes with one of the other, or whether it takes too many
 // comparisons to rule this out.
-func mayInterfere(earlier, later []Vertex, cost *comparisonCost) bool {
+func (g *Graph) mayInterfere(earlier, later []Vertex, comparisons *int) bool {
 	for _, v := range later {
 		for rest := earlier; len(rest) > 0; {
-			if cost.accesses > comparisonsPerSearchMax {
+			if *comparisons > comparisonsPerSearchMax {
 				return true
 			}
-			var candidates []Vertex
-			candidates, rest = nextCandidates(rest, v.footprint, len(v.Command.Footprint), cost)
+			candidates, after, compared := g.nextCandidates(rest, v.footprint, len(v.Command.Footprint))
+			rest, *comparisons = after, *comparisons+compared
 			for _, w := range candidates {
-				cost.accesses += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
+				*comparisons += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
 				if v.footprint.Interferes(w.footprint) {
 					return true
 				}

@@ -17,30 +17,23 @@ type runIndex struct {
 	accessCount int
 }
 
-// comparisonCost is the cost of comparing footprints with sequences.
-type comparisonCost struct {
-	accesses     int    // the number of compared accesses
-	indexWork    uint64 // for making runs, in the units of TurnWork
-	indexWorkMax uint64 // once indexWork has reached this, further vertices stay outside of runs
-}
-
-// nextCandidates makes one step through the end of a sequence, and may make a run of its first vertices. It returns the
-// vertices that the caller must compare with a footprint of accessCount accesses, and those for the next step. No other
-// one interferes. vertices must not be empty.
-func nextCandidates(
-	vertices []Vertex, footprint *epaxos.FootprintIndex, accessCount int, cost *comparisonCost,
-) (candidates, rest []Vertex) {
+// nextCandidates makes one step through the rest of a sequence, and may make a run of its first vertices. It returns
+// the vertices that the caller must compare with a footprint of accessCount accesses, and those for the next step. No
+// other one interferes. It also returns the number of accesses that it has compared. vertices must not be empty.
+func (g *Graph) nextCandidates(
+	vertices []Vertex, footprint *epaxos.FootprintIndex, accessCount int,
+) (candidates, rest []Vertex, comparisons int) {
 	first := &vertices[0]
-	if first.restOfRun == 0 && len(vertices) >= runLengthMin && cost.indexWork < cost.indexWorkMax {
-		cost.indexWork += makeRun(vertices)
+	if first.restOfRun == 0 && len(vertices) >= runLengthMin && g.runWork < g.turnWork {
+		g.runWork += makeRun(vertices)
 	}
 	length := max(first.restOfRun, 1)
 	if index := first.runIndex; index != nil {
-		if cost.accesses += 1 + min(accessCount, index.accessCount); !index.footprint.Interferes(footprint) {
-			return nil, vertices[length:]
+		if comparisons = 1 + min(accessCount, index.accessCount); !index.footprint.Interferes(footprint) {
+			return nil, vertices[length:], comparisons
 		}
 	}
-	return vertices[:length], vertices[length:]
+	return vertices[:length], vertices[length:], comparisons
 }
 
 // makeRun makes a run of the first vertices, and returns the work for this. The first one must not be in a run yet.
@@ -61,6 +54,7 @@ func makeRun(vertices []Vertex) (work uint64) {
 			all = append(all, v.Command.Footprint...)
 		}
 		index = &runIndex{footprint: all.Index(), accessCount: accessCount}
+		index.footprint.Build()
 	}
 	for i := range length {
 		vertices[i].runIndex, vertices[i].restOfRun = index, length-i

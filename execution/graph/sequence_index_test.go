@@ -42,9 +42,9 @@ func TestManyCommandsOvertakeALongComponent(t *testing.T) {
 	}
 }
 
-// Neither a command nor a read may index much at once, and the command must overtake those that have no index yet.
+// Neither commands nor reads may index much in a turn, and the commands must overtake those that have no index yet.
 func TestLongSequenceIsIndexedInParts(t *testing.T) {
-	const length = 2400
+	const length, quietCount = 2400, 6
 	for _, size := range []struct{ keyCount, keyBytes int }{{120, 0}, {2, 2000}} {
 		g := New(threeVoters())
 		for slot := 1; slot <= length; slot++ {
@@ -69,10 +69,14 @@ func TestLongSequenceIsIndexedInParts(t *testing.T) {
 		}
 		require.True(t, g.ConflictsExecuted(epaxos.Footprint{{Key: "quiet", Mode: epaxos.Read}}, epaxos.Dependencies{length}))
 		wantOnePartIndexed()
-		g.Commit(id(2, 1), writeOfUser("quiet", "quiet"), nil)
+		for slot := 1; slot <= quietCount; slot++ {
+			g.Commit(id(2, slot), writeOfUser("quiet", fmt.Sprint("quiet", slot)), nil)
+		}
 		g.Yield()
 		wantOnePartIndexed()
-		require.Equal(t, id(2, 1), g.Pop().ID, "violation of progress: the command has not overtaken the component")
+		for slot := 1; slot <= quietCount; slot++ {
+			require.Equal(t, id(2, slot), g.Pop().ID, "violation of progress: a command has not overtaken the component")
+		}
 	}
 }
 
@@ -99,7 +103,7 @@ func TestRunsAgreeWithALinearSearch(t *testing.T) {
 			return Vertex{Command: c, footprint: &index}
 		}
 		check := func(s sequence) {
-			v, found, cost := newVertex(), 0, comparisonCost{indexWorkMax: random.Uint64N(100)}
+			v, found, g := newVertex(), 0, Graph{turnWork: random.Uint64N(100)}
 			countConflicts := func(vertices []Vertex) (count int) {
 				for _, w := range vertices {
 					if w.footprint.Interferes(v.footprint) {
@@ -110,11 +114,11 @@ func TestRunsAgreeWithALinearSearch(t *testing.T) {
 			}
 			for rest := s.vertices; len(rest) > 0; {
 				var candidates []Vertex
-				candidates, rest = nextCandidates(rest, v.footprint, len(v.Command.Footprint), &cost)
+				candidates, rest, _ = g.nextCandidates(rest, v.footprint, len(v.Command.Footprint))
 				found += countConflicts(candidates)
 			}
 			require.Equal(t, countConflicts(s.vertices), found, "violation of order: seed %d", seed)
-			require.Equal(t, found > 0, mayInterfere(s.vertices, []Vertex{v}, &comparisonCost{}), "violation of order: seed %d", seed)
+			require.Equal(t, found > 0, g.mayInterfere(s.vertices, []Vertex{v}, new(int)), "violation of order: seed %d", seed)
 		}
 		all := sequence{vertices: []Vertex{newVertex()}}
 		for range 20 {
