@@ -105,8 +105,8 @@ func (r *recentCommands) chargeStarted(now time.Duration, user string, bytes int
 	r.charge(memoryCharge{user: user, bytes: bytes, largeBytes: r.largePart(bytes), at: now})
 }
 
-// chargeUnchecked counts a command that has started without being admitted: a deferred attempt, or a small read
-// while such reads need no room.
+// chargeUnchecked counts a command that has started without being admitted: a deferred attempt, or a read that
+// has reserved nothing.
 func (r *recentCommands) chargeUnchecked(now time.Duration, user string, bytes int) {
 	r.charge(memoryCharge{user: user, bytes: bytes, uncheckedBytes: bytes, at: now})
 }

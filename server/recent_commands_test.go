@@ -148,20 +148,42 @@ func TestCallsThatOnlyTakeTurnsAreWithinTheirShare(t *testing.T) {
 	}
 }
 
-// Each read becomes a command, as if its key were being written all the time.
+// Each read becomes a command one step after its start, as if its key were being written all the time.
 func TestSmallReadsOfManyUsersAreLimited(t *testing.T) {
 	const capacity, users, voters = 32 << 20, 16, 3
 	s := newSchedulerTest(t, capacity)
+	var started []*call
 	for now := time.Duration(0); now < 8*commandLifetime; now += commandLifetime / 100 {
+		for _, c := range started {
+			s.chargeProposedRead(now, voters, c)
+		}
 		for i := range users {
 			s.send(20, fmt.Sprint(i), classRead, cost{bytes: 6000})
 		}
+		started = nil
 		for c := s.pop(now, voters); c != nil; c = s.pop(now, voters) {
-			s.chargeProposedRead(now, voters, c)
+			s.markStarted(now, voters, c)
+			started = append(started, c)
+		}
+		for _, c := range started {
+			c.window.load = 0
 		}
 		limit := capacity + 3*capacity/4 + users*s.recent.bytes.MinShare()
 		require.LessOrEqual(t, s.recent.bytes.Total(), limit, "violation of boundedness: reads take too much at %v", now)
 	}
+}
+
+// The reads have started without room, so they must not count like the calls that were admitted.
+func TestSmallReadsDoNotHoldBackAnOlderCommand(t *testing.T) {
+	const capacity, voters, late = 32 << 20, 3, commandLifetime * 9 / 10
+	s := newSchedulerTest(t, capacity)
+	s.recent.chargeStarted(0, "user", capacity/2)
+	s.send(1, "user", classCommand, cost{bytes: capacity / 3})
+	s.send(80, "user", classRead, cost{bytes: 6000})
+	for _, c := range s.wantStarts(late, map[string]int{"user": 80}) {
+		s.chargeProposedRead(late, voters, c)
+	}
+	s.wantStarts(commandLifetime, map[string]int{"user": 1})
 }
 
 func TestBurstsOfManyUsersAreLimited(t *testing.T) {

@@ -238,8 +238,8 @@ func (s *scheduler) pushContended(c *call) {
 }
 
 // pop returns the next call that may start, or nil. We multiply the bytes of a command by the number of voters. The
-// user may send as much to each of the other voters, and this replica keeps those commands in memory, too. A read of
-// several keys reserves these bytes, because it may become a command. callTable.remove releases them.
+// user may send as much to each of the other voters, and this replica keeps those commands in memory, too. A read that
+// needs room reserves these bytes, because it may become a command. callTable.remove releases them.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
 	s.recent.expire(now)
 	fits := func(c *call) bool { return s.isReady(now, c) && (!c.needsRoom(now) || s.admitRecent(now, voters, c)) }
@@ -247,7 +247,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		s.lastClass = (s.lastClass + 1) % classCount
 		if c, ok := s.waiting[s.lastClass].Pop(fits); ok {
 			s.waitingCount--
-			if c.class == classMultiRead { // the node may propose it before markStarted
+			if !c.class.isCommand() && c.needsRoom(now) { // the node may propose it before markStarted
 				s.recent.setReservation(c, voters*c.cost.bytes)
 			}
 			return c
@@ -349,15 +349,14 @@ func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 // ones need room. A few must not have this effect, or the reads of a user would wait for each of its writes.
 func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
 	w, bytes := c.window, voters*c.cost.bytes
-	if c.class == classMultiRead {
+	if c.reservedBytes > 0 {
 		s.recent.setReservation(c, 0)
-		s.recent.chargeStarted(now, c.user(), bytes)
-		return
-	}
-	if c.needsRoom(now) {
 		s.recent.chargeStarted(now, c.user(), bytes)
 	} else {
 		s.recent.chargeUnchecked(now, c.user(), bytes)
+	}
+	if c.class == classMultiRead {
+		return
 	}
 	if now-w.proposedSince >= commandLifetime {
 		w.proposedSince, w.proposedBytes = now, 0
