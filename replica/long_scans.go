@@ -15,7 +15,7 @@ const (
 	longChainDivisor = 16 * longScanDivisor
 	// deletesHalfLife is the time after which deletes count half. We do not know when Badger has compacted them.
 	deletesHalfLife = time.Hour
-	// scanIdleMax is how long interruptedCommands are kept after their last command, while the replica has a backlog.
+	// scanIdleMax is how long interruptedCommands are kept after the last one, while further scans of their user wait.
 	scanIdleMax = time.Second
 )
 
@@ -108,7 +108,8 @@ func (n *Node) halveDeletesIfDue() {
 func (n *Node) reportLongScans() {
 	n.halveDeletesIfDue()
 	n.interruptedCommands = slices.DeleteFunc(n.interruptedCommands, func(s interruptedCommands) bool {
-		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.changedAt > scanIdleMax)
+		return len(s.open) == 0 &&
+			(n.backlogSince == 0 || n.now-s.changedAt > scanIdleMax || !n.graph.HasScanInBacklog(s.user))
 	})
 	var scans epaxos.LongScanUsers
 	for _, s := range n.interruptedCommands {

@@ -246,6 +246,34 @@ func TestBriefScanDoesNotStopItsUser(t *testing.T) {
 	c.turnUntilAnswered(t, c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")}))
 }
 
+// Rule X16: when a long scan of bob has ended, he does not wait for the backlog of eve.
+func TestUserResumesAfterItsLongScan(t *testing.T) {
+	c, store := newStuckCluster(t)
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	scan := c.proposeAs("bob", scanOfBob)
+	c.runBusyFor(400 * time.Millisecond)
+	store.prefix = "e/"
+	c.turnUntilAnswered(t, scan)
+	put := c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")})
+	c.runBusyFor(200 * time.Millisecond)
+	require.Contains(t, c.answers, put, "violation of progress: bob waits for the backlog of eve")
+}
+
+// Rule X16: a user must not fill its backlog in the short gaps of a chain of scans.
+func TestUserWaitsUntilItsLastScan(t *testing.T) {
+	c, store := newStuckCluster(t)
+	store.stuck = true
+	first := c.proposeAs("eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/a"), End: []byte("e/c")})
+	c.proposeAs("eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/b"), End: []byte("e/d")})
+	c.runBusyFor(400 * time.Millisecond)
+	put := c.proposeAs("eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
+	store.prefix = "e/b"
+	c.turnUntilAnswered(t, first)
+	c.runBusyFor(200 * time.Millisecond)
+	require.True(t, c.nodes[0].Cancel(put), "violation of boundedness: a put is proposed between two scans")
+}
+
 // Rule L17: a renewal waits for a scan at its leader for a minute, and nobody else does meanwhile.
 func TestRenewalWaitsForTheLongScansOfItsLeader(t *testing.T) {
 	c, _ := newDeletersCluster(t)
