@@ -12,7 +12,7 @@ import (
 )
 
 // DeferredBudgetFactor limits the sum of the budgets that a leader has in flight for deferred requests, as a multiple
-// of the largest budget. Users share it, but each of them may always have one request in flight.
+// of the largest budget. Users share it, but see deferredRequests.hasRoom for what each of them may always have.
 const DeferredBudgetFactor = 4
 
 // accessOverheadBytes is the approximate memory for a deferred request per access, besides its payload and keys.
@@ -33,6 +33,7 @@ type deferredRequests struct {
 	byProposal      map[epaxos.ProposalID]*deferredRequest
 	waiting         []*deferredRequest       // oldest first; some may have been removed from byProposal
 	budgetsInFlight *share.Pool              // the sum of the budgets of proposed requests, in bytes, by user
+	hasScan         map[string]bool          // by user: whether one of its proposed requests is a scan
 	copyBytes       map[string]int           // by user: the size of the copies of forwarded requests in byProposal
 	pausedUntil     map[string]time.Duration // by user: none of its requests is proposed before this time
 	needsCheck      bool                     // whether something has changed since we last looked at waiting
@@ -43,6 +44,7 @@ type deferredRequest struct {
 	request   epaxos.Request
 	footprint epaxos.Footprint
 	weight    int  // the bytes that it takes from budgetsInFlight
+	isScan    bool // whether it accesses a range
 	copyBytes int  // its part of deferredRequests.copyBytes
 	proposed  bool // whether it was passed to the core again
 }
@@ -51,7 +53,7 @@ func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferr
 	return deferredRequests{
 		machine: machine, budgetMax: b.Max,
 		byProposal: map[epaxos.ProposalID]*deferredRequest{}, budgetsInFlight: share.NewPool(DeferredBudgetFactor * b.Max),
-		copyBytes: map[string]int{}, pausedUntil: map[string]time.Duration{},
+		hasScan: map[string]bool{}, copyBytes: map[string]int{}, pausedUntil: map[string]time.Duration{},
 	}
 }
 
@@ -73,7 +75,26 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 	}
 	if d.needsCheck = true; r.proposed {
 		d.budgetsInFlight.Add(r.request.Account(), -r.weight)
+		if r.isScan {
+			delete(d.hasScan, r.request.Account())
+		}
 	}
+}
+
+// scanWeight is what a scan takes from budgetsInFlight. It also spends time on deleted keys, which no budget can count.
+func (d *deferredRequests) scanWeight() int { return DeferredBudgetFactor * d.budgetMax / 2 }
+
+// hasRoom reports whether a request may be proposed. Whatever the others hold, a user may have any one request in
+// flight, or one scan and half of the largest budget for further requests. It never has two scans.
+func (d *deferredRequests) hasRoom(r *deferredRequest) bool {
+	user := r.request.Account()
+	held := d.budgetsInFlight.Held(user)
+	guaranteed := d.budgetMax / 2
+	if r.isScan || d.hasScan[user] {
+		guaranteed += d.scanWeight()
+	}
+	fits := held == 0 || held+r.weight <= guaranteed || r.weight <= d.budgetsInFlight.Room(user, false)
+	return fits && (!r.isScan || !d.hasScan[user])
 }
 
 // dropRemoved drops the entries of waiting that remove has left behind.
@@ -115,11 +136,10 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 		r.copyBytes = len(r.request.Payload) + r.footprint.Size() + len(r.footprint)*accessOverheadBytes
 		d.copyBytes[user] += r.copyBytes
 	}
-	// A scan also spends time on deleted keys, which no budget can count. So it takes most of the pool, which leaves its
-	// user no room for a second one. It gets the largest budget at once, because another attempt would repeat the scan.
+	// A scan gets the largest budget at once, because another attempt would repeat it.
 	scans := func(a epaxos.Access) bool { return a.Range && a.Space == epaxos.SpaceState }
-	if r.weight = budget; slices.ContainsFunc(r.footprint, scans) {
-		budget, r.weight = d.budgetMax, DeferredBudgetFactor*d.budgetMax/2+1
+	if r.weight, r.isScan = budget, slices.ContainsFunc(r.footprint, scans); r.isScan {
+		budget, r.weight = d.budgetMax, d.scanWeight()
 	}
 	r.request.BudgetBytes = uint64(budget)
 	d.byProposal[id], d.waiting, d.needsCheck = r, append(d.waiting, r), true
@@ -170,7 +190,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d.needsCheck = false
 	full := map[string]bool{} // users with a request that did not fit; their later, smaller ones must not overtake it
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
-		user, budget := r.request.Account(), r.weight
+		user := r.request.Account()
 		if d.byProposal[r.proposal] != r {
 			return true
 		}
@@ -181,7 +201,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			d.needsCheck = true
 			return false
 		}
-		if full[user] || d.budgetsInFlight.Held(user) > 0 && d.budgetsInFlight.Room(user, false) < budget {
+		if full[user] || !d.hasRoom(r) {
 			full[user] = true
 			return false
 		}
@@ -190,7 +210,10 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			return true
 		}
 		if r.proposed = n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil; r.proposed {
-			d.budgetsInFlight.Add(user, budget)
+			d.budgetsInFlight.Add(user, r.weight)
+			if r.isScan {
+				d.hasScan[user] = true
+			}
 		}
 		return r.proposed
 	})

@@ -103,6 +103,35 @@ func TestOneDeferredScanIsInFlight(t *testing.T) {
 	}
 }
 
+// Rule X12: beside the scan of another user, the deferred requests of bob must not take one round trip each.
+func TestDeferredScanLeavesRoomForOthers(t *testing.T) {
+	scanOf := func(user string) wire.Op {
+		return wire.Op{Kind: wire.OpDeleteRange, Key: []byte(user + "/"), End: []byte(user + "0")}
+	}
+	appendOp := wire.Op{Kind: wire.OpAppend, Key: []byte("document"), Value: []byte("x")}
+	for _, ops := range [][]wire.Op{{scanOf("bob"), appendOp, appendOp}, {appendOp, scanOf("bob"), appendOp}} {
+		c := newSmallBatchCluster(t, state.Budgets{PerCommand: 1 << 10, Max: execution.RequestBytesMax}, 0)
+		c.setUser(wire.User{Name: "eve", Write: []string{"eve/"}})
+		c.setUser(wire.User{Name: "bob", Write: []string{"bob/", "document"}})
+		// The retries reach no other replica. So that they delay no first attempt, we propose them after the last one.
+		throttle := &switchedThrottle{paused: true}
+		c.configs[0].Throttle = throttle
+		c.crash(0)
+		c.exchangeHellos()
+		c.runFor(time.Second)
+		c.proposeAs("eve", scanOf("eve"))
+		for _, op := range ops {
+			c.runFor(0)
+			c.proposeAs("bob", op)
+		}
+		c.runFor(0)
+		c.drop = func(epaxos.Envelope) bool { return true }
+		throttle.paused = false
+		c.runFor(100 * time.Millisecond)
+		require.Equal(t, 1+len(ops), c.nodes[0].Status().Stats.InFlight, "violation of progress: bob waits for eve")
+	}
+}
+
 // slowScanStore pretends that each scan skips deleted keys for ten turns.
 type slowScanStore struct {
 	storage.Store
