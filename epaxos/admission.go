@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -259,8 +260,25 @@ func (a *admission) hasRoom(c *Command) bool {
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true
 	default:
-		return a.fitsReserve(user, c.Size())
+		return a.inFlightBytes-a.bytesOfLargestOther(c.Requests[0].Originator()) < l.InFlightBytes ||
+			a.fitsReserve(user, c.Size())
 	}
+}
+
+// bytesOfLargestOther returns the most that another user has in flight, together with its expiries. A user ignores
+// these bytes, so that no single other one can lower its rate.
+func (a *admission) bytesOfLargestOther(user string) (largest int) {
+	//lint:ordered the maximum does not depend on the order
+	for account, usage := range a.byUser {
+		other, isOnBehalf := strings.CutPrefix(account, onBehalfPrefix)
+		if isOnBehalf {
+			usage.bytes += a.byUser[other].bytes
+		}
+		if other != user && other != "" {
+			largest = max(largest, usage.bytes)
+		}
+	}
+	return largest
 }
 
 // commandKind decides which limits apply to a command. Limits.InFlightBytes only holds back ordinary ones.

@@ -323,6 +323,29 @@ func TestL5ReserveOfBytes(t *testing.T) {
 	}
 }
 
+// Rule L5: the bytes in flight limit the rate of a user, so one other user must not reduce them.
+func TestL5BytesIgnoreTheLargestOtherUser(t *testing.T) {
+	own, expiry := epaxos.Request{User: "greedy"}, epaxos.Request{OnBehalfOf: "greedy"}
+	for _, requests := range [][]epaxos.Request{{own}, {expiry}, {own, expiry}, {expiry, own}} {
+		b := newAdmissionFixture(t)
+		flood := func(r epaxos.Request, count int) (ledCount int) {
+			for range count {
+				key := fmt.Sprint(b.lastProposal, strings.Repeat("x", 64<<10))
+				if id := b.proposeRequest(r, epaxos.Access{Mode: epaxos.Write, Key: key}); b.led[id] {
+					ledCount++
+				}
+			}
+			return ledCount
+		}
+		for _, r := range requests {
+			flood(r, 40)
+		}
+		require.Equal(t, 32, flood(epaxos.Request{User: "modest"}, 32), "violation of progress: it gets less than alone")
+		require.Zero(t, flood(epaxos.Request{User: "modest"}, 1), "violation of boundedness: it gets more than alone")
+		require.LessOrEqual(t, flood(epaxos.Request{User: "third"}, 40), 8, "violation of boundedness: two users are ignored")
+	}
+}
+
 // A program that embeds a replica proposes without a user.
 func TestL5LargeCommandWithoutAUserIsAdmitted(t *testing.T) {
 	b := newAdmissionFixture(t)
@@ -373,7 +396,7 @@ func TestHoldOnlySparesALowRate(t *testing.T) {
 
 func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {
 	b := newAdmissionFixture(t)
-	b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("a", 4<<20)})
+	b.proposeAs("", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("a", 4<<20)})
 	b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("b", 600<<10)})
 	for i := 1; i <= 64; i++ {
 		id := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("c", i)})

@@ -20,7 +20,7 @@ type Config struct {
 // Limits limits the commands that can be proposed at a time. All values except for Homes must be at least 1.
 type Limits struct {
 	InFlight       int // proposed instances that this replica has not executed
-	InFlightBytes  int // their size; one command is always admitted
+	InFlightBytes  int // their size, without the largest other user; see rule L5
 	InFlightPerKey int // limit of instances in flight for each key and user
 	Queue          int // requests that wait for one of the limits above
 	Gather         int // waiting requests on the same key that are combined in one instance
