@@ -338,7 +338,7 @@ func TestL5BytesIgnoreTheLargestOtherUser(t *testing.T) {
 			return ledCount
 		}
 		for _, r := range requests {
-			flood(r, 40)
+			require.LessOrEqual(t, flood(r, 40), 32, "violation of boundedness: a user ignores its own bytes")
 		}
 		require.Equal(t, 32, flood(epaxos.Request{User: "modest"}, 32), "violation of progress: it gets less than alone")
 		require.Zero(t, flood(epaxos.Request{User: "modest"}, 1), "violation of boundedness: it gets more than alone")

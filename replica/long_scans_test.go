@@ -265,7 +265,10 @@ func TestUserWaitsUntilItsLastScan(t *testing.T) {
 	c, store := newStuckCluster(t)
 	store.stuck = true
 	first := c.proposeAs("eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/a"), End: []byte("e/c")})
-	c.proposeAs("eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/b"), End: []byte("e/d")})
+	c.proposeAs("eve", wire.Op{Kind: wire.OpTxn, Then: []wire.Op{ // it is large, so it begins a new turn (rule X13)
+		{Kind: wire.OpDeleteRange, Key: []byte("e/b"), End: []byte("e/d")},
+		{Kind: wire.OpPut, Key: []byte("e/large"), Value: make([]byte, 200<<10)},
+	}})
 	c.runBusyFor(400 * time.Millisecond)
 	put := c.proposeAs("eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
 	store.prefix = "e/b"
