@@ -90,6 +90,7 @@ var attackNeeds = map[string]struct {
 	"announced-keep-alives": {seconds: 20},
 	"announced-keys":        {seconds: 20},
 	"announced-txns":        {seconds: 20},
+	"bytes-in-flight":       {memoryMiB: 1024},
 	"chain-gaps":            {seconds: 40},
 	"chain-renewal":         {seconds: 40},
 	"closing-responses":     {seconds: 30},
@@ -103,6 +104,7 @@ var attackNeeds = map[string]struct {
 	"copies":                {seconds: 50},
 	"crash-large-txns":      {seconds: 25},
 	"decode-shares":         {seconds: 28},
+	"deferred-budgets":      {seconds: 15},
 	"down-all-shares":       {seconds: 45},
 	"down-held-chains":      {seconds: 18, alone: true},
 	"down-held-shares":      {seconds: 18},
@@ -132,6 +134,7 @@ var attackNeeds = map[string]struct {
 	"rejoin-versions":       {seconds: 75},
 	"pack-pins":             {seconds: 20},
 	"pack-pins-held":        {seconds: 56},
+	"repeats-beside-scans":  {seconds: 20},
 	"restart-timers":        {memoryMiB: 1024},
 	"session-backlog":       {memoryMiB: 1024},
 	"silent-largest":        {memoryMiB: 1024},
@@ -163,11 +166,13 @@ var attackFlags = map[string]string{
 	"announced-keep-alives":   "-rtt=70ms -mbits=20",
 	"announced-keys":          "-rtt=70ms -mbits=20",
 	"announced-txns":          "-rtt=70ms -mbits=20",
+	"bytes-in-flight":         "-rtt=70ms -victim-late=blobs -steady-rate=150",
 	"changes-and-polls":       "-victim-watches=1000",
 	"changes-and-scans":       "-victim-watches=1000",
 	"copies":                  "-rtt=70ms",
 	"costly-commands":         "-victim-steady=blobs -steady-rate=36",
 	"cycle-gaps":              "-rtt=70ms",
+	"deferred-budgets":        "-rtt=70ms -victim-late=deferred -steady-rate=20",
 	"down-quiet-shortage":     "-victim-bursts=uneven,gets,gets,gets,gets,gets -burst-size=3",
 	"forward-overflow":        "-rtt=70ms -mbits=20",
 	"global-key-cycle":        "-rtt=70ms",
@@ -189,6 +194,7 @@ var attackFlags = map[string]string{
 	"repeated-work":           "-victim-steps=true",
 	"repeats-before-commands": "-victim-steps=true",
 	"repeats-before-expiries": "-victim-steps=true",
+	"repeats-beside-scans":    "-victim-late=scans -steady-rate=5",
 	"steady-reads":            "-victim-kib=600",
 	"txns-of-tenants":         "-rtt=70ms -mbits=20",
 	"waiting-instances":       "-rtt=70ms -mbits=20 -victim-late=puts -steady-rate=1000",
@@ -289,6 +295,7 @@ func measureAttack(t *testing.T, name string) {
 		replicas, meanwhile = withoutThird, func() { restartAndList(t, c.Replicas[2], &victim) }
 	}
 
+	prepareLateLoad(t, &victim, replicas[0].Addr)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()

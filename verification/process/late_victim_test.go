@@ -20,7 +20,7 @@ import (
 )
 
 var victimLateFlag = flag.String("victim-late", "",
-	"5 s into the attack, the victim of TestIsolation starts this load at -steady-rate: hot, puts, registry or upload")
+	"5 s into the attack, the victim of TestIsolation starts this kind of lateRequests at -steady-rate")
 
 // These attacks cheaply take something that a later user needs.
 func init() {
@@ -36,7 +36,34 @@ func init() {
 		attack{"key-homes", nil, []flood{conflictOnKeys}},
 		attack{"range-homes", nil, []flood{conflictOnRanges}},
 		attack{"idle-windows", holdReceiveWindows, nil},
+		attack{"deferred-budgets", func(c *rawConn) { putNumberedKeys(c, "a/c/", 300, 0) }, []flood{queuedCounts}},
+		attack{"bytes-in-flight", nil, []flood{largeComparisons}},
+		attack{"repeats-beside-scans", prepareRepeats, []flood{{conns: 1, run: (*attacker).repeatBeforeExpiries}}},
 	)
+}
+
+var (
+	// queuedCounts always has a deferred scan in flight (rule X12).
+	queuedCounts = flood{conns: 1, depth: 120, firstOnly: true, request: func(*rawConn) wire.ClientRequest {
+		return countPrefixAndPut("a/c/", randomKey(16))
+	}}
+	// largeComparisons keeps the limit for bytes in flight used (rule L5), and writes nothing.
+	largeComparisons = flood{conns: 1, depth: 3, firstOnly: true, request: func(*rawConn) wire.ClientRequest {
+		op := txn(1, func(int) wire.Op { return put(randomKey(16), 0) })
+		large := wire.Compare{Target: wire.CompareValue, Relation: wire.Equal, Key: op.Then[0].Key, Value: make([]byte, 970<<10)}
+		op.Compares = []wire.Compare{large, large}
+		return command(op)
+	}}
+)
+
+func countPrefixAndPut(prefix, key string) wire.ClientRequest {
+	count := listOf(prefix)
+	count.Options = wire.RangeCount
+	return command(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{count, put(key, 8)}})
+}
+
+func putNumberedKeys(c *rawConn, prefix string, count, valueBytes int) {
+	mustDo(c, command(txn(count, func(i int) wire.Op { return put(fmt.Sprint(prefix, i), valueBytes) })))
 }
 
 // simultaneously sends write n to all replicas at the beginning of interval n.
@@ -74,6 +101,14 @@ func holdReceiveWindows(first *rawConn) {
 
 // lateRequests return request n of -victim-late for the replica at addr.
 var lateRequests = map[string]func(addr string, n int) wire.ClientRequest{
+	"blobs": func(_ string, n int) wire.ClientRequest { return command(put(fmt.Sprint("v-blobs/", n%500), 64<<10)) },
+	"deferred": func(_ string, n int) wire.ClientRequest {
+		if n%2 == 0 {
+			return countPrefixAndPut("v-count/", fmt.Sprint("v-total/", n))
+		}
+		return command(wire.Op{Kind: wire.OpAppend, Key: fmt.Append(nil, "v-append/", n/2%20)})
+	},
+	"scans": func(string, int) wire.ClientRequest { return countPrefixAndPut("v-jobs/", "v-total") },
 	"hot": func(string, int) wire.ClientRequest {
 		return command(wire.Op{Kind: wire.OpIncrement, Key: []byte("v-hot"), Delta: 1})
 	},
@@ -89,7 +124,30 @@ var lateRequests = map[string]func(addr string, n int) wire.ClientRequest{
 	"upload": func(_ string, n int) wire.ClientRequest { return command(put(fmt.Sprint("v-upload/", n%500), 64<<10)) },
 }
 
-// startLateLoad starts -victim-late, which ends with ctx. An upload comes from one distant client.
+// prepareLateLoad writes the keys that -victim-late needs.
+func prepareLateLoad(t *testing.T, victim *profile.Profile, addr string) {
+	c, err := dialRaw(victim, addr, victimIP)
+	require.NoError(t, err)
+	defer c.close()
+	switch *victimLateFlag {
+	case "deferred":
+		putNumberedKeys(c, "v-count/", 300, 8)
+		putNumberedKeys(c, "v-append/", 20, 40<<10)
+	case "scans": // 4,000 keys between 96,000 deleted ones
+		mustDo(c, snapshotRequest(time.Hour))
+		for n := range 800 {
+			mustDo(c, command(txn(250, func(i int) wire.Op {
+				key := fmt.Sprintf("v-jobs/%06d", n%400*250+i)
+				if n >= 400 && i%25 != 0 {
+					return deleteOf(key)
+				}
+				return put(key, 1)
+			})))
+		}
+	}
+}
+
+// startLateLoad starts -victim-late, which ends with ctx. Some kinds have one client, and that of an upload is distant.
 func startLateLoad(
 	ctx context.Context, t *testing.T, worst *worstCase, running *sync.WaitGroup, victim *profile.Profile, replicas []*cluster.Replica,
 ) {
@@ -97,6 +155,8 @@ func startLateLoad(
 	switch kind {
 	case "":
 		return
+	case "blobs", "deferred", "scans":
+		replicas = replicas[:1]
 	case "upload":
 		replicas, rtt = replicas[:1], 70*time.Millisecond
 	}
