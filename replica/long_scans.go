@@ -109,7 +109,7 @@ func (n *Node) reportLongScans() {
 	n.halveDeletesIfDue()
 	n.interruptedCommands = slices.DeleteFunc(n.interruptedCommands, func(s interruptedCommands) bool {
 		return len(s.open) == 0 &&
-			(n.backlogSince == 0 || n.now-s.changedAt > scanIdleMax || !n.graph.HasScanInBacklog(s.user))
+			(n.backlogSince == 0 || n.now-s.changedAt > scanIdleMax || !n.graph.HasPendingScan(s.user))
 	})
 	var scans epaxos.LongScanUsers
 	for _, s := range n.interruptedCommands {

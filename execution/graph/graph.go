@@ -42,6 +42,7 @@ type Graph struct {
 	interrupted       bool      // whether the last call of Search has ended for its work
 	blockers          []*vertex // undecided vertices that others wait for; may also contain committed ones
 	pendingCount      int
+	pendingScans      map[string]int // by originator: the pending commands that may be interrupted
 	gaps              gapTable
 	knownCount        uint64 // number of instances that have become known or announced
 	starvationTracker starvationTracker
@@ -113,6 +114,7 @@ var executedVertex = &vertex{state: done}
 
 func New(m epaxos.Membership) *Graph {
 	g := &Graph{membership: m, columns: make([]column, m.N()), turnWork: TurnWork, gaps: newGapTable(gapCapacity(m.N()))}
+	g.pendingScans = map[string]int{}
 	for i := range g.columns {
 		g.columns[i].pages = make(map[epaxos.Slot]*page)
 	}
@@ -176,7 +178,7 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	}
 	v.deps, v.state = deps, queued
 	v.resolvedCount++
-	g.pendingCount++
+	g.countPending(v.command, 1)
 	// The waiters of v are not woken yet, because they must wait until v has been ordered.
 	g.enqueue(v)
 }
@@ -269,7 +271,7 @@ func (g *Graph) Pop() *Vertex {
 	g.gaps.noteExecuted(c, v.ID, v.Command)
 	c.highestExecuted = max(c.highestExecuted, v.ID.Slot)
 	g.advanceColumn(c)
-	g.pendingCount--
+	g.countPending(v.Command, -1)
 	g.newlyExecuted = append(g.newlyExecuted, v.ID)
 	return v
 }
@@ -371,6 +373,19 @@ func (g *Graph) IsExecuted(id epaxos.InstanceID) bool {
 
 // Pending returns the number of committed commands that have not been executed yet.
 func (g *Graph) Pending() int { return g.pendingCount }
+
+// HasPendingScan reports whether a committed command of a user is not executed yet and may be interrupted (rule X14).
+func (g *Graph) HasPendingScan(user string) bool { return g.pendingScans[user] > 0 }
+
+// countPending updates the counters for a command that is committed (sign 1) or executed (sign -1).
+func (g *Graph) countPending(c *epaxos.Command, sign int) {
+	if g.pendingCount += sign; c.MayBeInterrupted() {
+		user := c.Requests[0].Originator()
+		if g.pendingScans[user] += sign; g.pendingScans[user] == 0 {
+			delete(g.pendingScans, user)
+		}
+	}
+}
 
 // TurnWork is the default for the work of a turn, in units of state.State.Work.
 const TurnWork = 16 << 10

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -42,6 +44,23 @@ func (s *graphTest) expectExecuted(want string) {
 	}
 	if got := strings.Join(components, " "); got != want {
 		s.t.Errorf("executed %q, want %q", got, want)
+	}
+}
+
+// Rule X16: a scan also counts while it waits for a dependency, and so does one on behalf of its user.
+func TestScanIsPendingUntilItIsExecuted(t *testing.T) {
+	for _, r := range []epaxos.Request{{User: "eve"}, {OnBehalfOf: "eve"}} {
+		g, put := New(threeVoters()), writeOfUser("eve", "e/a")
+		all := epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: "e/", End: "e0"}}
+		g.Learn(id(1, 1), put)
+		g.Commit(id(2, 1), &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: all}, epaxos.Dependencies{1})
+		require.Nil(t, g.Peek())
+		g.Commit(id(1, 1), put, nil)
+		for range 2 {
+			require.True(t, g.HasPendingScan("eve") && !g.HasPendingScan("bob"))
+			g.Pop()
+		}
+		require.Empty(t, g.pendingScans)
 	}
 }
 

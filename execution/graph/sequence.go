@@ -85,22 +85,6 @@ func (g *Graph) DelaysOnly(user string) bool {
 	return len(s.vertices) < sequenceRefillMax || !awaitedByOtherUser(g.searchQueue.Items(s.user), user)
 }
 
-// HasScanInBacklog reports whether a command of a user that may be interrupted (rule X14) is ordered, or waits for its
-// search.
-func (g *Graph) HasScanInBacklog(user string) bool {
-	isScan := func(c *epaxos.Command) bool {
-		return len(c.Requests) == 1 && c.Requests[0].Originator() == user && c.MayBeInterrupted()
-	}
-	for _, s := range g.sequences {
-		if slices.ContainsFunc(s.vertices, func(v Vertex) bool { return isScan(v.Command) }) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(g.searchQueue.Items(user), func(e searchEntry) bool {
-		return e.vertex.state == queued && isScan(e.vertex.command)
-	})
-}
-
 // awaitedByOtherUser reports whether a command of another user is among the entries, or waits for one of them, directly
 // or not.
 func awaitedByOtherUser(entries []searchEntry, user string) bool {
