@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 const (
@@ -184,6 +185,16 @@ func TestSmallReadsDoNotHoldBackAnOlderCommand(t *testing.T) {
 		s.chargeProposedRead(late, voters, c)
 	}
 	s.wantStarts(commandLifetime, map[string]int{"user": 1})
+}
+
+// Such a read never becomes a command, but can wait for its token until its deadline.
+func TestReadWithATokenReservesNothing(t *testing.T) {
+	s := newSchedulerTest(t, testCapacity)
+	s.send(1, "user", classRead, cost{bytes: testCapacity / 6})
+	read := s.waiting[classRead].Items("user")[0]
+	read.read.Consistency, read.window.needsRoomUntil = wire.SessionConsistency, commandLifetime
+	s.wantStarts(0, map[string]int{"user": 1})
+	require.Zero(t, s.recent.bytes.Total())
 }
 
 func TestBurstsOfManyUsersAreLimited(t *testing.T) {

@@ -135,7 +135,7 @@ type window struct {
 	// These are only used for classRead, see scheduler.chargeProposedRead.
 	proposedBytes  int // what its reads have added to scheduler.recent since proposedSince
 	proposedSince  time.Duration
-	needsRoomUntil time.Duration // until then, a read only starts if scheduler.recent has room
+	needsRoomUntil time.Duration // until then, a linearizable read only starts if scheduler.recent has room
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
@@ -423,7 +423,8 @@ func (s *Server) operationCount(payload []byte) int {
 
 // needsRoom reports whether a call is a command or is likely to become one, so that scheduler.recent must admit it.
 func (c *call) needsRoom(now time.Duration) bool {
-	return c.class.isCommand() || c.class == classMultiRead || now < c.window.needsRoomUntil
+	return c.class.isCommand() || c.class == classMultiRead ||
+		now < c.window.needsRoomUntil && c.read.Consistency == wire.Linearizable
 }
 
 // isBulkCommand reports whether a call is a command that fills the smallest window. Its cost must be set.

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
 // schedulerTest is a scheduler that uses the cost which the test has set in each call.
@@ -29,7 +30,11 @@ func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
 
 func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
 	for range n {
-		s.push(&call{request: epaxos.Request{User: user}, class: class, cost: size})
+		c := &call{request: epaxos.Request{User: user}, class: class, cost: size}
+		if class == classRead {
+			c.read = &replica.Read{User: user, Consistency: wire.Linearizable}
+		}
+		s.push(c)
 	}
 }
 
