@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
 var scanOfBob = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("b/"), End: []byte("b0")}
@@ -337,4 +338,44 @@ func TestPutDoesNotQueueBehindADelayedScan(t *testing.T) {
 	c.nodes[0].HoldUsers(c.now, nil)
 	c.runFor(300 * time.Millisecond)
 	c.mustAnswer(put)
+}
+
+// Rule H6: the second page of a state comes from a replica that is busy with the scan of eve.
+func TestMovedWatchOnlyWaitsForItsKeys(t *testing.T) {
+	c, store := newDeletersCluster(t)
+	nextPage := func(i int, prefix string, token []byte) epaxos.ProposalID {
+		c.lastProposal++
+		require.NoError(t, c.nodes[i].Watch(c.now, replica.Poll{Proposal: c.lastProposal, Request: wire.WatchRequest{
+			From: []byte(prefix + "/"), End: []byte(prefix + "0"), WithState: true, BytesMax: 1, Token: token,
+		}}))
+		c.runFor(100 * time.Millisecond)
+		return c.lastProposal
+	}
+	tokenOf := func(id epaxos.ProposalID) wire.WatchToken {
+		page, err := wire.DecodeWatchResult(c.mustAnswer(id).Result)
+		require.NoError(t, err)
+		token, err := wire.DecodeWatchToken(page.Token)
+		require.NoError(t, err)
+		return token
+	}
+	for _, key := range []string{"b/1", "b/2", "e/1", "e/2"} {
+		c.put(0, key, "x")
+	}
+	c.runFor(time.Second)
+	c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/x"), End: []byte("e0")})
+	c.runFor(100 * time.Millisecond)
+	ofBob, ofEve := tokenOf(nextPage(0, "b", nil)), tokenOf(nextPage(0, "e", nil))
+
+	moved := nextPage(2, "b", wire.AppendWatchToken(nil, &ofBob))
+	require.Contains(t, c.answers, moved, "violation of progress: bob waits for the scan of eve")
+	next := tokenOf(moved)
+	require.True(t, next.Delivered.Covers(&ofBob.Delivered))
+
+	column := &ofEve.Delivered.Columns[0] // the scan is its last instance, which we put above a gap
+	column.Prefix, column.Above = column.Prefix-2, []wire.InstanceRun{{First: column.Prefix, Last: column.Prefix}}
+	moved = nextPage(2, "e", wire.AppendWatchToken(nil, &ofEve))
+	require.NotContains(t, c.answers, moved, "violation of watch: the state lacks a change in the token")
+	store.stuck = false
+	c.runFor(time.Second)
+	c.mustAnswer(moved)
 }

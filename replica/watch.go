@@ -78,6 +78,9 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 		BytesMax:  int(min(r.BytesMax, wire.WatchBytesMax)),
 		HistoryID: n.members.HistoryID,
 	}
+	footprint := epaxos.Footprint{{
+		Mode: epaxos.Read, Space: epaxos.SpaceState, Range: true, Key: poll.From, End: poll.End,
+	}}
 	switch {
 	case n.watchedMachine == nil:
 		return poll, fmt.Errorf("%w: the state machine does not report changes", ErrInvalidWatch)
@@ -92,6 +95,7 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 			return poll, ErrBehind
 		}
 		poll.Token = &token
+		poll.HasExecutedWrites = func(s *wire.InstanceSet) bool { return n.conflictsExecuted(footprint, s) }
 		return poll, nil
 	case n.fromOtherHistory(&p.ReadToken):
 		return poll, fmt.Errorf("%w: the token of the previous request: %w", ErrInvalidWatch, ErrOtherHistory)
@@ -99,13 +103,26 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 		p.ReadToken.Epoch == n.members.Epoch && len(p.ReadToken.Deps) != n.membership.N():
 		return poll, ErrBehind
 	}
-	footprint := epaxos.Footprint{{
-		Mode: epaxos.Read, Space: epaxos.SpaceState, Range: true, Key: poll.From, End: poll.End,
-	}}
 	poll.CanBegin = func() bool {
 		return n.fromEarlierEpoch(p.ReadToken) || n.graph.ConflictsExecuted(footprint, p.ReadToken.Deps)
 	}
 	return poll, nil
+}
+
+// conflictsExecuted reports whether all instances that interfere with a footprint are executed, up to the highest ones
+// in a set. It returns false unless the set is of the current epoch.
+func (n *Node) conflictsExecuted(footprint epaxos.Footprint, s *wire.InstanceSet) bool {
+	upTo := make(epaxos.Dependencies, n.membership.N())
+	for _, c := range s.Columns {
+		column, ok := n.membership.Column(c.Replica)
+		if !ok {
+			return false
+		}
+		if upTo[column] = c.Prefix; len(c.Above) > 0 {
+			upTo[column] = c.Above[len(c.Above)-1].Last
+		}
+	}
+	return s.Epoch == n.members.Epoch && n.graph.ConflictsExecuted(footprint, upTo)
 }
 
 // EndWatch removes a poll after its timeout. It returns an empty result with a current token, or nil if this replica

@@ -65,7 +65,7 @@ func (b *responseBuilder) build() pollOutcome {
 	if token.Cursor != nil {
 		// The current values must include all changes that the token covers. Otherwise, the client would never receive these
 		// changes, because the token says that it already has them. So we wait until this replica has executed them.
-		if !j.executed.Covers(&token.Delivered) {
+		if !j.executed.Covers(&token.Delivered) && (p.HasExecutedWrites == nil || !p.HasExecutedWrites(&token.Delivered)) {
 			return outcomeStall
 		}
 		if b.rangeEnd = string(token.Cursor); b.rangeEnd == p.From {
@@ -303,8 +303,9 @@ func (b *responseBuilder) addEvent(e wire.WatchEvent) bool {
 // addCurrentValues adds the current values of the next keys. The client has already received all changes of the keys
 // before them.
 func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutcome {
-	p, executed := b.poll, &b.journal.executed
-	if !b.journal.fitsInToken(executed) {
+	p, covered := b.poll, b.journal.executed.Clone()
+	covered.Merge(delivered) // it may have further instances, which do not change the watched keys
+	if !b.journal.fitsInToken(&covered) {
 		if len(b.result.Events) == 0 {
 			return outcomeStall
 		}
@@ -325,7 +326,7 @@ func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutc
 		cursor = []byte(rest)
 	}
 	b.result.StateComplete, b.result.More = cursor == nil, cursor != nil
-	return b.finish(wire.WatchToken{Delivered: *executed, Cursor: cursor})
+	return b.finish(wire.WatchToken{Delivered: covered, Cursor: cursor})
 }
 
 // addCurrentValue adds the current value of a key. It returns false if the response is full.

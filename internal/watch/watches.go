@@ -28,6 +28,9 @@ type Poll struct {
 	WithState bool             // a new watch first returns the current values
 	BytesMax  int
 	CanBegin  func() bool // reports whether a new watch can begin here; may be nil
+	// HasExecutedWrites reports whether this replica has executed those instances of a set that can change the watched
+	// keys. It may err towards false, and may be nil.
+	HasExecutedWrites func(*wire.InstanceSet) bool
 }
 
 // Response is the response to a poll.

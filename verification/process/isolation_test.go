@@ -183,12 +183,12 @@ var attackFlags = map[string]string{
 	"idle-shortage":           "-victim-rate=3000",
 	"idle-windows":            "-victim-late=upload -steady-rate=65",
 	"key-homes":               "-rtt=70ms -victim-late=hot -steady-rate=1000",
-	"link-gaps":               "-rtt=70ms -mbits=20",
+	"link-gaps":               "-rtt=70ms -mbits=20 -victim-steps=true",
 	"long-component":          "-rtt=70ms -victim-late=registry -steady-rate=200",
 	"lost-gaps":               "-victim-queue=60 -victim-peeks=400",
 	"lost-gaps-and-saves":     "-victim-queue=60 -victim-peeks=400",
 	"many-changes":            "-victim-watches=1000",
-	"one-voter":               "-victim-rate=200",
+	"one-voter":               "-victim-rate=200 -victim-steps=true",
 	"range-homes":             "-rtt=70ms -victim-late=registry -steady-rate=500",
 	"recent-reads":            "-victim-steady=multigets -steady-rate=90",
 	"repeated-work":           "-victim-steps=true",
@@ -519,9 +519,38 @@ var probesWithSteps = map[string]func(c *rawConn) error{
 	"long append": func(c *rawConn) error {
 		return c.do(command(wire.Op{Kind: wire.OpAppend, Key: []byte("v-long/" + c.addr)}))
 	},
+	"moved watch": readStateAtTwoReplicas,
 	"shared key": func(c *rawConn) error {
 		return c.do(command(wire.Op{Kind: wire.OpIncrement, Key: []byte("v-shared"), Delta: 1}))
 	},
+}
+
+// readStateAtTwoReplicas reads the first page of a watch's state, and the second one at the next replica (rule H6).
+func readStateAtTwoReplicas(c *rawConn) (err error) {
+	prefix := "v-state/" + c.addr + "/"
+	if c.next == nil {
+		if err := c.do(command(txn(2, func(i int) wire.Op { return put(fmt.Sprint(prefix, i), 8) }))); err != nil {
+			return err
+		}
+		all := c.profile.Endpoints
+		if c.next, err = dialRaw(c.profile, all[(slices.Index(all, c.addr)+1)%len(all)], victimIP); err != nil {
+			return err
+		}
+		context.AfterFunc(c.quic.Context(), c.next.close)
+	}
+	poll := wire.WatchRequest{From: []byte(prefix), End: []byte(prefix + "z"), WithState: true, BytesMax: 1, WaitMillis: 30_000}
+	for _, at := range []*rawConn{c, c.next} {
+		body, err := at.call(wire.ClientRequest{Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &poll)})
+		if err != nil {
+			return err
+		}
+		page, err := wire.DecodeWatchResult(body)
+		if err != nil {
+			return err
+		}
+		poll.Token = page.Token
+	}
+	return nil
 }
 
 // pollWatch continues a watch of the keys that the other probes write.

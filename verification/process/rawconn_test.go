@@ -51,7 +51,8 @@ type rawConn struct {
 	lease   epaxos.SessionID // see openLease
 	lastID  uint64
 
-	watchToken []byte // see pollWatch
+	watchToken []byte   // see pollWatch
+	next       *rawConn // see readStateAtTwoReplicas
 }
 
 func dialRaw(p *profile.Profile, addr string, from net.IP) (*rawConn, error) {
