@@ -114,7 +114,7 @@ func TestFootprintsCountAsMemory(t *testing.T) {
 
 func TestRecordsOfAClosingSessionCount(t *testing.T) {
 	t.Parallel()
-	const records = 100
+	const records = 300
 	s, opened := startCluster(t, 1).Servers[0], make(chan gateway.Answer, 1)
 	s.Proposer().Propose(gateway.Request{
 		Kind: wire.RequestSession, User: wire.FirstUser,
@@ -133,8 +133,12 @@ func TestRecordsOfAClosingSessionCount(t *testing.T) {
 		<-propose(s, gateway.Request{Kind: wire.RequestCommand, Session: session, Number: 2*records + 16*i}, op.Then[0])
 	}
 	closing := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})}
-	if load := s.LoadOf(closing); load < records+packs {
+	load, ofSmallest := s.LoadOf(closing)
+	if load < records+packs {
 		t.Errorf("violation of boundedness: closing a session with %d keys of records has a load of %d", records+packs, load)
+	}
+	if ofSmallest >= 256 {
+		t.Errorf("violation of progress: with a load of %d, it fills the smallest window and pauses it", ofSmallest)
 	}
 }
 

@@ -12,10 +12,13 @@ func (s *Server) InjectDataLoss() { s.inbox.runOnLoop(func() { s.backgroundErr =
 
 func (s *Server) Proposer() gateway.Proposer { return proposer{s} }
 
-// LoadOf returns how much of a window a request without a footprint takes.
-func (s *Server) LoadOf(request epaxos.Request) (load int) {
-	s.inbox.runOnLoop(func() { load = s.callCost(&call{request: request}).load() })
-	return load
+// LoadOf returns how much of the largest window a request without a footprint takes, and how much of the smallest.
+func (s *Server) LoadOf(request epaxos.Request) (ofLargest, ofSmallest int) {
+	s.inbox.runOnLoop(func() {
+		ofLargest = s.callCost(&call{request: request, window: &window{size: windowMax}}).load()
+		ofSmallest = s.callCost(&call{request: request, window: &window{size: windowMin}}).load()
+	})
+	return ofLargest, ofSmallest
 }
 
 // ThrottleCount returns the value of epaxos_user_throttles_total.

@@ -467,8 +467,8 @@ func (s *Server) callCost(c *call) cost {
 			size.keyCount += leaseScanLoad
 		}
 	}
-	// A single checkpoint must not fill the smallest window. The pause after it would stop the writes of its client.
-	size.keyCount += min(s.node.RecordsDeletedBy(&c.request), windowMin/2)
+	// A single checkpoint must not fill its window. The pause after it would stop the writes of its client.
+	size.keyCount += min(s.node.RecordsDeletedBy(&c.request), c.window.size/2)
 	if c.class == classCheckpoint {
 		size.keyCount = max(size.keyCount, checkpointLoad)
 	}
