@@ -362,15 +362,17 @@ func TestMovedWatchOnlyWaitsForItsKeys(t *testing.T) {
 		c.put(0, key, "x")
 	}
 	c.runFor(time.Second)
+	ofBob := tokenOf(nextPage(0, "b", nil))
+	ofBob.Delivered.Columns[0].Prefix++ // as if the first replica had executed the scan, and its messages were late
+	moved := nextPage(2, "b", wire.AppendWatchToken(nil, &ofBob))
+	require.NotContains(t, c.answers, moved, "violation of watch: an unknown instance may change the keys")
 	c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/x"), End: []byte("e0")})
 	c.runFor(100 * time.Millisecond)
-	ofBob, ofEve := tokenOf(nextPage(0, "b", nil)), tokenOf(nextPage(0, "e", nil))
-
-	moved := nextPage(2, "b", wire.AppendWatchToken(nil, &ofBob))
 	require.Contains(t, c.answers, moved, "violation of progress: bob waits for the scan of eve")
 	next := tokenOf(moved)
-	require.True(t, next.Delivered.Covers(&ofBob.Delivered))
+	require.True(t, next.Delivered.Covers(&ofBob.Delivered), "violation of watch: the token has shrunk")
 
+	ofEve := tokenOf(nextPage(0, "e", nil))
 	column := &ofEve.Delivered.Columns[0] // the scan is its last instance, which we put above a gap
 	column.Prefix, column.Above = column.Prefix-2, []wire.InstanceRun{{First: column.Prefix, Last: column.Prefix}}
 	moved = nextPage(2, "e", wire.AppendWatchToken(nil, &ofEve))

@@ -65,7 +65,7 @@ func (b *responseBuilder) build() pollOutcome {
 	if token.Cursor != nil {
 		// The current values must include all changes that the token covers. Otherwise, the client would never receive these
 		// changes, because the token says that it already has them. So we wait until this replica has executed them.
-		if !j.executed.Covers(&token.Delivered) && (p.HasExecutedWrites == nil || !p.HasExecutedWrites(&token.Delivered)) {
+		if p.awaitsWrites = !b.stateIncludes(&token.Delivered); p.awaitsWrites {
 			return outcomeStall
 		}
 		if b.rangeEnd = string(token.Cursor); b.rangeEnd == p.From {
@@ -83,6 +83,11 @@ func (b *responseBuilder) build() pollOutcome {
 		return b.resync()
 	}
 	return b.addChanges(j.nextPosition)
+}
+
+// stateIncludes reports whether the current values of the watched keys include all changes of some instances.
+func (b *responseBuilder) stateIncludes(s *wire.InstanceSet) bool {
+	return b.journal.executed.Covers(s) || b.poll.HasExecutedWrites != nil && b.poll.HasExecutedWrites(s)
 }
 
 // startFromNow begins a watch with the next executed command.

@@ -72,8 +72,9 @@ type poll struct {
 	journalPosition  uint64
 	wrongHistory     bool // whether the token belongs to another history
 	deliveredOmitted bool // whether Token.Delivered was cleared; it stands for all before journalPosition
+	awaitsWrites     bool // whether it has last stalled for Poll.HasExecutedWrites
 	state            pollState
-	stalledAt        uint64 // Watches.progress when it last stalled, or 0; it stalls again unless this has grown
+	stalledAt        uint64 // Watches.progress when it last stalled, or 0; see Serve
 	falseMatches     int    // number of changes that wakePolls has compared it with since it began to wait
 	listIndex        int    // its index in pollIndex.polls, while it waits
 }
@@ -206,9 +207,9 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 			continue
 		}
 		allowed := budget.Allows(p.User)
-		// CanBegin can become true when an instance commits, so we ask again if the budget allows. Otherwise, the poll waits
-		// until that instance is executed.
-		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) {
+		// CanBegin and HasExecutedWrites can become true when an instance becomes known, so we ask again if the budget
+		// allows. Otherwise, the poll waits until something is executed.
+		if p.stalledAt == w.progress && (p.CanBegin == nil && !p.awaitsWrites || !allowed) {
 			w.stalledPolls = append(w.stalledPolls, p)
 			continue
 		}
