@@ -297,7 +297,7 @@ func measureAttack(t *testing.T, name string) {
 		replicas, meanwhile = withoutThird, func() { restartAndList(t, c.Replicas[2], &victim) }
 	}
 
-	prepareLateLoad(t, &victim, replicas[0].Addr)
+	prepareVictim(t, &victim, replicas[0].Addr)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()

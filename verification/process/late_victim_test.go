@@ -22,6 +22,8 @@ import (
 var victimLateFlag = flag.String("victim-late", "",
 	"5 s into the attack, the victim of TestIsolation starts this kind of lateRequests at -steady-rate")
 
+var victimDeletesFlag = flag.Int("victim-deletes", 0, "the victim of TestIsolation first deletes this many keys (rule L17)")
+
 // These attacks cheaply take something that a later user needs.
 func init() {
 	conflictOnKeys := simultaneously(200*time.Millisecond, func(n int) wire.Op {
@@ -124,11 +126,17 @@ var lateRequests = map[string]func(addr string, n int) wire.ClientRequest{
 	"upload": func(_ string, n int) wire.ClientRequest { return command(put(fmt.Sprint("v-upload/", n%500), 64<<10)) },
 }
 
-// prepareLateLoad writes the keys that -victim-late needs.
-func prepareLateLoad(t *testing.T, victim *profile.Profile, addr string) {
+// prepareVictim does the deletes of -victim-deletes, and writes the keys that -victim-late needs.
+func prepareVictim(t *testing.T, victim *profile.Profile, addr string) {
 	c, err := dialRaw(victim, addr, victimIP)
 	require.NoError(t, err)
 	defer c.close()
+	for range *victimDeletesFlag / 250 {
+		mustDo(c, command(txn(500, func(i int) wire.Op {
+			key := fmt.Sprint("v-deleted/", i/2)
+			return []wire.Op{put(key, 0), deleteOf(key)}[i%2]
+		})))
+	}
 	switch *victimLateFlag {
 	case "deferred":
 		putNumberedKeys(c, "v-count/", 300, 8)
