@@ -23,7 +23,11 @@ type replicaIDs = []clients.ReplicaID
 func awaitLocalRead(ctx context.Context, t *testing.T, c *clients.Client, at clients.ReplicaID, key, value string) {
 	t.Helper()
 	poll.Until(t, "a local read", func() (clients.Result, bool) {
-		r := must(c.Get(ctx, key, clients.AtReplica(at)))(t)
+		r, err := c.Get(ctx, key, clients.AtReplica(at))
+		if clients.IsRetryable(err) { // a replica that has just started may be catching up (rule L18)
+			return r, false
+		}
+		require.NoError(t, err)
 		require.Equal(t, value, string(r.Value))
 		return r, r.Local
 	})
