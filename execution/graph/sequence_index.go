@@ -11,7 +11,7 @@ const (
 	runWorkMax   = TurnWork / 4 // limits the time for indexing a run, and the keys that its index keeps in memory
 )
 
-// runIndex holds the accesses of a run, including those of its commands that have been executed since.
+// runIndex holds the accesses of a run of consecutive commands in a sequence, including those executed since.
 type runIndex struct {
 	footprint   epaxos.FootprintIndex
 	accessCount int
