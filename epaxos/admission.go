@@ -143,13 +143,14 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits           Limits
-	paused           bool      // whether there is a Reconfigure whose outcome is not known yet
-	allHeld          bool      // whether HoldProposals keeps all requests in the queue
-	awaitsQuiescence bool      // whether global commands wait until the voters are quiesced (rule L17)
-	quiescing        bool      // whether waitsForQuiescence holds back commands (rule L17)
-	pendingGlobal    *instance // the global command whose execution ends quiescing, or nil
-	hold             userHold  // see HoldUsers
-	pausedUsers      []string  // see PauseUsers
+	paused           bool         // whether there is a Reconfigure whose outcome is not known yet
+	allHeld          bool         // whether HoldProposals keeps all requests in the queue
+	awaitsQuiescence bool         // whether global commands wait until the voters are quiesced (rule L17)
+	quiescing        bool         // whether waitsForQuiescence holds back commands (rule L17)
+	quiesceStage     QuiesceStage // the latest stage that a requester of the quiescence is in
+	pendingGlobal    *instance    // the global command whose execution ends quiescing, or nil
+	hold             userHold     // see HoldUsers
+	pausedUsers      []string     // see PauseUsers
 	queuedCount      int
 	copyCount        int // the part of queuedCount that are copies of forwarded requests
 	inFlightCount    int
@@ -165,6 +166,7 @@ type admission struct {
 
 	longScans       LongScanUsers
 	scansAtPeers    []string            // the last result of reportedScans
+	longScanners    []string            // the users whose scans have been running at some voter during this quiescence
 	nextPassAt      time.Duration       // when admitPastLongScans is due
 	passesLongScans func(*Command) bool // nil outside of admitPastLongScans
 }

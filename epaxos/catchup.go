@@ -123,14 +123,17 @@ func (r *Replica) gossip() {
 	if r.now >= self.delayedUntil {
 		self.delayedUsers = nil
 	}
-	if r.now < due && slices.Equal(self.delayedUsers, last.DelayedUsers) && self.diskLevel == last.DiskLevel {
+	scans = scans[:min(len(scans), GossipUsersMax)]
+	isUrgent := !slices.Equal(self.delayedUsers, last.DelayedUsers) || !slices.Equal(scans, last.LongScans) ||
+		self.diskLevel != last.DiskLevel
+	if r.now < due && !isUrgent {
 		return
 	}
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, WriteRateMax: writeRateMax,
-		LongScans: scans[:min(len(scans), GossipUsersMax)], HeaviestUser: self.heaviestUser, DelayedUsers: self.delayedUsers,
+		LongScans: scans, HeaviestUser: self.heaviestUser, DelayedUsers: self.delayedUsers,
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: self.typicalStall, DiskLevel: self.diskLevel,
 	}
 	r.broadcast(0, r.lastGossip)

@@ -294,6 +294,8 @@ var IgnoredFields = map[string]string{
 	"admission.awaitsQuiescence": reasonTime,
 	"admission.longScans":        reasonTime,
 	"admission.scansAtPeers":     reasonTime,
+	"admission.longScanners":     reasonTime,
+	"admission.quiesceStage":     reasonTime,
 	"admission.nextPassAt":       reasonTime,
 	"admission.passesLongScans":  reasonTime,
 	"admission.pendingGlobal":    reasonAdmission,

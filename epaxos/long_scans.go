@@ -24,8 +24,22 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 		a.nextPassAt = r.now + r.timing.Resend/2
 		r.admitPastLongScans()
 	}
-	if a.longScans = s; wereRunning || wereReported || a.quiescing {
+	if a.longScans = s; a.quiescing {
+		a.noteLongScanners(s.Running)
+		for i := range r.peers {
+			a.noteLongScanners(r.peers[i].longScans.users)
+		}
+	}
+	if wereRunning || wereReported || a.quiescing {
 		r.admitFromQueue()
+	}
+}
+
+func (a *admission) noteLongScanners(users []string) {
+	for _, user := range users {
+		if !slices.Contains(a.longScanners, user) {
+			a.longScanners = append(a.longScanners, user)
+		}
 	}
 }
 
@@ -61,11 +75,6 @@ func (s *LongScanUsers) areRunning() bool { return len(s.Running) > 0 }
 func (a *admission) longScansArePossible() bool {
 	s := &a.longScans
 	return len(s.Possible) > 0 || len(s.Chained) > 0 || s.areRunning() || len(a.scansAtPeers) > 0
-}
-
-// mayBeLong reports whether another scan of a user may be long, together with those that it has in flight.
-func (s *LongScanUsers) mayBeLong(user string, inFlight int) bool {
-	return slices.Contains(s.Possible, user) || inFlight > 0 && slices.Contains(s.Chained, user)
 }
 
 // isKeepAlive reports whether a command is a short operation of a user on its own session.
@@ -107,9 +116,20 @@ func (a *admission) waitsForQuiescence(c *Command) bool {
 	case a.pendingGlobal != nil && a.pendingGlobal.phase == Committed && !a.pendingGlobal.noOp:
 		return true // it could not be executed sooner, but it could extend the chain that the global command waits for
 	}
-	user := c.Requests[0].Account()
-	return a.byUser[user].bytes+c.Size() > a.reserveBytes() ||
-		a.longScans.mayBeLong(user, a.byUser[user].scans) && c.MayBeInterrupted()
+	user, stage := c.Requests[0].Account(), a.quiesceStage
+	if a.pendingGlobal != nil || slices.Contains(a.longScanners, user) {
+		stage = FinalStage
+	}
+	switch inFlight := a.byUser[user]; {
+	case stage == ScanStage:
+		return false
+	case inFlight.bytes+c.Size() > a.reserveBytes():
+		return true
+	case slices.Contains(a.longScans.Possible, user):
+		return (stage == FinalStage || inFlight.scans > 0) && c.MayBeInterrupted()
+	default:
+		return inFlight.scans > 0 && slices.Contains(a.longScans.Chained, user) && c.MayBeInterrupted()
+	}
 }
 
 // MayBeInterrupted reports whether executing the command may take several turns at all replicas (rule X14): it is a

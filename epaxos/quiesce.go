@@ -2,6 +2,7 @@ package epaxos
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -15,6 +16,8 @@ type quiescenceState struct {
 	announced  Dependencies  // the highest announced slot of each column
 
 	// As the leader of a global command, while admission.awaitsQuiescence is set:
+	stage            QuiesceStage
+	stageEndsAt      time.Duration // the latest end of FinalStage, or the earliest one of BacklogStage
 	quiesced         columnSet
 	beganAt          time.Duration
 	repeatAt         time.Duration
@@ -23,9 +26,10 @@ type quiescenceState struct {
 	retainedBytesMax int
 
 	// As a voter, while admission.quiescing is set:
-	backlog       Dependencies  // what was known when the quiescence began
-	backlogEndsAt time.Duration // until when new instances join backlog
-	requesters    columnSet     // the voters that wait for a reply
+	backlog       Dependencies   // what was known when the quiescence began
+	backlogEndsAt time.Duration  // until when new instances join backlog
+	requesters    columnSet      // the voters that wait for a reply
+	stages        []QuiesceStage // the last one that each voter has requested, or ScanStage
 	endsAt        time.Duration
 }
 
@@ -48,8 +52,9 @@ func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing
 // command may still come to depend on what we propose. The other voters resume after it, so their replies no longer
 // count. A second global command does not extend the wait, or a series of them would keep heavy users out.
 func (r *Replica) noteGlobalCommand(in *instance) {
-	if r.quiescence.quiesced = 0; r.admission.pendingGlobal == nil {
-		r.admission.pendingGlobal, r.admission.quiescing = in, true
+	a, q := &r.admission, &r.quiescence
+	if q.quiesced, q.stage = 0, max(q.stage, BacklogStage); a.pendingGlobal == nil {
+		a.pendingGlobal, a.quiescing = in, true
 	}
 }
 
@@ -59,38 +64,58 @@ func (r *Replica) quiesceIfHeavy(f Footprint) {
 	a, q := &r.admission, &r.quiescence
 	if !a.awaitsQuiescence { // a light load also sets the times, because the command may wait in the next epoch
 		a.awaitsQuiescence = r.now < q.heavyUntil || a.longScansArePossible()
-		q.quiesced, q.repeatAt, q.noQuorumAt, q.deadline = 0, r.now, r.now, r.now+r.timing.Recover
-		q.beganAt, q.retainedBytesMax = r.now, math.MaxInt
+		q.beganAt, q.deadline, q.retainedBytesMax = r.now, r.now+r.timing.Recover, math.MaxInt
+		r.enterQuiesceStage(BacklogStage, r.now)
 	}
 	if f.EndsEpoch() {
 		q.retainedBytesMax = min(q.retainedBytesMax, r.retainedBytes+quiescenceGrowthFactor*a.limits.InFlightBytes)
 	}
 }
 
+// enterQuiesceStage makes the leader ask all voters again at its next tick.
+func (r *Replica) enterQuiesceStage(stage QuiesceStage, endsAt time.Duration) {
+	q := &r.quiescence
+	q.stage, q.stageEndsAt, q.quiesced, q.repeatAt, q.noQuorumAt = stage, endsAt, 0, r.now, r.now
+}
+
 func (r *Replica) onQuiesce(from int, m Quiesce) bool {
 	switch {
-	case m.Epoch != r.members.Epoch:
+	case m.Epoch != r.members.Epoch || m.Stage > ScanStage:
 		return false
 	case m.IsReply:
-		r.quiescence.quiesced = r.quiescence.quiesced.with(from)
+		r.noteQuiesced(from, m.Stage)
 	default:
-		r.quiesceFor(from)
+		r.quiesceFor(from, m.Stage)
 	}
 	return true
 }
 
-// quiesceFor begins or extends the quiescence of this replica.
-func (r *Replica) quiesceFor(requester int) {
-	q := &r.quiescence
-	if r.endQuiescenceIfDue(); !r.admission.quiescing {
-		r.admission.quiescing = true
-		q.requesters, q.backlog = 0, r.highestSlots.Clone()
+// noteQuiesced counts the reply of a voter, unless it belongs to an earlier stage.
+func (r *Replica) noteQuiesced(voter int, stage QuiesceStage) {
+	if q := &r.quiescence; stage <= q.stage {
+		q.quiesced = q.quiesced.with(voter)
+	}
+}
+
+// quiesceFor begins or extends the quiescence of this replica. A later stage begins it again.
+func (r *Replica) quiesceFor(requester int, stage QuiesceStage) {
+	a, q := &r.admission, &r.quiescence
+	r.endQuiescenceIfDue()
+	if !a.quiescing {
+		q.requesters, a.longScanners = 0, nil
+		for i := range q.stages {
+			q.stages[i] = ScanStage
+		}
+	}
+	if !a.quiescing || stage < a.quiesceStage {
+		q.backlog = r.highestSlots.Clone()
 		q.backlog.Raise(q.announced)
-		if q.backlogEndsAt = r.now; r.admission.longScansArePossible() {
+		if q.backlogEndsAt = r.now; a.longScansArePossible() {
 			q.backlogEndsAt += r.timing.Resend / 3 // a scan may be on its way from a voter that was not quiescing yet
 		}
 	}
-	q.requesters, q.endsAt = q.requesters.with(requester), r.now+r.timing.Resend
+	q.stages[requester], q.requesters, q.endsAt = stage, q.requesters.with(requester), r.now+r.timing.Resend
+	a.quiescing, a.quiesceStage = true, slices.Min(q.stages)
 }
 
 func (r *Replica) endQuiescenceIfDue() {
@@ -110,8 +135,8 @@ func (r *Replica) tickQuiescence() {
 	a, q := &r.admission, &r.quiescence
 	if a.awaitsQuiescence && r.now >= q.repeatAt && (!a.paused || r.now < q.deadline) {
 		q.repeatAt = r.now + r.timing.Resend/3
-		r.broadcast(0, Quiesce{Epoch: r.members.Epoch})
-		r.quiesceFor(r.column)
+		r.broadcast(0, Quiesce{Epoch: r.members.Epoch, Stage: q.stage})
+		r.quiesceFor(r.column, q.stage)
 	}
 	switch r.endQuiescenceIfDue(); {
 	case !a.quiescing || a.pendingGlobal != nil:
@@ -120,22 +145,51 @@ func (r *Replica) tickQuiescence() {
 	case r.now < q.backlogEndsAt:
 		q.backlog.Raise(r.highestSlots)
 	case !a.exceedsReserve() && r.appliedPrefix.CoversAll(q.backlog):
-		r.broadcast(^q.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true})
-		q.requesters, q.quiesced = 0, q.quiesced.with(r.column)
+		r.broadcast(^q.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true, Stage: a.quiesceStage})
+		q.requesters = 0
+		r.noteQuiesced(r.column, a.quiesceStage)
 	}
 	if !a.awaitsQuiescence || a.paused { // if the wait ended during a pause, a later command would begin a new one
 		return
 	}
-	if a.longScans.areRunning() { // the command could not be executed before their end anyway
-		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
-	}
-	// A scan may be long at one voter only, see longScanReport.
-	if q.quiesced.count() < r.members.SlowQuorum() || a.longScansArePossible() && r.AnySaturated(r.now) {
-		q.noQuorumAt = r.now
-	}
-	deadline := min(q.deadline, q.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good
-	if r.outstandingVoters(q.quiesced) == 0 || r.now >= deadline || r.retainedBytes > q.retainedBytesMax {
+	if r.retainedBytes > q.retainedBytesMax || r.advanceQuiesceStage() {
 		a.awaitsQuiescence = false
 		r.admitFromQueue()
 	}
+}
+
+// advanceQuiesceStage changes the stage of the leader if that is due, and reports whether the last one has ended.
+func (r *Replica) advanceQuiesceStage() (hasEnded bool) {
+	a, q := &r.admission, &r.quiescence
+	if a.longScans.areRunning() { // the command could not be executed before their end anyway
+		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
+	}
+	isOverdue, allReplied := r.now >= q.deadline, r.outstandingVoters(q.quiesced) == 0
+	// A scan may be long at one voter only, see longScanReport.
+	voterMayScan := len(a.scansAtPeers) > 0 || a.longScansArePossible() && r.AnySaturated(r.now)
+	hasQuorum := q.quiesced.count() >= r.members.SlowQuorum() && !voterMayScan
+	if !hasQuorum {
+		q.noQuorumAt = r.now
+	}
+	// The voters beyond a quorum may stay behind for good.
+	backlogHasEnded := r.now >= q.stageEndsAt && (allReplied || r.now >= q.noQuorumAt+r.timing.Resend)
+	switch {
+	case a.longScans.areRunning() && !isOverdue:
+		if q.stage != ScanStage {
+			r.enterQuiesceStage(ScanStage, r.now)
+		}
+	case q.stage == ScanStage:
+		r.enterQuiesceStage(BacklogStage, r.now)
+	case q.stage == BacklogStage && (backlogHasEnded || isOverdue):
+		if len(a.longScans.Possible) == 0 {
+			return true
+		}
+		r.enterQuiesceStage(FinalStage, min(r.now, q.deadline)+r.timing.Resend)
+	case q.stage == FinalStage && (allReplied || r.now >= q.stageEndsAt):
+		if allReplied || hasQuorum || isOverdue {
+			return true
+		}
+		r.enterQuiesceStage(BacklogStage, r.now+r.timing.Resend) // the scans that have waited need some time
+	}
+	return false
 }

@@ -12,8 +12,10 @@ import (
 
 var (
 	globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceControl}}
-	quiesceRequest  = epaxos.Quiesce{Epoch: 1}
-	quiesceReply    = epaxos.Quiesce{Epoch: 1, IsReply: true}
+	quiesceRequest  = epaxos.Quiesce{Epoch: 1, Stage: epaxos.BacklogStage}
+	quiesceReply    = epaxos.Quiesce{Epoch: 1, IsReply: true, Stage: epaxos.BacklogStage}
+	finalRequest    = epaxos.Quiesce{Epoch: 1, Stage: epaxos.FinalStage}
+	finalReply      = epaxos.Quiesce{Epoch: 1, IsReply: true, Stage: epaxos.FinalStage}
 )
 
 func (l *singleReplica) proposeLarge(id epaxos.ProposalID) {
@@ -187,6 +189,89 @@ func TestL17ReplyWaitsForAScanOnItsWay(t *testing.T) {
 	l.tickWithPeers(0)
 	l.tickWithPeers(epaxos.DefaultTiming().Resend / 2)
 	require.False(t, l.hasSent(3, quiesceReply), "violation of progress: the global command would follow the scan")
+}
+
+// newFinalStageReplica returns a replica whose global command has just entered the final stage.
+func newFinalStageReplica(t *testing.T) (l *singleReplica, global epaxos.ProposalID) {
+	l, global = newQuiescingReplica(t)
+	l.SetLongScans(0, epaxos.LongScanUsers{Possible: []string{"eve"}})
+	l.deliver(2, quiesceReply)
+	l.deliver(3, quiesceReply)
+	l.tickWithPeers(0)
+	l.tickWithPeers(0)
+	require.True(t, l.hasSent(2, finalRequest), "violation of progress: a scan of eve may be in flight")
+	return l, global
+}
+
+func TestL17FinalStageNeedsItsOwnReplies(t *testing.T) {
+	l, global := newFinalStageReplica(t)
+	l.deliver(2, finalReply)
+	l.deliver(3, quiesceReply)
+	l.tickWithPeers(epaxos.DefaultTiming().Resend / 2)
+	require.Contains(t, l.Cancellable(), global, "violation of progress: a reply of the backlog stage counts")
+	l.deliver(3, finalReply)
+	l.tickWithPeers(0)
+	require.NotContains(t, l.Cancellable(), global)
+}
+
+func TestL17FinalStageIsShort(t *testing.T) {
+	timing := epaxos.DefaultTiming()
+	l, global := newFinalStageReplica(t)
+	l.tickWithPeers(timing.Resend)
+	l.sent = nil
+	l.tickWithPeers(timing.Resend)
+	require.True(t, l.hasSent(2, quiesceRequest), "violation of progress: the scans of eve wait for a backlog")
+	l.deliver(2, quiesceReply)
+	l.deliver(3, quiesceReply)
+	l.tickWithPeers(timing.Resend * 3 / 2)
+	l.tickWithPeers(0)
+	require.False(t, l.hasSent(2, finalRequest), "violation of progress: the scans of eve get no time")
+	l.tickWithPeers(timing.Recover)
+	require.Contains(t, l.Cancellable(), global, "violation of progress: the deadline skips the final stage")
+	l.tickWithPeers(timing.Recover + timing.Resend)
+	require.NotContains(t, l.Cancellable(), global)
+}
+
+func TestL17FinalStageHeedsAReportedScan(t *testing.T) {
+	l, global := newFinalStageReplica(t)
+	none := make(epaxos.Dependencies, 3)
+	l.deliver(2, finalReply)
+	l.deliver(3, epaxos.Gossip{Epoch: 1, Executed: none, HighestSlots: none, Stable: none, LongScans: []string{"eve"}})
+	l.SetLongScans(0, epaxos.LongScanUsers{Possible: []string{"eve"}})
+	l.tickWithPeers(epaxos.DefaultTiming().Resend)
+	require.Contains(t, l.Cancellable(), global, "violation of progress: it follows the scan at the third voter")
+}
+
+func TestX16RunningScanIsReportedAtOnce(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.tickWithPeers(time.Minute)
+	l.SetLongScans(0, epaxos.LongScanUsers{Running: []string{"eve"}})
+	l.tickWithPeers(time.Minute + time.Millisecond)
+	require.True(t, slices.ContainsFunc(l.sent, func(e epaxos.Envelope) bool {
+		gossip, isGossip := e.Message.(epaxos.Gossip)
+		return isGossip && len(gossip.LongScans) > 0
+	}), "violation of progress: the final stage of a quiescence can end before the report")
+}
+
+func TestL17VoterFollowsTheLatestStage(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.SetLongScans(0, epaxos.LongScanUsers{Possible: []string{"eve"}})
+	scan := func(id epaxos.ProposalID) {
+		require.NoError(t, l.Propose(0, id, epaxos.Request{User: "eve"}, epaxos.Footprint{{Mode: epaxos.Write, Range: true}}))
+		l.turn()
+	}
+	l.deliver(2, quiesceRequest)
+	l.tickWithPeers(epaxos.DefaultTiming().Resend / 2)
+	scan(1)
+	scan(2)
+	l.wantSlots("in the backlog stage", 1)
+	l.deliver(3, finalRequest)
+	l.deliver(2, quiesceRequest)
+	l.tickWithPeers(epaxos.DefaultTiming().Resend)
+	require.False(t, l.hasSent(3, finalReply), "violation of progress: the global command would follow the scan")
+	l.executeOwn(1)
+	require.True(t, l.hasSent(3, finalReply))
+	l.wantSlots("in the final stage", 1)
 }
 
 func TestL17RetryDoesNotExtendQuiescence(t *testing.T) {

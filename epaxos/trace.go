@@ -67,7 +67,7 @@ func (m Membership) FormatMessage(message Message) string {
 	case Probe:
 		return fmt.Sprintf("Probe %v reply=%t%s", v.SentAt, v.IsReply, labelIf(v.Ordered, " ordered"))
 	case Quiesce:
-		return fmt.Sprintf("Quiesce reply=%t", v.IsReply)
+		return fmt.Sprintf("Quiesce reply=%t stage=%d", v.IsReply, v.Stage)
 	case Forward:
 		return fmt.Sprintf("Forward %v", v.Command)
 	case Announcement:

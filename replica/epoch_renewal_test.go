@@ -410,7 +410,7 @@ func TestNewEpochKnowsThatTheLoadIsHeavy(t *testing.T) {
 
 	quiesced := false
 	c.drop = func(e epaxos.Envelope) bool {
-		quiesced = quiesced || e.Message == epaxos.Quiesce{Epoch: 2}
+		quiesced = quiesced || e.Message == epaxos.Quiesce{Epoch: 2, Stage: epaxos.BacklogStage}
 		return false
 	}
 	global := c.snapshot(0, time.Minute)

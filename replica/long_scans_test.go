@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +15,9 @@ import (
 )
 
 var scanOfBob = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("b/"), End: []byte("b0")}
+
+// untilFinalStage is the time after which the quiescence of an idle cluster is in epaxos.FinalStage.
+const untilFinalStage = 500 * time.Millisecond
 
 // newDeletersCluster returns three replicas at which these users have caused a raise of the floor. The scans of
 // eve's keys are stuck at the third one.
@@ -63,7 +67,7 @@ func TestGlobalCommandDoesNotFollowALongScan(t *testing.T) {
 		},
 		"a new epoch has just begun": func(c *testCluster) (scan, global epaxos.ProposalID) {
 			c.reconfigure(0, func(*wire.Members) {})
-			c.runFor(100 * time.Millisecond)
+			c.runFor(untilFinalStage)
 			scan = c.proposeAtAs(0, "eve", scanOfEve)
 			for c.epochs()[0] == 1 {
 				c.runFor(50 * time.Millisecond)
@@ -103,6 +107,55 @@ func TestGlobalCommandDoesNotFollowALongScan(t *testing.T) {
 	}
 }
 
+// Rule L17: while a global command waits for the scan of eve, the deletes of bob do not make him wait, too.
+func TestQuiescenceForAScanOnlyHoldsBackItsUser(t *testing.T) {
+	large := wire.Op{Kind: wire.OpPut, Key: []byte("b/"), Value: make([]byte, 600<<10)}
+	for name, test := range map[string]struct {
+		leader int
+		ofBob  []wire.Op
+	}{
+		"the scan is long at the leader":    {2, []wire.Op{scanOfBob, large}},
+		"the scan is long at another voter": {0, []wire.Op{scanOfBob}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, store := newDeletersCluster(t, "eve", "bob")
+			c.proposeAtAs(1, "eve", scanOfEve)
+			c.runFor(5 * time.Second) // rule X16 no longer holds back eve
+			global := c.snapshot(test.leader, time.Minute)
+			c.runFor(time.Second)
+			second := c.proposeAtAs(1, "eve", scanOfEve)
+			for _, op := range slices.Repeat(test.ofBob, 10) {
+				id := c.proposeAtAs(1, "bob", op)
+				c.runFor(100 * time.Millisecond)
+				require.Contains(t, c.answers, id, "violation of progress: bob waits for the scan of eve")
+			}
+			require.NotContains(t, c.answers, second, "violation of boundedness: eve prolongs the quiescence")
+			require.NotContains(t, c.answers, global)
+			store.stuck = false
+			c.runFor(2 * time.Second)
+			c.mustAnswer(global)
+			c.mustAnswer(second)
+		})
+	}
+}
+
+// Rule L17: eve begins a scan just before the deadline of a global command, and it is long at the leader.
+func TestGlobalCommandDoesNotFollowAScanAtItsDeadline(t *testing.T) {
+	c, _ := newDeletersCluster(t, "eve")
+	c.drop = func(e epaxos.Envelope) bool {
+		quiesce, isQuiesce := e.Message.(epaxos.Quiesce)
+		return isQuiesce && quiesce.IsReply
+	}
+	c.snapshot(2, time.Minute)
+	c.runFor(epaxos.DefaultTiming().Recover - 50*time.Millisecond)
+	scan := c.proposeAtAs(1, "eve", scanOfEve)
+	c.runFor(2 * time.Second)
+	c.mustAnswer(scan)
+	other := c.proposeAtAs(2, "bob", scanOfBob)
+	c.runFor(300 * time.Millisecond)
+	require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")
+}
+
 // Rule L17: a user with few deletes goes on scanning during quiescence, but only has one scan in flight.
 func TestQuiescenceAdmitsOneScanAtATime(t *testing.T) {
 	c, _ := newDeletersCluster(t)
@@ -127,7 +180,7 @@ func TestQuiescenceAdmitsOneScanAtATime(t *testing.T) {
 func TestQuiescenceTreatsManyKeysAsAScan(t *testing.T) {
 	c, _ := newDeletersCluster(t, "bob")
 	c.snapshot(0, time.Minute)
-	c.runFor(100 * time.Millisecond)
+	c.runFor(untilFinalStage)
 	puts := func(count int) wire.Op {
 		txn := wire.Op{Kind: wire.OpTxn}
 		for i := range count {

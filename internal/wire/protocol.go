@@ -396,9 +396,10 @@ func (d *decoder) decodeAnnouncement() epaxos.Message {
 }
 
 func (e *encoder) encodeQuiesce(m *epaxos.Quiesce) {
-	e.encodeMessageHeader(TypeQuiesce, 2)
+	e.encodeMessageHeader(TypeQuiesce, 3)
 	e.uint(uint64(m.Epoch))
 	e.bool(m.IsReply)
+	e.uint(uint64(m.Stage))
 }
 
 func (d *decoder) decodeQuiesce() epaxos.Message {

@@ -311,10 +311,17 @@ func FuzzDecodeAnnouncement(f *testing.F) { announcementCodec.fuzz(f) }
 
 var quiesceCodec = messageCodec("quiesce",
 	func(t *rapid.T) epaxos.Message {
-		return epaxos.Quiesce{Epoch: drawEpoch(t), IsReply: rapid.Bool().Draw(t, "reply")}
+		stage := epaxos.QuiesceStage(drawNumber(t, 0, uint64(epaxos.ScanStage)))
+		return epaxos.Quiesce{Epoch: drawEpoch(t), IsReply: rapid.Bool().Draw(t, "reply"), Stage: stage}
 	},
-	messageSample{"reply", epaxos.Quiesce{Epoch: 2, IsReply: true}},
+	messageSample{"reply", epaxos.Quiesce{Epoch: 2, IsReply: true, Stage: epaxos.BacklogStage}},
 )
 
 func TestQuiesce(t *testing.T)       { quiesceCodec.test(t) }
 func FuzzDecodeQuiesce(f *testing.F) { quiesceCodec.fuzz(f) }
+
+func TestQuiesceOfAnOlderReplica(t *testing.T) {
+	_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), 0x93, byte(TypeQuiesce), 2, 0xc3))
+	require.NoError(t, err)
+	require.Equal(t, []epaxos.Message{epaxos.Quiesce{Epoch: 2, IsReply: true, Stage: epaxos.FinalStage}}, got)
+}

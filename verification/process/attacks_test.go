@@ -148,6 +148,7 @@ var attacks = []attack{
 	{asReader + "windows", nil, []flood{queuedReads}},
 	{"link-gaps", nil, []flood{gapsBehindLarge, longKeyGets}},
 	{"one-voter", fillCacheOfOneVoter, []flood{scansAtOneVoter, steadyPuts}},
+	{withGlobals + "one-voter", fillCacheOfOneVoter, []flood{scansAtOneVoter, steadyPuts}},
 	{withGlobals + "medium-cycle", nil, []flood{sessionCycle, valuesInCycle, longKeyGets}},
 	{"cycle-gaps", nil, []flood{sessionCycle}},
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit

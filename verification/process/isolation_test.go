@@ -178,6 +178,7 @@ var attackFlags = map[string]string{
 	"forward-overflow":        "-rtt=70ms -mbits=20",
 	"global-key-cycle":        "-rtt=70ms",
 	"global-medium-cycle":     "-rtt=70ms -mbits=20",
+	"global-one-voter":        "-victim-rate=200 -victim-steps=true -victim-deletes=34000",
 	"global-session-cycle":    "-rtt=70ms",
 	"idle-conns":              "-victim-conns=20",
 	"idle-frames":             "-victim-idle-watches=3000",
