@@ -147,7 +147,7 @@ type admission struct {
 	allHeld          bool         // whether HoldProposals keeps all requests in the queue
 	awaitsQuiescence bool         // whether global commands wait until the voters are quiesced (rule L17)
 	quiescing        bool         // whether waitsForQuiescence holds back commands (rule L17)
-	quiesceStage     QuiesceStage // the latest stage that a requester of the quiescence is in
+	quiesceStage     QuiesceStage // the strictest one that a voter has requested
 	pendingGlobal    *instance    // the global command whose execution ends quiescing, or nil
 	hold             userHold     // see HoldUsers
 	pausedUsers      []string     // see PauseUsers

@@ -25,9 +25,11 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 		r.admitPastLongScans()
 	}
 	if a.longScans = s; a.quiescing {
-		a.noteLongScanners(s.Running)
+		r.noteLongScanners(s.Running)
 		for i := range r.peers {
-			a.noteLongScanners(r.peers[i].longScans.users)
+			if p := &r.peers[i]; !p.suspected {
+				r.noteLongScanners(p.longScans.users)
+			}
 		}
 	}
 	if wereRunning || wereReported || a.quiescing {
@@ -35,10 +37,13 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	}
 }
 
-func (a *admission) noteLongScanners(users []string) {
+// noteLongScanners keeps these users from prolonging the quiescence with further scans.
+func (r *Replica) noteLongScanners(users []string) {
+	a := &r.admission
 	for _, user := range users {
 		if !slices.Contains(a.longScanners, user) {
 			a.longScanners = append(a.longScanners, user)
+			r.restartQuiesceDeadline()
 		}
 	}
 }
@@ -117,7 +122,8 @@ func (a *admission) waitsForQuiescence(c *Command) bool {
 		return true // it could not be executed sooner, but it could extend the chain that the global command waits for
 	}
 	user, stage := c.Requests[0].Account(), a.quiesceStage
-	if a.pendingGlobal != nil || slices.Contains(a.longScanners, user) {
+	isLongScanner := slices.Contains(a.longScanners, user)
+	if a.pendingGlobal != nil || isLongScanner {
 		stage = FinalStage
 	}
 	switch inFlight := a.byUser[user]; {
@@ -125,7 +131,7 @@ func (a *admission) waitsForQuiescence(c *Command) bool {
 		return false
 	case inFlight.bytes+c.Size() > a.reserveBytes():
 		return true
-	case slices.Contains(a.longScans.Possible, user):
+	case isLongScanner || slices.Contains(a.longScans.Possible, user):
 		return (stage == FinalStage || inFlight.scans > 0) && c.MayBeInterrupted()
 	default:
 		return inFlight.scans > 0 && slices.Contains(a.longScans.Chained, user) && c.MayBeInterrupted()

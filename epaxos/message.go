@@ -203,18 +203,20 @@ type Quiesce struct {
 	Stage   QuiesceStage // what the voter must hold back; in a reply, what it does hold back
 }
 
-// QuiesceStage is what the leader of a global command waits for. The stages count down, and each holds back more than
-// the previous one. So the early ones, which one user can prolong, delay other users little (rule L17).
+// QuiesceStage is what the leader of a global command waits for. The stages that one user can prolong hold back little,
+// and the strictest one is short (rule L17).
 type QuiesceStage uint8
 
 const (
-	// FinalStage also holds back all scans that may be long. It lasts at most Timing.Resend.
+	// FinalStage holds back large commands, and all scans that may be long. It lasts at most Timing.Resend.
 	FinalStage QuiesceStage = iota
 	// BacklogStage holds back large commands, and the second scan of a user whose scans may be long.
 	BacklogStage
 	// ScanStage lasts while scans are running at the leader, and only holds back users whose scans have been running.
 	ScanStage
 )
+
+func (s QuiesceStage) isStricterThan(other QuiesceStage) bool { return s < other }
 
 // Truncated reports that the sender has deleted the instance, because it was executed and saved by every voter.
 type Truncated struct {

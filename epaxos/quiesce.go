@@ -2,7 +2,6 @@ package epaxos
 
 import (
 	"math"
-	"slices"
 	"time"
 )
 
@@ -17,7 +16,7 @@ type quiescenceState struct {
 
 	// As the leader of a global command, while admission.awaitsQuiescence is set:
 	stage            QuiesceStage
-	stageEndsAt      time.Duration // the latest end of FinalStage, or the earliest one of BacklogStage
+	stageDueAt       time.Duration // when FinalStage must end, or BacklogStage may
 	quiesced         columnSet
 	beganAt          time.Duration
 	repeatAt         time.Duration
@@ -26,11 +25,17 @@ type quiescenceState struct {
 	retainedBytesMax int
 
 	// As a voter, while admission.quiescing is set:
-	backlog       Dependencies   // what was known when the quiescence began
-	backlogEndsAt time.Duration  // until when new instances join backlog
-	requesters    columnSet      // the voters that wait for a reply
-	stages        []QuiesceStage // the last one that each voter has requested, or ScanStage
+	backlog       Dependencies     // what was known when the quiescence began
+	backlogEndsAt time.Duration    // until when new instances join backlog
+	requesters    columnSet        // the voters that wait for a reply
+	requests      []quiesceRequest // the last one of each voter
 	endsAt        time.Duration
+}
+
+// quiesceRequest is the stage that a voter has requested. It expires, because a leader may fail or give up.
+type quiesceRequest struct {
+	stage     QuiesceStage
+	expiresAt time.Duration
 }
 
 // quiescenceGrowthFactor times Limits.InFlightBytes is by how much the retained commands may grow while a
@@ -53,7 +58,10 @@ func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing
 // count. A second global command does not extend the wait, or a series of them would keep heavy users out.
 func (r *Replica) noteGlobalCommand(in *instance) {
 	a, q := &r.admission, &r.quiescence
-	if q.quiesced, q.stage = 0, max(q.stage, BacklogStage); a.pendingGlobal == nil {
+	if q.quiesced = 0; q.stage == FinalStage {
+		q.stage = BacklogStage
+	}
+	if a.pendingGlobal == nil {
 		a.pendingGlobal, a.quiescing = in, true
 	}
 }
@@ -73,9 +81,9 @@ func (r *Replica) quiesceIfHeavy(f Footprint) {
 }
 
 // enterQuiesceStage makes the leader ask all voters again at its next tick.
-func (r *Replica) enterQuiesceStage(stage QuiesceStage, endsAt time.Duration) {
+func (r *Replica) enterQuiesceStage(stage QuiesceStage, dueAt time.Duration) {
 	q := &r.quiescence
-	q.stage, q.stageEndsAt, q.quiesced, q.repeatAt, q.noQuorumAt = stage, endsAt, 0, r.now, r.now
+	q.stage, q.stageDueAt, q.quiesced, q.repeatAt, q.noQuorumAt = stage, dueAt, 0, r.now, r.now
 }
 
 func (r *Replica) onQuiesce(from int, m Quiesce) bool {
@@ -90,32 +98,36 @@ func (r *Replica) onQuiesce(from int, m Quiesce) bool {
 	return true
 }
 
-// noteQuiesced counts the reply of a voter, unless it belongs to an earlier stage.
+// noteQuiesced counts the reply of a voter, unless it holds back less than the current stage.
 func (r *Replica) noteQuiesced(voter int, stage QuiesceStage) {
-	if q := &r.quiescence; stage <= q.stage {
+	if q := &r.quiescence; !q.stage.isStricterThan(stage) {
 		q.quiesced = q.quiesced.with(voter)
 	}
 }
 
-// quiesceFor begins or extends the quiescence of this replica. A later stage begins it again.
+// quiesceFor begins or extends the quiescence of this replica. A stricter stage begins it again.
 func (r *Replica) quiesceFor(requester int, stage QuiesceStage) {
 	a, q := &r.admission, &r.quiescence
 	r.endQuiescenceIfDue()
 	if !a.quiescing {
 		q.requesters, a.longScanners = 0, nil
-		for i := range q.stages {
-			q.stages[i] = ScanStage
-		}
+		clear(q.requests)
 	}
-	if !a.quiescing || stage < a.quiesceStage {
+	if !a.quiescing || stage.isStricterThan(a.quiesceStage) {
 		q.backlog = r.highestSlots.Clone()
 		q.backlog.Raise(q.announced)
 		if q.backlogEndsAt = r.now; a.longScansArePossible() {
 			q.backlogEndsAt += r.timing.Resend / 3 // a scan may be on its way from a voter that was not quiescing yet
 		}
 	}
-	q.stages[requester], q.requesters, q.endsAt = stage, q.requesters.with(requester), r.now+r.timing.Resend
-	a.quiescing, a.quiesceStage = true, slices.Min(q.stages)
+	q.requesters, q.endsAt = q.requesters.with(requester), r.now+r.timing.Resend
+	q.requests[requester] = quiesceRequest{stage, q.endsAt}
+	a.quiescing, a.quiesceStage = true, stage
+	for _, other := range q.requests {
+		if r.now < other.expiresAt && other.stage.isStricterThan(a.quiesceStage) {
+			a.quiesceStage = other.stage
+		}
+	}
 }
 
 func (r *Replica) endQuiescenceIfDue() {
@@ -158,34 +170,46 @@ func (r *Replica) tickQuiescence() {
 	}
 }
 
+// restartQuiesceDeadline gives the voters time for scans that have begun meanwhile.
+func (r *Replica) restartQuiesceDeadline() {
+	q := &r.quiescence
+	q.deadline = min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
+}
+
 // advanceQuiesceStage changes the stage of the leader if that is due, and reports whether the last one has ended.
 func (r *Replica) advanceQuiesceStage() (hasEnded bool) {
 	a, q := &r.admission, &r.quiescence
 	if a.longScans.areRunning() { // the command could not be executed before their end anyway
-		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
+		q.quiesced = 0
+		r.restartQuiesceDeadline()
 	}
-	isOverdue, allReplied := r.now >= q.deadline, r.outstandingVoters(q.quiesced) == 0
 	// A scan may be long at one voter only, see longScanReport.
 	voterMayScan := len(a.scansAtPeers) > 0 || a.longScansArePossible() && r.AnySaturated(r.now)
 	hasQuorum := q.quiesced.count() >= r.members.SlowQuorum() && !voterMayScan
 	if !hasQuorum {
 		q.noQuorumAt = r.now
 	}
+	allReplied, needsFinalStage := r.outstandingVoters(q.quiesced) == 0, len(a.longScans.Possible) > 0
 	// The voters beyond a quorum may stay behind for good.
-	backlogHasEnded := r.now >= q.stageEndsAt && (allReplied || r.now >= q.noQuorumAt+r.timing.Resend)
+	backlogHasEnded := r.now >= q.stageDueAt && (allReplied || r.now >= q.noQuorumAt+r.timing.Resend)
+	// The second half of the growth is for the final stage.
+	isOverdue := r.now >= q.deadline ||
+		needsFinalStage && r.retainedBytes > q.retainedBytesMax-quiescenceGrowthFactor/2*a.limits.InFlightBytes
 	switch {
-	case a.longScans.areRunning() && !isOverdue:
+	case r.now >= q.deadline+r.timing.Resend: // other global commands may keep interrupting the final stage
+		return true
+	case a.longScans.areRunning() && r.now < q.deadline:
 		if q.stage != ScanStage {
 			r.enterQuiesceStage(ScanStage, r.now)
 		}
 	case q.stage == ScanStage:
 		r.enterQuiesceStage(BacklogStage, r.now)
 	case q.stage == BacklogStage && (backlogHasEnded || isOverdue):
-		if len(a.longScans.Possible) == 0 {
+		if !needsFinalStage {
 			return true
 		}
-		r.enterQuiesceStage(FinalStage, min(r.now, q.deadline)+r.timing.Resend)
-	case q.stage == FinalStage && (allReplied || r.now >= q.stageEndsAt):
+		r.enterQuiesceStage(FinalStage, r.now+r.timing.Resend)
+	case q.stage == FinalStage && (allReplied || r.now >= q.stageDueAt):
 		if allReplied || hasQuorum || isOverdue {
 			return true
 		}

@@ -232,6 +232,31 @@ func TestL17FinalStageIsShort(t *testing.T) {
 	require.NotContains(t, l.Cancellable(), global)
 }
 
+func TestL17OtherGlobalCommandsDoNotExtendTheDeadline(t *testing.T) {
+	timing := epaxos.DefaultTiming()
+	l, global := newFinalStageReplica(t)
+	command, id := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}, reconfigureID
+	for now := time.Duration(0); now <= timing.Recover+timing.Resend; now += 100 * time.Millisecond {
+		l.deliver(2, epaxos.PreAccept{ID: id, Command: command, Initial: make(epaxos.Dependencies, 3)})
+		l.Executed(now, []epaxos.InstanceID{id})
+		l.tickWithPeers(now)
+		id.Slot++
+	}
+	require.NotContains(t, l.Cancellable(), global, "violation of progress: it is never proposed")
+}
+
+func TestL17ReportedUserIsHeldBackUnlessItsVoterHasFailed(t *testing.T) {
+	for _, hasFailed := range []bool{false, true} {
+		l, none := newSingleReplica(t, 1, epaxos.DefaultLimits()), make(epaxos.Dependencies, 3)
+		l.deliver(3, epaxos.Gossip{Epoch: 1, Executed: none, HighestSlots: none, Stable: none, LongScans: []string{"eve"}})
+		l.Suspect(time.Hour, 3, hasFailed)
+		l.deliver(2, quiesceRequest)
+		l.SetLongScans(0, epaxos.LongScanUsers{})
+		require.NoError(t, l.Propose(0, 1, epaxos.Request{User: "eve"}, epaxos.Footprint{{Mode: epaxos.Write, Range: true}}))
+		require.Equal(t, hasFailed, len(l.Cancellable()) == 0)
+	}
+}
+
 func TestL17FinalStageHeedsAReportedScan(t *testing.T) {
 	l, global := newFinalStageReplica(t)
 	none := make(epaxos.Dependencies, 3)

@@ -208,7 +208,7 @@ func New(config Config) (*Replica, error) {
 		peers: make([]peer, n), admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(),
 		grants:     grantTracker{ranges: newLocalRanges(config.Membership)},
-		quiescence: quiescenceState{announced: make(Dependencies, n), stages: make([]QuiesceStage, n)},
+		quiescence: quiescenceState{announced: make(Dependencies, n), requests: make([]quiesceRequest, n)},
 	}
 	for i := range r.peers {
 		p := &r.peers[i]

@@ -139,20 +139,52 @@ func TestQuiescenceForAScanOnlyHoldsBackItsUser(t *testing.T) {
 	}
 }
 
-// Rule L17: eve begins a scan just before the deadline of a global command, and it is long at the leader.
+func isQuiesceReply(e epaxos.Envelope) bool {
+	quiesce, isQuiesce := e.Message.(epaxos.Quiesce)
+	return isQuiesce && quiesce.IsReply
+}
+
+// Rule L17: eve begins a scan just before the deadline of a global command, whether it is long at its leader or not.
 func TestGlobalCommandDoesNotFollowAScanAtItsDeadline(t *testing.T) {
-	c, _ := newDeletersCluster(t, "eve")
-	c.drop = func(e epaxos.Envelope) bool {
-		quiesce, isQuiesce := e.Message.(epaxos.Quiesce)
-		return isQuiesce && quiesce.IsReply
+	for _, leader := range []int{0, 2} {
+		c, _ := newDeletersCluster(t, "eve")
+		c.drop = isQuiesceReply
+		c.snapshot(leader, time.Minute)
+		c.runFor(epaxos.DefaultTiming().Recover - 50*time.Millisecond)
+		scan := c.proposeAtAs(1, "eve", scanOfEve)
+		c.runFor(2 * time.Second)
+		c.mustAnswer(scan)
+		other := c.proposeAtAs(2, "bob", scanOfBob)
+		c.runFor(300 * time.Millisecond)
+		require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")
 	}
+}
+
+// Rule L17: eve begins a scan just before her writes end the wait of a renewal.
+func TestRenewalHasAFinalStageBeforeItsLimitOfBytes(t *testing.T) {
+	c, _ := newDeletersCluster(t, "eve")
+	c.drop = isQuiesceReply
+	c.reconfigure(2, func(*wire.Members) {})
+	for range 30 {
+		c.proposeAtAs(1, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/large"), Value: make([]byte, 400<<10)})
+		c.runFor(0)
+	}
+	c.runFor(150 * time.Millisecond)
+	require.True(t, c.nodes[1].Cancel(c.proposeAtAs(1, "eve", scanOfEve)), "violation of boundedness: it is proposed")
+}
+
+// Rule L17: a leader gives up in its final stage, while another one waits for the scan of eve.
+func TestStageOfALeaderExpires(t *testing.T) {
+	c, _ := newDeletersCluster(t, "eve", "bob")
+	c.proposeAtAs(1, "eve", scanOfEve)
+	c.runFor(time.Second)
 	c.snapshot(2, time.Minute)
-	c.runFor(epaxos.DefaultTiming().Recover - 50*time.Millisecond)
-	scan := c.proposeAtAs(1, "eve", scanOfEve)
-	c.runFor(2 * time.Second)
-	c.mustAnswer(scan)
-	other := c.proposeAtAs(2, "bob", scanOfBob)
-	c.runFor(300 * time.Millisecond)
+	cancelled := c.snapshot(0, time.Minute)
+	c.runFor(time.Second)
+	require.True(t, c.nodes[0].Cancel(cancelled))
+	c.runFor(7 * time.Second)
+	other := c.proposeAtAs(1, "bob", scanOfBob)
+	c.runFor(100 * time.Millisecond)
 	require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")
 }
 
@@ -350,7 +382,7 @@ func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
 	c, _ := newDeletersCluster(t, "eve")
 	c.proposeAs("eve", scanOfEve)
 	global := c.snapshot(0, time.Minute)
-	c.runFor(epaxos.DefaultTiming().Recover + time.Second)
+	c.runFor(epaxos.DefaultTiming().Recover + 2*time.Second)
 	c.mustAnswer(global)
 }
 

@@ -431,7 +431,7 @@ func (d *decoder) decodePeerMessage() epaxos.Message {
 		}
 		m = gossip
 	}
-	if quiesce, ok := m.(epaxos.Quiesce); ok && extra > 0 { // they only have the final stage
+	if quiesce, ok := m.(epaxos.Quiesce); ok && extra > 0 { // a Quiesce without this field means the final stage
 		quiesce.Stage = epaxos.QuiesceStage(d.uint("stage", 0, uint64(epaxos.ScanStage)))
 		m, extra = quiesce, extra-1
 	}
