@@ -41,8 +41,12 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 func (r *Replica) noteLongScanners(users []string) {
 	a := &r.admission
 	for _, user := range users {
-		if !slices.Contains(a.longScanners, user) {
-			a.longScanners = append(a.longScanners, user)
+		if slices.Contains(a.longScanners, user) {
+			continue
+		}
+		a.longScanners = append(a.longScanners, user)
+		// Other global commands clear the list, so one stuck voter could otherwise restart the deadline for a minute.
+		if r.now < r.quiescence.beganAt+r.timing.Recover+r.timing.Resend {
 			r.restartQuiesceDeadline()
 		}
 	}

@@ -110,7 +110,7 @@ func (r *Replica) quiesceFor(requester int, stage QuiesceStage) {
 	a, q := &r.admission, &r.quiescence
 	r.endQuiescenceIfDue()
 	if !a.quiescing {
-		q.requesters, a.longScanners = 0, nil
+		q.requesters = 0
 		clear(q.requests)
 	}
 	if !a.quiescing || stage.isStricterThan(a.quiesceStage) {
@@ -137,7 +137,7 @@ func (r *Replica) endQuiescenceIfDue() {
 		isDue = in.executed || in.id.Slot <= r.appliedPrefix[in.column]
 	}
 	if isDue {
-		a.quiescing, a.pendingGlobal = false, nil
+		a.quiescing, a.pendingGlobal, a.longScanners = false, nil, nil
 		r.admitFromQueue()
 	}
 }

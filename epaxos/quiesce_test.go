@@ -245,6 +245,18 @@ func TestL17OtherGlobalCommandsDoNotExtendTheDeadline(t *testing.T) {
 	require.NotContains(t, l.Cancellable(), global, "violation of progress: it is never proposed")
 }
 
+func TestL17ReportsOnlyRestartTheFirstDeadline(t *testing.T) {
+	timing, none := epaxos.DefaultTiming(), make(epaxos.Dependencies, 3)
+	l, global := newQuiescingReplica(t)
+	for now := time.Duration(0); now <= 2*(timing.Recover+timing.Resend); now += 100 * time.Millisecond {
+		users := []string{now.String()}
+		l.deliver(3, epaxos.Gossip{Epoch: 1, Executed: none, HighestSlots: none, Stable: none, LongScans: users})
+		l.SetLongScans(now, epaxos.LongScanUsers{})
+		l.tickWithPeers(now)
+	}
+	require.NotContains(t, l.Cancellable(), global, "violation of progress: one voter delays it for a minute")
+}
+
 func TestL17ReportedUserIsHeldBackUnlessItsVoterHasFailed(t *testing.T) {
 	for _, hasFailed := range []bool{false, true} {
 		l, none := newSingleReplica(t, 1, epaxos.DefaultLimits()), make(epaxos.Dependencies, 3)
