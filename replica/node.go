@@ -348,6 +348,9 @@ func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	return int(session.KeyCount), int(session.KeyBytes)
 }
 
+// MustLoadRecords reports whether executing a request now would search the store for the records of its session.
+func (n *Node) MustLoadRecords(request *epaxos.Request) bool { return n.state.MustLoadRecords(request) }
+
 // RecordsDeletedBy returns how many records and packs an operation on a session would delete now.
 func (n *Node) RecordsDeletedBy(request *epaxos.Request) int {
 	op, _ := wire.DecodeSessionOp(request.Payload) // Propose refuses a malformed one

@@ -112,6 +112,23 @@ func TestFootprintsCountAsMemory(t *testing.T) {
 	}
 }
 
+func TestFirstRequestOfASessionCountsMore(t *testing.T) {
+	t.Parallel()
+	s, opened := startCluster(t, 1).Servers[0], make(chan gateway.Answer, 1)
+	s.Proposer().Propose(gateway.Request{
+		Kind: wire.RequestSession, User: wire.FirstUser,
+		Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 3_600_000}),
+	}, func(a gateway.Answer) { opened <- a })
+	session := must(wire.DecodeSessionResult((<-opened).Result))(t).ID
+	if load, _ := s.LoadOf(epaxos.Request{Session: session, Number: 1}); load < 8 {
+		t.Errorf("violation of boundedness: a request that searches the records of its session has a load of %d", load)
+	}
+	<-propose(s, gateway.Request{Kind: wire.RequestCommand, Session: session, Number: 1}, wire.Op{Kind: wire.OpPut, Key: []byte("k")})
+	if load, _ := s.LoadOf(epaxos.Request{Session: session, Number: 2}); load > 2 {
+		t.Errorf("violation of progress: the second request has a load of %d", load)
+	}
+}
+
 func TestRecordsOfAClosingSessionCount(t *testing.T) {
 	t.Parallel()
 	const records = 300

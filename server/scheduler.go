@@ -41,6 +41,8 @@ const (
 	bytesPerLoadUnit = 512
 	rangeLoad        = 16
 	leaseScanLoad    = 4  // for beginning to read the keys of a lease
+	attachLoad       = 2  // for adding a key to the list of a lease, and updating the lease
+	recordScanLoad   = 8  // for reading the records of a session that are not in memory
 	checkpointLoad   = 8  // the least for a checkpoint, which can return a whole window of missing numbers
 	instanceLoad     = 16 // the least for a restricted user's command of several keys, which has its own budget (X12)
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
@@ -97,6 +99,22 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 		c.bytes += 2 * accessBytes
 	}
 	return c
+}
+
+// attachableKeys returns how many keys a request may attach to leases. f must not contain its own session.
+func attachableKeys(f epaxos.Footprint) (count int) {
+	hasLease := false
+	for i := range f {
+		if a := &f[i]; a.Space == epaxos.SpaceSession {
+			hasLease = true
+		} else if a.Mode == epaxos.Write && !a.Range {
+			count++
+		}
+	}
+	if !hasLease {
+		return 0
+	}
+	return count
 }
 
 // footprintBytes returns the memory for a footprint that is not proposed yet.
@@ -445,15 +463,19 @@ func (s *Server) prefixBytes(user string) (bytes int) {
 	return bytes
 }
 
-// callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
-// inspects, the records that it deletes, and the prefixes of a snapshot.
+// callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes,
+// inspects or may attach, the records that it loads or deletes, and the prefixes of a snapshot.
 func (s *Server) callCost(c *call) cost {
 	footprint, payload := c.footprintAndPayload()
 	size := costOf(payload, footprint)
+	sessionLoad := attachLoad * c.attachCount
+	if !c.request.Session.IsZero() && s.node.MustLoadRecords(&c.request) {
+		sessionLoad += recordScanLoad
+	}
 	if c.read == nil && size.keyCount > 1 && size.load() < instanceLoad && c.user() != "" && !s.isAdmin(c.user()) {
 		size.keyCount = instanceLoad
 	}
-	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
+	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount) + sessionLoad
 	if c.class == classSnapshot {
 		size.bytes += 2 * s.prefixBytes(c.user()) // the node puts both bounds into the footprint
 	}
@@ -462,7 +484,7 @@ func (s *Server) callCost(c *call) cost {
 	}
 	if c.class == classCommand {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
-		size = cost{keyCount: keys, bytes: size.bytes + keys*accessBytes + keyCopies*bytes}
+		size = cost{keyCount: keys + sessionLoad, bytes: size.bytes + keys*accessBytes + keyCopies*bytes}
 		if keys > 0 {
 			size.keyCount += leaseScanLoad
 		}

@@ -257,6 +257,13 @@ func commandCost(t *testing.T, op *wire.Op) cost {
 	return s.callCost(c)
 }
 
+func TestKeysWithALeaseCountMore(t *testing.T) {
+	put := wire.Op{Kind: wire.OpPut, Key: []byte("k")}
+	require.Equal(t, 1, commandCost(t, &put).load())
+	put.Lease = epaxos.SessionID{1}
+	require.Equal(t, 3, commandCost(t, &put).load(), "violation of boundedness")
+}
+
 func TestRepeatedKeysCount(t *testing.T) {
 	puts := slices.Repeat([]wire.Op{{Kind: wire.OpPut, Key: []byte("k")}}, wire.OpsMax)
 	if load := commandCost(t, &wire.Op{Kind: wire.OpTxn, Else: puts}).load(); load != len(puts) {

@@ -29,16 +29,23 @@ func (s *State) Prefetch(a *epaxos.Access) error {
 // PrefetchRecords reads which requests of a session have a record, if executing r needs this and it is not in memory.
 // It reports whether it has looked for them, which can take milliseconds. It does not change the state.
 func (s *State) PrefetchRecords(r *epaxos.Request) (searched bool, err error) {
-	if r.Session.IsZero() || s.windows[r.Session] != nil {
+	if !s.MustLoadRecords(r) {
 		return false, nil
-	}
-	if r.Number == 0 {
-		if op, err := wire.DecodeSessionOp(r.Payload); err != nil || !usesRecords(op.Kind) {
-			return false, nil //nolint:nilerr // executing a malformed operation reads no records
-		}
 	}
 	_, err = s.window(r.Session)
 	return true, err
+}
+
+// MustLoadRecords reports whether executing r now would have to search the store for the records of its session.
+func (s *State) MustLoadRecords(r *epaxos.Request) bool {
+	if r.Session.IsZero() || s.windows[r.Session] != nil {
+		return false
+	}
+	if r.Number != 0 {
+		return true
+	}
+	op, err := wire.DecodeSessionOp(r.Payload)
+	return err == nil && usesRecords(op.Kind)
 }
 
 func usesRecords(kind wire.SessionOpKind) bool {
