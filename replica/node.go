@@ -348,8 +348,8 @@ func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	return int(session.KeyCount), int(session.KeyBytes)
 }
 
-// MustLoadRecords reports whether executing a request now would search the store for the records of its session.
-func (n *Node) MustLoadRecords(request *epaxos.Request) bool { return n.state.MustLoadRecords(request) }
+// MayLoadRecords reports whether the replicas probably have to search the store for the records of a request's session.
+func (n *Node) MayLoadRecords(request *epaxos.Request) bool { return n.state.MayLoadRecords(request) }
 
 // RecordsDeletedBy returns how many records and packs an operation on a session would delete now.
 func (n *Node) RecordsDeletedBy(request *epaxos.Request) int {

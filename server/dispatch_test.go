@@ -120,6 +120,8 @@ func TestFirstRequestOfASessionCountsMore(t *testing.T) {
 		Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 3_600_000}),
 	}, func(a gateway.Answer) { opened <- a })
 	session := must(wire.DecodeSessionResult((<-opened).Result))(t).ID
+	// The cost of a close loads the records, but only at this replica.
+	s.LoadOf(epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})})
 	if load, _ := s.LoadOf(epaxos.Request{Session: session, Number: 1}); load < 8 {
 		t.Errorf("violation of boundedness: a request that searches the records of its session has a load of %d", load)
 	}

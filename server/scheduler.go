@@ -101,18 +101,11 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 	return c
 }
 
-// attachableKeys returns how many keys a request may attach to leases. f must not contain its own session.
-func attachableKeys(f epaxos.Footprint) (count int) {
-	hasLease := false
+func countSessionAccesses(f epaxos.Footprint) (count int) {
 	for i := range f {
-		if a := &f[i]; a.Space == epaxos.SpaceSession {
-			hasLease = true
-		} else if a.Mode == epaxos.Write && !a.Range {
+		if f[i].Space == epaxos.SpaceSession {
 			count++
 		}
-	}
-	if !hasLease {
-		return 0
 	}
 	return count
 }
@@ -131,13 +124,7 @@ func footprintBytes(f epaxos.Footprint) (bytes int) {
 // and do not count.
 func leaseBytes(f epaxos.Footprint) int {
 	const usualAccesses = 3 // the session, the record of the request, and one lease
-	count := 0
-	for i := range f {
-		if f[i].Space == epaxos.SpaceSession {
-			count++
-		}
-	}
-	return max(count-usualAccesses, 0) * accessBytes
+	return max(countSessionAccesses(f)-usualAccesses, 0) * accessBytes
 }
 
 // window limits the calls that one user has in flight in one class. Further calls wait, so they fill neither the queues
@@ -463,13 +450,13 @@ func (s *Server) prefixBytes(user string) (bytes int) {
 	return bytes
 }
 
-// callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes,
-// inspects or may attach, the records that it loads or deletes, and the prefixes of a snapshot.
+// callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
+// inspects, the leases that it uses, the records that it loads or deletes, and the prefixes of a snapshot.
 func (s *Server) callCost(c *call) cost {
 	footprint, payload := c.footprintAndPayload()
 	size := costOf(payload, footprint)
-	sessionLoad := attachLoad * c.attachCount
-	if !c.request.Session.IsZero() && s.node.MustLoadRecords(&c.request) {
+	sessionLoad := attachLoad * c.leaseCount
+	if !c.request.Session.IsZero() && s.node.MayLoadRecords(&c.request) {
 		sessionLoad += recordScanLoad
 	}
 	if c.read == nil && size.keyCount > 1 && size.load() < instanceLoad && c.user() != "" && !s.isAdmin(c.user()) {

@@ -257,7 +257,7 @@ func commandCost(t *testing.T, op *wire.Op) cost {
 	return s.callCost(c)
 }
 
-func TestKeysWithALeaseCountMore(t *testing.T) {
+func TestLeasesOfAWriteCount(t *testing.T) {
 	put := wire.Op{Kind: wire.OpPut, Key: []byte("k")}
 	require.Equal(t, 1, commandCost(t, &put).load())
 	put.Lease = epaxos.SessionID{1}

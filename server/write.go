@@ -91,7 +91,7 @@ func (s *Server) submit(c *call) {
 		c.refuse(wrapInvalid(err))
 		return
 	}
-	c.opCount, c.attachCount = s.operationCount(c.request.Payload), attachableKeys(c.footprint)
+	c.opCount, c.leaseCount = s.operationCount(c.request.Payload), countSessionAccesses(c.footprint)
 	if c.footprint.ReadsOnly() { // it may be executed any number of times, so it needs no record (rule O10)
 		c.request.Session, c.request.Number = epaxos.SessionID{}, 0
 	}
@@ -255,7 +255,7 @@ type call struct {
 	arrival       uint64 // increases in the order in which calls are queued
 	cost          cost
 	opCount       int // number of operations in the payload; 0 if unknown
-	attachCount   int // number of keys that it may attach to leases
+	leaseCount    int // number of leases to which it may attach keys
 	window        *window
 	load          int           // its part of window.load; 0 until it has started
 	reservedBytes int           // see recentCommands.setReservation

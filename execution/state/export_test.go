@@ -12,6 +12,9 @@ func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 		known := s.windows[id]
 		delete(s.windows, id)
 		loaded, err := s.window(id)
+		if known != nil && loaded != nil {
+			loaded.isPrefetched = known.isPrefetched
+		}
 		switch {
 		case err != nil:
 			return err

@@ -29,16 +29,24 @@ func (s *State) Prefetch(a *epaxos.Access) error {
 // PrefetchRecords reads which requests of a session have a record, if executing r needs this and it is not in memory.
 // It reports whether it has looked for them, which can take milliseconds. It does not change the state.
 func (s *State) PrefetchRecords(r *epaxos.Request) (searched bool, err error) {
-	if !s.MustLoadRecords(r) {
+	if !s.MayLoadRecords(r) {
 		return false, nil
 	}
-	_, err = s.window(r.Session)
-	return true, err
+	searched = s.windows[r.Session] == nil
+	w, err := s.window(r.Session)
+	if w != nil {
+		w.isPrefetched = true
+	}
+	return searched, err
 }
 
-// MustLoadRecords reports whether executing r now would have to search the store for the records of its session.
-func (s *State) MustLoadRecords(r *epaxos.Request) bool {
-	if r.Session.IsZero() || s.windows[r.Session] != nil {
+// MayLoadRecords reports whether a replica probably has to search the store for the records of a session before it can
+// execute r. Records that this replica has only loaded to check a request are not in the memory of the others.
+func (s *State) MayLoadRecords(r *epaxos.Request) bool {
+	if r.Session.IsZero() {
+		return false
+	}
+	if w := s.windows[r.Session]; w != nil && w.isPrefetched {
 		return false
 	}
 	if r.Number != 0 {
