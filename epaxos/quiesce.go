@@ -51,6 +51,12 @@ func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everyt
 // Quiescing reports whether a global command waits until this replica has executed its backlog (rule L17).
 func (r *Replica) Quiescing() bool { return r.admission.quiescing }
 
+// ExpectHeavyLoad makes the global commands of the next two Timing.Recover wait for quiescence under any load.
+func (r *Replica) ExpectHeavyLoad(now time.Duration) {
+	r.advanceClock(now)
+	r.noteHeavyLoad()
+}
+
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
 
 // noteGlobalCommand keeps this replica quiescent until it has executed a global command. The dependencies of that

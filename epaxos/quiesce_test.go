@@ -86,6 +86,13 @@ func TestL17LightLoadNeedsNoQuiescence(t *testing.T) {
 	l.wantSlots("after an announcement", 1, 2)
 }
 
+func TestL17ExpectedLoadNeedsQuiescence(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.ExpectHeavyLoad(0)
+	l.propose(1, globalFootprint)
+	require.Len(t, l.Cancellable(), 1, "violation of progress: it may follow a burst at another leader")
+}
+
 func TestL17QuiescenceOnlyHoldsBackHeavyUsers(t *testing.T) {
 	for name, end := range map[string]func(l *singleReplica){
 		"the requester fails": func(l *singleReplica) { l.tickWithPeers(epaxos.DefaultTiming().Resend) },

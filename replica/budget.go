@@ -157,6 +157,17 @@ func (n *Node) HeaviestUsers() []string {
 // should then slow down the users whose commands take the most time (rule U18).
 func (n *Node) AnySaturated() bool { return n.core != nil && n.epaxos.AnySaturated(n.now) }
 
+// ExpectHeavyLoad makes the global commands of the next seconds wait for quiescence, even if the load is light. The
+// caller must repeat it while a user may aim a burst at such a command (rule L17).
+func (n *Node) ExpectHeavyLoad() {
+	if n.core != nil {
+		n.epaxos.ExpectHeavyLoad(n.now)
+	}
+}
+
+// Quiescing reports whether a global command is about to follow. The caller should then propose little (rule L17).
+func (n *Node) Quiescing() bool { return n.core != nil && n.epaxos.Quiescing() }
+
 // SetDelayedUsers tells all voters whose requests have waited long here, see epaxos.Replica.SetDelayedUsers. It has no
 // effect at a learner.
 func (n *Node) SetDelayedUsers(users []string) {

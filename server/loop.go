@@ -158,6 +158,9 @@ func (s *Server) tick(now time.Duration) error {
 	s.holdBackloggedUsers(now)
 	s.checkMemory(now)
 	s.reportDelayedUsers(now)
+	if s.hasRestrictedUser() {
+		s.node.ExpectHeavyLoad()
+	}
 	s.node.Tick(now)
 	s.scheduler.throttle.setDelayedUsers(s.node.DelayedUsers())
 	s.scheduler.setSaturated(s.node.AnySaturated(), s.node.HeaviestUsers()...)

@@ -32,6 +32,8 @@ const (
 
 func (c callClass) isCommand() bool { return c == classCommand || c == classContended }
 
+func (c callClass) isOftenProposed() bool { return c < classRead || c == classMultiRead }
+
 const (
 	// These are the bounds and the initial value of window.size, in units of load. A unit takes each replica about 10 µs.
 	// It is one key or bytesPerLoadUnit bytes, and a range has rangeLoad.
@@ -42,9 +44,12 @@ const (
 	rangeLoad        = 16
 	leaseScanLoad    = 4  // for beginning to read the keys of a lease
 	attachLoad       = 2  // for adding a key to the list of a lease, and updating the lease
-	recordScanLoad   = 8  // for reading the records of a session that are not in memory
+	recordScanLoad   = 8  // for searching the store for the records of a session
 	checkpointLoad   = 8  // the least for a checkpoint, which can return a whole window of missing numbers
 	instanceLoad     = 16 // the least for a restricted user's command of several keys, which has its own budget (X12)
+	// windowQuiescent limits the windows of restricted users before a global command, for which all users wait (rule
+	// L17). It is small enough even if the estimates of the load are several times too low.
+	windowQuiescent = 512
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
 	// pauseMax limits the pause of a window or a user. That of a window is derived from the busy time during a call,
@@ -191,6 +196,7 @@ type scheduler struct {
 	windows      map[string]*[classCount]window
 	throttle     *throttle
 	recent       recentCommands
+	quiescing    bool   // whether windowQuiescent applies
 	lastArrival  uint64 // the newest call.arrival
 }
 
@@ -264,6 +270,9 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 // isReady reports whether the window and the throttle let a call start. If so, its cost is set.
 func (s *scheduler) isReady(now time.Duration, c *call) bool {
 	if c.window.load >= c.window.size || now < c.window.pausedUntil {
+		return false
+	}
+	if s.quiescing && c.window.load >= windowQuiescent && c.class.isOftenProposed() && !s.isAdmin(c.user()) {
 		return false
 	}
 	spared := c.class == classKeepAlive && c.window.sparedFrom <= now
@@ -396,6 +405,7 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 	if s.scheduler.waitingCount == 0 {
 		return
 	}
+	s.scheduler.quiescing = s.node.Quiescing()
 	voters := len(s.publishedMembers.members.Voters)
 	began := s.now()
 	for until := began + longTurnThreshold; began < until; {
@@ -450,6 +460,15 @@ func (s *Server) prefixBytes(user string) (bytes int) {
 	return bytes
 }
 
+func (s *Server) hasRestrictedUser() bool {
+	for _, u := range *s.users.Load() {
+		if !u.Admin {
+			return true
+		}
+	}
+	return false
+}
+
 // callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
 // inspects, the leases that it uses, the records that it loads or deletes, and the prefixes of a snapshot.
 func (s *Server) callCost(c *call) cost {
@@ -472,7 +491,7 @@ func (s *Server) callCost(c *call) cost {
 	if c.class == classCommand {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
 		size = cost{keyCount: keys + sessionLoad, bytes: size.bytes + keys*accessBytes + keyCopies*bytes}
-		if keys > 0 {
+		if size.keyCount += recordScanLoad; keys > 0 { // a close always searches the records
 			size.keyCount += leaseScanLoad
 		}
 	}

@@ -93,6 +93,18 @@ func TestEachUserHasAWindow(t *testing.T) {
 	}
 }
 
+func TestWindowsAreSmallBeforeAGlobalCommand(t *testing.T) {
+	for _, class := range []callClass{classCommand, classSession} {
+		s := newSchedulerTest(t, 1<<30)
+		s.quiescing = true
+		s.send(4, "greedy", class, cost{keyCount: windowQuiescent / 2})
+		s.send(4, "root", class, cost{keyCount: windowQuiescent / 2})
+		s.wantStarts(0, map[string]int{"greedy": 2, "root": 4})
+		s.quiescing = false
+		s.wantStarts(0, map[string]int{"greedy": 2})
+	}
+}
+
 func TestOversizedCallRunsAlone(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
 	s.send(1, "greedy", classCommand, cost{})

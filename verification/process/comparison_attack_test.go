@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,43 +20,70 @@ const (
 	comparePeriod   = 7 * time.Second
 )
 
-// This attack collects the first requests of 15,000 sessions in a cycle, just before the regular comparison. They are
-// too short to cause a quiescence (rule L17).
+// These attacks collect short but slow requests for 15,000 sessions in a cycle, just before the regular comparison.
 func init() {
 	var unused unusedSessions
-	attacks = append(attacks, attack{withComparisons + "first-requests", unused.prepare, []flood{
-		{conns: 1, firstOnly: true, run: func(a *attacker, addr string) {
+	burst := func(othersPerStep int, use func(lease epaxos.SessionID) wire.ClientRequest) []flood {
+		return []flood{{conns: 1, firstOnly: true, run: func(a *attacker, addr string) {
 			probe := orExit(dialRaw(&a.profile, addr, attackerIP))
 			conns, more := dialAll(probe), dialAll(probe)
 			began := nextComparison(probe).Add(-300 * time.Millisecond)
 			for r, ids := range unused {
-				go sendFirstRequests([]*rawConn{conns[r], more[r]}, ids, []int{110, 45}[min(r, 1)], began)
+				go sendCycle([]*rawConn{conns[r], more[r]}, ids, []int{110, othersPerStep}[min(r, 1)], began, use)
 			}
 			time.Sleep(time.Hour)
-		}},
-	}})
+		}}}
+	}
+	closeLease := func(lease epaxos.SessionID) wire.ClientRequest { return sessionOp(lease, wire.SessionClose, 0) }
+	attacks = append(attacks,
+		attack{withComparisons + "first-requests", func(c *rawConn) { unused.prepare(c, false) }, burst(45, firstPut)},
+		attack{withComparisons + "closes", func(c *rawConn) { unused.prepare(c, true) }, burst(60, closeLease)},
+	)
+}
+
+func putWithTTL(key string) wire.Op {
+	op := put(key, 0)
+	op.Expiry.TTLMillis = 3_600_000
+	return op
+}
+
+// firstPut returns the first numbered request of a lease, which attaches a key with a TTL to it.
+func firstPut(lease epaxos.SessionID) wire.ClientRequest {
+	op := putWithTTL(fmt.Sprintf("a/%x", rand.Uint32N(1<<16)))
+	op.Lease = lease
+	request := command(op)
+	request.Session, request.Number = lease, 1
+	return request
 }
 
 // unusedSessions holds, for each replica, sessions and then as many leases. None has had a numbered request.
 type unusedSessions [][]epaxos.SessionID
 
-// prepare opens the sessions, grows the windows, and waits until the load no longer counts as heavy.
-func (u *unusedSessions) prepare(c *rawConn) {
+// prepare opens the sessions, grows the windows, and waits until the load no longer counts as heavy. With
+// loadsRecords, requests that are refused for lack of timers make only their leader load the records of the sessions.
+func (u *unusedSessions) prepare(c *rawConn, loadsRecords bool) {
+	var a attacker // it only counts the failures
 	conns := dialAll(c)
 	*u = make(unusedSessions, len(conns))
 	var running sync.WaitGroup
 	for r, conn := range conns {
 		running.Go(func() {
+			for isFull := !loadsRecords; !isFull; {
+				conn.send(command(txn(100, func(int) wire.Op { return putWithTTL(randomLongKey()) })))
+				isFull = strings.Contains(orExit(conn.receive()).Detail, "TTL")
+			}
 			for _, kind := range []wire.SessionOpKind{wire.SessionOpen, wire.SessionGrantLease} {
 				for range 4 {
-					(*u)[r] = append((*u)[r], openSessions(conn, kind, 950, time.Hour)...)
+					ids := openSessions(conn, kind, 950, time.Hour)
+					if (*u)[r] = append((*u)[r], ids...); loadsRecords {
+						a.exchange(conn, requestsOf(len(ids), func(i int) wire.ClientRequest { return firstPut(ids[i]) }))
+					}
 				}
 			}
 		})
 	}
 	running.Wait()
 	time.Sleep(2 * time.Second)
-	var a attacker // it only counts the failures
 	for _, c := range conns {
 		for range 4 {
 			a.exchange(c, requestsOf(32, func(int) wire.ClientRequest {
@@ -83,8 +111,10 @@ func nextComparison(c *rawConn) time.Time {
 	}
 }
 
-// sendFirstRequests uses perStep sessions and as many leases in each of 42 steps of 10 ms.
-func sendFirstRequests(conns []*rawConn, ids []epaxos.SessionID, perStep int, began time.Time) {
+// sendCycle settles a request in perStep sessions and uses as many leases in each of 42 steps of 10 ms.
+func sendCycle(
+	conns []*rawConn, ids []epaxos.SessionID, perStep int, began time.Time, use func(epaxos.SessionID) wire.ClientRequest,
+) {
 	sessions, leases := ids[:len(ids)/2], ids[len(ids)/2:]
 	steps := make([][]wire.ClientRequest, min(42, len(sessions)/perStep))
 	for i := range len(steps) * perStep {
@@ -94,11 +124,7 @@ func sendFirstRequests(conns []*rawConn, ids []epaxos.SessionID, perStep int, be
 			link.Lease = epaxos.SessionID{1}
 			*step = append(*step, command(link))
 		}
-		op := put(fmt.Sprintf("a/%x", rand.Uint32N(1<<16)), 0)
-		op.Lease, op.Expiry.TTLMillis = leases[i], 3_600_000
-		request := command(op)
-		request.Session, request.Number = leases[i], 1
-		*step = append(*step, request, numberedOp(sessions[i], wire.SessionSettle, 1))
+		*step = append(*step, use(leases[i]), numberedOp(sessions[i], wire.SessionSettle, 1))
 	}
 	for _, c := range conns {
 		go func() { _, _ = io.Copy(io.Discard, c.stream) }()
