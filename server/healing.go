@@ -132,10 +132,11 @@ func (s *Server) heal(ctx context.Context) {
 
 // proposeChange proposes a change and waits for its result. If it fails, the next round of heal decides again.
 func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
+	const timeout = 10 * time.Second // longer than a quiescence, or each attempt could begin a new one (rule L17)
 	done := make(chan struct{})
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: &change.Members})
 	s.submitControl(&call{
-		request: epaxos.Request{Payload: payload}, deadline: time.Now().Add(forming.CallTimeout),
+		request: epaxos.Request{Payload: payload}, deadline: time.Now().Add(timeout),
 		done: func(reply Reply, err error) {
 			defer close(done)
 			if err != nil {
