@@ -51,6 +51,12 @@ func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everyt
 // Quiescing reports whether a global command waits until this replica has executed its backlog (rule L17).
 func (r *Replica) Quiescing() bool { return r.admission.quiescing }
 
+// ExpectsGlobalCommand reports whether this replica is quiescing, and the global command does not wait for long scans.
+func (r *Replica) ExpectsGlobalCommand() bool {
+	a := &r.admission
+	return a.quiescing && (a.pendingGlobal != nil || !a.longScans.areRunning() && a.quiesceStage != ScanStage)
+}
+
 // ExpectHeavyLoad makes the global commands of the next two Timing.Recover wait for quiescence under any load.
 func (r *Replica) ExpectHeavyLoad(now time.Duration) {
 	r.advanceClock(now)
@@ -144,6 +150,7 @@ func (r *Replica) endQuiescenceIfDue() {
 	}
 	if isDue {
 		a.quiescing, a.pendingGlobal, a.longScanners = false, nil, nil
+		r.quiescence.repeatAt = r.now // if a global command of this replica waits, it needs new replies
 		r.admitFromQueue()
 	}
 }

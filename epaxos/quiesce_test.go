@@ -93,6 +93,24 @@ func TestL17ExpectedLoadNeedsQuiescence(t *testing.T) {
 	require.Len(t, l.Cancellable(), 1, "violation of progress: it may follow a burst at another leader")
 }
 
+func TestL17ScanStageAnnouncesNoGlobalCommand(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.deliver(2, epaxos.Quiesce{Epoch: 1, Stage: epaxos.ScanStage})
+	require.False(t, l.ExpectsGlobalCommand(), "violation of progress: all windows are small for up to a minute")
+	l.deliver(2, quiesceRequest)
+	require.True(t, l.ExpectsGlobalCommand())
+}
+
+func TestL17LeaderAsksAgainAfterAnotherGlobalCommand(t *testing.T) {
+	l, _ := newQuiescingReplica(t)
+	command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
+	l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
+	l.Executed(0, []epaxos.InstanceID{reconfigureID})
+	l.sent = nil
+	l.tickWithPeers(0)
+	require.True(t, l.hasSent(2, quiesceRequest), "violation of progress: the other leader is faster again")
+}
+
 func TestL17QuiescenceOnlyHoldsBackHeavyUsers(t *testing.T) {
 	for name, end := range map[string]func(l *singleReplica){
 		"the requester fails": func(l *singleReplica) { l.tickWithPeers(epaxos.DefaultTiming().Resend) },

@@ -165,8 +165,8 @@ func (n *Node) ExpectHeavyLoad() {
 	}
 }
 
-// Quiescing reports whether a global command is about to follow. The caller should then propose little (rule L17).
-func (n *Node) Quiescing() bool { return n.core != nil && n.epaxos.Quiescing() }
+// ExpectsGlobalCommand reports whether one is about to follow. The caller should then propose little (rule L17).
+func (n *Node) ExpectsGlobalCommand() bool { return n.core != nil && n.epaxos.ExpectsGlobalCommand() }
 
 // SetDelayedUsers tells all voters whose requests have waited long here, see epaxos.Replica.SetDelayedUsers. It has no
 // effect at a learner.

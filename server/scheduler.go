@@ -43,7 +43,7 @@ const (
 	bytesPerLoadUnit = 512
 	rangeLoad        = 16
 	leaseScanLoad    = 4  // for beginning to read the keys of a lease
-	attachLoad       = 2  // for adding a key to the list of a lease, and updating the lease
+	attachLoad       = 2  // for each lease of a write, which it reads and updates
 	recordScanLoad   = 8  // for searching the store for the records of a session
 	checkpointLoad   = 8  // the least for a checkpoint, which can return a whole window of missing numbers
 	instanceLoad     = 16 // the least for a restricted user's command of several keys, which has its own budget (X12)
@@ -272,9 +272,6 @@ func (s *scheduler) isReady(now time.Duration, c *call) bool {
 	if c.window.load >= c.window.size || now < c.window.pausedUntil {
 		return false
 	}
-	if s.quiescing && c.window.load >= windowQuiescent && c.class.isOftenProposed() && !s.isAdmin(c.user()) {
-		return false
-	}
 	spared := c.class == classKeepAlive && c.window.sparedFrom <= now
 	if !spared && !s.throttle.allows(c.user(), c.window.load) {
 		return false
@@ -285,6 +282,10 @@ func (s *scheduler) isReady(now time.Duration, c *call) bool {
 	}
 	if c.cost.load() > windowMax && c.window.load > 0 {
 		return false // it is too much for any window, so it runs alone
+	}
+	if s.quiescing && c.window.load > 0 && c.window.load+c.cost.load() > windowQuiescent && c.class.isOftenProposed() &&
+		!s.isAdmin(c.user()) {
+		return false
 	}
 	if c.window.pausesLarge(now, c.cost) {
 		return false
@@ -405,7 +406,7 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 	if s.scheduler.waitingCount == 0 {
 		return
 	}
-	s.scheduler.quiescing = s.node.Quiescing()
+	s.scheduler.quiescing = s.node.ExpectsGlobalCommand()
 	voters := len(s.publishedMembers.members.Voters)
 	began := s.now()
 	for until := began + longTurnThreshold; began < until; {

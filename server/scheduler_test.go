@@ -99,9 +99,11 @@ func TestWindowsAreSmallBeforeAGlobalCommand(t *testing.T) {
 		s.quiescing = true
 		s.send(4, "greedy", class, cost{keyCount: windowQuiescent / 2})
 		s.send(4, "root", class, cost{keyCount: windowQuiescent / 2})
-		s.wantStarts(0, map[string]int{"greedy": 2, "root": 4})
+		s.send(1, "uneven", class, cost{})
+		s.send(1, "uneven", class, cost{keyCount: windowQuiescent})
+		s.wantStarts(0, map[string]int{"greedy": 2, "root": 4, "uneven": 1})
 		s.quiescing = false
-		s.wantStarts(0, map[string]int{"greedy": 2})
+		s.wantStarts(0, map[string]int{"greedy": 2, "uneven": 1})
 	}
 }
 
