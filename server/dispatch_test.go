@@ -112,16 +112,21 @@ func TestFootprintsCountAsMemory(t *testing.T) {
 	}
 }
 
-func TestFirstRequestOfASessionCountsMore(t *testing.T) {
-	t.Parallel()
+// startWithSession starts a single replica, and opens a session there.
+func startWithSession(t *testing.T) (*server.Server, epaxos.SessionID) {
 	s, opened := startCluster(t, 1).Servers[0], make(chan gateway.Answer, 1)
 	s.Proposer().Propose(gateway.Request{
 		Kind: wire.RequestSession, User: wire.FirstUser,
 		Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 3_600_000}),
 	}, func(a gateway.Answer) { opened <- a })
-	session := must(wire.DecodeSessionResult((<-opened).Result))(t).ID
-	// The cost of a close loads the records, but only at this replica.
-	s.LoadOf(epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})})
+	return s, must(wire.DecodeSessionResult((<-opened).Result))(t).ID
+}
+
+func TestFirstRequestOfASessionCountsMore(t *testing.T) {
+	t.Parallel()
+	s, session := startWithSession(t)
+	closing := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})}
+	s.LoadOf(closing) // this loads the records, but only at this replica
 	if load, _ := s.LoadOf(epaxos.Request{Session: session, Number: 1}); load < 8 {
 		t.Errorf("violation of boundedness: a request that searches the records of its session has a load of %d", load)
 	}
@@ -129,17 +134,15 @@ func TestFirstRequestOfASessionCountsMore(t *testing.T) {
 	if load, _ := s.LoadOf(epaxos.Request{Session: session, Number: 2}); load > 2 {
 		t.Errorf("violation of progress: the second request has a load of %d", load)
 	}
+	if load, _ := s.LoadOf(closing); load < 8 {
+		t.Errorf("violation of boundedness: a close, which searches the records again, has a load of %d", load)
+	}
 }
 
 func TestRecordsOfAClosingSessionCount(t *testing.T) {
 	t.Parallel()
 	const records = 300
-	s, opened := startCluster(t, 1).Servers[0], make(chan gateway.Answer, 1)
-	s.Proposer().Propose(gateway.Request{
-		Kind: wire.RequestSession, User: wire.FirstUser,
-		Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 3_600_000}),
-	}, func(a gateway.Answer) { opened <- a })
-	session := must(wire.DecodeSessionResult((<-opened).Result))(t).ID
+	s, session := startWithSession(t)
 	key := []byte("k")
 	op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
 		{Kind: wire.OpPut, Key: key, Value: make([]byte, 100)}, {Kind: wire.OpGet, Key: key},
