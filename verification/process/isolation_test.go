@@ -169,7 +169,7 @@ var attackFlags = map[string]string{
 	"announced-keep-alives":   "-rtt=70ms -mbits=20",
 	"announced-keys":          "-rtt=70ms -mbits=20",
 	"announced-txns":          "-rtt=70ms -mbits=20",
-	"bytes-in-flight":         "-rtt=70ms -victim-late=blobs -steady-rate=150",
+	"bytes-in-flight":         "-rtt=70ms -victim-late=blobs -steady-rate=100",
 	"changes-and-polls":       "-victim-watches=1000",
 	"changes-and-scans":       "-victim-watches=1000",
 	"compare-closes":          "-rtt=70ms",
