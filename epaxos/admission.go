@@ -312,14 +312,15 @@ func (a *admission) usesUpInstances(r *Request) bool {
 		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-reserve+reserve/4
 }
 
-// reserveBytes returns what light users may have in flight, however heavy the load of another one is.
-func (a *admission) reserveBytes() int { return a.limits.InFlightBytes / 4 }
+// ReserveBytes returns what light users may have in flight, however heavy the load of another one is (rule L5). During
+// a quiescence, no user may have more (rule L17).
+func (l Limits) ReserveBytes() int { return l.InFlightBytes / 4 }
 
-// exceedsReserve reports whether an account has more than reserveBytes in flight.
+// exceedsReserve reports whether an account has more than ReserveBytes in flight.
 func (a *admission) exceedsReserve() bool {
 	//lint:ordered the result does not depend on the order
 	for _, usage := range a.byUser {
-		if usage.bytes > a.reserveBytes() {
+		if usage.bytes > a.limits.ReserveBytes() {
 			return true
 		}
 	}
@@ -327,16 +328,16 @@ func (a *admission) exceedsReserve() bool {
 }
 
 // fitsReserve reports whether a command may exceed Limits.InFlightBytes. Any command of a user may, while all but the
-// largest other user have less than reserveBytes. Two users can thus be above it, so a command that fits may ignore
+// largest other user have less than ReserveBytes. Two users can thus be above it, so a command that fits may ignore
 // both. The service does not count, because its expiries may wait for the commands of these users.
 func (a *admission) fitsReserve(user string, size int) bool {
 	counted, largest, second := a.byUser[user].bytes, 0, 0
-	if counted > a.reserveBytes() {
+	if counted > a.limits.ReserveBytes() {
 		// Let a few short commands pass a large one of their user. Together, they are too small to keep the user above the
 		// reserve once the large one is executed.
 		const fewCommands = 64
 		return counted < a.limits.InFlightBytes && a.byUser[user].commands < fewCommands &&
-			size <= a.reserveBytes()/(2*fewCommands)
+			size <= a.limits.ReserveBytes()/(2*fewCommands)
 	}
 	//lint:ordered neither the sum nor the two largest depend on the order
 	for other, usage := range a.byUser {
@@ -344,8 +345,8 @@ func (a *admission) fitsReserve(user string, size int) bool {
 			counted, largest, second = counted+usage.bytes, max(largest, usage.bytes), max(second, min(largest, usage.bytes))
 		}
 	}
-	return counted-largest < a.reserveBytes() && (user == "" || !isServiceAccount(user)) ||
-		counted-largest-second+size <= a.reserveBytes()
+	return counted-largest < a.limits.ReserveBytes() && (user == "" || !isServiceAccount(user)) ||
+		counted-largest-second+size <= a.limits.ReserveBytes()
 }
 
 // countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).

@@ -133,7 +133,7 @@ func (a *admission) waitsForQuiescence(c *Command) bool {
 	switch inFlight := a.byUser[user]; {
 	case stage == ScanStage:
 		return false
-	case inFlight.bytes+c.Size() > a.reserveBytes():
+	case inFlight.bytes+c.Size() > a.limits.ReserveBytes():
 		return true
 	case isLongScanner || slices.Contains(a.longScans.Possible, user):
 		return (stage == FinalStage || inFlight.scans > 0) && c.MayBeInterrupted()

@@ -233,7 +233,7 @@ func (r *Replica) leadGroup(g *commandGroup) {
 			r.admission.release(p.command)
 		}
 	}
-	if r.admission.inFlightBytes > r.admission.reserveBytes() {
+	if r.admission.inFlightBytes > r.admission.limits.ReserveBytes() {
 		r.noteHeavyLoad()
 	}
 	r.leadCommand(command, proposals, delayingLimit(g.commands[0]))

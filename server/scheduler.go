@@ -137,6 +137,7 @@ func leaseBytes(f epaxos.Footprint) int {
 type window struct {
 	size             int
 	load             int           // load of the calls in flight; the last one may take it above size
+	excessLoad       int           // the part of load for which call.exceedsReserve is true
 	pausedUntil      time.Duration // no call starts before this time
 	largePausedUntil time.Duration // see pausesLarge
 	aboveShareUntil  time.Duration // until then, its calls may be old because one has waited for scheduler.recent
@@ -146,6 +147,13 @@ type window struct {
 	proposedBytes  int // what its reads have added to scheduler.recent since proposedSince
 	proposedSince  time.Duration
 	needsRoomUntil time.Duration // until then, a linearizable read only starts if scheduler.recent has room
+}
+
+// addLoad counts the load of a call that starts, or its negative when the call ends.
+func (w *window) addLoad(c *call, load int) {
+	if w.load += load; c.exceedsReserve() {
+		w.excessLoad += load
+	}
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
@@ -277,20 +285,25 @@ func (s *scheduler) isReady(now time.Duration, c *call) bool {
 		return false
 	}
 	// Only the size of a session can change while a call waits.
-	if c.cost == (cost{}) || c.isSessionOp() && !c.window.pausesLarge(now, c.cost) {
+	if c.cost == (cost{}) || c.isSessionOp() && s.fitsWindow(now, c) {
 		c.cost = s.costOf(c)
 	}
-	if c.cost.load() > windowMax && c.window.load > 0 {
+	return s.fitsWindow(now, c) && (!c.isBulkCommand() || s.throttle.allowsBulk(c.user()))
+}
+
+// fitsWindow reports whether a window that is not full accepts the cost of a call.
+func (s *scheduler) fitsWindow(now time.Duration, c *call) bool {
+	w, load := c.window, c.cost.load()
+	if load > windowMax && w.load > 0 {
 		return false // it is too much for any window, so it runs alone
 	}
-	if s.quiescing && c.window.load > 0 && c.window.load+c.cost.load() > windowQuiescent && c.class.isOftenProposed() &&
-		!s.isAdmin(c.user()) {
-		return false
+	if s.quiescing && c.class.isOftenProposed() && c.user() != "" && !s.isAdmin(c.user()) {
+		// The node holds back commands above the reserve until the quiescence ends. Small ones must not wait for that.
+		if counted := w.load - w.excessLoad; counted > 0 && counted+load > windowQuiescent {
+			return false
+		}
 	}
-	if c.window.pausesLarge(now, c.cost) {
-		return false
-	}
-	return !c.isBulkCommand() || s.throttle.allowsBulk(c.user())
+	return !w.pausesLarge(now, c.cost)
 }
 
 // admitRecent reports whether the recent commands let a ready call start, and marks its window if its user lacks room.
@@ -340,7 +353,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 		return
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime
-	c.window.load += c.load
+	c.window.addLoad(c, c.load)
 	if c.class == classSnapshot {
 		c.window.pausedUntil = now + snapshotInterval*time.Duration(1+c.cost.bytes/snapshotBytesPerInterval)
 	}
@@ -446,6 +459,11 @@ func (c *call) needsRoom(now time.Duration) bool {
 // isBulkCommand reports whether a call is a command that fills the smallest window. Its cost must be set.
 func (c *call) isBulkCommand() bool {
 	return c.class.isCommand() && c.cost.load() >= windowMin
+}
+
+// exceedsReserve reports whether a call is a command that is too large to be proposed during a quiescence (rule L17).
+func (c *call) exceedsReserve() bool {
+	return len(c.request.Payload) > epaxos.DefaultLimits().ReserveBytes()
 }
 
 // isSessionOp reports whether a call is an operation on a session or a lease.

@@ -99,12 +99,27 @@ func TestWindowsAreSmallBeforeAGlobalCommand(t *testing.T) {
 		s.quiescing = true
 		s.send(4, "greedy", class, cost{keyCount: windowQuiescent / 2})
 		s.send(4, "root", class, cost{keyCount: windowQuiescent / 2})
+		s.send(4, "", class, cost{keyCount: windowQuiescent / 2})
 		s.send(1, "uneven", class, cost{})
 		s.send(1, "uneven", class, cost{keyCount: windowQuiescent})
-		s.wantStarts(0, map[string]int{"greedy": 2, "root": 4, "uneven": 1})
+		s.wantStarts(0, map[string]int{"greedy": 2, "root": 4, "": 4, "uneven": 1})
 		s.quiescing = false
 		s.wantStarts(0, map[string]int{"greedy": 2, "uneven": 1})
 	}
+}
+
+func TestSmallWritesPassOneThatWaitsForAGlobalCommand(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.quiescing = true
+	large := &call{request: epaxos.Request{User: "user", Payload: make([]byte, 600<<10)}, cost: cost{bytes: 600 << 10}}
+	s.push(large)
+	large.window.size = windowMax
+	s.send(3, "user", classCommand, cost{keyCount: windowQuiescent / 2})
+	s.wantStarts(0, map[string]int{"user": 3})
+	open := callTable{open: map[epaxos.ProposalID]*call{1: large}}
+	open.remove(1)
+	s.wantStarts(0, nil)
+	require.Zero(t, large.window.excessLoad)
 }
 
 func TestOversizedCallRunsAlone(t *testing.T) {

@@ -405,7 +405,7 @@ func (c *callTable) remove(id epaxos.ProposalID) *call {
 	one := c.open[id]
 	if one != nil {
 		delete(c.open, id)
-		one.window.load -= one.load
+		one.window.addLoad(one, -one.load)
 		one.load = 0
 		if one.reservedBytes > 0 {
 			c.recent.setReservation(one, 0)
