@@ -121,6 +121,7 @@ func (r *Replica) noteQuiesced(voter int, stage QuiesceStage) {
 func (r *Replica) quiesceFor(requester int, stage QuiesceStage) {
 	a, q := &r.admission, &r.quiescence
 	r.endQuiescenceIfDue()
+	r.leadBatch() // the commands of this turn belong to the backlog
 	if !a.quiescing {
 		q.requesters = 0
 		clear(q.requests)

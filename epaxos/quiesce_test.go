@@ -370,6 +370,9 @@ func TestL17ReplyWaitsForCommandsWithoutAnInstance(t *testing.T) {
 		"announced": func(l *singleReplica) {
 			l.deliver(2, epaxos.Announcement{ID: reconfigureID, Footprint: writeFootprint("x")})
 		},
+		"short, and admitted in the same turn": func(l *singleReplica) {
+			require.NoError(t, l.Propose(0, 1, epaxos.Request{}, writeFootprint("x")))
+		},
 		"admitted in the same turn": func(l *singleReplica) {
 			require.NoError(t, l.Propose(0, 1, epaxos.Request{Payload: make([]byte, 600<<10)}, writeFootprint("x")))
 		},
