@@ -42,7 +42,7 @@ func (s *slowSnapshot) Close() { s.openCount.Add(-1) }
 func TestLongReadsReleaseTheirResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
-		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, 0, nil, nil)}
 		s.users.Store(&userTable{})
 		s.startedAt = time.Now()
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
@@ -186,7 +186,7 @@ func TestLongReadsOfAUserAreThrottledTogether(t *testing.T) {
 
 func TestLongReadEndsAfterTooManyWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, 0, nil, nil)}
 		s.users.Store(&userTable{})
 		list := replica.Read{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange}), Footprint: epaxos.Footprint{{Range: true}}}
 		listWhileSaving := func(bytes uint64) error {
@@ -212,7 +212,7 @@ func (s *preparedSnapshot) PrepareScan(from, to string) {
 
 func TestLongReadPreparesItsScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, 0, nil, nil)}
 		s.users.Store(&userTable{})
 		list := replica.Read{
 			Payload:   wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange}),

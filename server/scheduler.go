@@ -137,7 +137,7 @@ func leaseBytes(f epaxos.Footprint) int {
 type window struct {
 	size             int
 	load             int           // load of the calls in flight; the last one may take it above size
-	excessLoad       int           // the part of load for which call.exceedsReserve is true
+	excessLoad       int           // the part of load for which call.exceedsReserve is set
 	pausedUntil      time.Duration // no call starts before this time
 	largePausedUntil time.Duration // see pausesLarge
 	aboveShareUntil  time.Duration // until then, its calls may be old because one has waited for scheduler.recent
@@ -151,7 +151,7 @@ type window struct {
 
 // addLoad counts the load of a call that starts, or its negative when the call ends.
 func (w *window) addLoad(c *call, load int) {
-	if w.load += load; c.exceedsReserve() {
+	if w.load += load; c.exceedsReserve {
 		w.excessLoad += load
 	}
 }
@@ -205,13 +205,14 @@ type scheduler struct {
 	throttle     *throttle
 	recent       recentCommands
 	quiescing    bool   // whether windowQuiescent applies
+	reserveBytes int    // see epaxos.Limits.ReserveBytes
 	lastArrival  uint64 // the newest call.arrival
 }
 
-func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
+func newScheduler(recentBytes, reserveBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
 	return scheduler{
 		costOf: measure, windows: map[string]*[classCount]window{}, recent: newRecentCommands(recentBytes),
-		isAdmin: isAdmin, throttle: newThrottle(),
+		isAdmin: isAdmin, throttle: newThrottle(), reserveBytes: reserveBytes,
 	}
 }
 
@@ -243,6 +244,7 @@ func (s *scheduler) push(c *call) {
 	}
 	s.lastArrival++
 	c.window, c.arrival = &windows[c.class], s.lastArrival
+	c.exceedsReserve = len(c.request.Payload)+c.footprint.Size() > s.reserveBytes
 	s.waiting[c.class].Push(c.user(), c)
 	s.waitingCount++
 }
@@ -277,11 +279,12 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 
 // isReady reports whether the window and the throttle let a call start. If so, its cost is set.
 func (s *scheduler) isReady(now time.Duration, c *call) bool {
-	if c.window.load >= c.window.size || now < c.window.pausedUntil {
+	loadAhead := s.loadAhead(c)
+	if loadAhead >= c.window.size || now < c.window.pausedUntil {
 		return false
 	}
 	spared := c.class == classKeepAlive && c.window.sparedFrom <= now
-	if !spared && !s.throttle.allows(c.user(), c.window.load) {
+	if !spared && !s.throttle.allows(c.user(), loadAhead) {
 		return false
 	}
 	// Only the size of a session can change while a call waits.
@@ -291,17 +294,24 @@ func (s *scheduler) isReady(now time.Duration, c *call) bool {
 	return s.fitsWindow(now, c) && (!c.isBulkCommand() || s.throttle.allowsBulk(c.user()))
 }
 
+// loadAhead returns the load in the window of a call that it may have to wait for. The node holds back commands above
+// the reserve until a quiescence ends, and smaller ones must not wait for that.
+func (s *scheduler) loadAhead(c *call) int {
+	if s.quiescing && !c.exceedsReserve {
+		return c.window.load - c.window.excessLoad
+	}
+	return c.window.load
+}
+
 // fitsWindow reports whether a window that is not full accepts the cost of a call.
 func (s *scheduler) fitsWindow(now time.Duration, c *call) bool {
 	w, load := c.window, c.cost.load()
 	if load > windowMax && w.load > 0 {
 		return false // it is too much for any window, so it runs alone
 	}
-	if s.quiescing && c.class.isOftenProposed() && c.user() != "" && !s.isAdmin(c.user()) {
-		// The node holds back commands above the reserve until the quiescence ends. Small ones must not wait for that.
-		if counted := w.load - w.excessLoad; counted > 0 && counted+load > windowQuiescent {
-			return false
-		}
+	if counted := w.load - w.excessLoad; s.quiescing && counted > 0 && counted+load > windowQuiescent &&
+		c.class.isOftenProposed() && c.user() != "" && !s.isAdmin(c.user()) {
+		return false
 	}
 	return !w.pausesLarge(now, c.cost)
 }
@@ -459,11 +469,6 @@ func (c *call) needsRoom(now time.Duration) bool {
 // isBulkCommand reports whether a call is a command that fills the smallest window. Its cost must be set.
 func (c *call) isBulkCommand() bool {
 	return c.class.isCommand() && c.cost.load() >= windowMin
-}
-
-// exceedsReserve reports whether a call is a command that is too large to be proposed during a quiescence (rule L17).
-func (c *call) exceedsReserve() bool {
-	return len(c.request.Payload) > epaxos.DefaultLimits().ReserveBytes()
 }
 
 // isSessionOp reports whether a call is an operation on a session or a lease.

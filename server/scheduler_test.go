@@ -25,7 +25,7 @@ type schedulerTest struct {
 
 func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
 	isAdmin := func(user string) bool { return user == "root" }
-	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }, isAdmin), t}
+	return &schedulerTest{newScheduler(recentBytes, 512<<10, func(c *call) cost { return c.cost }, isAdmin), t}
 }
 
 func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
@@ -113,7 +113,6 @@ func TestSmallWritesPassOneThatWaitsForAGlobalCommand(t *testing.T) {
 	s.quiescing = true
 	large := &call{request: epaxos.Request{User: "user", Payload: make([]byte, 600<<10)}, cost: cost{bytes: 600 << 10}}
 	s.push(large)
-	large.window.size = windowMax
 	s.send(3, "user", classCommand, cost{keyCount: windowQuiescent / 2})
 	s.wantStarts(0, map[string]int{"user": 3})
 	open := callTable{open: map[epaxos.ProposalID]*call{1: large}}

@@ -110,7 +110,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 		return nil, err
 	}
 	s.log = loglimit.New(config.Logger).With("replica", s.id)
-	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost, s.isAdmin)
+	s.scheduler = newScheduler(config.memoryLimits().commandBytes, config.Limits.ReserveBytes(), s.callCost, s.isAdmin)
 	s.calls.open, s.calls.recent = map[epaxos.ProposalID]*call{}, &s.scheduler.recent
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
 		s.config.Trace = func(line string) { s.log.Debug(line) }

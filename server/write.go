@@ -251,15 +251,16 @@ type call struct {
 	evicted          bool  // whether it must end early, see callTable.evictOlderThan
 
 	// These fields belong to the scheduler.
-	class         callClass
-	arrival       uint64 // increases in the order in which calls are queued
-	cost          cost
-	opCount       int // number of operations in the payload; 0 if unknown
-	leaseCount    int // number of leases to which it may attach keys
-	window        *window
-	load          int           // its part of window.load; 0 until it has started
-	reservedBytes int           // see recentCommands.setReservation
-	startBusyTime time.Duration // scheduler.busyTime at its start
+	class          callClass
+	arrival        uint64 // increases in the order in which calls are queued
+	cost           cost
+	opCount        int // number of operations in the payload; 0 if unknown
+	leaseCount     int // number of leases to which it may attach keys
+	window         *window
+	exceedsReserve bool          // whether it is too large to be proposed during a quiescence (rule L17)
+	load           int           // its part of window.load; 0 until it has started
+	reservedBytes  int           // see recentCommands.setReservation
+	startBusyTime  time.Duration // scheduler.busyTime at its start
 }
 
 // user returns the name of the user who sent the call, and whose window and shares it uses.
