@@ -88,7 +88,7 @@ func (a *admission) takeWaiting() []Unfinished {
 // wait (rule L17). It must precede ProposeUnfinished.
 func (r *Replica) InheritQuiescence(previous *Replica) {
 	q, old := &r.quiescence, &previous.quiescence
-	q.heavyUntil, q.beganAt, q.deadline = old.heavyUntil, old.beganAt, old.deadline
+	q.heavyUntil, q.burstsUntil, q.beganAt, q.deadline = old.heavyUntil, old.burstsUntil, old.beganAt, old.deadline
 }
 
 // ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply,

@@ -11,8 +11,9 @@ import (
 // quiescenceState tracks the pause of heavy load before a global command. The flags that stop proposals are in
 // admission.
 type quiescenceState struct {
-	heavyUntil time.Duration // until when a global command needs quiescence
-	announced  Dependencies  // the highest announced slot of each column
+	heavyUntil  time.Duration // until when a global command needs quiescence
+	burstsUntil time.Duration // until when that needs FinalStage, see ExpectBursts
+	announced   Dependencies  // the highest announced slot of each column
 
 	// As the leader of a global command, while admission.awaitsQuiescence is set:
 	stage            QuiesceStage
@@ -51,16 +52,18 @@ func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everyt
 // Quiescing reports whether a global command waits until this replica has executed its backlog (rule L17).
 func (r *Replica) Quiescing() bool { return r.admission.quiescing }
 
-// ExpectsGlobalCommand reports whether this replica is quiescing, and the global command does not wait for long scans.
+// ExpectsGlobalCommand reports whether a global command is pending, or its quiescence is in FinalStage.
 func (r *Replica) ExpectsGlobalCommand() bool {
 	a := &r.admission
-	return a.quiescing && (a.pendingGlobal != nil || !a.longScans.areRunning() && a.quiesceStage != ScanStage)
+	return a.quiescing && (a.pendingGlobal != nil || !a.longScans.areRunning() && a.quiesceStage == FinalStage)
 }
 
-// ExpectHeavyLoad makes the global commands of the next two Timing.Recover wait for quiescence under any load.
-func (r *Replica) ExpectHeavyLoad(now time.Duration) {
+// ExpectBursts makes the global commands of the next two Timing.Recover wait for a quiescence with a FinalStage, under
+// any load.
+func (r *Replica) ExpectBursts(now time.Duration) {
 	r.advanceClock(now)
 	r.noteHeavyLoad()
+	r.quiescence.burstsUntil = r.quiescence.heavyUntil
 }
 
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
@@ -203,7 +206,8 @@ func (r *Replica) advanceQuiesceStage() (hasEnded bool) {
 	if !hasQuorum {
 		q.noQuorumAt = r.now
 	}
-	allReplied, needsFinalStage := r.outstandingVoters(q.quiesced) == 0, len(a.longScans.Possible) > 0
+	allReplied := r.outstandingVoters(q.quiesced) == 0
+	needsFinalStage := len(a.longScans.Possible) > 0 || r.now < q.burstsUntil
 	// The voters beyond a quorum may stay behind for good.
 	backlogHasEnded := r.now >= q.stageDueAt && (allReplied || r.now >= q.noQuorumAt+r.timing.Resend)
 	// The second half of the growth is for the final stage.

@@ -88,16 +88,24 @@ func TestL17LightLoadNeedsNoQuiescence(t *testing.T) {
 
 func TestL17ExpectedLoadNeedsQuiescence(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
-	l.ExpectHeavyLoad(0)
+	l.ExpectBursts(0)
 	l.propose(1, globalFootprint)
 	require.Len(t, l.Cancellable(), 1, "violation of progress: it may follow a burst at another leader")
+	l.tickWithPeers(0)
+	l.deliver(2, quiesceReply)
+	l.deliver(3, quiesceReply)
+	l.tickWithPeers(0)
+	l.tickWithPeers(0)
+	require.True(t, l.ExpectsGlobalCommand(), "violation of progress: it may follow a burst after the replies")
 }
 
-func TestL17ScanStageAnnouncesNoGlobalCommand(t *testing.T) {
+func TestL17OnlyTheFinalStageAnnouncesAGlobalCommand(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 	l.deliver(2, epaxos.Quiesce{Epoch: 1, Stage: epaxos.ScanStage})
 	require.False(t, l.ExpectsGlobalCommand(), "violation of progress: all windows are small for up to a minute")
 	l.deliver(2, quiesceRequest)
+	require.False(t, l.ExpectsGlobalCommand(), "violation of progress: the backlog of one user keeps all windows small")
+	l.deliver(2, finalRequest)
 	require.True(t, l.ExpectsGlobalCommand())
 }
 

@@ -157,11 +157,11 @@ func (n *Node) HeaviestUsers() []string {
 // should then slow down the users whose commands take the most time (rule U18).
 func (n *Node) AnySaturated() bool { return n.core != nil && n.epaxos.AnySaturated(n.now) }
 
-// ExpectHeavyLoad makes the global commands of the next seconds wait for quiescence, even if the load is light. The
+// ExpectBursts makes the global commands of the next seconds wait for quiescence, even if the load is light. The
 // caller must repeat it while a user may aim a burst at such a command (rule L17).
-func (n *Node) ExpectHeavyLoad() {
+func (n *Node) ExpectBursts() {
 	if n.core != nil {
-		n.epaxos.ExpectHeavyLoad(n.now)
+		n.epaxos.ExpectBursts(n.now)
 	}
 }
 

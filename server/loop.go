@@ -159,7 +159,7 @@ func (s *Server) tick(now time.Duration) error {
 	s.checkMemory(now)
 	s.reportDelayedUsers(now)
 	if s.hasRestrictedUser() {
-		s.node.ExpectHeavyLoad()
+		s.node.ExpectBursts()
 	}
 	s.node.Tick(now)
 	s.scheduler.throttle.setDelayedUsers(s.node.DelayedUsers())
