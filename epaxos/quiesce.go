@@ -24,6 +24,7 @@ type quiescenceState struct {
 	noQuorumAt       time.Duration // the last time at which quiesced was not enough
 	deadline         time.Duration
 	retainedBytesMax int
+	firstSlots       Dependencies // see waitsForCommits
 
 	// As a voter, while admission.quiescing is set:
 	backlog       Dependencies     // what was known when the quiescence began
@@ -43,8 +44,9 @@ type quiesceRequest struct {
 // Reconfigure waits for quiescence. It may be the renewal that frees them (rule M16).
 const quiescenceGrowthFactor = 8
 
-// longScanWaitFactor times Timing.Recover is how long a global command waits for the long scans at its leader.
-const longScanWaitFactor = 15
+// quiescenceWaitFactor times Timing.Recover is how long a global command waits for the long scans at its leader, or
+// for the commits of its backlog.
+const quiescenceWaitFactor = 15
 
 // IsGlobal reports whether a command belongs to the service and interferes with everything.
 func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
@@ -187,10 +189,27 @@ func (r *Replica) tickQuiescence() {
 	}
 }
 
-// restartQuiesceDeadline gives the voters time for scans that have begun meanwhile.
+// restartQuiesceDeadline gives the voters time for work that they have not had so far.
 func (r *Replica) restartQuiesceDeadline() {
 	q := &r.quiescence
-	q.deadline = min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
+	q.deadline = min(r.now+r.timing.Recover, q.beganAt+quiescenceWaitFactor*r.timing.Recover)
+}
+
+// waitsForCommits reports whether an instance from the first Timing.Resend of the quiescence is still uncommitted after
+// that time. A suspected leader does not count, because it may take a dependent command to start the recovery.
+func (r *Replica) waitsForCommits() bool {
+	q := &r.quiescence
+	if r.now < q.beganAt+r.timing.Resend {
+		q.firstSlots = r.highestSlots.Clone()
+		q.firstSlots.Raise(q.announced)
+		return false
+	}
+	for column, slot := range q.firstSlots {
+		if slot > r.decidedPrefix[column] && !r.peers[column].suspected {
+			return true
+		}
+	}
+	return false
 }
 
 // advanceQuiesceStage changes the stage of the leader if that is due, and reports whether the last one has ended.
@@ -198,6 +217,9 @@ func (r *Replica) advanceQuiesceStage() (hasEnded bool) {
 	a, q := &r.admission, &r.quiescence
 	if a.longScans.areRunning() { // the command could not be executed before their end anyway
 		q.quiesced = 0
+		r.restartQuiesceDeadline()
+	}
+	if r.waitsForCommits() { // nor before these, which can take long on a narrow link
 		r.restartQuiesceDeadline()
 	}
 	// A scan may be long at one voter only, see longScanReport.

@@ -269,8 +269,10 @@ func TestL17OtherGlobalCommandsDoNotExtendTheDeadline(t *testing.T) {
 	timing := epaxos.DefaultTiming()
 	l, global := newFinalStageReplica(t)
 	command, id := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}, reconfigureID
+	l.Cancel(5) // it would stay uncommitted
 	for now := time.Duration(0); now <= timing.Recover+timing.Resend; now += 100 * time.Millisecond {
 		l.deliver(2, epaxos.PreAccept{ID: id, Command: command, Initial: make(epaxos.Dependencies, 3)})
+		l.deliver(2, epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: make(epaxos.Dependencies, 3)})
 		l.Executed(now, []epaxos.InstanceID{id})
 		l.tickWithPeers(now)
 		id.Slot++
@@ -342,6 +344,30 @@ func TestL17VoterFollowsTheLatestStage(t *testing.T) {
 	l.executeOwn(1)
 	require.True(t, l.hasSent(3, finalReply))
 	l.wantSlots("in the final stage", 1)
+}
+
+func TestL17DeadlineWaitsForTheCommitsOfTheBacklog(t *testing.T) {
+	timing := epaxos.DefaultTiming()
+	for name, c := range map[string]struct {
+		announcedAt, wait time.Duration
+		isSuspected       bool
+	}{
+		"on a narrow link":     {wait: time.Minute},
+		"of a failed leader":   {wait: timing.Recover, isSuspected: true},
+		"after the first ones": {wait: timing.Recover, announcedAt: time.Second},
+	} {
+		l, global := newQuiescingReplica(t)
+		l.Suspect(0, 2, c.isSuspected)
+		for now := time.Duration(0); now < c.wait; now += 100 * time.Millisecond {
+			if now == c.announcedAt {
+				l.deliver(2, epaxos.Announcement{ID: reconfigureID, Footprint: writeFootprint("x")})
+			}
+			l.tickWithPeers(now)
+		}
+		require.Contains(t, l.Cancellable(), global, "violation of progress: all users wait for a command %s", name)
+		l.tickWithPeers(c.wait)
+		require.NotContains(t, l.Cancellable(), global, name)
+	}
 }
 
 func TestL17RetryDoesNotExtendQuiescence(t *testing.T) {
