@@ -194,19 +194,20 @@ func (w *window) pauseAfter(began, ended time.Duration) {
 // full or the user is throttled, and a command also while the recent commands of its user fill their share of the
 // memory. Only the event loop uses it, except for the throttle.
 type scheduler struct {
-	costOf       func(*call) cost
-	isAdmin      func(user string) bool
-	waiting      [classCount]share.Queue[*call]
-	waitingCount int
-	busyTime     time.Duration // total duration of all turns, without their syncs
-	syncTime     time.Duration // duration of the last small save
-	lastClass    callClass     // the class that was served last
-	windows      map[string]*[classCount]window
-	throttle     *throttle
-	recent       recentCommands
-	quiescing    bool   // whether windowQuiescent applies
-	reserveBytes int    // see epaxos.Limits.ReserveBytes
-	lastArrival  uint64 // the newest call.arrival
+	costOf        func(*call) cost
+	isAdmin       func(user string) bool
+	waiting       [classCount]share.Queue[*call]
+	waitingCount  int
+	busyTime      time.Duration // total duration of all turns, without their syncs
+	syncTime      time.Duration // duration of the last small save
+	lastClass     callClass     // the class that was served last
+	windows       map[string]*[classCount]window
+	throttle      *throttle
+	recent        recentCommands
+	quiescing     bool   // whether the node holds back commands above reserveBytes
+	expectsGlobal bool   // whether windowQuiescent applies
+	reserveBytes  int    // see epaxos.Limits.ReserveBytes
+	lastArrival   uint64 // the newest call.arrival
 }
 
 func newScheduler(recentBytes, reserveBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
@@ -309,7 +310,7 @@ func (s *scheduler) fitsWindow(now time.Duration, c *call) bool {
 	if load > windowMax && w.load > 0 {
 		return false // it is too much for any window, so it runs alone
 	}
-	if counted := w.load - w.excessLoad; s.quiescing && counted > 0 && counted+load > windowQuiescent &&
+	if counted := w.load - w.excessLoad; s.expectsGlobal && counted > 0 && counted+load > windowQuiescent &&
 		c.class.isOftenProposed() && c.user() != "" && !s.isAdmin(c.user()) {
 		return false
 	}
@@ -429,7 +430,7 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 	if s.scheduler.waitingCount == 0 {
 		return
 	}
-	s.scheduler.quiescing = s.node.ExpectsGlobalCommand()
+	s.scheduler.quiescing, s.scheduler.expectsGlobal = s.node.Quiescing(), s.node.ExpectsGlobalCommand()
 	voters := len(s.publishedMembers.members.Voters)
 	began := s.now()
 	for until := began + longTurnThreshold; began < until; {

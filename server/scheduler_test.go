@@ -96,14 +96,14 @@ func TestEachUserHasAWindow(t *testing.T) {
 func TestWindowsAreSmallBeforeAGlobalCommand(t *testing.T) {
 	for _, class := range []callClass{classCommand, classSession} {
 		s := newSchedulerTest(t, 1<<30)
-		s.quiescing = true
+		s.expectsGlobal = true
 		s.send(4, "greedy", class, cost{keyCount: windowQuiescent / 2})
 		s.send(4, "root", class, cost{keyCount: windowQuiescent / 2})
 		s.send(4, "", class, cost{keyCount: windowQuiescent / 2})
 		s.send(1, "uneven", class, cost{})
 		s.send(1, "uneven", class, cost{keyCount: windowQuiescent})
 		s.wantStarts(0, map[string]int{"greedy": 2, "root": 4, "": 4, "uneven": 1})
-		s.quiescing = false
+		s.expectsGlobal = false
 		s.wantStarts(0, map[string]int{"greedy": 2, "uneven": 1})
 	}
 }
@@ -114,7 +114,9 @@ func TestSmallWritesPassOneThatWaitsForAGlobalCommand(t *testing.T) {
 	large := &call{request: epaxos.Request{User: "user", Payload: make([]byte, 600<<10)}, cost: cost{bytes: 600 << 10}}
 	s.push(large)
 	s.send(3, "user", classCommand, cost{keyCount: windowQuiescent / 2})
-	s.wantStarts(0, map[string]int{"user": 3})
+	s.wantStarts(0, map[string]int{"user": 4})
+	s.send(1, "user", classCommand, cost{keyCount: windowQuiescent})
+	s.expectsGlobal = true
 	open := callTable{open: map[epaxos.ProposalID]*call{1: large}}
 	open.remove(1)
 	s.wantStarts(0, nil)
