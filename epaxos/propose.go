@@ -60,7 +60,7 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 // enqueue counts a new command as queued, and admits it if possible.
 func (r *Replica) enqueue(p *pendingCommand) {
 	if p.command.Footprint.IsGlobal() {
-		r.quiesceIfHeavy(p.command.Footprint)
+		r.quiesceIfHeavy(p.command)
 	}
 	r.admission.countQueued(p, 1)
 	r.admit(p)

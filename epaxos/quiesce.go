@@ -25,6 +25,7 @@ type quiescenceState struct {
 	deadline         time.Duration
 	retainedBytesMax int
 	firstSlots       Dependencies // see waitsForCommits
+	isUrgent         bool         // whether a Reconfigure or the command of a user has been queued
 
 	// As a voter, while admission.quiescing is set:
 	backlog       Dependencies     // what was known when the quiescence began
@@ -84,15 +85,17 @@ func (r *Replica) noteGlobalCommand(in *instance) {
 }
 
 // quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
-// f is the footprint of a new one.
-func (r *Replica) quiesceIfHeavy(f Footprint) {
+// c is a new one.
+func (r *Replica) quiesceIfHeavy(c *Command) {
 	a, q := &r.admission, &r.quiescence
 	if !a.awaitsQuiescence { // a light load also sets the times, because the command may wait in the next epoch
 		a.awaitsQuiescence = r.now < q.heavyUntil || a.longScansArePossible()
 		q.beganAt, q.deadline, q.retainedBytesMax = r.now, r.now+r.timing.Recover, math.MaxInt
+		q.isUrgent = false
 		r.enterQuiesceStage(BacklogStage, r.now)
 	}
-	if f.EndsEpoch() {
+	q.isUrgent = q.isUrgent || c.Footprint.EndsEpoch() || c.Requests[0].User != ""
+	if c.Footprint.EndsEpoch() {
 		q.retainedBytesMax = min(q.retainedBytesMax, r.retainedBytes+quiescenceGrowthFactor*a.limits.InFlightBytes)
 	}
 }
@@ -219,7 +222,7 @@ func (r *Replica) advanceQuiesceStage() (hasEnded bool) {
 		q.quiesced = 0
 		r.restartQuiesceDeadline()
 	}
-	if r.waitsForCommits() { // nor before these, which can take long on a narrow link
+	if !q.isUrgent && r.waitsForCommits() { // these can take long on a narrow link
 		r.restartQuiesceDeadline()
 	}
 	// A scan may be long at one voter only, see longScanReport.

@@ -1,6 +1,7 @@
 package epaxos_test
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -351,12 +352,20 @@ func TestL17DeadlineWaitsForTheCommitsOfTheBacklog(t *testing.T) {
 	for name, c := range map[string]struct {
 		announcedAt, wait time.Duration
 		isSuspected       bool
+		user              string
+		space             epaxos.Space
 	}{
-		"on a narrow link":     {wait: time.Minute},
-		"of a failed leader":   {wait: timing.Recover, isSuspected: true},
-		"after the first ones": {wait: timing.Recover, announcedAt: time.Second},
+		"on a narrow link":             {wait: time.Minute},
+		"of a failed leader":           {wait: timing.Recover, isSuspected: true},
+		"after the first ones":         {wait: timing.Recover, announcedAt: time.Second},
+		"before a removal of its user": {wait: timing.Recover, user: "admin"},
+		"before a change of members":   {wait: timing.Recover, space: epaxos.SpaceEpoch},
 	} {
-		l, global := newQuiescingReplica(t)
+		l, global := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.ProposalID(2)
+		l.proposeLarge(1)
+		l.executeOwn(1)
+		f := epaxos.Footprint{{Mode: epaxos.Everything, Space: cmp.Or(c.space, epaxos.SpaceControl)}}
+		require.NoError(t, l.Propose(0, global, epaxos.Request{User: c.user}, f))
 		l.Suspect(0, 2, c.isSuspected)
 		for now := time.Duration(0); now < c.wait; now += 100 * time.Millisecond {
 			if now == c.announcedAt {
