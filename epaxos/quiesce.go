@@ -55,10 +55,16 @@ func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everyt
 // Quiescing reports whether a global command waits until this replica has executed its backlog (rule L17).
 func (r *Replica) Quiescing() bool { return r.admission.quiescing }
 
+// HoldsLargeCommands reports whether a quiescence keeps the commands above Limits.ReserveBytes in the queue.
+func (r *Replica) HoldsLargeCommands() bool {
+	a := &r.admission
+	return a.quiescing && (a.pendingGlobal != nil || !a.longScans.areRunning() && a.quiesceStage != ScanStage)
+}
+
 // ExpectsGlobalCommand reports whether a global command is pending, or its quiescence is in FinalStage.
 func (r *Replica) ExpectsGlobalCommand() bool {
 	a := &r.admission
-	return a.quiescing && (a.pendingGlobal != nil || !a.longScans.areRunning() && a.quiesceStage == FinalStage)
+	return r.HoldsLargeCommands() && (a.pendingGlobal != nil || a.quiesceStage == FinalStage)
 }
 
 // ExpectBursts makes the global commands of the next two Timing.Recover wait for a quiescence with a FinalStage, under

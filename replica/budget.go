@@ -165,8 +165,8 @@ func (n *Node) ExpectBursts() {
 	}
 }
 
-// Quiescing reports whether large commands may have to wait for a global command (rule L17).
-func (n *Node) Quiescing() bool { return n.core != nil && n.epaxos.Quiescing() }
+// HoldsLargeCommands reports whether those above epaxos.Limits.ReserveBytes wait for a global command (rule L17).
+func (n *Node) HoldsLargeCommands() bool { return n.core != nil && n.epaxos.HoldsLargeCommands() }
 
 // ExpectsGlobalCommand reports whether one is about to follow. The caller should then propose little (rule L17).
 func (n *Node) ExpectsGlobalCommand() bool { return n.core != nil && n.epaxos.ExpectsGlobalCommand() }

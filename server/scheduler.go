@@ -204,7 +204,7 @@ type scheduler struct {
 	windows       map[string]*[classCount]window
 	throttle      *throttle
 	recent        recentCommands
-	quiescing     bool   // whether the node holds back commands above reserveBytes
+	holdsLarge    bool   // whether the node holds back commands above reserveBytes
 	expectsGlobal bool   // whether windowQuiescent applies
 	reserveBytes  int    // see epaxos.Limits.ReserveBytes
 	lastArrival   uint64 // the newest call.arrival
@@ -298,7 +298,7 @@ func (s *scheduler) isReady(now time.Duration, c *call) bool {
 // loadAhead returns the load in the window of a call that it may have to wait for. The node holds back commands above
 // the reserve until a quiescence ends, and smaller ones must not wait for that.
 func (s *scheduler) loadAhead(c *call) int {
-	if s.quiescing && !c.exceedsReserve {
+	if s.holdsLarge && !c.exceedsReserve {
 		return c.window.load - c.window.excessLoad
 	}
 	return c.window.load
@@ -430,7 +430,7 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 	if s.scheduler.waitingCount == 0 {
 		return
 	}
-	s.scheduler.quiescing, s.scheduler.expectsGlobal = s.node.Quiescing(), s.node.ExpectsGlobalCommand()
+	s.scheduler.holdsLarge, s.scheduler.expectsGlobal = s.node.HoldsLargeCommands(), s.node.ExpectsGlobalCommand()
 	voters := len(s.publishedMembers.members.Voters)
 	began := s.now()
 	for until := began + longTurnThreshold; began < until; {

@@ -110,7 +110,7 @@ func TestWindowsAreSmallBeforeAGlobalCommand(t *testing.T) {
 
 func TestSmallWritesPassOneThatWaitsForAGlobalCommand(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
-	s.quiescing = true
+	s.holdsLarge = true
 	large := &call{request: epaxos.Request{User: "user", Payload: make([]byte, 600<<10)}, cost: cost{bytes: 600 << 10}}
 	s.push(large)
 	s.send(3, "user", classCommand, cost{keyCount: windowQuiescent / 2})
