@@ -112,7 +112,7 @@ func TestFirstMembersMustAgree(t *testing.T) {
 		"f=1, e=1":            func(m *wire.Members) { m.F, m.E = 1, 1 },
 		"f=2, e=1":            func(m *wire.Members) { m.E = 1 },
 		"voters [1 2 3]":      func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:3], 1, 1 },
-		"format level 2, but": func(m *wire.Members) { m.Format = 2 },
+		"format level 1, but": func(m *wire.Members) { m.Format = 1 },
 	} {
 		second := open(2, change)
 		err := first.HandleHello(0, second.Hello(1))

@@ -64,7 +64,8 @@ func TestRollingUpgrade(t *testing.T) {
 	for {
 		log, err := last.Output()
 		require.NoError(t, err)
-		if strings.Contains(log, fmt.Sprintf("supports format levels 1 to 1, and the cluster is at level %d", wire.Format+1)) {
+		if strings.Contains(log, fmt.Sprintf("supports format levels 1 to %d, and the cluster is at level %d", wire.Format,
+			wire.Format+1)) {
 			break
 		}
 		if !cluster.Sleep(ctx) {
@@ -91,7 +92,8 @@ func TestRollingUpgrade(t *testing.T) {
 	code, err := last.Wait(ctx)
 	log, readErr := last.Output()
 	if err != nil || readErr != nil || code != 1 ||
-		!strings.Contains(log, fmt.Sprintf("is at format level %d, but this version supports 1 to 1", wire.Format+1)) {
+		!strings.Contains(log, fmt.Sprintf("is at format level %d, but this version supports 1 to %d", wire.Format+1,
+			wire.Format)) {
 		t.Errorf("an outdated program exited with code %d, %v:\n%s", code, errors.Join(err, readErr), log)
 	}
 	if _, err := validate.History(load.Operations()); err != nil {
