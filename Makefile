@@ -21,8 +21,8 @@ build: ## build bin/epaxos
 snapshot: ## build the archives, packages and checksums of a release in bin/release; requires goreleaser
 	goreleaser release --snapshot --clean
 
-formats: ## keep a data directory and a backup of a new release as test data: VERSION= is its version, such as 0.2
-	.ci/must-test $(GO) test -count=1 -v -run TestCreateData ./verification/formats -args -version=$(VERSION)
+formats: build ## let this release write a fixture: VERSION= is its version, such as 0.2; requires curl, jq, redis-cli and zip
+	verification/formats/create.sh bin/epaxos verification/formats/testdata/$(or $(VERSION),$(error VERSION is missing)).zip >/dev/null
 
 clean: ## delete binaries, and cached test results and fuzz inputs
 	rm -rf bin

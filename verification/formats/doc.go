@@ -1,7 +1,16 @@
-// Package formats checks that the data directories and backups of all releases can still be opened
-// (docs/compatibility.md).
+// Package formats checks that what earlier programs have stored still opens, whole (docs/compatibility.md).
 //
-// For each minor release, testdata contains the data directory of a replica that has crashed, and a backup of the same
-// data. "make formats VERSION=0.2" creates them. The files of a published release must never be changed: if the test
-// fails, so would an upgrade. They contain no certificates, which would expire.
+// Each fixture in testdata is an archive with the name of the commit or release whose program has written it, through
+// create.sh. A fixture is never written again: if a test fails, so would an upgrade. It contains:
+//
+//	backup.snapshot   a backup
+//	cluster/          what "epaxos init" has created, after a crash of all three replicas with unexecuted commands; the
+//	                  keys of its certificates protect nothing
+//	*.json            what that program has read when it saved the backup: keys, users, leases, members, and the
+//	                  entries of Consul
+//
+// The programs whose directories need not open only have a backup, and the content that they support.
+//
+// format-3.zip is only a directory. Its logs have headers without a secret, which also remain in the directories that
+// were upgraded to a later format.
 package formats
