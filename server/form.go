@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -23,6 +24,9 @@ type FormOptions struct {
 	TLS       *tls.Config // with the certificate of the user "admin", as package profile loads it
 	F, E      *int        // crashes to tolerate, overall and on the fast path; nil is the largest possible number
 	Backup    string      // path of a backup with the first state; empty for an empty cluster
+
+	// BackupReader, if set, is read instead of the file Backup. If ctx ends first, a call of Read may outlast Form.
+	BackupReader io.Reader
 
 	Progress func(text string) // is told each step, and what Form waits for; may be nil
 }
@@ -44,7 +48,8 @@ var ErrIncomplete = forming.ErrIncomplete
 // some are, and the others are empty, it returns an error that says what to do.
 //
 // With a backup, the cluster begins a new history with its keys, users and revocations. Each replica receives the whole
-// file, and needs the disk space to keep it until it has started.
+// file, and needs the disk space to keep it until it has started. A backup that is not a regular file, or has an
+// earlier format, is first copied to os.TempDir.
 func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	if len(o.Endpoints) == 0 || o.TLS == nil {
 		return FormResult{}, errors.New("form a cluster: Endpoints and TLS are required")
@@ -58,19 +63,24 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 				return history
 			},
 		},
-		BackupFile: o.Backup, Endpoints: o.Endpoints, Progress: o.Progress,
+		Endpoints: o.Endpoints, Progress: o.Progress,
 		Call: forming.NewCaller(o.TLS),
 	}
 	if command.Progress == nil {
 		command.Progress = func(string) {}
 	}
 	var result FormResult
-	if o.Backup != "" {
-		info, users, err := readBackupUsers(ctx, o.Backup)
+	if o.Backup != "" || o.BackupReader != nil {
+		file, users, err := prepareBackup(ctx, o)
 		if err != nil {
 			return FormResult{}, err
 		}
-		command.Goal.Backup, command.Goal.BackupMembers, result.Users = info.Digest, info.Members, users
+		defer file.Close()
+		if file.OtherMachine {
+			command.Progress("the backup is not of the key-value machine: the replicas need the one that has written it")
+		}
+		command.BackupFile, result.Users = file.Path, users
+		command.Goal.Backup, command.Goal.BackupMembers = file.Digest, file.Members
 	}
 	survey, existed, err := command.Form(ctx)
 	if err != nil {
@@ -86,10 +96,10 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	return result, nil
 }
 
-// readBackupUsers verifies a backup, and returns the users that have access in it.
-func readBackupUsers(ctx context.Context, path string) (backup.Info, []clients.User, error) {
+// prepareBackup checks a backup, and returns the file for the replicas and the users that have access in it.
+func prepareBackup(ctx context.Context, o FormOptions) (*backup.Prepared, []clients.User, error) {
 	users := []clients.User{{Name: wire.FirstUser, Admin: true}} // unless the backup has a record of this user
-	info, err := backup.Read(path, func(p *wire.SnapshotPart) error {
+	file, err := backup.Prepare(ctx, o.Backup, o.BackupReader, func(p *wire.SnapshotPart) error {
 		for _, e := range p.Entries {
 			if !forming.IsUserKey(e.Key) {
 				continue
@@ -103,8 +113,8 @@ func readBackupUsers(ctx context.Context, path string) (backup.Info, []clients.U
 				users = append(users, clients.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write})
 			}
 		}
-		return ctx.Err()
+		return nil
 	})
 	slices.SortFunc(users, func(a, b clients.User) int { return cmp.Compare(a.Name, b.Name) })
-	return info, users, err
+	return file, users, err
 }

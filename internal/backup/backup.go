@@ -5,6 +5,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -13,9 +14,7 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -27,9 +26,8 @@ import (
 // a checksum (CRC-32C). The end is a length of zero, the number of keys and bytes, and the SHA-256 of the preceding
 // bytes.
 const (
-	magic         = "epaxos-snapshot 1"
-	partialSuffix = ".partial"
-	partBytesMax  = wire.ClientFrameMax
+	magic        = "epaxos-snapshot 1"
+	partBytesMax = wire.ClientFrameMax
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -45,7 +43,11 @@ type Info struct {
 	PartCount int
 	KeyCount  uint64 // number of keys of the state machine
 	Bytes     uint64 // size of these keys and their values
-	Digest    string // the SHA-256 at the end of the file, in hexadecimal; set when it is read
+	Digest    string // the SHA-256 at the end of the file, in hexadecimal
+
+	// Check sets these.
+	OtherMachine bool // whether it has values that the key-value machine has not written
+	outdated     bool // whether replicas can only read it after convert
 }
 
 // addPart counts a part and its keys, which must ascend after last, the greatest key so far. It returns the new
@@ -81,11 +83,12 @@ type Writer struct {
 }
 
 // NewWriter returns a Writer for a new backup.
-func NewWriter(to io.Writer) *Writer {
-	w := &Writer{sum: sha256.New()}
+func NewWriter(to io.Writer) *Writer { return newWriter(to, time.Now()) }
+
+func newWriter(to io.Writer, created time.Time) *Writer {
+	w := &Writer{sum: sha256.New(), info: Info{CreatedAt: created}}
 	w.out = bufio.NewWriterSize(io.MultiWriter(to, w.sum), 1<<16)
-	created := time.Now().UTC().Format(time.RFC3339)
-	_, _ = w.out.WriteString(magic + " " + created + "\n") // buffered; Flush returns any error
+	_, _ = w.out.WriteString(magic + " " + created.UTC().Format(time.RFC3339) + "\n") // Flush returns any error
 	return w
 }
 
@@ -123,82 +126,16 @@ func (w *Writer) Finish() error {
 	if err := w.out.Flush(); err != nil {
 		return err
 	}
-	if _, err := w.out.Write(w.sum.Sum(nil)); err != nil {
+	digest := w.sum.Sum(nil)
+	w.info.Digest = hex.EncodeToString(digest)
+	if _, err := w.out.Write(digest); err != nil {
 		return err
 	}
 	return w.out.Flush()
 }
 
-// File is a new file that doesn't get its name until it is complete and synced.
-type File struct {
-	*os.File // has a temporary name
-	path     string
-}
-
-// Create creates a temporary file, which Commit moves to path. It returns an error if the path exists.
-func Create(path string) (*File, error) {
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("save a snapshot: %s exists: existing files are never overwritten", path)
-	}
-	// It must not be possible to guess the name. Otherwise, another user could create a link with this name.
-	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*"+partialSuffix)
-	if err != nil {
-		return nil, fmt.Errorf("save a snapshot: %w", err)
-	}
-	return &File{file, path}, nil
-}
-
-// Commit syncs the file and gives it its name.
-func (f *File) Commit() error {
-	if err := f.commit(); err != nil {
-		return errors.Join(fmt.Errorf("save a snapshot: %w", err), f.Abort())
-	}
-	return nil
-}
-
-func (f *File) commit() error {
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	// Use a link and not a rename, because a rename would replace a file that was created at f.path in the meantime.
-	if err := os.Link(f.Name(), f.path); err != nil {
-		return err
-	}
-	if err := os.Remove(f.Name()); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(f.path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
-}
-
-// Abort deletes an unfinished file.
-func (f *File) Abort() error {
-	f.Close() // it may already be closed
-	if err := os.Remove(f.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove an unfinished snapshot: %w", err)
-	}
-	return nil
-}
-
-// RemovePartial deletes the unfinished files in a directory, which may be missing. None of them may be in use.
-func RemovePartial(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), partialSuffix) {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
-		}
-	}
-	return err
-}
-
-// Read verifies a snapshot file. If visit is not nil, it is called for each valid part. However, the parts are only a
-// valid snapshot if Read returns no error. If the file is damaged, the error wraps ErrDamaged.
+// Read verifies the checksums of a file. If visit is not nil, it is called for each valid part. However, the parts are
+// only a valid snapshot if Read returns no error. If the file is damaged, the error wraps ErrDamaged.
 func Read(path string, visit func(*wire.SnapshotPart) error) (Info, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -220,19 +157,9 @@ func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 	in := bufio.NewReaderSize(file, 1<<16)
 	all := io.TeeReader(in, sum)
 	var info Info
-	first, err := in.ReadSlice('\n') // fails if the line is longer than the buffer
-	created, ours := bytes.CutPrefix(first, []byte(magic))
-	if bytes.HasPrefix(first, []byte("\x1f\x8b")) {
-		return info, fmt.Errorf("%w: it is compressed: unpack it with gunzip", ErrDamaged)
-	}
-	if err != nil || !ours {
-		return info, fmt.Errorf("%w: it does not begin with the line %q and the time", ErrDamaged, magic)
-	}
-	sum.Write(first)
-	if text := strings.TrimSpace(string(created)); text != "" {
-		if info.CreatedAt, err = time.Parse(time.RFC3339, text); err != nil {
-			return info, fmt.Errorf("%w: its time: %w", ErrDamaged, err)
-		}
+	var err error
+	if info.CreatedAt, err = readFirstLine(in, sum); err != nil {
+		return info, err
 	}
 	var last []byte
 	done := false
@@ -267,6 +194,28 @@ func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 	return info, readEnd(in, all, sum, &info)
 }
 
+// readFirstLine returns the time in the first line, if it has one.
+func readFirstLine(in *bufio.Reader, sum hash.Hash) (created time.Time, err error) {
+	first, err := in.ReadSlice('\n')
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull) {
+		return created, err
+	}
+	if bytes.HasPrefix(first, []byte("\x1f\x8b")) {
+		return created, fmt.Errorf("%w: it is compressed: unpack it with gunzip", ErrDamaged)
+	}
+	rest, ours := bytes.CutPrefix(first, []byte(magic))
+	if err != nil || !ours {
+		return created, fmt.Errorf("%w: it does not begin with the line %q and the time", ErrDamaged, magic)
+	}
+	sum.Write(first)
+	if text := strings.TrimSpace(string(rest)); text != "" {
+		if created, err = time.Parse(time.RFC3339, text); err != nil {
+			return created, fmt.Errorf("%w: its time: %w", ErrDamaged, err)
+		}
+	}
+	return created, nil
+}
+
 // readEnd verifies the counts and the checksum, and that nothing follows.
 func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 	var counts [16]byte
@@ -286,8 +235,8 @@ func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 	case !bytes.Equal(got, want):
 		return fmt.Errorf("%w: the checksum is wrong", ErrDamaged)
 	}
-	if n, err := in.Read(make([]byte, 1)); n > 0 || !errors.Is(err, io.EOF) {
-		return fmt.Errorf("%w: there is data after the end", ErrDamaged)
+	if _, err := io.ReadFull(in, make([]byte, 1)); !errors.Is(err, io.EOF) {
+		return cmp.Or(err, fmt.Errorf("%w: there is data after the end", ErrDamaged))
 	}
 	info.Digest = hex.EncodeToString(want)
 	return nil

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -133,6 +134,28 @@ func TestFileAbortsCleanlyAndNeverOverwrites(t *testing.T) {
 	if err := file.Commit(); err == nil {
 		t.Error("a link that appeared meanwhile is replaced")
 	}
+}
+
+func TestCommitOnOtherFileSystems(t *testing.T) {
+	defer func() { link, syncFile = os.Link, (*os.File).Sync }()
+	link = func(string, string) error { return syscall.EPERM }
+	for _, unsupported := range []error{syscall.EINVAL, syscall.ENOTSUP, syscall.ENOSYS} {
+		syncFile = func(*os.File) error { return unsupported }
+		testSnapshot(t)
+	}
+
+	path := filepath.Join(t.TempDir(), "some")
+	file, err := Create(path)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, nil, 0o600))
+	require.ErrorIs(t, file.Commit(), os.ErrExist)
+	require.FileExists(t, file.Name(), "a complete backup is never deleted")
+
+	syncFile = func(*os.File) error { return syscall.EIO }
+	file, err = Create(path + "2")
+	require.NoError(t, err)
+	require.ErrorIs(t, file.Commit(), syscall.EIO)
+	require.NoFileExists(t, path+"2")
 }
 
 // For any file, Read must return a valid snapshot or an error. The required memory must be proportional to the size of

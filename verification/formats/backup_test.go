@@ -1,9 +1,11 @@
 package formats
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,8 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
@@ -25,7 +29,7 @@ import (
 func TestBackupsRestore(t *testing.T) {
 	forEachFixture(t, "backup.snapshot", func(t *testing.T, f fixture) {
 		r := newReplica(t)
-		client := r.restore(t, server.FormOptions{Backup: backupFile(t, f)}, kv.Machine{})
+		client := r.form(t, server.FormOptions{Backup: backupFile(t, f)}, kv.Machine{})
 		awaitOverdue(t, client)
 		poll.Until(t, "the end of all leases", func() (any, bool) { // rule O8
 			for lease := range client.Leases(t.Context()) {
@@ -51,6 +55,68 @@ func TestBackupsRestore(t *testing.T) {
 		}
 		requireUsers(t, users, client)
 	})
+}
+
+// A restore may be repeated, so the same backup must always become the same file, from wherever it is read.
+func TestBackupsHaveOneDigest(t *testing.T) {
+	forEachFixture(t, "backup.snapshot", func(t *testing.T, f fixture) {
+		stream, err := f.Open("backup.snapshot")
+		require.NoError(t, err)
+		seen := map[string]bool{}
+		for _, in := range []io.Reader{nil, stream} {
+			prepared, err := backup.Prepare(t.Context(), backupFile(t, f), in, nil)
+			require.NoError(t, err)
+			info, err := backup.Read(prepared.Path, nil)
+			require.NoError(t, errors.Join(err, prepared.Close()))
+			require.False(t, prepared.OtherMachine)
+			seen[prepared.Digest], seen[info.Digest] = true, true
+		}
+		require.Len(t, seen, 1)
+	})
+}
+
+func TestDamagedBackupsAreRefused(t *testing.T) {
+	forEachFixture(t, "backup.snapshot", func(t *testing.T, f fixture) {
+		content, err := fs.ReadFile(f, "backup.snapshot")
+		require.NoError(t, err)
+		for _, at := range []int{30, 60, len(content) / 2, len(content) - 40, len(content) - 1} {
+			flipped := slices.Clone(content)
+			flipped[at] ^= 1
+			for _, damaged := range [][]byte{flipped, content[:at]} {
+				_, err := backup.Check(bytes.NewReader(damaged), nil)
+				require.ErrorIs(t, err, backup.ErrDamaged)
+			}
+		}
+	})
+}
+
+// notes is a state machine whose values are no versions. A request stores its payload, and returns the previous one.
+type notes struct{}
+
+func (notes) Footprint([]byte) (epaxos.Footprint, error) {
+	return epaxos.Footprint{{Mode: epaxos.Write, Key: "note"}}, nil
+}
+
+func (notes) Apply(view execution.View, payload []byte) ([]byte, error) {
+	previous, _ := view.Get("note")
+	view.Put("note", payload)
+	return slices.Clone(previous), nil
+}
+
+func TestBackupOfAnotherStateMachineRestores(t *testing.T) {
+	const note = `{"text": "hello"}`
+	client := newReplica(t).form(t, server.FormOptions{}, notes{})
+	_, err := client.Raw().Do(t.Context(), []byte(note))
+	require.NoError(t, err)
+	snapshot, err := client.CreateSnapshot(t.Context(), time.Minute)
+	require.NoError(t, err)
+	var file bytes.Buffer
+	require.NoError(t, snapshot.Save(t.Context(), &file))
+
+	client = newReplica(t).form(t, server.FormOptions{BackupReader: &file}, notes{})
+	reply, err := client.Raw().Do(t.Context(), []byte("next"))
+	require.NoError(t, err)
+	require.Equal(t, note, string(reply.Result))
 }
 
 func backupFile(t *testing.T, f fixture) string {
@@ -83,8 +149,8 @@ func newReplica(t *testing.T) *replica {
 	return &replica{config: c, admin: admin.ClientConfig()}
 }
 
-// restore forms the cluster from a backup, and returns a client.
-func (r *replica) restore(t *testing.T, o server.FormOptions, machine execution.StateMachine) *clients.Client {
+// form forms the cluster, and returns a client.
+func (r *replica) form(t *testing.T, o server.FormOptions, machine execution.StateMachine) *clients.Client {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	formed := make(chan error, 1)

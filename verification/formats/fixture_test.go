@@ -22,6 +22,8 @@ import (
 
 // digests has the beginning of the SHA-256 of each fixture. Lines are only ever added.
 var digests = map[string]string{
+	"c6335161": "e96f38966b413bdc",
+	"b62f05fd": "6ad24b7c4d6ab2a9",
 	"83c068c1": "97a665b292bc523a",
 	"format-3": "804b0407dcb88456",
 }

@@ -27,7 +27,9 @@ empty, it fails and says what to do.
 
 With --restore, the replicas receive a backup and begin a new history with its keys and
 users. Stop all replicas of the old cluster first. The new cluster rejects everything that
-clients remember of the old one: sessions, request IDs, leases, snapshots and tokens.`
+clients remember of the old one: sessions, request IDs, leases, snapshots and tokens.
+BACKUP can also be a pipe, or - for standard input. Such a backup, and one in an earlier
+format, needs room for a copy in $TMPDIR.`
 
 func formCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable}}
@@ -38,7 +40,8 @@ func formCommand(env *cli.Env) *cobra.Command {
 		Short: "Form a cluster from empty replicas, or restore a backup",
 		Long:  formHelp + cli.ExitHelpSuffix,
 		Example: "  epaxos form --endpoint a.example:7400\n" +
-			"  epaxos form --restore backup.snapshot",
+			"  epaxos form --restore backup.snapshot\n" +
+			"  gunzip < backup.snapshot.gz | epaxos form --restore -",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	c.AddFlags(cmd, formTimeout)
@@ -70,8 +73,13 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 	if err != nil {
 		return err
 	}
+	ctx, stop := cli.CancelOnSignal(ctx) // so that Form removes its copy of the backup
+	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
+	if o.Backup == stdioFileName {
+		o.BackupReader = c.Env.Stdin
+	}
 	out := c.Env.Stdout
 	o.Endpoints, o.TLS = access.Endpoints, access.TLS
 	o.Progress = func(text string) { fmt.Fprintln(out, cli.Sanitize(text)) }

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -46,8 +49,8 @@ func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 		Short: "Save a backup of a running cluster",
 		Long: `Saves the state of a running cluster to a file. The backup is consistent: it contains every
 write that was acknowledged before the command started. It appears under its name only
-when it is complete and verified. With - as FILE, it goes to standard output: verify the
-copy with "epaxos snapshot verify".` +
+when it is complete and verified. FILE can also be a pipe, or - for standard output: then
+verify the copy with "epaxos snapshot verify".` +
 			cli.ExitHelpSuffix,
 		Example: "  epaxos snapshot save backup.snapshot --profile cluster/client.yaml\n" +
 			"  epaxos snapshot save - | gzip > backup.snapshot.gz",
@@ -58,9 +61,23 @@ copy with "epaxos snapshot verify".` +
 	cmd.Flags().Uint32Var(&replica, "replica", 0, "`ID` of the replica to read from; 0 is the nearest")
 	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole command; it fails earlier if no replica responds"
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		pipe, err := openPipe(args[0]) // it waits for a reader, so signals must still end the process
+		if err != nil {
+			return err
+		}
+		var stream io.Writer
+		if pipe != nil {
+			stream = pipe
+			defer pipe.Close() // it has no buffer
+		} else if args[0] == stdioFileName {
+			stream = c.Env.Stdout
+		}
 		ctx, stop := cli.CancelOnSignal(ctx)
 		defer stop()
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			if pipe != nil {
+				defer context.AfterFunc(ctx, func() { pipe.Close() })() // the reader may have stopped
+			}
 			if err := cli.CheckMember(ctx, client, replica); err != nil {
 				return err
 			}
@@ -69,8 +86,8 @@ copy with "epaxos snapshot verify".` +
 					return fmt.Errorf("replica %d does not respond: %w", replica, err)
 				}
 			}
-			info, err := saveSnapshot(ctx, client, epaxos.ReplicaID(replica), args[0], c.Env.Stdout)
-			if err != nil || args[0] == stdoutFileName {
+			info, err := saveSnapshot(ctx, client, epaxos.ReplicaID(replica), args[0], stream)
+			if err != nil || stream != nil {
 				return err
 			}
 			return printBackup(c.Env, c.Output, args[0], info)
@@ -79,14 +96,36 @@ copy with "epaxos snapshot verify".` +
 	return cmd
 }
 
-// stdoutFileName is the file name that makes "snapshot save" write to standard output.
-const stdoutFileName = "-"
+// stdioFileName is the file name that stands for standard input or output.
+const stdioFileName = "-"
 
+// openPipe opens a FIFO for writing, or a pipe such as /dev/fd/63. It returns nil if the path is something else.
+func openPipe(path string) (*os.File, error) {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().Type() != fs.ModeNamedPipe {
+		return nil, nil
+	}
+	// In a shared directory, another user could have created the FIFO in order to read all data.
+	if stat, ok := info.Sys().(*syscall.Stat_t); !ok || int(stat.Uid) != os.Geteuid() {
+		return nil, fmt.Errorf("save a snapshot: the pipe %s belongs to another user: if you trust it, save to - and "+
+			"redirect the output", path)
+	}
+	pipe, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return nil, fmt.Errorf("save a snapshot: %w", err)
+	}
+	if opened, err := pipe.Stat(); err != nil || !os.SameFile(info, opened) {
+		return nil, errors.Join(fmt.Errorf("save a snapshot: %s was replaced while we opened it", path), pipe.Close())
+	}
+	return pipe, nil
+}
+
+// saveSnapshot writes a backup to out, or to a new file if that is nil.
 func saveSnapshot(
 	ctx context.Context, client *clients.Client, replica epaxos.ReplicaID, path string, out io.Writer,
 ) (info backup.Info, err error) {
 	var file *backup.File
-	if path != stdoutFileName {
+	if out == nil {
 		if file, err = backup.Create(path); err != nil {
 			return info, err
 		}
@@ -111,7 +150,7 @@ func saveSnapshot(
 	if err := file.Commit(); err != nil {
 		return info, err
 	}
-	return backup.Read(path, nil)
+	return backup.Read(path, nil) // not Check: the replicas may be newer than this program
 }
 
 func snapshotVerifyCommand(env *cli.Env) *cobra.Command {
@@ -119,14 +158,25 @@ func snapshotVerifyCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify a backup",
-		Long:  "Verifies the checksums of a backup, and prints what it contains. Exits with 1 if it is damaged.",
-		Args:  cobra.ExactArgs(1),
+		Long: `Checks a backup as "epaxos form --restore" does, and prints what it contains. Exits with 1
+if it cannot be restored. FILE can also be a pipe, or - for standard input.`,
+		Example: "  gunzip < backup.snapshot.gz | epaxos snapshot verify -",
+		Args:    cobra.ExactArgs(1),
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", cli.FormatTable, "output `format`: table or json")
 	cmd.RunE = cli.RunFunc(func(_ context.Context, args []string) error {
-		info, err := backup.Read(args[0], nil)
+		in := env.Stdin
+		if args[0] != stdioFileName {
+			file, err := os.Open(args[0])
+			if err != nil {
+				return fmt.Errorf("read the snapshot: %w", err)
+			}
+			defer file.Close() // read only
+			in = file
+		}
+		info, err := backup.Check(in, nil)
 		if err != nil {
-			return err
+			return fmt.Errorf("read the snapshot %s: %w", args[0], err)
 		}
 		return printBackup(env, output, args[0], info)
 	})
@@ -145,6 +195,8 @@ type backupJSON struct {
 	Parts     int              `json:"parts"`
 	Keys      uint64           `json:"keys"`
 	Bytes     uint64           `json:"bytes"`
+
+	OtherMachine bool `json:"other_state_machine,omitempty"`
 }
 
 func printBackup(env *cli.Env, output, file string, info backup.Info) error {
@@ -152,7 +204,7 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
 		HistoryID: info.Members.HistoryID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
-		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes,
+		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherMachine: info.OtherMachine,
 	}
 	if output == cli.FormatJSON {
 		return cli.PrintJSON(env.Stdout, s)
@@ -163,5 +215,8 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	}
 	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, history %v, epoch %d\n", file, s.Keys,
 		formatBytes(s.Bytes), created, s.Cluster, s.HistoryID, s.Epoch)
+	if s.OtherMachine {
+		fmt.Fprintln(env.Stdout, "its values are of another state machine: only replicas with that one can restore it")
+	}
 	return nil
 }

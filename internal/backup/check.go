@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// ErrUnreadable means that a backup has its checksums, but that replicas of this version could not use its content.
+var ErrUnreadable = errors.New("this version cannot restore it; use the one that has saved it")
+
+// Check decides whether a backup can be restored. Besides what Read does, it decodes the entries, and accepts the
+// earlier formats that convert knows. visit, which may be nil, gets the parts in today's format.
+//
+// A backup does not name its state machine. If all values begin with a version, they must be those of the key-value
+// machine. Otherwise, it sets Info.OtherMachine, and only checks the entries of the service.
+func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err error) {
+	var c checker
+	checkAndVisit := func(p *wire.SnapshotPart) error {
+		if err := c.checkPart(p); err != nil || visit == nil {
+			return err
+		}
+		return visit(p)
+	}
+	if in := bufio.NewReader(file); earlierFormatOf(in) != nil {
+		info, err = convert(in, io.Discard, true, checkAndVisit)
+	} else {
+		info, err = read(in, checkAndVisit)
+	}
+	if info.OtherMachine = c.otherMachine; err == nil && !c.otherMachine {
+		err = c.valueErr
+	}
+	return info, err
+}
+
+type checker struct {
+	otherMachine bool
+	valueErr     error // about the first value that the key-value machine cannot decode
+}
+
+func (c *checker) checkPart(p *wire.SnapshotPart) error {
+	if p.Header != nil && p.Header.Members.Format > wire.Format {
+		return fmt.Errorf("%w: it has format level %d, but this version supports up to %d", ErrUnreadable,
+			p.Header.Members.Format, wire.Format)
+	}
+	for _, e := range p.Entries {
+		if err := checkEntry(e); err != nil {
+			return fmt.Errorf("%w: entry %.80q: %w", ErrUnreadable, e.Key, err)
+		}
+		if space := epaxos.Space(e.Key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
+			ours, err := kv.CheckValue(e.Value)
+			if c.otherMachine = c.otherMachine || !ours; err != nil && c.valueErr == nil {
+				c.valueErr = fmt.Errorf("%w: the value of key %.80q has an unknown encoding", ErrUnreadable, e.Key[1:])
+			}
+		}
+	}
+	return nil
+}
+
+// checkEntry checks what does not depend on the state machine.
+func checkEntry(e wire.SnapshotEntry) (err error) {
+	if err := storage.ValidateWrites([]storage.Write{{Key: e.Key, Value: e.Value}}); err != nil {
+		return err
+	}
+	switch key := string(e.Key[1:]); epaxos.Space(e.Key[0]) {
+	case epaxos.SpaceState, epaxos.SpaceTombstones:
+	case epaxos.SpaceSession:
+		if _, isSession := epaxos.ParseSessionKey(key); isSession { // its records are only deleted
+			_, err = wire.DecodeSession(e.Value)
+		}
+	case epaxos.SpaceControl:
+		if strings.HasPrefix(key, wire.UserPrefix) { // nothing else is restored
+			_, err = wire.DecodeUser(e.Value)
+		}
+	case epaxos.SpaceTimers:
+		// Some builds have saved the time that is left in place of the start. Replicas would misread their values.
+		const year2001 = 1e12
+		var t wire.Timer
+		if t, err = wire.DecodeTimer(e.Value); t.StartUnixMillis > 0 && t.StartUnixMillis <= min(t.TTLMillis, year2001) {
+			err = errors.New("its TTL has an earlier encoding")
+		}
+	default:
+		err = errors.New("its kind is unknown")
+	}
+	return err
+}

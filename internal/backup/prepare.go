@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Prepared is a backup that has passed Check, in a file that has today's format and can be read once for each replica.
+type Prepared struct {
+	Info
+	Path   string
+	isCopy bool
+}
+
+// Prepare calls Check for the backup in a stream, or at a path if the stream is nil. If necessary, it makes a private
+// copy in os.TempDir, which Close removes. The same backup always gives the same digest.
+func Prepare(ctx context.Context, path string, in io.Reader, visit func(*wire.SnapshotPart) error) (*Prepared, error) {
+	p := &Prepared{Path: path}
+	if err := p.prepare(ctx, in, visit); err != nil {
+		return nil, errors.Join(fmt.Errorf("read the snapshot %s: %w", cmp.Or(path, "-"), err), p.Close())
+	}
+	return p, nil
+}
+
+func (p *Prepared) prepare(ctx context.Context, stream io.Reader, visit func(*wire.SnapshotPart) error) error {
+	check := func(in io.Reader) (err error) {
+		p.Info, err = Check(in, visit)
+		return err
+	}
+	use := check
+	if info, err := os.Stat(p.Path); stream != nil || err == nil && !info.Mode().IsRegular() {
+		use = func(in io.Reader) error {
+			return p.replace(func(out io.Writer) error { return check(io.TeeReader(in, out)) })
+		}
+	}
+	if err := withInput(ctx, p.Path, stream, use); err != nil || !p.outdated {
+		return err
+	}
+	return withInput(ctx, p.Path, nil, func(in io.Reader) error {
+		return p.replace(func(out io.Writer) (err error) {
+			p.Info, err = convert(bufio.NewReader(in), out, !p.OtherMachine, nil)
+			return err
+		})
+	})
+}
+
+// replace makes a new temporary file the prepared one.
+func (p *Prepared) replace(write func(io.Writer) error) error {
+	file, err := os.CreateTemp("", "epaxos-*.snapshot")
+	if err != nil {
+		return fmt.Errorf("copy it: %w; set TMPDIR to a directory with room for it", err)
+	}
+	err = errors.Join(write(file), file.Close(), p.Close())
+	p.Path, p.isCopy = file.Name(), true
+	return err
+}
+
+// Close removes the file if it is a copy.
+func (p *Prepared) Close() error {
+	if !p.isCopy {
+		return nil
+	}
+	return os.Remove(p.Path)
+}
+
+// withInput calls use with a stream, or with a file if that is nil. Its reads fail when ctx ends, even if it waits for
+// the other end of a pipe.
+func withInput(ctx context.Context, path string, stream io.Reader, use func(io.Reader) error) error {
+	in, out := io.Pipe()
+	defer in.Close()
+	defer context.AfterFunc(ctx, func() { out.CloseWithError(context.Cause(ctx)) })()
+	go func() {
+		if stream == nil {
+			file, err := os.Open(path)
+			if err != nil {
+				out.CloseWithError(err)
+				return
+			}
+			defer file.Close() // read only
+			stream = file
+		}
+		_, err := io.Copy(out, stream)
+		out.CloseWithError(err)
+	}()
+	return use(in)
+}
