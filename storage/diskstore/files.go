@@ -80,22 +80,25 @@ func lockFile(file *os.File) error {
 	}
 }
 
-// lockDir locks the directory until the file is closed. It must precede any access to other files, although Badger has
-// a lock of its own.
+// lockDir locks the directory until the file is closed, and makes it private. It must precede any access to other
+// files, although Badger has a lock of its own.
 func lockDir(dir string) (*os.File, error) {
 	file, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the lock: %w", err)
 	}
-	if err = lockFile(file); err == nil {
-		return file, nil
-	}
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	switch err = lockFile(file); {
+	case err == nil:
+		err = makePrivate(dir)
+	case errors.Is(err, unix.EWOULDBLOCK):
 		err = fmt.Errorf("storage: another process uses %s; stop it first", dir)
-	} else {
+	default:
 		err = fmt.Errorf("storage: lock %s: %w", dir, err)
 	}
-	return nil, errors.Join(err, file.Close())
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
 }
 
 // checkBadgerStopped returns an error if Badger holds its own lock, which is on the directory itself. After the Close
