@@ -2,7 +2,6 @@ package diskstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"sync"
@@ -51,9 +50,6 @@ type badgerInternals struct {
 	levelZero   *[]*table.Table
 	idleBuffers chan *z.Allocator // closed with the database
 }
-
-var errBadgerVersion = errors.New(
-	"storage: this version of Badger is not supported: build the program with badger v4.9.6 and ristretto v2.2.0")
 
 // findInternals returns errBadgerVersion if the fields have other names or types than we expect.
 func findInternals(db any) (_ badgerInternals, err error) {

@@ -83,6 +83,9 @@ func lockFile(file *os.File) error {
 // lockDir locks the directory until the file is closed, and makes it private. It must precede any access to other
 // files, although Badger has a lock of its own.
 func lockDir(dir string) (*os.File, error) {
+	if err := checkBadgerVersion(); err != nil { // not only in Open: an empty replica must not become a member first
+		return nil, err
+	}
 	file, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the lock: %w", err)
