@@ -288,3 +288,11 @@ func TestTerminalShowsIntervalsAndProgress(t *testing.T) {
 		t.Errorf("progress ends with %q", bar.String())
 	}
 }
+
+func TestCSVKeepsTextsAsText(t *testing.T) {
+	result := measure.Result{Sites: "=1+1", Regions: []measure.Region{{Site: "Ashburn, \"VA\"\r"}, {Site: "@x"}}}
+	rows, err := csv.NewReader(strings.NewReader(CSV([]measure.Result{result}))).ReadAll()
+	require.NoError(t, err)
+	require.Equal(t, []string{"Ashburn, \"VA\"\r", "'@x"}, []string{rows[2][0], rows[3][0]})
+	require.Equal(t, "'=1+1", rows[1][slices.Index(rows[0], "sites")])
+}

@@ -1,6 +1,7 @@
 package experiments
 
 import (
+	"encoding/csv"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -52,14 +53,13 @@ func (o *Options) WriteFiles(page report.Report, results []measure.Result, wall 
 // CSV returns one line for each run and region, and one with region "all" for each run. The columns are those of the
 // JSON, without distributions and time lines.
 func CSV(results []measure.Result) string {
-	var b strings.Builder
 	header := append([]string{"region"}, columnNames(reflect.TypeFor[measure.Result](), "")...)
-	b.WriteString(strings.Join(append(header, "longest_gap_ms"), ",") + "\n")
+	rows := [][]string{append(header, "longest_gap_ms")}
 	for i := range results {
 		r := results[i]
 		line := func(region string, gap float64) {
-			cells := append([]string{region}, csvCells(reflect.ValueOf(r))...)
-			b.WriteString(strings.Join(append(cells, formatFloat(gap)), ",") + "\n")
+			cells := append([]string{csvText(region)}, csvCells(reflect.ValueOf(r))...)
+			rows = append(rows, append(cells, formatFloat(gap)))
 		}
 		line("all", worstGap(&r))
 		for _, region := range results[i].Regions {
@@ -69,6 +69,8 @@ func CSV(results []measure.Result) string {
 			line(region.Site, region.LongestGapMS)
 		}
 	}
+	var b strings.Builder
+	_ = csv.NewWriter(&b).WriteAll(rows) // a Builder never fails
 	return b.String()
 }
 
@@ -117,14 +119,18 @@ func csvCell(v reflect.Value) string {
 	case reflect.Float64:
 		return formatFloat(v.Float())
 	case reflect.String:
-		text := v.String()
-		if strings.ContainsAny(text, ",\"\n") {
-			text = `"` + strings.ReplaceAll(text, `"`, `""`) + `"`
-		}
-		return text
+		return csvText(v.String())
 	default:
 		return fmt.Sprint(v.Interface())
 	}
+}
+
+// csvText keeps spreadsheets from taking a text for a formula, which quotes do not prevent.
+func csvText(text string) string {
+	if strings.IndexAny(strings.TrimSpace(text), "=+-@") == 0 {
+		return "'" + text
+	}
+	return text
 }
 
 func formatFloat(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
