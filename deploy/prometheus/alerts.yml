@@ -66,7 +66,8 @@ groups:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
       - alert: EpaxosManyConflicts
-        expr: rate(epaxos_commands_total{path="slow"}[15m]) > rate(epaxos_commands_total{path="fast"}[15m])
+        expr: >-
+          rate(epaxos_commands_total{path="slow"}[15m]) > ignoring (path) rate(epaxos_commands_total{path="fast"}[15m])
         for: 30m
         labels: {severity: info}
         annotations:
