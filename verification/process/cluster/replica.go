@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,7 @@ type Replica struct {
 	DataDir string // data directory
 	LogFile string // output of all processes
 	Disk    *Disk  // its own file system, or nil
+	Binary  string // program of the next processes, instead of Options.Binary
 
 	cluster    *Cluster
 	configPath string
@@ -72,7 +74,8 @@ func (r *Replica) StartMayExit() error {
 	}
 	p := &process{listening: make(chan struct{}), exited: make(chan struct{})}
 	p.mayExit.Store(true)
-	p.cmd = exec.Command(r.cluster.options.Binary, append([]string{"serve", "--config", r.configPath}, r.flags...)...)
+	binary := cmp.Or(r.Binary, r.cluster.options.Binary)
+	p.cmd = exec.Command(binary, append([]string{"serve", "--config", r.configPath}, r.flags...)...)
 	p.cmd.Stderr = r.outputFile
 	p.cmd.Stdout = &outputMatcher{text: []byte("listens at " + r.Addr), found: p.listening, to: r.outputFile}
 	if err := r.cluster.startAt(int(r.ID)-1, p.cmd); err != nil {
