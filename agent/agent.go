@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
@@ -51,6 +52,7 @@ type Users struct {
 	// Secrets are hashed, so that the duration of a lookup reveals nothing about them.
 	bySecret       map[[sha256.Size]byte]*User
 	requiresSecret bool
+	checkAnonymous func(net.Conn) error // may be nil
 }
 
 // Connect connects to the cluster with the agent's own certificate and with that of each account. The options apply to
@@ -105,11 +107,30 @@ func (us *Users) add(source profile.Source) (*User, error) {
 	return u, nil
 }
 
-// Default returns the agent's own user. It applies to programs that present no secret, unless RequiresSecret is true.
+// Default returns the agent's own user. It applies to programs that present no secret, if CheckAnonymous admits them.
 func (us *Users) Default() *User { return us.all[0] }
 
 // RequiresSecret reports whether programs without a secret must be refused, because the agent's own user has one.
 func (us *Users) RequiresSecret() bool { return us.requiresSecret }
+
+// HasSecrets reports whether there is any secret that Login accepts.
+func (us *Users) HasSecrets() bool { return len(us.bySecret) > 0 }
+
+// RestrictAnonymous makes programs need a secret if check returns an error for their connection. They get its text.
+// It must be called before the users are served.
+func (us *Users) RestrictAnonymous(check func(net.Conn) error) { us.checkAnonymous = check }
+
+// CheckAnonymous returns an error if the program at the other end of a new connection needs a secret. c is nil if the
+// connection is unknown.
+func (us *Users) CheckAnonymous(c net.Conn) error {
+	switch {
+	case us.requiresSecret:
+		return errors.New("this agent requires a token or password")
+	case us.checkAnonymous != nil:
+		return us.checkAnonymous(c)
+	}
+	return nil
+}
 
 // Login returns the user that a secret selects.
 func (us *Users) Login(secret string) (*User, bool) {

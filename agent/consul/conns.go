@@ -26,6 +26,7 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 		limited := accepted.(*headerLimitedConn)
 		c := limited.Conn
 		h.metrics.Connections.Inc()
+		limited.anonymousErr = h.users.CheckAnonymous(c)
 		if h.users.RequiresSecret() {
 			pool.LimitStrangers(c)
 		}
@@ -45,6 +46,14 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 		Listener: l, openConns: pool, longHeaders: conns.NewPool(longHeadersMax),
 		errorLog: cmp.Or(server.ErrorLog, log.Default()), strangersSlice: h.timeSliceOf(nil),
 	}
+}
+
+// checkAnonymous returns an error if the request needs a token.
+func (r *request) checkAnonymous() error {
+	if c, limited := r.ctx.Value(connKey{}).(*headerLimitedConn); limited {
+		return c.anonymousErr
+	}
+	return r.users.CheckAnonymous(nil)
 }
 
 // countConnection assigns the connection to the share of the request's user, see LimitConnections. It returns status

@@ -128,7 +128,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 }
 
 // authenticate checks the Host, parses the query, sets r.user from the token, and counts the connection for this user.
-// Without a token, the agent's own user applies, unless it has a secret.
+// Without a token, the agent's own user applies, if the program needs no secret.
 func (r *request) authenticate(req *http.Request) (err error) {
 	if !r.users.RequiresSecret() && isDNSRebinding(req) { // a web page does not know the secret
 		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
@@ -149,13 +149,13 @@ func (r *request) authenticate(req *http.Request) (err error) {
 	if scheme, bearer, _ := strings.Cut(req.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
 		token = cmp.Or(token, bearer)
 	}
-	if token != "" {
+	if token != "" && r.users.HasSecrets() { // Consul also ignores tokens unless it has ACLs
 		var known bool
 		if r.user, known = r.users.Login(token); !known {
 			return errorf(http.StatusForbidden, "ACL not found")
 		}
-	} else if r.users.RequiresSecret() {
-		return errorf(http.StatusForbidden, "Permission denied: this agent requires a token")
+	} else if err := r.checkAnonymous(); err != nil {
+		return errorf(http.StatusForbidden, "Permission denied: %v", err)
 	}
 	return r.countConnection()
 }

@@ -128,7 +128,7 @@ func TestLikeConsulKV(t *testing.T) {
 	a, b := startTwoAgents(t)
 	a.wantResponse("GET kv/a", "404 ")
 	a.wantResponse("GET kv/a?keys", "404 ")
-	a.wantResponse("GET kv/?keys", "200 []")
+	a.wantResponse("GET kv/?keys&token=unknown", "200 []")
 	a.wantResponse("PUT kv/a?cas=7 x", "200 false")
 	a.wantResponse("PUT kv/a?cas=0&flags=18446744073709551615 x", "200 true")
 	a.wantResponse("PUT kv/a?cas=0 y", "200 false")

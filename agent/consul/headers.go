@@ -57,6 +57,7 @@ type headerLimitedConn struct {
 	net.Conn
 	listener      *headerLimitedListener
 	in            *bufio.Reader
+	anonymousErr  error // the result of agent.Users.CheckAnonymous
 	handshakeOnce sync.Once
 	timeSlice     atomic.Pointer[timeslice.Slice] // that of the last request's user; nil before the first read
 

@@ -1,7 +1,9 @@
 package redis
 
 import (
+	"errors"
 	"io"
+	"net"
 	"strings"
 	"testing"
 
@@ -40,4 +42,14 @@ func TestFewCommandsAreAnsweredBeforeLogin(t *testing.T) {
 	_, err := io.WriteString(c, strings.Repeat("PING\n", 100))
 	check(t, err)
 	require.Equal(t, strings.Repeat("NOAUTH ", 32)+"closed", c.readReplies(33))
+}
+
+func TestRestrictedClientCanLogIn(t *testing.T) {
+	const secret = "0123456789abcdef"
+	profile := servertest.StartCluster(t, 1)
+	f := startFixtureWithProfile(t, profile, Options{}, agent.Account{Secret: secret, Profile: profile})
+	f.users.RestrictAnonymous(func(net.Conn) error { return errors.New("a stranger") })
+	c := f.dialPipe()
+	c.expect("get a", "NOAUTH")
+	c.expect("auth "+secret+"; get a; reset; get a", "OK nil RESET NOAUTH")
 }

@@ -23,7 +23,7 @@ const (
 	smallReplyBytes = 1 << 10
 )
 
-// These limit all that a client may send before it has logged in, if the agent requires a secret. So it cannot take the
+// These limit all that a client may send before it has logged in, if it needs a secret. So it cannot take the
 // memory of a user, and has few guesses for each connection.
 const (
 	unauthenticatedBytesMax    = 4 << 10
@@ -46,8 +46,6 @@ const (
 	timePerCommand       = time.Microsecond
 )
 
-const errNoAuth = respError("NOAUTH Authentication required.")
-
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
 type conn struct {
 	server   *Server
@@ -58,10 +56,11 @@ type conn struct {
 	out      encoder
 
 	user                 *userState
-	assignedToUser       bool // whether Server.sockets counts the connection for user
-	mustLogIn            bool // whether the agent requires a secret, and the client has not sent one
-	unauthenticatedBytes int  // bytes received while mustLogIn was set
-	unauthenticatedCount int  // commands received in that time
+	assignedToUser       bool      // whether Server.sockets counts the connection for user
+	errNoAuth            respError // why the client needs a secret; empty if it needs none
+	mustLogIn            bool      // whether it needs a secret, and has not sent one
+	unauthenticatedBytes int       // bytes received while mustLogIn was set
+	unauthenticatedCount int       // commands received in that time
 	db                   int
 	multi                *multiState       // nil outside of MULTI
 	watchedVersions      map[string]uint64 // the version of each key at WATCH
@@ -89,7 +88,6 @@ type conn struct {
 
 func newConn(s *Server, socket net.Conn, id int64) *conn {
 	c := &conn{server: s, socket: socket, id: id, openedAt: time.Now(), user: s.stateOf(s.users.Default())}
-	c.mustLogIn = s.users.RequiresSecret()
 	c.inputMemory, c.workMemory = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
 	c.outbox = outbox{memory: s.memory.Reserve(c.user.Name), socket: socket}
 	c.outbox.unsentDecreased.L = &c.outbox.mu
@@ -114,7 +112,18 @@ func (c *conn) setUser(user *agent.User) error {
 	return nil
 }
 
+// checkAnonymous finds out whether the client needs a secret.
+func (c *conn) checkAnonymous() {
+	err := c.server.users.CheckAnonymous(c.socket)
+	if c.mustLogIn = err != nil; c.server.users.RequiresSecret() {
+		c.errNoAuth = "NOAUTH Authentication required." // some clients match this text
+	} else if err != nil {
+		c.errNoAuth = respErrorf("NOAUTH %v", err)
+	}
+}
+
 func (c *conn) serve() {
+	c.checkAnonymous()
 	in := bufio.NewReader(c)
 	for !c.closing {
 		// Restart the timeout for each command, except inside a large transaction. Such a transaction holds a part of
@@ -226,7 +235,7 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 	}
 	if c.mustLogIn {
 		if p = p[:min(len(p), unauthenticatedBytesMax-c.unauthenticatedBytes)]; len(p) == 0 {
-			return 0, errNoAuth
+			return 0, c.errNoAuth
 		}
 	}
 	n, err := c.socket.Read(p)
@@ -286,7 +295,7 @@ func (c *conn) dispatch(args []string) step {
 		err = errOutOfMemory
 	}
 	if c.mustLogIn && err == nil && cmd.name != "auth" && cmd.name != "hello" && cmd.name != "quit" {
-		return replyStep(errNoAuth)
+		return replyStep(c.errNoAuth)
 	}
 	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
 		return replyStep(c.multi.enqueue(cmd, args, err))

@@ -47,7 +47,7 @@ func quit(r request) reply {
 func reset(r request) reply {
 	c := r.conn
 	// With a password, the connection stays in the share of its user, who may not know that of the default user.
-	if c.mustLogIn = c.server.users.RequiresSecret(); !c.mustLogIn {
+	if c.mustLogIn = c.errNoAuth != ""; !c.mustLogIn {
 		if err := c.setUser(c.server.users.Default()); err != nil {
 			return errorReply(err)
 		}
@@ -109,7 +109,7 @@ func hello(r request) reply {
 		}
 	}
 	if c.mustLogIn {
-		return errNoAuth
+		return c.errNoAuth
 	}
 	c.out.resp3 = protocol == 3
 	return mapReply{

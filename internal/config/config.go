@@ -77,8 +77,9 @@ type Storage struct {
 
 // Admin configures the HTTP server for metrics and health checks.
 type Admin struct {
-	Listen string `mapstructure:"listen"` // TCP host:port, AdminAuto or adminOff
-	PProf  bool   `mapstructure:"pprof"`  // whether to serve Go's runtime profiles
+	Listen  string   `mapstructure:"listen"`   // TCP host:port, AdminAuto or adminOff
+	OSUsers []string `mapstructure:"os_users"` // other users of the system who may see the details
+	PProf   bool     `mapstructure:"pprof"`    // whether to serve Go's runtime profiles
 }
 
 // These values of Admin.Listen are not addresses.

@@ -143,7 +143,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 		"limits.expiry_bytes": "2MiB",
 		"limits.watches":      "100", "limits.homes": "0", "limits.memory": "1GiB", "watch.journal_bytes": "1MiB",
 		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "storage.compare_period": "1h",
-		"admin.listen": ":7001", "admin.pprof": "true", "log.level": "warn", "log.format": "json",
+		"admin.listen": ":7001", "admin.pprof": "true", "admin.os_users": "root,1000,*", "log.level": "warn", "log.format": "json",
 	}
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	AddFlags(flags)

@@ -124,6 +124,9 @@ var keys = []Key{
 	{Name: "admin.listen", kind: kindAdmin, Default: "auto",
 		Help: "TCP address for metrics and health checks, which need no certificate; auto is 127.0.0.1 with the port of " +
 			"listen, off disables it"},
+	{Name: "admin.os_users", kind: kindNames,
+		Help: "other users of the system who may see the pages at this address that show keys and users: names or " +
+			"numbers, or * for all; in a flag or a variable, separated by commas"},
 	{Name: "admin.pprof", kind: kindBool, Default: "false",
 		Help: "serve profiles at /debug/pprof/ of this address"},
 	{Name: "log.level", kind: kindLevel, Default: "info",

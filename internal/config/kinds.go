@@ -56,6 +56,8 @@ var (
 	kindBool      = &kind{name: "true or false", yamlTags: []string{tagBool}, validate: validatorOf(parseBool)}
 	kindLogFormat = &kind{name: "text or json", yamlTags: stringTags, validate: validateLogFormat}
 	kindAddresses = &kind{name: "list of host:port", yamlTags: stringTags, isScalarList: true, validate: validateAddress}
+	kindNames     = &kind{name: "list of names", yamlTags: stringOrIntTags, isScalarList: true,
+		validate: validatePrintable}
 )
 
 // validateOneLine validates the text of a flag or a variable.

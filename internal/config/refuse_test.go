@@ -151,6 +151,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"storage.compare_period":   {[]string{"1ms", "9000h"}, "0s or between 1s and"},
 		"storage.scrub_period":     {[]string{"1ms", "9000h"}, "0s or between 1s and"},
 		"admin.listen":             {[]string{"7001", "on", ":0"}, "auto or off"},
+		"admin.os_users":           {[]string{"a\tb"}, "control characters"},
 		"admin.pprof":              {[]string{"yes"}, "neither true nor false"},
 		"log.level":                {[]string{"trace"}, "debug, info, warn, error"},
 		"log.format":               {[]string{"logfmt"}, "text or json"},

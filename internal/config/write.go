@@ -65,11 +65,11 @@ func (w *writer) writeKey(k Key, name string, hidden bool) {
 	w.writeLine("%s# %s", indent, k.Help)
 	switch {
 	case k.kind.isScalarList && value.Len() == 0:
-		w.writeLine("# %s: []", name)
+		w.writeLine("%s%s%s: []", indent, w.commentPrefix(!hidden), name)
 	case k.kind.isScalarList:
-		w.writeLine("%s:", name)
+		w.writeLine("%s%s:", indent, name)
 		for i := range value.Len() {
-			w.writeLine("  - %s", w.formatScalar(k.kind, value.Index(i)))
+			w.writeLine("%s  - %s", indent, w.formatScalar(k.kind, value.Index(i)))
 		}
 	default:
 		w.writeLine("%s%s%s: %s", indent, w.commentPrefix(!hidden && w.isDefault(k)), name, w.formatScalar(k.kind, value))
@@ -84,7 +84,11 @@ func (w *writer) commentPrefix(out bool) string {
 }
 
 func (w *writer) isDefault(k Key) bool {
-	return !k.Required && k.kind.format(fieldByKey(w.value, k.Name)) == k.Default
+	value := fieldByKey(w.value, k.Name)
+	if k.kind.isScalarList {
+		return value.Len() == 0
+	}
+	return !k.Required && k.kind.format(value) == k.Default
 }
 
 func (w *writer) allDefault(group string, table []Key) bool {
@@ -102,7 +106,7 @@ func (w *writer) formatScalar(k *kind, value reflect.Value) string {
 		text = relativePath(w.dir, text)
 	}
 	switch k {
-	case kindName, kindPath, kindAddress, kindAddresses, kindHistory:
+	case kindName, kindNames, kindPath, kindAddress, kindAddresses, kindHistory:
 		return strconv.Quote(text) // Go and YAML quote printable text in the same way
 	}
 	return text

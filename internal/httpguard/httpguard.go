@@ -113,6 +113,9 @@ func (c *timeSlicedConn) Read(p []byte) (int, error) {
 	}
 }
 
+// NetConn returns the underlying connection, like the method of tls.Conn.
+func (c *timeSlicedConn) NetConn() net.Conn { return c.Conn }
+
 // CloseWrite lets net/http end an error response before the client has sent its whole request.
 func (c *timeSlicedConn) CloseWrite() error {
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {

@@ -1,16 +1,20 @@
 package daemon
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"runtime"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/httpguard"
+	"github.com/epaxos/epaxos/internal/osuser"
 	"github.com/epaxos/epaxos/internal/timeslice"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
@@ -25,6 +29,7 @@ const (
 type adminServer struct {
 	http    *http.Server
 	options admin.Options
+	osUsers osuser.Set // who may see the details
 	handler atomic.Pointer[http.Handler]
 }
 
@@ -44,9 +49,16 @@ func serveAdminHTTP(web *http.Server, listener net.Listener) error {
 
 // startAdmin listens at the address of admin.listen. If that is off, or is auto and in use, the result serves nothing.
 func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) {
-	a := &adminServer{}
+	osUsers, err := osuser.NewSet(settings.Admin.OSUsers)
+	if err != nil {
+		return nil, fmt.Errorf("admin.os_users: %w", err)
+	}
+	a := &adminServer{osUsers: osUsers}
 	a.setWaiting(startingReason)
 	a.http = newAdminHTTPServer(a)
+	a.http.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		return context.WithValue(ctx, connKey{}, c)
+	}
 	address := settings.AdminAddress()
 	if address == "" {
 		return a, nil
@@ -71,5 +83,21 @@ func (a *adminServer) setReplica(s *server.Server) { a.handler.Store(new(admin.H
 func (a *adminServer) close() { a.http.Close() } // an error does not affect the replica
 
 func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if a.options.Details && !isPublicPath(r.URL.Path) {
+		c, _ := r.Context().Value(connKey{}).(net.Conn)
+		if err := a.osUsers.Check(c); err != nil {
+			http.Error(w, err.Error()+"; set admin.os_users, or use \"epaxos status\"", http.StatusForbidden)
+			return
+		}
+	}
 	(*a.handler.Load()).ServeHTTP(w, r)
+}
+
+// connKey is the key of the net.Conn in the context of a request.
+type connKey struct{}
+
+// isPublicPath reports whether a path shows no keys, users or addresses.
+func isPublicPath(path string) bool {
+	return slices.Contains([]string{"/metrics", "/livez", "/readyz", "/version"}, path) ||
+		strings.HasPrefix(path, "/debug/pprof/")
 }

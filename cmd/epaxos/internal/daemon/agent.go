@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
@@ -23,6 +24,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/loglimit"
+	"github.com/epaxos/epaxos/internal/osuser"
 )
 
 // httpConnectionsMax limits the connections to Consul's API.
@@ -33,6 +35,7 @@ type agentFlags struct {
 	connection   cli.ClientFlags
 	passwordFile string
 	users        []string
+	osUsers      []string
 	httpAddr     string
 	redisAddr    string
 	adminAddr    string
@@ -54,6 +57,7 @@ once. It keeps no data, so all agents show the same. See docs/agent.md.
 Programs act as the user of the certificate, who should only have the rights that they
 need ("epaxos access"). To act as another user, a program sends the secret of a --user as
 its Consul token or Redis password. With --password-file, all programs need a secret.
+Without it, on Linux, those of other users of the system do, except for --os-users.
 
 Addresses other than loopback require --password-file, and --listen-cert for TLS.`,
 		Example: "  epaxos agent --profile cluster/app.yaml --http 127.0.0.1:8500\n" +
@@ -64,6 +68,7 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 	f.connection.AddSourceFlags(flags)
 	flags.StringVar(&f.passwordFile, "password-file", "",
 		"refuse programs without a secret; this `file` contains that of the agent's own user")
+	f.addOSUsersFlag(flags)
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
@@ -76,10 +81,16 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 	flags.StringVar(&f.logFormat, "log-format", "text", "`format` of the log: text or json")
 	cmd.MarkFlagsOneRequired("http", "redis")
 	cmd.MarkFlagsRequiredTogether("listen-cert", "listen-key")
+	cmd.MarkFlagsMutuallyExclusive("password-file", "os-users")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		return logErrorAsJSON(env, cmd, f.logFormat, f.runAgent(ctx, env))
 	})
 	return cmd
+}
+
+func (f *agentFlags) addOSUsersFlag(flags *pflag.FlagSet) {
+	flags.StringSliceVar(&f.osUsers, "os-users", nil,
+		"other users of the system who need no password: `names` or numbers, separated by commas, or * for all")
 }
 
 // protocolServer serves one protocol of the agent. Shutdown lets open requests finish until its context ends.
@@ -172,6 +183,10 @@ func (f *agentFlags) connect(
 	if _, err := c.LoadProfile(); err != nil {
 		return nil, err
 	}
+	osUsers, err := osuser.NewSet(f.osUsers)
+	if err != nil {
+		return nil, cli.UsageErrorf("--os-users: %v", err)
+	}
 	accounts, err := f.readAccounts()
 	if err != nil {
 		return nil, err
@@ -183,12 +198,31 @@ func (f *agentFlags) connect(
 	if err != nil {
 		return nil, err
 	}
+	restrictToOSUsers(users, osUsers, log)
 	_, err = users.Default().Client.Range(ctx, clients.Span{}, clients.Limit(1), clients.Stale)
 	if err == nil && !users.RequiresSecret() {
 		log.Warn("every program that can connect has access to all keys: use a user of \"epaxos access add\"",
 			"user", users.Default().Name)
 	}
 	return users, nil
+}
+
+// restrictToOSUsers makes the programs of all other users of the system need a secret.
+func restrictToOSUsers(users *agent.Users, allowed osuser.Set, log *slog.Logger) {
+	if !osuser.Supported && !users.RequiresSecret() {
+		log.Warn("every user of this machine can connect without a password, because the system cannot tell them apart")
+	}
+	log = loglimit.New(log)
+	users.RestrictAnonymous(func(c net.Conn) error {
+		err := allowed.Check(c)
+		if err == nil {
+			return nil
+		}
+		if !users.HasSecrets() { // otherwise, the program may still log in
+			log.Warn("refused a program: see --os-users", "error", err)
+		}
+		return fmt.Errorf("%w; start the agent with --os-users, or with --password-file", err)
+	})
 }
 
 func (f *agentFlags) readAccounts() (accounts []agent.Account, err error) {

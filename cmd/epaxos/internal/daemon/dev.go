@@ -27,10 +27,11 @@ const devHelp = `With --dev, it runs a cluster of one replica for application de
 needs no configuration and only listens on loopback. It also serves Redis and
 Consul clients, and other commands find it without flags. The data stays in
 ~/.local/share/epaxos/dev, or in --dir. Settings in the environment are ignored.
-Every user of this machine can read and write all keys through these ports.`
+On Linux, only you and the users in --os-users can use these ports. Elsewhere,
+every user of the machine can.`
 
 // devFlagNames lists the flags that may be used with --dev.
-var devFlagNames = []string{"dev", "dir", "listen", "http", "redis", "log-level", "log-format"}
+var devFlagNames = []string{"dev", "dir", "listen", "http", "redis", "os-users", "log-level", "log-format"}
 
 // withDevMode adds the flag --dev to the command "serve".
 func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
@@ -40,7 +41,8 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 	flags.BoolVar(&dev, "dev", false, "run one replica for application development, without any set-up")
 	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for Consul's HTTP API; empty disables it")
 	flags.StringVar(&agent.redisAddr, "redis", "127.0.0.1:6379", "`host:port` for the Redis protocol; empty disables it")
-	cli.SetFlagSection(flags, "Development", "dev", "http", "redis")
+	agent.addOSUsersFlag(flags)
+	cli.SetFlagSection(flags, "Development", "dev", "http", "redis", "os-users")
 	cmd.Long += "\n\n" + devHelp
 	cmd.Example = "  epaxos serve --dev\n" + cmd.Example
 	runReplica := cmd.RunE
@@ -51,8 +53,8 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 		switch {
 		case dev:
 			return runDev(cmd, args)
-		case flags.Changed("http") || flags.Changed("redis"):
-			return cli.UsageErrorf("--http and --redis require --dev: otherwise, use \"epaxos agent\"")
+		case flags.Changed("http") || flags.Changed("redis") || flags.Changed("os-users"):
+			return cli.UsageErrorf("--http, --redis and --os-users require --dev: otherwise, use \"epaxos agent\"")
 		}
 		return runReplica(cmd, args)
 	}
@@ -72,6 +74,7 @@ func serveDev(ctx context.Context, env *cli.Env, flags *pflag.FlagSet, agent age
 	if err != nil {
 		return err
 	}
+	settings.Admin.OSUsers = append(settings.Admin.OSUsers, agent.osUsers...)
 	settings.Limits.Memory = LimitMemory(settings.Limits.Memory, env.LookupEnv)
 	_, agent.connection.Profile = bootstrap.DevFiles(dir)
 	fmt.Fprintf(env.Stdout, "for development only: the data is in %s, and is not replicated\n", dir)
