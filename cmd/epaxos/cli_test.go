@@ -31,6 +31,9 @@ func runCommand(ctx context.Context, in string, vars map[string]string, args ...
 		value, found := vars[name]
 		return value, found
 	}
+	for name, value := range vars {
+		env.Environ = append(env.Environ, name+"="+value)
+	}
 	code := run(ctx, env, args)
 	return commandResult{code, out.String(), errs.String()}
 }

@@ -54,6 +54,15 @@ func TestDevServesAllClientsAndKeepsItsData(t *testing.T) {
 	consul, redis, stop := startDev(t, vars, "--listen", servertest.FreeAddr(t))
 	got := runCommand(t.Context(), "", home, "put", "colour", "blue")
 	require.Equal(t, cli.ExitOK, got.exitCode, got)
+	require.Contains(t, got.stderr, "this uses the development replica")
+	for _, misspelt := range []string{"EPAXOS_ENDPOINT", "EPAXOSPROFILE", "epaxos_profile"} {
+		got = runCommand(t.Context(), "", map[string]string{"HOME": home["HOME"], misspelt: "a"}, "put", "colour", "red")
+		require.Equal(t, cli.ExitUsage, got.exitCode, got)
+		require.Contains(t, got.stderr, misspelt)
+	}
+	got = runCommand(t.Context(), "get colour\nget colour\n", map[string]string{"HOME": home["HOME"], cli.LockNameEnv: "a"}, "shell")
+	require.Equal(t, cli.ExitOK, got.exitCode, got)
+	require.Equal(t, 1, strings.Count(got.stderr, "development replica"))
 
 	request, err := http.NewRequest(http.MethodGet, "http://"+consul+"/v1/kv/colour?raw", nil)
 	require.NoError(t, err)

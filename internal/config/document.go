@@ -18,8 +18,9 @@ func Markdown() string {
 Sizes in bytes are whole numbers, optionally with KiB, MiB or GiB. Durations need a unit, such as 10ms or 1.5s.
 Relative paths in the file start at its directory. In variables and flags, they start at the working directory.
 
-If a setting is invalid or unknown, the replica does not start, and reports all problems at once. Restart it to apply
-changes.
+If a value is invalid, or a flag or key is unknown, the replica does not start, and says why. Restart it to apply
+changes. A variable that begins with EPAXOS but is no setting only causes a warning, because other programs share the
+environment: Kubernetes sets such variables for each Service whose name begins with epaxos.
 
 | key | flag | environment | type | default | meaning |
 |---|---|---|---|---|---|
@@ -44,6 +45,9 @@ Commands and the agent take the addresses from ` + "`--endpoint` or `EPAXOS_ENDP
 They can also read these from a profile (` + "`--profile` or `EPAXOS_PROFILE`" + `). Its relative paths start at its
 directory. Flags override a profile, and ` + "`EPAXOS_ENDPOINTS` overrides that of `EPAXOS_PROFILE`" + `. The variables
 for certificates do not, because they may belong to a replica on the same machine.
+
+If nothing names a cluster, they use the replica of ` + "`epaxos serve --dev`" + `, and say so on standard error.
+They fail instead if there is an unknown variable that begins with EPAXOS.
 
 | key | type | meaning |
 |---|---|---|

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
@@ -29,6 +30,7 @@ type ClientFlags struct {
 	Formats       []string // possible values of Output
 	requestID     string   // ID of the write; may be empty
 
+	Log         *slog.Logger  // receives the warnings; if it is nil, they are printed
 	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
 	Cluster     string        // the name of the cluster, once connected
 	deadline    time.Time     // when the timeout ends
@@ -100,10 +102,7 @@ func (c *ClientFlags) sourceWithDefaults() profile.Source {
 	case c.Env.SharedClient != nil:
 		return s.Or(c.Env.SharedClient.Source)
 	}
-	if s = s.Or(profile.FromEnv(c.Env.LookupEnv)); s.Equal(profile.Source{}) {
-		s.File = c.Env.devProfile()
-	}
-	return s
+	return s.Or(profile.FromEnv(c.Env.LookupEnv))
 }
 
 // WithClient connects, calls f and disconnects. The timeout also limits f.
@@ -184,6 +183,12 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 		return profile.Profile{}, UsageErrorf("--timeout %v: must be at least 1ms", c.Timeout)
 	}
 	source := c.sourceWithDefaults()
+	if source.Equal(profile.Source{}) {
+		var err error
+		if source.File, err = c.fallBackToDev(); err != nil {
+			return profile.Profile{}, err
+		}
+	}
 	for _, endpoint := range source.Endpoints {
 		if _, _, err := net.SplitHostPort(endpoint); err != nil {
 			return profile.Profile{}, UsageErrorf("--endpoint %q: must be host:port", endpoint)
@@ -198,9 +203,17 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 		return profile.Profile{}, err
 	}
 	for _, warning := range access.Warnings {
-		fmt.Fprintf(c.Env.Stderr, "epaxos: warning: %s\n", warning)
+		c.warn(warning)
 	}
 	return access, nil
+}
+
+func (c *ClientFlags) warn(text string) {
+	if c.Log != nil {
+		c.Log.Warn(text)
+	} else {
+		fmt.Fprintf(c.Env.Stderr, "epaxos: warning: %s\n", text)
+	}
 }
 
 // SharedClient contains the client that all commands of a shell share. It doesn't connect until it is needed.

@@ -33,6 +33,19 @@ func (env *Env) devProfile() string {
 	return profile
 }
 
+// fallBackToDev returns the profile of "epaxos serve --dev" for a command that names no cluster, if there is one.
+func (c *ClientFlags) fallBackToDev() (string, error) {
+	if unknown := c.Env.UnknownVariables(); len(unknown) > 0 {
+		return "", UsageErrorf("no cluster is named, and the variable %s is unknown: correct it to %s or %s, or unset it",
+			Sanitize(unknown[0]), ProfileEnv, EndpointsEnv)
+	}
+	file := c.Env.devProfile()
+	if file != "" {
+		c.warn(fmt.Sprintf("no cluster is named, so this uses the development replica; %s=%s names it", ProfileEnv, file))
+	}
+	return file, nil
+}
+
 // explainDevProfile extends an error of Dial if the command has used the profile of "epaxos serve --dev", because the
 // user may have meant another cluster.
 func (c *ClientFlags) explainDevProfile(err error) error {

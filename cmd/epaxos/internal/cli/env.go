@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
 
@@ -55,5 +56,15 @@ func ProcessEnv() *Env {
 	}
 }
 
-// HistoryEnv is the variable with the name of the history file. It is used if --history is not set.
-const HistoryEnv = "EPAXOS_HISTORY"
+// These variables and those of package profile are all that the program knows, besides the settings of a replica.
+const (
+	ConfigEnv    = "EPAXOS_CONFIG"     // the default of --config
+	HistoryEnv   = "EPAXOS_HISTORY"    // the default of --history
+	LockNameEnv  = "EPAXOS_LOCK_NAME"  // set for the command of "epaxos lock"
+	LockTokenEnv = "EPAXOS_LOCK_TOKEN" // likewise
+)
+
+// UnknownVariables returns the names of the variables that look like ours, but mean nothing.
+func (env *Env) UnknownVariables() []string {
+	return config.UnknownVariables(env.Environ, ProfileEnv, EndpointsEnv, ConfigEnv, HistoryEnv, LockNameEnv, LockTokenEnv)
+}

@@ -177,7 +177,7 @@ func (f *agentFlags) connect(
 	ctx context.Context, env *cli.Env, log *slog.Logger, monitor *agent.Monitor,
 ) (*agent.Users, error) {
 	c := cli.ClientFlags{
-		Env: env, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
+		Env: env, Log: log, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
 	}
 	c.SetSource(f.connection.Source())
 	if _, err := c.LoadProfile(); err != nil {

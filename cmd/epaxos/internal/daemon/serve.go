@@ -21,9 +21,6 @@ import (
 // drainTimeout is how long we wait for open requests when the replica is being shut down.
 const drainTimeout = 5 * time.Second
 
-// configEnv is the variable with the name of the configuration file. It is used if --config is not set.
-const configEnv = "EPAXOS_CONFIG"
-
 func serveCommand(env *cli.Env) *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
@@ -51,7 +48,7 @@ replica must never be started again. The error message says what to do.`,
 			"  epaxos serve --config cluster/n1/config.yaml --log-level debug --log-format json",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
-	cmd.Flags().StringVar(&file, "config", "", "configuration `file` (default $"+configEnv+")")
+	cmd.Flags().StringVar(&file, "config", "", "configuration `file` (default $"+cli.ConfigEnv+")")
 	config.AddFlags(cmd.Flags())
 	for _, key := range config.Keys() {
 		cli.SetFlagSection(cmd.Flags(), "Settings, which override the file", key.Flag())
@@ -60,12 +57,12 @@ replica must never be started again. The error message says what to do.`,
 		ctx, restore := cli.CancelOnSignal(ctx)
 		defer restore()
 		if file == "" {
-			file, _ = env.LookupEnv(configEnv)
+			file, _ = env.LookupEnv(cli.ConfigEnv)
 		}
 		settings, err := config.Load(config.Source{File: file, Flags: cmd.Flags(), Env: env.LookupEnv})
 		switch {
 		case err != nil && file == "":
-			err = fmt.Errorf("invalid configuration, and no file in --config or %s:\n%w", configEnv, err)
+			err = fmt.Errorf("invalid configuration, and no file in --config or %s:\n%w", cli.ConfigEnv, err)
 		case err != nil:
 			err = fmt.Errorf("invalid configuration:\n%w", err)
 		default:
@@ -102,8 +99,7 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	configuration := ServerConfig(settings)
 	configuration.Logger = newLogger(env, settings.Log)
 	configuration.LiveHeapBytes, configuration.UnusedHeapBytes = liveHeapBytes, unusedHeapBytes
-	others := []string{configEnv, cli.ProfileEnv, cli.EndpointsEnv, cli.HistoryEnv}
-	for _, name := range config.UnknownVariables(env.Environ, others...) {
+	for _, name := range env.UnknownVariables() {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}
 	if memory := settings.Limits.Memory; memory > 0 && memory < config.MemoryMin { // only the default can be so low

@@ -46,12 +46,6 @@ const (
 	exitSignalBase    = 128 // plus the number of the signal
 )
 
-// Environment variables of the command.
-const (
-	lockNameEnv  = "EPAXOS_LOCK_NAME"
-	lockTokenEnv = "EPAXOS_LOCK_TOKEN"
-)
-
 // lockRunner contains the flags of "epaxos lock" and "epaxos elect", which hold a lock or a leadership in a
 // recipes.Session.
 type lockRunner struct {
@@ -139,7 +133,7 @@ func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, 
 		}
 		return r.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
 	}
-	vars := append(os.Environ(), lockNameEnv+"="+name, fmt.Sprintf("%s=%d", lockTokenEnv, lock.Token()))
+	vars := append(os.Environ(), cli.LockNameEnv+"="+name, fmt.Sprintf("%s=%d", cli.LockTokenEnv, lock.Token()))
 	code, err := r.runChild(ctx, lock.Lost(), vars, command)
 	if lost := s.Err(); lost != nil {
 		return &cli.ExitError{
