@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -53,11 +55,26 @@ func Printable(b []byte) string {
 }
 
 // PrintJSON writes a value as indented JSON.
-func PrintJSON(out io.Writer, value any) error {
-	encoder := json.NewEncoder(out)
+func PrintJSON(out io.Writer, value any) error { return printJSON(out, value, "  ") }
+
+// PrintJSONLine writes a value as one line of JSON.
+func PrintJSONLine(out io.Writer, value any) error { return printJSON(out, value, "") }
+
+// rawControls matches the control characters that encoding/json does not escape. Terminals obey some of them.
+var rawControls = regexp.MustCompile(`[\x{7f}-\x{9f}]`)
+
+func printJSON(out io.Writer, value any, indent string) error {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	encoder.SetIndent("", "  ")
-	if err := encoder.Encode(value); err != nil {
+	encoder.SetIndent("", indent)
+	err := encoder.Encode(value)
+	if err == nil {
+		_, err = out.Write(rawControls.ReplaceAllFunc(text.Bytes(), func(control []byte) []byte {
+			return fmt.Appendf(nil, `\u%04x`, bytes.Runes(control)[0])
+		}))
+	}
+	if err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
 	return nil

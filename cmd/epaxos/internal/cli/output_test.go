@@ -1,6 +1,11 @@
 package cli
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
 
 func TestPrintable(t *testing.T) {
 	for _, c := range []struct{ value, shown string }{
@@ -12,4 +17,10 @@ func TestPrintable(t *testing.T) {
 			t.Errorf("%q is shown as %s, want %s", c.value, got, c.shown)
 		}
 	}
+}
+
+func TestJSONEscapesAllControlCharacters(t *testing.T) {
+	var out strings.Builder
+	require.NoError(t, PrintJSONLine(&out, []string{"\x1b\x7f\u009b31m", "é<"}))
+	require.Equal(t, `["\u001b\u007f\u009b31m","é<"]`+"\n", out.String())
 }

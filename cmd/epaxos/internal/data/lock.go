@@ -215,6 +215,6 @@ func (r *lockRunner) print(s *lockJSON) error {
 	default:
 	}
 	table := cli.NewTable(r.Env.Stdout, "NAME", "TOKEN")
-	table.AddRow(s.Name, s.Token)
+	table.AddRow(cli.Printable([]byte(s.Name)), s.Token)
 	return table.Flush()
 }

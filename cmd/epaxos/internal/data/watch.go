@@ -2,7 +2,6 @@ package data
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -144,9 +143,7 @@ func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) err
 
 func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
 	if w.Output == cli.FormatJSON {
-		encoder := json.NewEncoder(w.Env.Stdout) // one line per event, unlike PrintJSON
-		encoder.SetEscapeHTML(false)
-		return encoder.Encode(newEventJSON(e, watch.Token()))
+		return cli.PrintJSONLine(w.Env.Stdout, newEventJSON(e, watch.Token()))
 	}
 	version, value := fmt.Sprint(e.Version), ""
 	switch e.Type {

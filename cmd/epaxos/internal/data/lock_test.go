@@ -1,0 +1,18 @@
+package data
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+func TestNameOfALockIsEscaped(t *testing.T) {
+	var out strings.Builder
+	var r lockRunner
+	r.Env = &cli.Env{Stdout: &out}
+	require.NoError(t, r.print(&lockJSON{Name: "\x1b[2J", Token: 1}))
+	require.Contains(t, out.String(), `"\x1b[2J"`)
+}
