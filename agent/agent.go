@@ -33,13 +33,18 @@ type User struct {
 	Client         *clients.Client // shared by all programs that act as this user
 	PriorityClient *clients.Client // for small requests that must succeed even if Client is overloaded
 
+	profile profile.Profile // as it was at the start
 	source  profile.Source
 	options []clients.Option
 }
 
 // Dial returns another client for this user, with its own limit of operations in flight. The caller must close it.
 func (u *User) Dial(ctx context.Context) (*clients.Client, error) {
-	client, err := u.source.Dial(ctx, u.options...)
+	p, err := u.source.Load() // Source.Dial would repeat the warnings for each client
+	if err != nil {
+		return nil, err
+	}
+	client, err := clients.Dial(ctx, p.Endpoints, append(p.Options(), u.options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the cluster as user %q: %w", u.Name, err)
 	}
@@ -102,13 +107,16 @@ func (us *Users) add(source profile.Source) (*User, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &User{Name: p.User, source: source}
+	u := &User{Name: p.User, profile: p, source: source}
 	us.all = append(us.all, u)
 	return u, nil
 }
 
 // Default returns the agent's own user. It applies to programs that present no secret, if CheckAnonymous admits them.
 func (us *Users) Default() *User { return us.all[0] }
+
+// All returns all users. The caller must not modify the result.
+func (us *Users) All() []*User { return us.all }
 
 // RequiresSecret reports whether programs without a secret must be refused, because the agent's own user has one.
 func (us *Users) RequiresSecret() bool { return us.requiresSecret }

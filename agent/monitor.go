@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/certwatch"
 	"github.com/epaxos/epaxos/internal/httpguard"
 )
 
@@ -65,6 +68,34 @@ func NewMonitor() *Monitor {
 
 // Register adds the metrics of a protocol. It panics if this protocol is already registered.
 func (m *Monitor) Register(protocol prometheus.Collector) { m.registry.MustRegister(protocol) }
+
+// WatchCertificates logs warnings about the certificates of the users and of the further checks, now and until ctx
+// ends, and adds a metric for their expiry. Each check is like profile.Profile.CheckCertificate. It panics if it is
+// called twice.
+func (m *Monitor) WatchCertificates(
+	ctx context.Context, users *Users, log *slog.Logger, further ...func() (time.Time, []string),
+) {
+	var checks []certwatch.Check
+	for _, u := range users.all {
+		checks = append(checks, u.profile.CheckCertificate)
+	}
+	for _, check := range further {
+		checks = append(checks, check)
+	}
+	all := certwatch.Combine(checks...)
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "epaxos_agent_certificate_expiry_timestamp_seconds",
+		Help: "When the first of the agent's certificates or of their authorities expires.",
+	}, func() float64 {
+		expiry, _ := all()
+		return float64(expiry.Unix())
+	}))
+	_, warnings := all()
+	for _, warning := range warnings {
+		log.Warn(warning)
+	}
+	go certwatch.Run(ctx.Done(), all, warnings, func(warning string) { log.Warn(warning) })
+}
 
 // Observe measures a request to the cluster. Pass it to Connect, with clients.WithObserver.
 func (m *Monitor) Observe(_ context.Context, kind clients.Kind) func(clients.Report) {

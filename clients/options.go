@@ -41,6 +41,7 @@ type options struct {
 	sessionTTL     time.Duration // 0 for no session
 	observer       Observer
 	log            *slog.Logger
+	givenLog       *slog.Logger // like log, but nil by default
 }
 
 // WithTLS sets the client's certificate and the trusted authorities. It is required. config is not modified. The
@@ -91,7 +92,7 @@ func WithSessionTTL(ttl time.Duration) Option { return func(o *options) { o.sess
 func WithoutSession() Option { return func(o *options) { o.sessionTTL = 0 } }
 
 // WithLogger logs connections and moves to other replicas. By default, nothing is logged.
-func WithLogger(log *slog.Logger) Option { return func(o *options) { o.log = log } }
+func WithLogger(log *slog.Logger) Option { return func(o *options) { o.givenLog = log } }
 
 func newOptions(opts []Option) (options, error) {
 	o := options{openPacketConn: openUDP, sessionTTL: sessionTTLDefault}
@@ -102,9 +103,7 @@ func newOptions(opts []Option) (options, error) {
 	o.inFlightLimit = cmp.Or(o.inFlightLimit, inFlightDefault)
 	o.timeout = cmp.Or(o.timeout, timeoutDefault)
 	o.policy = o.policy.withDefaults()
-	if o.log == nil {
-		o.log = slog.New(slog.DiscardHandler)
-	}
+	o.log = cmp.Or(o.givenLog, slog.New(slog.DiscardHandler))
 	return o, o.validate()
 }
 

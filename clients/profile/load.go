@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/identity"
 )
 
 // Profile contains the settings that are required to connect to a cluster. The fields can be passed to clients.Dial,
@@ -21,6 +23,20 @@ type Profile struct {
 	Endpoints   []string
 	TLS         *tls.Config
 	Warnings    []string // problems with the certificate and the key
+
+	credential *identity.Credential
+}
+
+// Options returns the options that clients.Dial needs besides the endpoints.
+func (p Profile) Options() []clients.Option {
+	return []clients.Option{clients.WithTLS(p.TLS), clients.WithCluster(p.Cluster), clients.WithHistory(p.HistoryID)}
+}
+
+// CheckCertificate reads the files of a loaded profile again. It returns when the certificate or one of its authorities
+// expires, and the current Warnings. It is safe for concurrent use.
+func (p Profile) CheckCertificate() (expiry time.Time, warnings []string) {
+	p.credential.Reload()
+	return p.credential.Expiry(), p.credential.Warnings(time.Now())
 }
 
 // Load reads a profile and the certificate and key that it refers to.

@@ -11,9 +11,12 @@
 package profile
 
 import (
+	"cmp"
 	"context"
+	"log/slog"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/certwatch"
 )
 
 // Dial is short for Source.Dial with only a file.
@@ -22,11 +25,22 @@ func Dial(ctx context.Context, file string, opts ...clients.Option) (*clients.Cl
 }
 
 // Dial is like clients.Dial, but uses the endpoints and the certificate of the source. The options take precedence.
+//
+// Until the client is closed, it warns about problems with the certificate, such as an expiry within 30 days or the
+// last fifth of its lifetime. It uses the logger of clients.WithLogger, or else the default one of log/slog.
 func (s Source) Dial(ctx context.Context, opts ...clients.Option) (*clients.Client, error) {
 	p, err := s.Load()
 	if err != nil {
 		return nil, err
 	}
-	own := []clients.Option{clients.WithTLS(p.TLS), clients.WithCluster(p.Cluster), clients.WithHistory(p.HistoryID)}
-	return clients.Dial(ctx, p.Endpoints, append(own, opts...)...)
+	client, err := clients.Dial(ctx, p.Endpoints, append(p.Options(), opts...)...)
+	if err != nil {
+		return nil, err
+	}
+	warn := func(text string) { cmp.Or(client.Logger(), slog.Default()).Warn("epaxos: " + text) }
+	for _, warning := range p.Warnings {
+		warn(warning)
+	}
+	go certwatch.Run(client.Done(), p.CheckCertificate, p.Warnings, warn)
+	return client, nil
 }

@@ -88,7 +88,7 @@ func (s Source) Load() (Profile, error) {
 	}
 	return Profile{
 		Cluster: name.ClusterID(), HistoryID: file.HistoryID, Endpoints: s.Endpoints, TLS: credential.ClientConfig(),
-		ClusterName: name.Cluster, User: name.Client, Warnings: credential.Warnings(time.Now()),
+		ClusterName: name.Cluster, User: name.Client, Warnings: credential.Warnings(time.Now()), credential: credential,
 	}, nil
 }
 

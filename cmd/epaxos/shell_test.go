@@ -88,7 +88,7 @@ func TestShellHoldsOneSession(t *testing.T) {
 		if n == 0 {
 			return "put k 1", nil
 		}
-		client, err := r.env.SharedClient.Connect(t.Context(), clientprofile.Profile{}) // fails unless it is connected
+		client, err := r.env.SharedClient.Connect(t.Context(), &cli.ClientFlags{Env: r.env}, clientprofile.Profile{}) // fails unless it is connected
 		if first = cmp.Or(first, client); err != nil || client != first {
 			t.Errorf("the connection was not kept: %v", err)
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/internal/certwatch"
 )
 
 // ClientFlags contains the flags of all commands that connect to a cluster.
@@ -141,25 +142,33 @@ func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*cli
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, cmp.Or(c.DialTimeout, c.Timeout)))
 	defer cancel()
 	if c.Env.SharedClient != nil && c.Source().Equal(c.Env.SharedClient.Source) {
-		client, err := c.Env.SharedClient.Connect(ctx, access)
+		client, err := c.Env.SharedClient.Connect(ctx, c, access)
 		return client, func() {}, err
 	}
 	// Use a session, although opening it takes one more round trip. It gives writes request IDs, which allow the user to
 	// look up unknown outcomes.
-	client, err := Dial(ctx, access, clients.WithTimeout(c.Timeout), clients.WithSessionTTL(sessionTTL))
+	client, err := c.Dial(ctx, access, clients.WithTimeout(c.Timeout), clients.WithSessionTTL(sessionTTL))
 	if err != nil {
 		return nil, nil, c.explainDevProfile(err)
 	}
 	return client, func() { _ = client.Close() }, nil // we have all responses
 }
 
+// Dial is like the function Dial, but also reports new problems with the certificate until the client is closed.
+func (c *ClientFlags) Dial(
+	ctx context.Context, access profile.Profile, options ...clients.Option,
+) (*clients.Client, error) {
+	client, err := Dial(ctx, access, options...)
+	if err == nil {
+		go certwatch.Run(client.Done(), access.CheckCertificate, access.Warnings, c.warn)
+	}
+	return client, err
+}
+
 // Dial connects to the cluster of a profile. Its errors have the exit code ExitUnavailable, unless the certificate
 // gives no access.
 func Dial(ctx context.Context, access profile.Profile, options ...clients.Option) (*clients.Client, error) {
-	options = append([]clients.Option{
-		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.HistoryID),
-		clients.WithName("epaxos command"),
-	}, options...)
+	options = slices.Concat(access.Options(), []clients.Option{clients.WithName("epaxos command")}, options)
 	client, err := clients.Dial(ctx, access.Endpoints, options...)
 	if err != nil {
 		err = fmt.Errorf("connect to the cluster at %s: %w", strings.Join(access.Endpoints, ", "), err)
@@ -224,13 +233,13 @@ type SharedClient struct {
 }
 
 // Connect returns the client. It dials unless an earlier call has succeeded.
-func (s *SharedClient) Connect(ctx context.Context, access profile.Profile) (*clients.Client, error) {
+func (s *SharedClient) Connect(ctx context.Context, c *ClientFlags, access profile.Profile) (*clients.Client, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.client != nil {
 		return s.client, nil
 	}
-	client, err := Dial(ctx, access)
+	client, err := c.Dial(ctx, access)
 	s.client = client
 	return client, err
 }

@@ -136,6 +136,11 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 		return err
 	}
 	defer users.Close()
+	checks, err := f.listen.loadCertificate(log)
+	if err != nil {
+		return err
+	}
+	monitor.WatchCertificates(ctx, users, log, checks...)
 	protocols := []struct {
 		name, address string
 		server        protocolServer
@@ -154,7 +159,7 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 		if p.address == "" {
 			continue
 		}
-		listener, err := f.listen.open(p.address, log)
+		listener, err := f.listen.open(p.address)
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 type listenFlags struct {
 	certFile, keyFile string
 	allowPlaintext    bool
+	loader            *certificateLoader
 }
 
 func (f *listenFlags) add(flags *pflag.FlagSet) {
@@ -43,17 +44,22 @@ func (f *listenFlags) checkAddress(address string, hasPassword bool) error {
 	return nil
 }
 
-// open listens at an address, with TLS if there is a certificate.
-func (f *listenFlags) open(address string, log *slog.Logger) (net.Listener, error) {
+// loadCertificate reads the certificate, if there is one. It returns the checks for agent.Monitor.WatchCertificates.
+func (f *listenFlags) loadCertificate(log *slog.Logger) (checks []func() (time.Time, []string), err error) {
+	if f.certFile == "" {
+		return nil, nil
+	}
+	f.loader = &certificateLoader{certFile: f.certFile, keyFile: f.keyFile, log: log}
+	return append(checks, f.loader.check), f.loader.load()
+}
+
+// open listens at an address, with TLS if loadCertificate has found a certificate.
+func (f *listenFlags) open(address string) (net.Listener, error) {
 	if f.certFile == "" {
 		return net.Listen("tcp", address)
 	}
-	loader := &certificateLoader{certFile: f.certFile, keyFile: f.keyFile, log: log}
-	if err := loader.load(); err != nil {
-		return nil, err
-	}
 	// We do not offer HTTP/2, because our limits assume one request at a time on each connection.
-	return tls.Listen("tcp", address, &tls.Config{GetCertificate: loader.get, MinVersion: tls.VersionTLS12})
+	return tls.Listen("tcp", address, &tls.Config{GetCertificate: f.loader.get, MinVersion: tls.VersionTLS12})
 }
 
 // certificateMaxAge is how long a certificateLoader uses a certificate before it reads the files again.
@@ -89,4 +95,15 @@ func (l *certificateLoader) get(*tls.ClientHelloInfo) (*tls.Certificate, error) 
 		}
 	}
 	return l.current, nil
+}
+
+// check returns the expiry of the certificate, and warns as early as for a certificate of the cluster.
+func (l *certificateLoader) check() (expiry time.Time, warnings []string) {
+	pair, _ := l.get(nil)
+	expiry = pair.Leaf.NotAfter
+	if time.Until(expiry) < min(30*24*time.Hour, expiry.Sub(pair.Leaf.NotBefore)/5) {
+		warnings = append(warnings, fmt.Sprintf("the certificate %s %s on %s: renew it", l.certFile,
+			cli.Choose(time.Now().Before(expiry), "expires", "expired"), expiry.UTC().Format(time.RFC3339)))
+	}
+	return expiry, warnings
 }

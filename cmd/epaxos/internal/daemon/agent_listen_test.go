@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/pem"
+	"fmt"
 	"log/slog"
 	"math/big"
 	"os"
@@ -15,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestListenerCertificateCanBeReplaced(t *testing.T) {
+func TestListenerCertificateCanBeReplacedAndExpire(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		l := certificateLoader{
@@ -24,7 +25,7 @@ func TestListenerCertificateCanBeReplaced(t *testing.T) {
 		issue := func(serial int64) (writeKey func()) {
 			public, private, err := ed25519.GenerateKey(nil)
 			require.NoError(t, err)
-			template := &x509.Certificate{SerialNumber: big.NewInt(serial)}
+			template := &x509.Certificate{SerialNumber: big.NewInt(serial), NotBefore: time.Now(), NotAfter: time.Now().Add(5 * time.Hour)}
 			cert, err := x509.CreateCertificate(nil, template, template, public, private)
 			require.NoError(t, err)
 			key, err := x509.MarshalPKCS8PrivateKey(private)
@@ -46,5 +47,13 @@ func TestListenerCertificateCanBeReplaced(t *testing.T) {
 		require.EqualValues(t, 1, laterSerial(), "the key does not match yet")
 		writeKey()
 		require.EqualValues(t, 2, laterSerial())
+
+		_, warnings := l.check()
+		require.Empty(t, warnings)
+		for _, want := range []string{"expires on", "expired on"} {
+			time.Sleep(4 * time.Hour)
+			_, warnings = l.check()
+			require.Contains(t, fmt.Sprint(warnings), want)
+		}
 	})
 }

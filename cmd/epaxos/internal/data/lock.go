@@ -98,7 +98,7 @@ func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 	}
 	dialCtx, cancelDial := context.WithTimeout(ctx, r.Timeout)
 	defer cancelDial()
-	client, err := cli.Dial(dialCtx, access, clients.WithTimeout(r.Timeout))
+	client, err := r.Dial(dialCtx, access, clients.WithTimeout(r.Timeout))
 	if err != nil {
 		return err
 	}
