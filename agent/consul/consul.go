@@ -57,10 +57,21 @@ GET /v1/session/info/ID, /v1/session/list, /v1/session/node/NODE
 GET /v1/agent/self, /v1/status/leader
 `
 
+// DefaultDatacenter is the name of the datacenter unless Options has others.
+const DefaultDatacenter = "dc1"
+
+// Options configures a handler. All fields are optional.
+type Options struct {
+	// Datacenters lists the names that stand for the cluster. The handler reports the first, and refuses all others.
+	Datacenters []string
+	// Node is the name of the agent, by default that of the host. See Handler.ResumeSessions.
+	Node string
+}
+
 // Handler is an http.Handler for Consul's API. It is safe for concurrent use.
 type Handler struct {
 	users         *agent.Users
-	nodeName      string
+	options       Options
 	memoryPool    *memory.Pool
 	metrics       *metrics.Protocol
 	reads         *readRegistry
@@ -72,11 +83,17 @@ type Handler struct {
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler must not
 // be wrapped in an http.ServeMux, which redirects keys that contain "//" or "..".
-func NewHandler(users *agent.Users) *Handler {
-	node, _ := os.Hostname()
+func NewHandler(users *agent.Users) *Handler { return NewHandlerWithOptions(users, Options{}) }
+
+// NewHandlerWithOptions is like NewHandler, but has options.
+func NewHandlerWithOptions(users *agent.Users, options Options) *Handler {
+	host, _ := os.Hostname()
+	if options.Node = cmp.Or(options.Node, host, "epaxos"); len(options.Datacenters) == 0 {
+		options.Datacenters = []string{DefaultDatacenter}
+	}
 	pool := memory.NewPool()
 	h := &Handler{
-		users: users, nodeName: cmp.Or(node, "epaxos"), memoryPool: pool, metrics: metrics.NewProtocol("consul", pool),
+		users: users, options: options, memoryPool: pool, metrics: metrics.NewProtocol("consul", pool),
 		watches: newWatchRegistry(pool), indexes: newIndexTable(),
 	}
 	h.reads = newReadRegistry(pool, h.read)
@@ -112,7 +129,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if err == nil {
 		r.memory = h.memoryPool.Reserve(r.user.Name)
 		defer r.memory.Set(0)
-		err = r.readBody(req)
+		err = cmp.Or(r.readBody(req), r.checkScope(req.Header))
 	}
 	r.useTimeSlice(len(r.body) + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(r.query))
 	if err == nil {
@@ -138,11 +155,6 @@ func (r *request) authenticate(req *http.Request) (err error) {
 	}
 	if r.query, err = url.ParseQuery(req.URL.RawQuery); err != nil {
 		return errorf(http.StatusBadRequest, "Invalid query: %v", err)
-	}
-	for _, name := range []string{"ns", "partition", "filter"} {
-		if value := r.query.Get(name); value != "" && value != "default" {
-			return errorf(http.StatusBadRequest, "Invalid query parameter: %q is not supported", name)
-		}
 	}
 	r.user = r.users.Default()
 	token := cmp.Or(r.query.Get("token"), req.Header.Get("X-Consul-Token"))
@@ -271,9 +283,11 @@ func (r *request) route(method, path string) error {
 func (r *request) agentSelf(string) error {
 	type object = map[string]any
 	return r.reply(object{
-		"Config":      object{"Datacenter": "dc1", "NodeName": r.nodeName, "Server": false, "Version": "1.16.0"},
+		"Config": object{
+			"Datacenter": r.options.Datacenters[0], "NodeName": r.options.Node, "Server": false, "Version": "1.16.0",
+		},
 		"DebugConfig": object{"SessionTTLMin": sessionTTLMin.String()},
-		"Member":      object{"Name": r.nodeName, "Addr": "127.0.0.1", "Status": 1},
+		"Member":      object{"Name": r.options.Node, "Addr": "127.0.0.1", "Status": 1},
 		"Meta":        object{"implementation": "epaxos"},
 	})
 }

@@ -48,7 +48,7 @@ func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAge
 func startAgentWith(t *testing.T, profile string, accounts []agent.Account, options ...clients.Option) testAgent {
 	users, err := agent.Connect(t.Context(), clientprofile.Source{File: profile}, accounts, options...)
 	require.NoError(t, err)
-	handler := consul.NewHandler(users)
+	handler := consul.NewHandlerWithOptions(users, consul.Options{Datacenters: []string{"dc1", "paris"}, Node: "db"})
 	web := httptest.NewServer(handler)
 	t.Cleanup(func() {
 		handler.Close()

@@ -140,6 +140,7 @@ func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*stor
 func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 	wanted := struct {
 		session
+		scope
 		Checks []string
 	}{session: session{LockDelay: lockDelay(lockDelayDefault)}}
 	if len(r.body) > sessionBytesMax {
@@ -149,7 +150,7 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 		return s, 0, errorf(http.StatusBadRequest, "Request decode failed: %v", err)
 	}
 	s = wanted.session
-	s.Node, s.Behavior = cmp.Or(s.Node, r.nodeName), cmp.Or(s.Behavior, "release")
+	s.Node, s.Behavior = cmp.Or(s.Node, r.options.Node), cmp.Or(s.Behavior, "release")
 	s.LockDelay = min(max(s.LockDelay, 0), lockDelay(lockDelayMax))
 	unknown := func(check string) bool { return check != nodeCheckName }
 	switch ttl, err = time.ParseDuration(cmp.Or(s.TTL, "0s")); {
@@ -158,6 +159,8 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 			"Invalid Session TTL '%s', must be between [%v=%v]", s.TTL, sessionTTLMin, clients.LeaseTTLMax)
 	case s.Behavior != "release" && s.Behavior != "delete":
 		err = errorf(http.StatusInternalServerError, "Invalid Behavior setting '%s'", s.Behavior)
+	case wanted.check() != nil:
+		err = wanted.check()
 	case len(s.ServiceChecks) > 0 || slices.ContainsFunc(append(wanted.Checks, s.NodeChecks...), unknown):
 		err = errorf(http.StatusNotImplemented, "Health checks are not supported: use a session with a TTL")
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -31,6 +32,7 @@ const (
 
 // kvOp is an operation of a transaction in JSON.
 type kvOp struct {
+	scope
 	Verb    string
 	Key     string
 	Value   []byte
@@ -40,6 +42,14 @@ type kvOp struct {
 }
 
 func (op *kvOp) isTreeOp() bool { return strings.HasSuffix(op.Verb, "-tree") }
+
+// check validates a decoded operation.
+func (op *kvOp) check() error {
+	if strings.ContainsRune(op.Key, utf8.RuneError) { // JSON libraries put it in place of all bytes that are not UTF-8
+		return errorf(http.StatusBadRequest, "Invalid key: in a transaction, it must be UTF-8 without U+FFFD: use /v1/kv")
+	}
+	return cmp.Or(op.scope.check(), checkKey(op.Key, op.isTreeOp()))
+}
 
 type txnResult struct{ KV kvPair }
 
@@ -69,11 +79,15 @@ func (r *request) serveTxn(string) error {
 // allocate more than txnOpsMax of them.
 func parseTxn(body []byte) (ops []kvOp, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields() // with a misspelt Key, delete-tree would delete all keys
 	if first, _ := decoder.Token(); first != json.Delim('[') || !json.Valid(body) {
 		return nil, errorf(http.StatusBadRequest, "Failed to parse body: must be a JSON array of operations")
 	}
 	for decoder.More() {
-		var op struct{ KV *kvOp }
+		var op struct {
+			KV                            *kvOp
+			Node, Service, Check, Session json.RawMessage
+		}
 		switch err := decoder.Decode(&op); {
 		case err != nil:
 			return nil, errorf(http.StatusBadRequest, "Failed to parse body: %v", err)
@@ -82,7 +96,7 @@ func parseTxn(body []byte) (ops []kvOp, err error) {
 		case len(ops) == txnOpsMax:
 			return nil, errorf(http.StatusRequestEntityTooLarge, "Transaction contains too many operations (> %d)", txnOpsMax)
 		}
-		if err := checkKey(op.KV.Key, op.KV.isTreeOp()); err != nil {
+		if err := op.KV.check(); err != nil {
 			return nil, err
 		}
 		ops = append(ops, *op.KV)

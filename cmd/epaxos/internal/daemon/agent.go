@@ -40,6 +40,7 @@ type agentFlags struct {
 	redisAddr    string
 	adminAddr    string
 	redisPrefix  string
+	consul       consul.Options
 	listen       listenFlags
 	timeout      time.Duration
 	logFormat    string
@@ -72,6 +73,7 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
+	f.addDatacentersFlag(flags)
 	flags.StringVar(&f.redisAddr, "redis", "", "serve the Redis protocol at this `host:port`")
 	flags.StringVar(&f.redisPrefix, "redis-prefix", redis.DefaultPrefix,
 		"store the keys of Redis clients under this `prefix` and the database number")
@@ -91,6 +93,11 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 func (f *agentFlags) addOSUsersFlag(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.osUsers, "os-users", nil,
 		"other users of the system who need no password: `names` or numbers, separated by commas, or * for all")
+}
+
+func (f *agentFlags) addDatacentersFlag(flags *pflag.FlagSet) {
+	flags.StringSliceVar(&f.consul.Datacenters, "consul-datacenters", []string{consul.DefaultDatacenter},
+		"`names` that Consul clients use for the cluster, separated by commas; others are refused")
 }
 
 // protocolServer serves one protocol of the agent. Shutdown lets open requests finish until its context ends.
@@ -145,7 +152,7 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 		name, address string
 		server        protocolServer
 	}{
-		{"Consul's HTTP API", f.httpAddr, newConsulServer(users, log)},
+		{"Consul's HTTP API", f.httpAddr, newConsulServer(users, f.consul, log)},
 		{"the Redis protocol", f.redisAddr,
 			redis.NewServer(users, redis.Options{Prefix: f.redisPrefix, Timeout: f.timeout, Logger: log})},
 	}
@@ -273,8 +280,8 @@ type consulServer struct {
 	handler *consul.Handler
 }
 
-func newConsulServer(users *agent.Users, log *slog.Logger) consulServer {
-	handler := consul.NewHandler(users)
+func newConsulServer(users *agent.Users, options consul.Options, log *slog.Logger) consulServer {
+	handler := consul.NewHandlerWithOptions(users, options)
 	web := &http.Server{
 		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
 		ErrorLog: stdlog.New(httpErrorLog{loglimit.New(log)}, "", 0),

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -30,8 +31,11 @@ Consul clients, and other commands find it without flags. The data stays in
 On Linux, only you and the users in --os-users can use these ports. Elsewhere,
 every user of the machine can.`
 
-// devFlagNames lists the flags that may be used with --dev.
-var devFlagNames = []string{"dev", "dir", "listen", "http", "redis", "os-users", "log-level", "log-format"}
+// devOnlyFlagNames lists the flags that require --dev, and devFlagNames all that may be used with it.
+var (
+	devOnlyFlagNames = []string{"http", "redis", "os-users", "consul-datacenters"}
+	devFlagNames     = append([]string{"dev", "dir", "listen", "log-level", "log-format"}, devOnlyFlagNames...)
+)
 
 // withDevMode adds the flag --dev to the command "serve".
 func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
@@ -42,7 +46,8 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for Consul's HTTP API; empty disables it")
 	flags.StringVar(&agent.redisAddr, "redis", "127.0.0.1:6379", "`host:port` for the Redis protocol; empty disables it")
 	agent.addOSUsersFlag(flags)
-	cli.SetFlagSection(flags, "Development", "dev", "http", "redis", "os-users")
+	agent.addDatacentersFlag(flags)
+	cli.SetFlagSection(flags, "Development", append([]string{"dev"}, devOnlyFlagNames...)...)
 	cmd.Long += "\n\n" + devHelp
 	cmd.Example = "  epaxos serve --dev\n" + cmd.Example
 	runReplica := cmd.RunE
@@ -53,8 +58,9 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 		switch {
 		case dev:
 			return runDev(cmd, args)
-		case flags.Changed("http") || flags.Changed("redis") || flags.Changed("os-users"):
-			return cli.UsageErrorf("--http, --redis and --os-users require --dev: otherwise, use \"epaxos agent\"")
+		case slices.ContainsFunc(devOnlyFlagNames, flags.Changed):
+			return cli.UsageErrorf("--%s require --dev: otherwise, use \"epaxos agent\"",
+				strings.Join(devOnlyFlagNames, ", --"))
 		}
 		return runReplica(cmd, args)
 	}
