@@ -148,6 +148,7 @@ func TestLikeConsulKV(t *testing.T) {
 		a.wantResponse("PUT kv/"+key+" v", "200 true")
 	}
 	b.wantResponse("GET kv/d/?keys&separator=/", `200 ["d/","d/1","d/e/"]`)
+	b.wantResponse("GET kv/d/?keys&seperator=/", `200 ["d/","d/1","d/e/"]`) //nolint:misspell // the first spelling
 	b.wantResponse("GET kv/d/e?recurse&stale", `"d/e/2"`, `"d/e/3"`)
 	b.wantResponse("DELETE kv/d/?recurse", "200 true")
 	b.wantResponse("DELETE kv/a", "200 true")
@@ -241,12 +242,11 @@ func TestLikeConsulBlockingQueries(t *testing.T) {
 	}
 }
 
-// The prefix "." needs two ranges, because the reserved keys are in the middle of it.
 func TestLargestTransactions(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	session := ` ,"Session":"` + a.createSession("") + `"`
-	for _, op := range []string{"lock kN" + session, "unlock kN" + session, "get-tree .", "delete-tree ."} {
-		ops := make([]string, 64)
+	for _, op := range []string{"lock kN" + session, "unlock kN" + session, "get-tree kN", "delete-tree kN"} {
+		ops := make([]string, 128)
 		for i := range ops {
 			ops[i] = strings.Replace(op, "N", strconv.Itoa(i), 1)
 		}
@@ -445,7 +445,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 	a.wantResponse("PUT kv/a%00lock", "400 Invalid key")
 	a.wantResponse("DELETE kv/.consul/?recurse", "400 Invalid key")
 	a.wantResponse("PUT kv/a?acquire=nonsense", "500 invalid session")
-	a.wantResponse(txnRequest(strings.Split(strings.Repeat("get a;", 64)+"get a", ";")...), "413 ")
+	a.wantResponse(txnRequest(strings.Split(strings.Repeat("get a;", 128)+"get a", ";")...), "413 ")
 
 	query := "GET kv/a?index=" + a.wantResponse("GET kv/a")
 	a.wantResponse(query+"&wait=10ms", "404 ")

@@ -16,7 +16,11 @@ func (r *request) getKV(key string) error {
 	}
 	switch {
 	case r.query.Has("keys"):
-		return r.serveQuery(query{kind: queryNames, span: clients.Prefix(key), separator: r.query.Get("separator")})
+		separator := r.query.Get("seperator") //nolint:misspell // Consul still accepts its first spelling
+		if r.query.Has("separator") {
+			separator = r.query.Get("separator")
+		}
+		return r.serveQuery(query{kind: queryNames, span: clients.Prefix(key), separator: separator})
 	case tree:
 		return r.serveQuery(query{kind: queryTree, span: clients.Prefix(key)})
 	case r.query.Has("raw"):

@@ -21,8 +21,8 @@ import (
 // everything that we have used still has the same version. Otherwise, we start again.
 
 const (
-	// txnOpsMax is Consul's limit. Each operation needs at most two ranges, so they fit into a clients.Txn.
-	txnOpsMax = 64
+	// txnOpsMax is Consul's limit.
+	txnOpsMax = 128
 	// Within these limits for all trees of a transaction, one command can read or delete them.
 	treeReadBytesMax   = 768 << 10
 	treeDeleteBytesMax = 120 << 10
