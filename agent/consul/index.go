@@ -2,16 +2,18 @@ package consul
 
 import (
 	"hash/maphash"
+	"math/rand/v2"
 	"sync"
-	"time"
 )
 
 // indexesPerUserMax limits the entries of one user in indexTable.
 const indexesPerUserMax = 1 << 16
 
 // indexTable issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a
-// higher index whenever we see a different content. Indexes follow the clock, so they also grow across restarts, and
-// two agents are unlikely to use the same one.
+// higher index whenever we see a different content.
+//
+// A query with the current index blocks, so that index must not mean other content at another agent, or before a
+// restart. A clock cannot promise this, because it may repeat its times. So each table begins at a random index.
 type indexTable struct {
 	seed maphash.Seed
 
@@ -23,7 +25,10 @@ type indexTable struct {
 type spanIndex struct{ contentHash, index uint64 }
 
 func newIndexTable() *indexTable {
-	return &indexTable{seed: maphash.MakeSeed(), spans: map[string]map[uint64]spanIndex{}}
+	const firstMin = 1 << 52 // the indexes stay below 2^53, for JSON clients
+	return &indexTable{
+		seed: maphash.MakeSeed(), lastIndex: firstMin + rand.Uint64N(firstMin/2), spans: map[string]map[uint64]spanIndex{},
+	}
 }
 
 // newContentHash returns an empty hash, to which the caller adds the keys of a span with addToHash.
@@ -52,7 +57,7 @@ func (x *indexTable) indexOf(q query, content *maphash.Hash) uint64 {
 		// Forget all indexes of the user. Each blocking query then returns once without a change, which Consul allows.
 		x.spans[user] = map[uint64]spanIndex{}
 	}
-	x.lastIndex = max(x.lastIndex+1, uint64(time.Now().UnixMicro()))
+	x.lastIndex++
 	x.spans[user][name] = spanIndex{content.Sum64(), x.lastIndex}
 	return x.lastIndex
 }

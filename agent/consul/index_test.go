@@ -3,6 +3,9 @@ package consul
 import (
 	"strconv"
 	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/clients"
@@ -23,4 +26,16 @@ func TestIndexesAreIsolatedPerUser(t *testing.T) {
 	if indexOf("quiet", "a") != quiet {
 		t.Error("one user has changed an index of another one")
 	}
+}
+
+// A program that still has the index from before a restart would block, although the content has changed.
+func TestIndexesDoNotRepeatWithTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // the clock stands still
+		firstIndex := func() uint64 {
+			x := newIndexTable()
+			return x.indexOf(query{user: &agent.User{}}, x.newContentHash())
+		}
+		require.NotEqual(t, firstIndex(), firstIndex())
+		require.Less(t, firstIndex(), uint64(1<<53))
+	})
 }
