@@ -208,6 +208,50 @@ func TestLikeConsulLockDelay(t *testing.T) {
 	}
 }
 
+func TestLikeConsulLockDelayOutlivesItsTree(t *testing.T) {
+	a, b := startTwoAgents(t)
+	other := a.createSession("")
+	for _, behavior := range []string{"release", "delete"} {
+		for _, inTxn := range []bool{false, true} {
+			session := `{"LockDelay": 60, "Behavior": "` + behavior + `"}`
+			ended, alive := a.createSession(session), a.createSession(session)
+			tree := ended + "/"
+			for _, line := range []string{"a", "ended?acquire=" + ended, "held?acquire=" + alive, "z"} {
+				a.wantResponse("PUT kv/"+tree+line, "200 true")
+			}
+			b.wantResponse("PUT session/destroy/"+ended, "200 true")
+			if inTxn {
+				b.wantResponse(txnRequest("delete-tree "+tree), "200 ")
+			} else {
+				b.wantResponse("DELETE kv/"+tree+"?recurse", "200 true")
+			}
+			a.wantResponse("GET kv/"+tree+"?keys", "404 ")
+			a.wantResponse("PUT kv/"+tree+"ended?acquire="+other, "200 false")
+			a.wantResponse("PUT kv/"+tree+"held?acquire="+other, "200 true")
+		}
+	}
+}
+
+func TestTreeWithManyLockDelaysIsDeleted(t *testing.T) {
+	a, _ := startTwoAgents(t)
+	const locks = 200
+	session := a.createSession(`{"LockDelay": 60}`)
+	a.putKeys(1200, func(i int) string { return fmt.Sprintf("t/100/%04d", i) })
+	for from := 0; from < locks; from += 100 {
+		var ops []string
+		for i := range 100 {
+			ops = append(ops, fmt.Sprintf(`lock t/%03d ,"Session":%q`, from+i, session))
+		}
+		a.wantResponse(txnRequest(ops...), "200 ")
+	}
+	a.wantResponse("PUT session/destroy/"+session, "200 true")
+	a.wantResponse("DELETE kv/t/?recurse", "200 true")
+	left, err := a.client.Range(t.Context(), clients.Prefix("t/"), clients.KeysOnly())
+	require.NoError(t, err)
+	require.Len(t, left.Pairs, locks)
+	a.wantResponse("GET kv/t/?keys", "404 ")
+}
+
 func TestLikeConsulTxn(t *testing.T) {
 	a, b := startTwoAgents(t)
 	session := ` ,"Session":"` + a.createSession(sessionWithoutLockDelay) + `"`

@@ -3,7 +3,6 @@ package consul
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/epaxos/epaxos/clients"
@@ -102,24 +101,4 @@ func (r *request) writeBlind(op *kvOp) (done bool, err error) {
 	default:
 		return false, nil
 	}
-}
-
-// deleteTree deletes all keys with a prefix. A large tree takes several commands.
-func (r *request) deleteTree(prefix string) error {
-	deleted := false
-	for _, span := range treeSpans(prefix) {
-		for more := true; more; {
-			page, err := r.user.Client.DeleteRange(r.ctx, span)
-			if err != nil && deleted {
-				return fmt.Errorf("only the keys before %q were deleted, please repeat the request: %w", span.From, err)
-			} else if err != nil {
-				return err
-			}
-			// If the page ended at a marker, continue at the marker's key, although that key is already deleted. Somebody may
-			// have locked it again, and we must not delete the marker without the key.
-			span.From, more, deleted = strings.TrimSuffix(page.Next, lockMarker), page.More(), true
-			span.From = strings.TrimSuffix(span.From, delayMarker)
-		}
-	}
-	return r.reply(true)
 }

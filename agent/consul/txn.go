@@ -107,9 +107,10 @@ func parseTxn(body []byte) (ops []kvOp, err error) {
 // transaction is one attempt to execute some operations.
 type transaction struct {
 	*request
-	fetched           map[string]clients.Result // the keys that were read, not all at the same moment
-	readSet           map[string]bool           // the keys of fetched that the outcome depends on
-	countGuards       []clients.Compare         // conditions on the number of keys in each tree to delete
+	fetched           map[string]clients.Result       // the keys that were read, not all at the same moment
+	readSet           map[string]bool                 // the keys of fetched that the outcome depends on
+	treeGuards        []clients.Compare               // conditions on the trees to delete
+	delays            map[clients.Span][]clients.Pair // their runningDelays
 	staged            map[string]*stagedEntry
 	deletedPrefixes   []string                 // prefixes that have been deleted
 	growingLeases     map[clients.LeaseID]bool // leases that get more keys
@@ -133,7 +134,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 		r.memory.Set(before)
 		t := &transaction{
 			request: r, fetched: map[string]clients.Result{}, readSet: map[string]bool{}, staged: map[string]*stagedEntry{},
-			growingLeases: map[clients.LeaseID]bool{},
+			growingLeases: map[clients.LeaseID]bool{}, delays: map[clients.Span][]clients.Pair{},
 		}
 		began := time.Now()
 		if err := t.prepare(ops); err != nil {
@@ -174,6 +175,9 @@ func (t *transaction) prepare(ops []kvOp) error {
 	if err := t.readKeys(slices.Compact(keys)); err != nil {
 		return err
 	}
+	if err := t.prepareTrees(ops); err != nil {
+		return err
+	}
 	for i := range ops {
 		began := time.Now()
 		if err := t.apply(&ops[i]); err != nil {
@@ -185,7 +189,11 @@ func (t *transaction) prepare(ops []kvOp) error {
 		t.writes, t.resultBuilders = nil, nil
 		return nil
 	}
-	return t.checkSize(ops)
+	resultBytes := t.stagedResultBytes + t.treeResultBytes
+	if resultBytes > treeReadBytesMax {
+		return errTxnTooLarge
+	}
+	return t.reserveMemory(bufferCopies * resultBytes)
 }
 
 // readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve memory for the
@@ -212,32 +220,34 @@ func (t *transaction) readKeys(keys []string) error {
 	return cmp.Or(errs...)
 }
 
-// checkSize returns an error if the operations read or delete more than one command can. It reserves memory for the
-// results, and adds a condition to countGuards for each tree to delete.
-func (t *transaction) checkSize(ops []kvOp) error {
+// prepareTrees reads the trees of the operations, and returns an error if they have more keys than one command can
+// delete. It sets treeResultBytes and delays, and adds a condition to treeGuards for each tree to delete.
+func (t *transaction) prepareTrees(ops []kvOp) error {
 	deletable := treeDeleteBytesMax
 	trees, err := t.readTrees(ops)
 	if err != nil {
 		return err
 	}
 	for _, tree := range trees {
-		if tree.deleted {
-			for _, p := range tree.Pairs {
-				deletable -= len(p.Key) + pairOverheadBytes
-			}
-			t.countGuards = append(t.countGuards, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
-		} else {
-			t.treeResultBytes += pageBytes(tree.Page)
-		}
 		if tree.More() {
 			return errTxnTooLarge
 		}
+		if !tree.deleted {
+			t.treeResultBytes += pageBytes(tree.Page)
+			continue
+		}
+		for _, p := range tree.Pairs {
+			deletable -= len(p.Key) + pairOverheadBytes
+		}
+		if deletable < 0 {
+			return errTxnTooLarge
+		}
+		t.treeGuards = append(t.treeGuards, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
+		if t.delays[tree.span], err = t.runningDelays(tree.Pairs); err != nil {
+			return err
+		}
 	}
-	resultBytes := t.stagedResultBytes + t.treeResultBytes
-	if resultBytes > treeReadBytesMax || deletable < 0 {
-		return errTxnTooLarge
-	}
-	return t.reserveMemory(bufferCopies * resultBytes)
+	return nil
 }
 
 func pageBytes(page clients.Page) (bytes int) {
@@ -287,7 +297,7 @@ var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
 // false if the transaction must be repeated. It also checks the versions after a failed operation, because the failure
 // may be due to reads from different moments.
 func (t *transaction) commit() (done bool, err error) {
-	guards := t.countGuards
+	guards := t.treeGuards
 	for _, key := range slices.Sorted(maps.Keys(t.readSet)) {
 		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.fetched[key].Version))
 	}

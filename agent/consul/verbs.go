@@ -210,7 +210,8 @@ func (t *transaction) applyTree(op *kvOp) {
 		return
 	}
 	for _, span := range treeSpans(op.Key) {
-		t.writes = append(t.writes, clients.OpDeleteRange(span))
+		guards, deletes := deleteAround(span, t.delays[span])
+		t.treeGuards, t.writes = append(t.treeGuards, guards...), append(t.writes, deletes...)
 	}
 	t.deletedPrefixes = append(t.deletedPrefixes, op.Key)
 	for key := range t.staged {
