@@ -117,7 +117,7 @@ func TestSessionsOfANode(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	mine := a.createSession(`{"Node": "db"}`)
 	index := a.wantResponse("GET session/node/db", "200 ", mine)
-	other := a.createSession(`{"Node": "db/2"}`)
+	other := a.createSession(`{"Node": "db/2", "TTL": "1h"}`)
 	require.Equal(t, index, a.wantResponse("GET session/node/db"), "it has read a session of another node")
 	a.wantResponse("GET session/node/db/2", other)
 	all, _ := a.do("GET session/list")

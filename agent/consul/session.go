@@ -13,16 +13,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
 	sessionTTLMin = time.Second
-	// agentSessionTTL is how long a session without a TTL survives its agent. This replaces Consul's health check of the
-	// node.
-	agentSessionTTL = 30 * time.Second
 
 	lockDelayDefault = 15 * time.Second
 	lockDelayMax     = time.Minute
@@ -163,6 +159,12 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 		err = wanted.check()
 	case len(s.ServiceChecks) > 0 || slices.ContainsFunc(append(wanted.Checks, s.NodeChecks...), unknown):
 		err = errorf(http.StatusNotImplemented, "Health checks are not supported: use a session with a TTL")
+	case ttl == 0 && (wanted.Checks != nil || s.NodeChecks != nil) && len(wanted.Checks)+len(s.NodeChecks) == 0:
+		err = errorf(http.StatusNotImplemented, "Sessions that never end are not supported: set a TTL, or the check %s",
+			nodeCheckName)
+	case ttl == 0 && s.Node != r.options.Node:
+		err = errorf(http.StatusNotImplemented, "Node %q cannot check the health of node %.128q: set a TTL, or start the "+
+			"agent with --consul-node", r.options.Node, s.Node)
 	}
 	if s.NodeChecks = []string{}; ttl == 0 {
 		s.NodeChecks = []string{nodeCheckName}
@@ -182,8 +184,8 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		for _, l := range leases {
 			if err != nil {
 				_ = l.Revoke(r.ctx) // if this fails, the lease expires
-			} else if ttl > 0 {
-				l.Close() // the program renews it from now on
+			} else {
+				l.Close() // the program or keepSession renews it from now on
 			}
 		}
 	}()
@@ -192,24 +194,18 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		return err
 	}
 	s.ID, leases = formatSessionID(lease.ID()), append(leases, lease)
-	if ttl == 0 {
-		if err := r.reserveUntil(lease.Done()); err != nil {
-			return err
-		}
-	}
 	if delay >= lockDelayMin {
 		delayLease, err := client.GrantLease(r.ctx, min(leaseTTL+delay, clients.LeaseTTLMax))
 		if err != nil {
 			return err
 		}
 		s.DelayLease, leases = delayLease.ID(), append(leases, delayLease)
-		go func() {
-			<-lease.Done()
-			delayLease.Close()
-		}()
 	}
 	if err := r.storeSession(client, lease.ID(), &s); err != nil {
 		return err
+	}
+	if ttl == 0 && !r.keepSession(r.user, lease.ID(), s.DelayLease, renewInterval) {
+		return errOutOfMemory
 	}
 	return r.reply(struct{ ID string }{s.ID})
 }
@@ -229,20 +225,6 @@ func (r *request) storeSession(client *clients.Client, id clients.LeaseID, s *st
 	return err
 }
 
-// reserveUntil reserves memory for a session that the agent keeps alive, until ended is closed. It adds
-// memory.AllowanceBytes to cancel the free allowance, which is only meant for connections.
-func (r *request) reserveUntil(ended <-chan struct{}) error {
-	reserved := r.memoryPool.Reserve(r.user.Name)
-	if !reserved.Take(memory.AllowanceBytes + 4*goroutineBytes) {
-		return errOutOfMemory
-	}
-	go func() {
-		<-ended
-		reserved.Set(0)
-	}()
-	return nil
-}
-
 // withPriorityClient runs a change of a session with the user's priority client, so that a flood of other requests
 // cannot make the user lose a lock.
 func withPriorityClient(serve func(*request, *clients.Client, string) error) func(*request, string) error {
@@ -259,19 +241,26 @@ func (r *request) renewSession(client *clients.Client, text string) error {
 	id := parseSessionID(text)
 	s, err := r.findSession(client, id)
 	if s != nil {
-		_, err = client.KeepAliveOnce(r.ctx, id)
+		err = renewLeases(r.ctx, client, id, s.DelayLease)
 	}
 	switch {
 	case s == nil && err == nil, errors.Is(err, clients.ErrLeaseGone):
 		return errorf(http.StatusNotFound, "Session id '%s' not found", text)
 	case err != nil:
 		return err
-	case !s.DelayLease.IsZero():
-		if _, err := client.KeepAliveOnce(r.ctx, s.DelayLease); err != nil && !errors.Is(err, clients.ErrLeaseGone) {
-			return err
-		}
 	}
 	return r.reply([]session{s.session})
+}
+
+// renewLeases renews the lease of a session, and then that of its lock delay, which may be zero.
+func renewLeases(ctx context.Context, client *clients.Client, id, delayLease clients.LeaseID) error {
+	if _, err := client.KeepAliveOnce(ctx, id); err != nil || delayLease.IsZero() {
+		return err
+	}
+	if _, err := client.KeepAliveOnce(ctx, delayLease); !errors.Is(err, clients.ErrLeaseGone) {
+		return err
+	}
+	return nil
 }
 
 func (r *request) destroySession(client *clients.Client, text string) error {

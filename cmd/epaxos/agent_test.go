@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"io"
 	"net/http"
@@ -14,9 +15,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/poll"
@@ -134,4 +137,52 @@ func TestAgentUsage(t *testing.T) {
 			t.Errorf("%s: %+v, want code 2 and %q", args, got, says)
 		}
 	}
+}
+
+// A session without a TTL must get a keep-alive from the next agent of its node, and no other session may.
+func TestRestartedAgentResumesItsSessions(t *testing.T) {
+	t.Parallel()
+	file := servertest.StartCluster(t, 1)
+	start := func(node string) (url string, stop func()) {
+		out := newOutputFile(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		env, ended := &cli.Env{Stdout: out, Stderr: t.Output(), LookupEnv: func(string) (string, bool) { return "", false }}, make(chan int)
+		go func() {
+			ended <- run(ctx, env, []string{"agent", "--profile", file, "--http=127.0.0.1:0", "--consul-node", node})
+		}()
+		return "http://" + regexp.MustCompile(`127\S+`).FindString(out.await(t, "serving")), func() { cancel(); <-ended }
+	}
+	create := func(node, body string) string {
+		url, stop := start(node)
+		defer stop()
+		request, _ := http.NewRequest(http.MethodPut, url+"/v1/session/create", strings.NewReader(body))
+		request.Close = true
+		response, err := http.DefaultClient.Do(request)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		var session struct{ ID string }
+		require.NoError(t, json.NewDecoder(response.Body).Decode(&session))
+		return strings.ReplaceAll(session.ID, "-", "")
+	}
+	withTTL, own, foreign := create("a", `{"TTL": "1h"}`), create("a", ""), create("b", "")
+	client, err := profile.Dial(t.Context(), file)
+	require.NoError(t, err)
+	defer client.Close()
+	// The idle times are by the clock of the replica, so they tell in which order the leases were last renewed.
+	awaitIdle := func(what string, ok func(idle map[string]time.Duration) bool) {
+		poll.Until(t, what, func() (any, bool) {
+			idle := map[string]time.Duration{}
+			for lease, err := range client.Leases(t.Context()) {
+				require.NoError(t, err)
+				idle[lease.ID.String()] = lease.Idle
+			}
+			return idle, ok(idle)
+		})
+	}
+	awaitIdle("the sessions to be idle", func(idle map[string]time.Duration) bool { return idle[foreign] > 100*time.Millisecond })
+	_, stop := start("a")
+	defer stop()
+	awaitIdle("only the own session to be renewed", func(idle map[string]time.Duration) bool {
+		return idle[own] > 0 && idle[own] < idle[foreign] && idle[own] < idle[withTTL]
+	})
 }

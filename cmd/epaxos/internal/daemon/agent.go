@@ -73,7 +73,7 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
-	f.addDatacentersFlag(flags)
+	f.addConsulFlags(flags)
 	flags.StringVar(&f.redisAddr, "redis", "", "serve the Redis protocol at this `host:port`")
 	flags.StringVar(&f.redisPrefix, "redis-prefix", redis.DefaultPrefix,
 		"store the keys of Redis clients under this `prefix` and the database number")
@@ -95,9 +95,11 @@ func (f *agentFlags) addOSUsersFlag(flags *pflag.FlagSet) {
 		"other users of the system who need no password: `names` or numbers, separated by commas, or * for all")
 }
 
-func (f *agentFlags) addDatacentersFlag(flags *pflag.FlagSet) {
+func (f *agentFlags) addConsulFlags(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.consul.Datacenters, "consul-datacenters", []string{consul.DefaultDatacenter},
 		"`names` that Consul clients use for the cluster, separated by commas; others are refused")
+	flags.StringVar(&f.consul.Node, "consul-node", "",
+		"`name` of the agent, under which it resumes Consul sessions after a restart (default: the host name)")
 }
 
 // protocolServer serves one protocol of the agent. Shutdown lets open requests finish until its context ends.
@@ -290,6 +292,7 @@ func newConsulServer(users *agent.Users, options consul.Options, log *slog.Logge
 }
 
 func (s consulServer) Serve(l net.Listener) error {
+	s.handler.ResumeSessions()
 	return s.Server.Serve(s.handler.LimitConnections(s.Server, l, httpConnectionsMax))
 }
 

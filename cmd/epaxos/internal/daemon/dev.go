@@ -33,7 +33,7 @@ every user of the machine can.`
 
 // devOnlyFlagNames lists the flags that require --dev, and devFlagNames all that may be used with it.
 var (
-	devOnlyFlagNames = []string{"http", "redis", "os-users", "consul-datacenters"}
+	devOnlyFlagNames = []string{"http", "redis", "os-users", "consul-datacenters", "consul-node"}
 	devFlagNames     = append([]string{"dev", "dir", "listen", "log-level", "log-format"}, devOnlyFlagNames...)
 )
 
@@ -46,7 +46,7 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for Consul's HTTP API; empty disables it")
 	flags.StringVar(&agent.redisAddr, "redis", "127.0.0.1:6379", "`host:port` for the Redis protocol; empty disables it")
 	agent.addOSUsersFlag(flags)
-	agent.addDatacentersFlag(flags)
+	agent.addConsulFlags(flags)
 	cli.SetFlagSection(flags, "Development", append([]string{"dev"}, devOnlyFlagNames...)...)
 	cmd.Long += "\n\n" + devHelp
 	cmd.Example = "  epaxos serve --dev\n" + cmd.Example
