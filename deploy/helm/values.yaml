@@ -6,6 +6,7 @@ cluster: ""
 replicas: 3
 storage: 10Gi
 storageClass: "" # default: that of the Kubernetes cluster
+# Without a limit for the memory, its request is the setting limits.memory of each replica, and must be at least 256Mi.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
 nodeSelector: {}
@@ -35,7 +36,7 @@ form:
   enabled: true
   # A file in backup.claim, from which the cluster is formed.
   restore: ""
-  kubectlImage: registry.k8s.io/kubectl:v1.34.3 # writes the record
+  kubectlImage: registry.k8s.io/kubectl:v1.34.3 # writes the record, and replaces pods after an upgrade
 
 # Users of applications, with the flags of "epaxos access add": see examples/agent-sidecar.yaml.
 users: {}

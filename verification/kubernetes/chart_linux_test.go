@@ -41,7 +41,9 @@ func TestChart(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"install", n.install}, {"renew a certificate", n.renew}, {"lose a volume", n.loseVolume},
-		{"upgrade", n.upgrade}, {"grow and shrink", n.resize}, {"back up", n.backUp},
+		{"upgrade", n.upgrade}, {"upgrade while a replica is down", n.upgradeDuringFailure},
+		{"repair a broken release", n.repair}, {"grow and shrink", n.resize}, {"back up", n.backUp},
+		{"delete a user", n.deleteUser},
 		{"lose all volumes", n.loseAllVolumes}, {"restore", n.restore}, {"three regions without Helm", n.threeRegions},
 	} {
 		if !t.Run(step.name, step.run) {
@@ -97,6 +99,7 @@ func (n *node) install(t *testing.T) {
 	n.await(t, "epaxos-admin", "epaxos put colour blue")
 	n.checkApplication(t)
 	require.NotContains(t, n.latest("epaxos-1").log(), "unknown setting")
+	n.await(t, "epaxos-1", `test "$EPAXOS_LIMITS_MEMORY" = 1073741824`)
 
 	keys := n.await(t, "epaxos-2", `find / \( -path /proc -o -path /dev -o -path /data \) -prune -o -name '*.key' -print | xargs cat`)
 	own := sh(t, `kubectl get secret epaxos-2-tls -o 'jsonpath={.data.tls\.key}' | base64 -d`)
@@ -121,16 +124,72 @@ func (n *node) loseVolume(t *testing.T) {
 
 func (n *node) upgrade(t *testing.T) {
 	sh(t, upgrade+"--set image=registry.example/epaxos:next --set settings.EPAXOS_LIMITS_QUEUE=1000000"+wait)
+	require.Equal(t, 3, strings.Count(sh(t, "kubectl get pods -o jsonpath={..spec.containers[0].image}"+replicas), ":next"))
 	n.awaitHealthy(t, "epaxos-admin", 3)
 	n.checkApplication(t)
 	require.Contains(t, n.latest("epaxos-setup").log(), "was formed before")
+}
+
+// cutOff makes the replica with a name unreachable, also in its future pods, until the result is called.
+func (n *node) cutOff(t *testing.T, name string) (reconnect func()) {
+	n.cutOffPod.Store(&name)
+	sh(t, "ip link set "+n.latest(name).ip+" down")
+	return func() {
+		n.cutOffPod.Store(nil)
+		sh(t, "ip link set "+n.latest(name).ip+" up")
+	}
+}
+
+// checkRolloutWaits checks that the rollout of a release has twice decided not to replace a pod.
+func (n *node) checkRolloutWaits(t *testing.T, release string, spared *pod) {
+	t.Helper()
+	poll.Within(t, 3*time.Minute, "the rollout to wait", func() (string, bool) {
+		log := n.latest(release + "-rollout").log()
+		return log, strings.Count(log[max(strings.LastIndex(log, "evicted"), 0):], spared.Metadata.Name+" waits") >= 2
+	})
+	require.Same(t, spared, n.latest(spared.Metadata.Name))
+}
+
+// upgradeDuringFailure lets the replica with the lowest number fail after the first one has been replaced.
+func (n *node) upgradeDuringFailure(t *testing.T) {
+	second, third := n.latest("epaxos-2"), n.latest("epaxos-3")
+	sh(t, upgrade+"--set podAnnotations.restart=once")
+	poll.Within(t, 3*time.Minute, "a new pod", func() (any, bool) { return nil, n.latest("epaxos-3") != third })
+	n.await(t, "epaxos-3", "wget -qO- http://127.0.0.1:7400/readyz")
+	first, reconnect := n.latest("epaxos-1"), n.cutOff(t, "epaxos-1")
+	poll.Within(t, 3*time.Minute, "the failed pod to be replaced", func() (any, bool) { return nil, n.latest("epaxos-1") != first })
+	n.checkRolloutWaits(t, "epaxos", second)
+	reconnect()
+	sh(t, "kubectl rollout status deploy/epaxos-rollout --timeout 4m")
+	require.NotSame(t, second, n.latest("epaxos-2"))
+	n.checkApplication(t)
+}
+
+func (n *node) repair(t *testing.T) {
+	first, second, third := n.latest("epaxos-1"), n.latest("epaxos-2"), n.latest("epaxos-3")
+	sh(t, upgrade+"--set settings.EPAXOS_LIMITS_QUEUE=none")
+	poll.Within(t, 3*time.Minute, "a new pod", func() (any, bool) { return nil, n.latest("epaxos-3") != third })
+	n.checkRolloutWaits(t, "epaxos", second)
+	sh(t, "helm rollback epaxos"+wait)
+	n.awaitHealthy(t, "epaxos-admin", 3)
+	require.True(t, first == n.latest("epaxos-1") && second == n.latest("epaxos-2"))
+	n.checkApplication(t)
+}
+
+func (n *node) deleteUser(t *testing.T) {
+	n.await(t, "epaxos-admin", "epaxos access add manual --write manual/")
+	sh(t, "helm get values epaxos -o yaml | sed '/^users:/,$d' >"+n.dir+"/values.yaml")
+	sh(t, "helm upgrade epaxos deploy/helm -f "+n.dir+"/values.yaml"+wait)
+	users := n.await(t, "epaxos-admin", "epaxos access list")
+	require.Contains(t, users, `"manual/"`)
+	require.NotContains(t, users, `"shop/"`)
 }
 
 func (n *node) resize(t *testing.T) {
 	sh(t, upgrade+"--set replicas=4")
 	// The upgrade also replaces this pod. We do not kill a command in the old one, so it needs a timeout.
 	n.await(t, "epaxos-admin", "epaxos member add epaxos-4 --timeout 30s")
-	sh(t, "kubectl rollout status statefulset/epaxos --timeout 4m")
+	sh(t, "kubectl rollout status deploy/epaxos-rollout --timeout 4m")
 	n.awaitHealthy(t, "epaxos-admin", 4)
 	n.await(t, "epaxos-admin", "epaxos member remove epaxos-4")
 	sh(t, upgrade+"--set replicas=3"+wait+"; kubectl delete pvc/data-epaxos-4 secret/epaxos-4-tls")
@@ -194,6 +253,12 @@ func (n *node) threeRegions(t *testing.T) {
 	sh(t, apply+"; kubectl wait --for condition=complete --timeout 3m job -l app.kubernetes.io/instance=paris")
 	n.awaitHealthy(t, "lima-admin", 3)
 	n.await(t, "tokyo-admin", "epaxos put colour blue")
+
+	paris, reconnect := n.latest("paris-1"), n.cutOff(t, "lima-1")
+	sh(t, "kubectl rollout restart statefulset/paris")
+	n.checkRolloutWaits(t, "paris", paris)
+	reconnect()
+	poll.Within(t, 3*time.Minute, "a new pod", func() (any, bool) { return nil, n.latest("paris-1") != paris })
 
 	job := n.latest("paris-setup")
 	sh(t, "kubectl delete job --all; kubectl delete statefulset,pvc --cascade=foreground"+replicas+"; "+apply)

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,6 +20,8 @@ type node struct {
 	*controlPlane
 	t     *testing.T
 	image string // the root directory of all containers
+
+	cutOffPod atomic.Pointer[string] // the name of a pod that starts without a network
 
 	mu   sync.Mutex
 	pods []*pod // all that have ever existed, oldest first

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/config"
 )
 
 // pod contains the fields of a Pod that the chart uses, and runs it as a kubelet would.
@@ -39,9 +41,14 @@ type container struct {
 	EnvFrom                    []struct{ ConfigMapRef struct{ Name string } }
 	Env                        []struct {
 		Name, Value string
-		ValueFrom   struct{ FieldRef struct{ FieldPath string } }
+		ValueFrom   struct {
+			FieldRef         struct{ FieldPath string }
+			ResourceFieldRef struct{ Resource string }
+		}
 	}
-	Ports []struct {
+	Resources       struct{ Requests struct{ Memory string } }
+	SecurityContext struct{ RunAsUser int }
+	Ports           []struct {
 		Name          string
 		ContainerPort int
 	}
@@ -76,6 +83,9 @@ func (p *pod) run(ctx context.Context) {
 	if _, err := runScript(fmt.Sprintf(`ip netns add %[1]s; ip link add %[1]s master pods up type veth peer eth0 netns %[1]s
 		ip -n %[1]s addr add %[1]s/24 dev eth0; ip -n %[1]s link set eth0 up; ip -n %[1]s link set lo up`, p.ip)); err != nil {
 		p.node.t.Error(err)
+	}
+	if name := p.node.cutOffPod.Load(); name != nil && *name == p.Metadata.Name {
+		runScript("ip link set " + p.ip + " down")
 	}
 	p.setStatus("Pending", false)
 	phase := "Failed"
@@ -164,6 +174,8 @@ func (p *pod) command(ctx context.Context, c container, expandArgs bool, args []
 	for _, v := range c.Env {
 		if env[v.Name] = expand(v.Value); v.ValueFrom.FieldRef.FieldPath == "metadata.name" {
 			env[v.Name] = p.Metadata.Name
+		} else if v.ValueFrom.ResourceFieldRef.Resource == "requests.memory" {
+			env[v.Name] = fmt.Sprint(int64(must(config.ParseBytes(c.Resources.Requests.Memory + "B"))))
 		}
 	}
 	script := fmt.Sprintf(`mount -t tmpfs -o mode=755 tmpfs root; mkdir root/bin root/etc root/dev root/proc
@@ -174,6 +186,7 @@ func (p *pod) command(ctx context.Context, c container, expandArgs bool, args []
 		script += fmt.Sprintf("\nmount --bind --mkdir -o %s volumes/%s root%s", mode, m.Name, m.MountPath)
 	}
 	user := p.Spec.SecurityContext
+	user.RunAsUser = cmp.Or(c.SecurityContext.RunAsUser, user.RunAsUser)
 	script += fmt.Sprintf("\nexec chroot --userspec=%d:%d --groups=%d root /bin/env -i \"$@\"", user.RunAsUser, user.RunAsGroup, user.FSGroup)
 	cmd := exec.CommandContext(ctx, "nsenter", "--net=/run/netns/"+p.ip, "sh", "-ec", script, "sh")
 	for name, value := range env {

@@ -70,3 +70,8 @@ projected:
         name: {{ .Values.tls.caConfigMap | default (print .Release.Name "-user-admin") }}
         items: [{key: ca.crt, path: ca.crt}]
 {{- end }}
+
+{{/* The credentials of kubectl. */}}
+{{- define "epaxos.tokenVolume" -}}
+{name: token, projected: {sources: [{serviceAccountToken: {path: token}}, {configMap: {name: kube-root-ca.crt}}]}}
+{{- end }}

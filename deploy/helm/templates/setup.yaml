@@ -1,5 +1,5 @@
 {{- /*
-The Job forms the cluster, records this in a ConfigMap, and adds the users. See docs/decisions/0054-chart.md.
+The Job forms the cluster, records this in a ConfigMap, and sets the rights of the users. See docs/decisions/0054-chart.md.
 */}}
 {{- define "epaxos.setupJob" -}}
 backoffLimit: 1000 # it waits for certificates, volumes and other regions
@@ -50,8 +50,17 @@ template:
           - sh
           - -exc
           - |
+            {{- /* This right marks the users of the release. It is all that one keeps who is no longer in the values. */}}
+            mark=.helm/{{ .Release.Name }}/
+            before=`epaxos access list`
+            for user in `echo "$before" | grep -F '"'$mark'"' | cut -d' ' -f1`; do
+              case " {{ keys .Values.users | sortAlpha | join " " }} " in
+                *" $user "*) ;;
+                *) epaxos access add $user --read=$mark ;;
+              esac
+            done
             {{- range $name, $user := .Values.users }}
-            epaxos access add {{ $name }}
+            epaxos access add {{ $name }} --read=$mark
               {{- range $user.read }} --read={{ include "epaxos.shellWord" . }}{{ end }}
               {{- range $user.write }} --write={{ include "epaxos.shellWord" . }}{{ end }}
               {{- with $user.quota }} --quota={{ include "epaxos.shellWord" . }}{{ end }}
@@ -64,11 +73,7 @@ template:
       {{- if .Values.form.enabled }}
       - {name: record, configMap: {name: {{ .Release.Name }}-formed, optional: true}}
       - {name: manifest, configMap: {name: {{ .Release.Name }}-setup}}
-      - name: token # only for kubectl
-        projected:
-          sources:
-            - serviceAccountToken: {path: token}
-            - configMap: {name: kube-root-ca.crt}
+      - {{ include "epaxos.tokenVolume" . }}
       {{- if .Values.form.restore }}
       - name: backups
         persistentVolumeClaim:
@@ -92,7 +97,6 @@ volumeMounts:
 {{- end }}
 
 {{- $labels := include "epaxos.labels" (list . "setup") }}
-{{- if or .Values.form.enabled .Values.users }}
 {{- $spec := include "epaxos.setupJob" . }}
 # This is not a hook, because "helm install --wait" would wait for ready replicas before it runs one. A Job cannot be
 # changed, so each version has its own name.
@@ -103,7 +107,6 @@ metadata:
   labels: {{ $labels }}
 spec:
   {{- $spec | nindent 2 }}
-{{- end }}
 {{- if .Values.form.enabled }}
 ---
 # The record is not a part of the release, and has none of its labels. So no tool resets, prunes or uninstalls it.

@@ -8,8 +8,8 @@ spec:
   serviceName: {{ .Release.Name }}
   replicas: {{ .Values.replicas }}
   ordinals: {start: 1}
-  podManagementPolicy: Parallel # no replica is ready before a quorum is running; updates are still one by one
-  minReadySeconds: 5 # lets clients return to a replica before the next one restarts
+  podManagementPolicy: Parallel # no replica is ready before a quorum is running
+  updateStrategy: {type: OnDelete, rollingUpdate: null} # see rollout.yaml
   selector:
     matchLabels: {{ $labels }}
   template:
@@ -78,6 +78,10 @@ spec:
             - {name: EPAXOS_TLS_CA, value: /tls/current/ca.crt}
             - {name: EPAXOS_TLS_CERT, value: /tls/current/tls.crt}
             - {name: EPAXOS_TLS_KEY, value: /tls/current/tls.key}
+            {{- if not (or (dig "limits" "memory" "" (.Values.resources | default dict)) (hasKey .Values.settings "EPAXOS_LIMITS_MEMORY")) }}
+            # Without a limit, the replica would plan with most of the memory of its node.
+            - {name: EPAXOS_LIMITS_MEMORY, valueFrom: {resourceFieldRef: {resource: requests.memory}}}
+            {{- end }}
             {{- range $name, $value := .Values.settings }}
             - {name: {{ $name }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}}
             {{- end }}
