@@ -97,6 +97,7 @@ func TestConsulRoundTrips(t *testing.T) {
 			return err
 		}},
 		{"delete", 1, func() error { _, err := kv.Delete(pair.Key, nil); return err }},
+		{"delete a tree", 2, func() error { _, err := kv.DeleteTree("app/b", nil); return err }},
 		{"create a session with a lock delay", 3, func() error { return createSession(time.Second) }},
 		{"create a session", 2, func() error { return createSession(time.Millisecond) }},
 		{"renew", 2, func() error { _, _, err := sessions.Renew(pair.Session, nil); return err }},
