@@ -205,7 +205,7 @@ var ErrLimit = errors.New("an append or a change of the TTL would write more tha
 	"a condition would have to count too many keys, or a lease already has 512 keys or 64 KiB of key names")
 
 // isReadOnly reports whether an operation does not change anything, so that the client can repeat it.
-func isReadOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == wire.OpRange }
+func isReadOnly(op *wire.Op) bool { return op.Kind != wire.OpTxn && op.ReadsOnly() }
 
 func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{

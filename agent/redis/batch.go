@@ -208,7 +208,7 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 		return false, b.readOmittedValues(ctx, e.view.omittedKeys)
 	case err != nil:
 		return false, err
-	case e.writes() || e.view.hasMissingKeys:
+	case e.writes() || e.view.hasMissingKeys || len(e.missingWatched) > 0:
 		if done, err = b.commit(ctx, e); !done {
 			return false, err
 		}

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -22,7 +23,7 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	for _, o := range e.remoteOps {
 		txn.Then(o.toClientOp())
 	}
-	b.addLocalKeys(txn, e.view)
+	b.addLocalKeys(txn, e.view, e.missingWatched)
 	keys := b.localKeys() // the keys of the next snapshot
 	for key, use := range e.plan.remote {
 		conditions := use.conditions(key)
@@ -65,9 +66,9 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 }
 
 // addLocalKeys adds the conditions that all keys of a view are unchanged, and the writes of the view.
-func (b *batch) addLocalKeys(txn *clients.Txn, v *view) {
+func (b *batch) addLocalKeys(txn *clients.Txn, v *view, missingWatched map[string]watchedKey) {
 	for key, e := range v.entries {
-		txn.If(clients.CompareVersion(key, clients.Equal, e.version))
+		txn.If(cmp.Or(missingWatched[key], watchedKey{version: e.version}).condition(key))
 		if !e.written {
 			continue
 		}
@@ -82,7 +83,11 @@ func (b *batch) addLocalKeys(txn *clients.Txn, v *view) {
 
 // prepareRetry uses the new snapshot to find out why the commit of an evaluation has failed.
 func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
-	explained, guessedWrong := false, false
+	explained, err := b.findRecreatedKeys(ctx)
+	if err != nil {
+		return err
+	}
+	guessedWrong := false
 	for key, now := range b.snapshot {
 		if entry := e.view.entries[key]; entry != nil {
 			_, known := e.view.snapshot[key]

@@ -62,10 +62,10 @@ type conn struct {
 	unauthenticatedBytes int       // bytes received while mustLogIn was set
 	unauthenticatedCount int       // commands received in that time
 	db                   int
-	multi                *multiState       // nil outside of MULTI
-	watchedVersions      map[string]uint64 // the version of each key at WATCH
-	watchFailed          bool              // whether a WATCH has failed, so that EXEC must not succeed
-	aloneUntil           time.Time         // until then, it shares no batch with other connections
+	multi                *multiState // nil outside of MULTI
+	watched              map[string]watchedKey
+	watchFailed          bool      // whether a WATCH has failed, so that EXEC must not succeed
+	aloneUntil           time.Time // until then, it shares no batch with other connections
 	closing              bool
 
 	pendingSteps           []step // commands that are parsed, but not executed
@@ -222,7 +222,7 @@ func (c *conn) reserveInput() bool {
 	if c.multi != nil {
 		held += c.multi.bytes
 	}
-	for key := range c.watchedVersions {
+	for key := range c.watched {
 		held += len(key) + argumentOverheadBytes
 	}
 	return c.inputMemory.Take(held - c.inputMemory.Held())

@@ -17,6 +17,8 @@ type evaluation struct {
 	nearest   *view // the keys that EPAXOS.PEEK reads, with the additions of the steps so far
 	workBytes int   // the budget that all steps have used
 
+	missingWatched map[string]watchedKey // the local keys whose last versions the commit must check
+
 	outcomes      []stepOutcome // one for each step
 	settledCount  int           // steps before the first one that has needed a missing key
 	remoteOps     []op
@@ -37,7 +39,9 @@ type remoteResult struct {
 }
 
 func (b *batch) newEvaluation(p *plan) *evaluation {
-	return &evaluation{batch: b, plan: p, view: b.newView(b.snapshot), nearest: b.newView(b.peeked)}
+	return &evaluation{
+		batch: b, plan: p, view: b.newView(b.snapshot), nearest: b.newView(b.peeked), missingWatched: map[string]watchedKey{},
+	}
 }
 
 // runJobs runs all steps. It stops at an error that concerns the whole batch, or at a job that is too expensive for a
@@ -137,13 +141,20 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 	return v.err
 }
 
-// hasChanged reports whether a watched key has changed. For remote keys, the commit checks this.
-func (e *evaluation) hasChanged(watched map[string]uint64) bool {
-	for key, version := range watched {
+// hasChanged reports whether a watched key has changed. For remote keys and for last versions, the commit checks this.
+func (e *evaluation) hasChanged(watched map[string]watchedKey) bool {
+	for key, w := range watched {
 		if e.batch.local[key] {
-			if entry := e.view.head(key); entry.written || entry.version != version {
+			if entry := e.view.head(key); entry.written || entry.version != w.version {
 				return true
 			}
+		}
+	}
+	for key, w := range watched {
+		// Of several last versions, the lowest one fails the commit.
+		if other, ok := e.missingWatched[key]; e.batch.local[key] && w.hasLastVersion &&
+			(!ok || w.lastVersion < other.lastVersion) {
+			e.missingWatched[key] = w
 		}
 	}
 	return false

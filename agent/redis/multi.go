@@ -52,7 +52,7 @@ func discard(r request) reply {
 
 func exec(r request) step {
 	c := r.conn
-	m, watched, watchFailed := c.multi, c.watchedVersions, c.watchFailed
+	m, watched, watchFailed := c.multi, c.watched, c.watchFailed
 	if m == nil {
 		return errorStep(respError("ERR EXEC without MULTI"))
 	}
@@ -89,43 +89,4 @@ func exec(r request) step {
 		c.db = db
 	}
 	return replyStep(result)
-}
-
-func watch(r request) reply {
-	c := r.conn
-	if c.multi != nil {
-		return respError("ERR WATCH inside MULTI is not allowed")
-	}
-	var keys []string
-	for i := 1; i < len(r.args); i++ {
-		if _, ok := c.watchedVersions[r.key(i)]; !ok {
-			keys = append(keys, r.key(i))
-		}
-	}
-	if len(keys) == 0 {
-		return statusOK
-	}
-	if costOfKeys(slices.Values(keys))+costOfKeys(maps.Keys(c.watchedVersions)) > txnKeyBytesMax {
-		c.watchFailed = true
-		return errTooManyKeys
-	}
-	ctx, cancel := c.server.commandContext()
-	defer cancel()
-	results, err := readKeys(ctx, c.user.Client, keys)
-	if err != nil {
-		c.watchFailed = true
-		return errorReply(err)
-	}
-	if c.watchedVersions == nil {
-		c.watchedVersions = map[string]uint64{}
-	}
-	for i, key := range keys {
-		c.watchedVersions[key] = results[i].Version
-	}
-	return statusOK
-}
-
-func unwatch(r request) reply {
-	r.conn.watchedVersions, r.conn.watchFailed = nil, false
-	return statusOK
 }

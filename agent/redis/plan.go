@@ -38,9 +38,9 @@ type keyUse struct {
 	nearOverflow       bool // whether a value or delta is outside the safe bounds
 	writtenBytes       int  // size of the largest value that is written
 
-	watched        bool
-	watchedVersion uint64
-	watchedLate    bool // whether a transaction watches the key after another step has written or watched it
+	watched     bool
+	watchedAs   watchedKey
+	watchedLate bool // whether a transaction watches the key after another step has written or watched it
 
 	returnedCount, copiedCount int // operations that return the value, and that change its expiry
 	valueBytesMax              int // limit for the value, if there are such operations
@@ -86,10 +86,10 @@ func (b *batch) collectUses() map[string]*keyUse {
 				uses[key] = &keyUse{valueBytesMax: math.MaxInt}
 			}
 		}
-		for key, version := range s.watched {
+		for key, w := range s.watched {
 			if use := uses[key]; use != nil {
 				use.watchedLate = use.watched || use.writes || use.adds
-				use.watched, use.watchedVersion = true, version
+				use.watched, use.watchedAs = true, w
 			}
 		}
 		for _, o := range s.ops {
@@ -158,7 +158,7 @@ func (u *keyUse) invalidatesConditions() bool {
 
 func (u *keyUse) conditions(key string) (all []clients.Compare) {
 	if u.watched {
-		all = append(all, clients.CompareVersion(key, clients.Equal, u.watchedVersion))
+		all = append(all, u.watchedAs.condition(key))
 	}
 	if u.mustExist {
 		all = append(all, clients.Exists(key))
@@ -180,6 +180,6 @@ func (u *keyUse) satisfiedBy(state clients.Result) bool {
 			return false
 		}
 	}
-	return (!u.watched || state.Version == u.watchedVersion) && (!u.mustExist || state.Found) &&
+	return (!u.watched || state.Version == u.watchedAs.version) && (!u.mustExist || state.Found) &&
 		(u.valueBytesMax == math.MaxInt || !state.Omitted && len(state.Value) <= u.valueBytesMax)
 }

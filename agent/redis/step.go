@@ -18,7 +18,7 @@ type step struct {
 	run    func(*view) reply
 	digest string // identifies the script that run executes, if any
 
-	watched map[string]uint64 // if one of these keys has another version, there is no effect and the reply is nullArray
+	watched map[string]watchedKey // if one of these keys has changed, there is no effect and the reply is nullArray
 }
 
 func (s *step) usesCluster() bool { return s.run != nil || len(s.keys) > 0 }

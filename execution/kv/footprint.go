@@ -36,6 +36,20 @@ func (Machine) Operations(payload []byte) int {
 	return len(op.Compares) + max(len(op.Then), len(op.Else))
 }
 
+// FormatLevel returns the format level that the cluster must have before a valid request may be sent to other replicas.
+func (Machine) FormatLevel(payload []byte) uint32 {
+	if op, _ := wire.DecodeOp(payload); usesLastVersion(op) { // Footprint has accepted it
+		return 2
+	}
+	return 1
+}
+
+func usesLastVersion(op wire.Op) bool {
+	return op.Kind == wire.OpLastVersion ||
+		slices.ContainsFunc(op.Compares, func(c wire.Compare) bool { return c.Target == wire.CompareLastVersion }) ||
+		slices.ContainsFunc(op.Then, usesLastVersion) || slices.ContainsFunc(op.Else, usesLastVersion)
+}
+
 // Grows implements execution.Grower. It returns false for operations that only read, delete and claim.
 func (Machine) Grows(payload []byte) bool {
 	op, err := wire.DecodeOp(payload)
@@ -44,7 +58,8 @@ func (Machine) Grows(payload []byte) bool {
 
 func grows(op wire.Op) bool {
 	switch op.Kind {
-	case wire.OpGet, wire.OpRange, wire.OpDelete, wire.OpDeleteRange, wire.OpTake, wire.OpClaim, wire.OpRelease:
+	case wire.OpGet, wire.OpRange, wire.OpDelete, wire.OpDeleteRange, wire.OpTake, wire.OpClaim, wire.OpRelease,
+		wire.OpLastVersion:
 		return false
 	case wire.OpTxn:
 		return slices.ContainsFunc(op.Then, grows) || slices.ContainsFunc(op.Else, grows)
@@ -273,7 +288,7 @@ func accessOf(op *wire.Op) epaxos.Access {
 		a.Range, a.End = true, string(op.End)
 	}
 	switch op.Kind {
-	case wire.OpGet, wire.OpRange:
+	case wire.OpGet, wire.OpRange, wire.OpLastVersion:
 		a.Mode = epaxos.Read
 	case wire.OpAdd:
 		a.Mode = epaxos.Add

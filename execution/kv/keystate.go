@@ -163,6 +163,8 @@ func (rec *keyState) satisfies(c *wire.Compare) bool {
 			lease = rec.lease.Key()
 		}
 		order = cmp.Compare(lease, string(c.Value))
+	case wire.CompareLastVersion:
+		order = cmp.Compare(rec.version, c.Version)
 	case wire.CompareSize:
 		order = cmp.Compare(uint64(rec.valueSize), c.Version)
 	case wire.CompareClaim:

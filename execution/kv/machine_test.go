@@ -214,6 +214,19 @@ func TestCompareNumber(t *testing.T) {
 	}
 }
 
+func TestLastVersionsNeedFormatLevel2(t *testing.T) {
+	level := func(op wire.Op) uint32 { return Machine{}.FormatLevel(wire.AppendOp(nil, &op)) }
+	read := wire.Op{Kind: wire.OpLastVersion, Key: []byte("k")}
+	compare := wire.Compare{Key: []byte("k"), Target: wire.CompareLastVersion, Relation: wire.Equal}
+	require.EqualValues(t, 1, level(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("k")}}))
+	for _, op := range []wire.Op{
+		read, {Kind: wire.OpTxn, Then: []wire.Op{read}}, {Kind: wire.OpTxn, Else: []wire.Op{read}},
+		{Kind: wire.OpTxn, Compares: []wire.Compare{compare}},
+	} {
+		require.EqualValues(t, 2, level(op))
+	}
+}
+
 func TestCompareSizeAndClaim(t *testing.T) {
 	b := newKVTest(t)
 	holds := func(target wire.CompareTarget, operand uint64) bool {

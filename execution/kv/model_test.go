@@ -51,6 +51,8 @@ func (m modelKV) do(op *wire.Op) (text string) {
 	switch op.Kind {
 	case wire.OpGet:
 		return fmt.Sprintf("ok v%d %q%s", shown, rec.value, suffix)
+	case wire.OpLastVersion:
+		return fmt.Sprintf("ok v%d %q%s", rec.version, "", suffix)
 	case wire.OpPut:
 		return set(string(op.Value), "", "")
 	case wire.OpExpire:

@@ -27,8 +27,9 @@ const (
 	OpExpire        // sets or removes the expiry of an existing key
 	OpClaim         // gives an existing key the claim Rank, unless it has a lower one
 	OpRelease       // removes the claim of a key if it is Rank
+	OpLastVersion   // returns the version of a key, or that of its tombstone (rule X8); needs format level 2
 
-	OpLast = OpRelease // the newest kind; tests use all kinds up to this one
+	OpLast = OpLastVersion // the newest kind; tests use all kinds up to this one
 )
 
 // RangeOptions determines what OpRange returns. At most one bit can be set.
@@ -106,7 +107,7 @@ type Op struct {
 // ReadsOnly reports whether the operation never changes the state.
 func (op *Op) ReadsOnly() bool {
 	if op.Kind != OpTxn {
-		return op.Kind == OpGet || op.Kind == OpRange
+		return op.Kind == OpGet || op.Kind == OpRange || op.Kind == OpLastVersion
 	}
 	for _, branch := range [][]Op{op.Then, op.Else} {
 		for i := range branch {
@@ -139,7 +140,9 @@ const (
 	CompareSize                             // compares the length of the value with Version; only in transactions
 	CompareClaim                            // compares the claim (2^64-1 if none) with Version; only in transactions
 
-	CompareLast = CompareClaim // the newest target
+	CompareLastVersion // the result of OpLastVersion; only in transactions; needs format level 2
+
+	CompareLast = CompareLastVersion // the newest target
 )
 
 // CompareRelation is the required relation between the current and the given value or version.
@@ -393,7 +396,7 @@ func (e *encoder) encodeCompare(c *Compare) {
 
 // usesVersion reports whether the operand is Version.
 func (t CompareTarget) usesVersion() bool {
-	return t == CompareVersion || t == CompareCount || t == CompareSize || t == CompareClaim
+	return t == CompareVersion || t == CompareCount || t == CompareSize || t == CompareClaim || t == CompareLastVersion
 }
 
 // encodeCondition encodes the fields of a comparison after its key.
@@ -478,7 +481,7 @@ func (d *decoder) decodeFolders() Folders {
 var opFields = [OpLast + 1]int{
 	OpGet: 2, OpPut: 3, OpDelete: 2, OpCompareAndSet: 6, OpIncrement: 3, OpTxn: 4,
 	OpAppend: 3, OpAdd: 3, OpSwap: 3, OpTake: 2, OpRange: 5, OpDeleteRange: 4, OpExpire: 2,
-	OpClaim: 3, OpRelease: 3,
+	OpClaim: 3, OpRelease: 3, OpLastVersion: 2,
 }
 
 func (d *decoder) decodeOps(field string) []Op {

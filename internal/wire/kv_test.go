@@ -69,6 +69,11 @@ var opCodec = codec[Op]{
 			Compares: []Compare{{Key: []byte("n"), Target: CompareNumber, Relation: GreaterOrEqual, Number: -300}},
 			Then:     []Op{{Kind: OpAdd, Key: []byte("n"), Delta: 1}},
 		}},
+		{"transaction on a last version", Op{
+			Kind:     OpTxn,
+			Compares: []Compare{{Key: []byte("x"), Target: CompareLastVersion, Relation: Equal, Version: 7}},
+			Else:     []Op{{Kind: OpLastVersion, Key: []byte("x")}},
+		}},
 		{"transaction on a range", Op{
 			Kind: OpTxn,
 			Compares: []Compare{
@@ -132,7 +137,7 @@ func drawTxnCompare(t *rapid.T) Compare {
 	case 2:
 		c.Target, c.Value, c.Version, c.Number = CompareNumber, nil, 0, rapid.Int64().Draw(t, "number")
 	case 3:
-		c.Target, c.Value = CompareTarget(drawNumber(t, uint64(CompareSize), uint64(CompareClaim))), nil
+		c.Target, c.Value = CompareTarget(drawNumber(t, uint64(CompareSize), uint64(CompareLast))), nil
 	}
 	return c
 }
