@@ -1,11 +1,14 @@
 package identity
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -106,8 +109,32 @@ func (c *Credential) verifyRemote(m *keyMaterial, state tls.ConnectionState) (Na
 		return Name{}, fmt.Errorf("%s belongs to another cluster than %s: correct the address or the certificate",
 			name, c.Name.Cluster)
 	}
-	_, err = m.verify(name, state.PeerCertificates, time.Now())
-	return name, err
+	now := time.Now()
+	if _, err = m.verify(name, state.PeerCertificates, now); err != nil {
+		return name, cmp.Or(m.checkDates(name, state.PeerCertificates, now), err)
+	}
+	return name, nil
+}
+
+// AlertExpired is the TLS alert certificate_expired. QUIC sends it to the other side if an error wraps it.
+const AlertExpired tls.AlertError = 45
+
+// checkDates returns an error that wraps AlertExpired if a presented certificate or its authority is not valid now.
+func (m *keyMaterial) checkDates(name Name, presented []*x509.Certificate, now time.Time) error {
+	chain := slices.Clone(presented)
+	for _, authority := range m.trusted {
+		if bytes.Equal(authority.RawSubject, presented[len(presented)-1].RawIssuer) {
+			chain = append(chain, authority)
+		}
+	}
+	for _, cert := range chain {
+		if now.Before(cert.NotBefore) || now.After(cert.NotAfter) {
+			return fmt.Errorf("by the clock of this machine, the certificate of %s or its authority has expired or is not "+
+				"valid yet (it lasts from %s to %s): correct the clock, or renew the certificate%.0w", name,
+				cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339), AlertExpired)
+		}
+	}
+	return nil
 }
 
 // verifyCaller checks the certificate of an incoming connection.
