@@ -83,6 +83,7 @@ linters:
           files:
             - ${base-path}/agent/**
             - ${base-path}/clients/**
+            - ${base-path}/internal/dial/**
             - ${base-path}/internal/gateway/**
             - ${base-path}/transport/**
             - "!$test"
@@ -100,7 +101,8 @@ linters:
         # Each library stays behind the packages that wrap it.
         quic:
           files:
-            [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*", "!**/framemeter/*"]
+            [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*", "!**/dial/*",
+             "!**/framemeter/*"]
           deny: [{pkg: github.com/quic-go/quic-go, desc: "its API changes often: use transport or clients"}]
         msgpack:
           files: [$all, "!$test", "!**/wire/*", "!**/paxos/*"]

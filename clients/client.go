@@ -10,10 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/dial"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -27,7 +26,7 @@ type Client struct {
 	ctx           context.Context // done when the client is closed
 	stop          context.CancelCauseFunc
 	wg            sync.WaitGroup
-	transport     *quic.Transport
+	quicDialer    dial.Dialer
 	inFlightSlots chan struct{} // one token per unfinished operation
 
 	currentConn atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
@@ -40,6 +39,7 @@ type Client struct {
 	cluster       [16]byte // all zero until known
 	dialers       []*dialer
 	conns         []*conn // at most one per replica, only with members
+	hasConnected  bool    // whether there has been such a connection
 	drainingConns []*conn // connections with former members, until their last response
 	members       []wire.MemberInfo
 	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
@@ -60,8 +60,7 @@ type Client struct {
 	readTokenMu sync.Mutex
 	readToken   ReadToken // covers all responses so far
 
-	connected   latch // opens when the first replica is connected
-	allRejected latch // opens when every endpoint has permanently rejected this client
+	dialProgress chan struct{} // signals to Dial that a lookup or an attempt has a result
 }
 
 // latch is a channel that is closed by the first call to open. Further calls do nothing.
@@ -107,19 +106,16 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		o.tls = o.tls.Clone()
 		o.tls.NextProtos = []string{clientproto.ALPN}
 	}
-	packets, err := o.openPacketConn()
-	if err != nil {
-		return nil, fmt.Errorf("dial: open a socket: %w", err)
-	}
 	c := &Client{
 		options: o, cluster: o.cluster, historyID: o.historyID,
-		transport:     &quic.Transport{Conn: packets},
 		inFlightSlots: make(chan struct{}, o.inFlightLimit),
 		timerWake:     make(chan struct{}, 1),
 		selector:      newSelector(o.policy),
 		quorum:        quorumTracker{lost: newLatch()},
-		connected:     newLatch(),
-		allRejected:   newLatch(),
+		dialProgress:  make(chan struct{}, 1),
+	}
+	if c.quicDialer, err = c.newDialer(); err != nil {
+		return nil, fmt.Errorf("dial: open a socket: %w", err)
 	}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
 	c.session = newSession(c, o.sessionTTL)
@@ -134,37 +130,11 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		c.wg.Add(1)
 		go c.session.maintainLoop()
 	}
-	if err := c.awaitFirstConn(ctx); err != nil {
+	if err := c.awaitReplicas(ctx); err != nil {
 		c.Close()
 		return nil, err
 	}
 	return c, nil
-}
-
-func (c *Client) awaitFirstConn(ctx context.Context) error {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, dialTimeout)
-		defer cancel()
-	}
-	select {
-	case <-c.connected.opened:
-		return nil
-	case <-c.allRejected.opened:
-		return fmt.Errorf("dial: every replica rejected the client: %w", c.dialErrors())
-	case <-ctx.Done():
-		return fmt.Errorf("dial: no replica answered: %w", errors.Join(ctx.Err(), c.dialErrors()))
-	}
-}
-
-func (c *Client) dialErrors() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	errs := make([]error, 0, len(c.dialers))
-	for _, d := range c.dialers {
-		errs = append(errs, d.lastErr)
-	}
-	return errors.Join(errs...)
 }
 
 // Close closes the client's session and connections, and waits until all goroutines of the client have ended.
@@ -194,8 +164,10 @@ func (c *Client) Close() error {
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
 	}
 	c.wg.Wait()
-	err := c.transport.Close()
-	return errors.Join(err, ignoreClosed(c.transport.Conn.Close()))
+	if t := c.quicDialer.Transport; t != nil {
+		return errors.Join(t.Close(), ignoreClosed(t.Conn.Close()))
+	}
+	return nil
 }
 
 func (c *Client) startOperation(ctx context.Context, request Request, kind wire.RequestKind) *Future {

@@ -8,12 +8,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strconv"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/dial"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -27,19 +29,19 @@ const (
 	helloTimeout = 5 * time.Second
 )
 
-// dialer maintains the connection to an endpoint until the client is closed or the endpoint belongs to a removed
-// member.
+// dialer maintains the connections to an endpoint until the client is closed or the endpoint belongs to a removed
+// member. It dials all addresses of the endpoint at once, because they may belong to different replicas.
 type dialer struct {
-	client       *Client
-	endpoint     string
-	isSeed       bool // whether the endpoint was passed to Dial, and not announced by a replica
-	attemptCount int
-	wakeup       chan struct{} // signals that the result of dialStateOf may have changed
+	client   *Client
+	endpoint string
+	isSeed   bool          // whether the endpoint was passed to Dial, and not announced by a replica
+	wakeup   chan struct{} // signals that the result of dialStateOf may have changed
 
 	// Client.mu protects these fields.
-	refused bool      // whether the last attempt failed permanently
-	lastErr error     // error of the last attempt
-	replica ReplicaID // last connected replica, or 0
+	addrs     []*net.UDPAddr   // the result of the last lookup
+	lookupErr error            // why the last lookup has failed
+	results   map[string]error // for each of addrs, the result of its last attempt; missing until the first has ended
+	replica   ReplicaID        // last connected replica, or 0
 }
 
 // wake makes a waiting dialer check dialStateOf again.
@@ -65,26 +67,41 @@ func (d *dialer) dialLoop() {
 			}
 			continue
 		}
-		cn, err := d.connect()
-		switch {
-		case err == nil:
-			d.client.log.Info("connected", "endpoint", d.endpoint, "replica", cn.hello.Replica)
-			err = d.serve(cn)
-			d.client.log.Info("connection ended", "endpoint", d.endpoint, "reason", err)
-			if !errors.Is(err, errNotMember) {
-				pause = redialDelayMin
-			}
-		case isPermanent(err):
+		if d.dialAll() {
+			pause = redialDelayMin
+		} else if d.client.isRefusedBy(d) {
 			pause = redialDelayRefused
-			d.client.recordDialError(d, err, true)
-		default:
-			d.client.recordDialError(d, err, false)
 		}
 		if !d.sleep(pause) {
 			return
 		}
 		pause = min(2*pause, redialDelayMax)
 	}
+}
+
+// dialAll connects to each address of the endpoint, and serves the connections until all have ended. It reports whether
+// any of them could be used.
+func (d *dialer) dialAll() bool {
+	c := d.client
+	addrs, err := dial.Lookup(c.ctx, d.endpoint)
+	c.recordLookup(d, addrs, err)
+	var served atomic.Bool
+	var attempts sync.WaitGroup
+	for _, addr := range addrs {
+		attempts.Go(func() {
+			cn, err := d.connect(addr)
+			if err == nil {
+				err = d.serve(addr, cn)
+			}
+			if err != nil {
+				c.recordAttempt(d, addr, err)
+			} else {
+				served.Store(true)
+			}
+		})
+	}
+	attempts.Wait()
+	return served.Load()
 }
 
 // sleep waits for a random time between pause/2 and pause. This avoids that all clients of a restarted replica
@@ -117,56 +134,67 @@ func (d *dialer) awaitWakeup() bool {
 	}
 }
 
-// serve runs a connection until it ends. If the replica is already connected through another endpoint, it waits until
-// that connection has ended.
-func (d *dialer) serve(cn *conn) error {
-	other, err := d.client.addConn(d, cn)
+// serve runs a connection until it ends. If the replica is already connected through another address, it waits until
+// that connection has ended. It returns an error if the replica cannot be used.
+func (d *dialer) serve(addr *net.UDPAddr, cn *conn) error {
+	c := d.client
+	other, err := c.addConn(d, cn)
 	if err != nil {
-		cn.close(err)
-		return err
+		closeUnused(cn.quicConn, err)
+		return fmt.Errorf("%s: %w", addr, err)
 	}
+	c.recordAttempt(d, addr, nil)
 	if other != nil {
 		cn.close(errors.New("connected to this replica twice"))
 		select {
 		case <-other.done:
-		case <-d.client.ctx.Done():
+		case <-c.ctx.Done():
 		}
-		return fmt.Errorf("replica %d is connected by another endpoint", cn.hello.Replica)
+		return nil
 	}
-	d.client.wg.Add(1)
+	c.log.Info("connected", "endpoint", d.endpoint, "replica", cn.hello.Replica)
+	c.wg.Add(1)
 	go cn.writeLoop()
 	err = cn.readLoop()
-	if d.client.ctx.Err() != nil {
+	if c.ctx.Err() != nil {
 		err = ErrClosed
 	}
-	d.client.removeConn(cn)
+	c.removeConn(cn)
 	cn.close(err)
-	return err
+	c.log.Info("connection ended", "endpoint", d.endpoint, "reason", err)
+	return nil
 }
 
-// connect dials the endpoint and exchanges hellos.
-func (d *dialer) connect() (*conn, error) {
-	c := d.client
-	address, host, err := resolveEndpoint(c.ctx, d.endpoint, d.attemptCount)
-	d.attemptCount++
-	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, err)
-	}
-	config := c.options.tls
-	if config.ServerName == "" {
-		config = config.Clone()
-		config.ServerName = host
-	}
-	quicConn, err := c.transport.Dial(c.ctx, address, config, &quic.Config{
+// newDialer returns what opens the connections of a client.
+func (c *Client) newDialer() (dial.Dialer, error) {
+	d := dial.Dialer{TLS: c.tls, Timeout: 2 * helloTimeout, QUIC: &quic.Config{
 		InitialPacketSize:     wire.InitialPacketBytes,
 		HandshakeIdleTimeout:  helloTimeout,
 		MaxIdleTimeout:        5 * time.Second,
 		KeepAlivePeriod:       2500 * time.Millisecond, // rarely needed, because probes are more frequent
 		MaxIncomingStreams:    -1,
 		MaxIncomingUniStreams: -1,
-	})
+	}}
+	if c.openPacketConn == nil {
+		d.Listen, d.Sockets = dial.ListenUDP, &c.wg
+		return d, nil
+	}
+	packets, err := c.openPacketConn()
+	d.Transport = &quic.Transport{Conn: packets}
+	return d, err
+}
+
+// connect dials an address of the endpoint and exchanges hellos.
+func (d *dialer) connect(addr *net.UDPAddr) (*conn, error) {
+	c := d.client
+	quicDialer := c.quicDialer
+	if c.tls.ServerName == "" {
+		quicDialer.TLS = c.tls.Clone()
+		quicDialer.TLS.ServerName, _, _ = net.SplitHostPort(d.endpoint) // Lookup has checked it
+	}
+	quicConn, err := quicDialer.Dial(c.ctx, addr)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, explainDialError(err))
+		return nil, err
 	}
 	// Closing the connection interrupts the handshake, so that Client.Close does not wait for a silent replica.
 	stop := context.AfterFunc(c.ctx, func() {
@@ -175,14 +203,19 @@ func (d *dialer) connect() (*conn, error) {
 	cn, err := d.handshake(quicConn)
 	stop()
 	if err != nil {
-		code := closeCode(err)
-		if errors.Is(err, errWrongCluster) {
-			code = clientproto.CloseWrongCluster
-		}
-		clientproto.Close(quicConn, code, err.Error())
-		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, explainDialError(err))
+		closeUnused(quicConn, err)
+		return nil, fmt.Errorf("%s: %w", addr, explainHelloError(err))
 	}
 	return cn, nil
+}
+
+// closeUnused closes a connection that has carried no requests, and tells the replica why.
+func closeUnused(quicConn *quic.Conn, reason error) {
+	code := closeCode(reason)
+	if errors.Is(reason, errWrongCluster) {
+		code = clientproto.CloseWrongCluster
+	}
+	clientproto.Close(quicConn, code, reason.Error())
 }
 
 var (
@@ -253,54 +286,21 @@ func helloFrame(c *Client) []byte {
 	})
 }
 
-// explainDialError adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns
-// the rejection of a user into an *Error.
-func explainDialError(err error) error {
+// explainHelloError turns the rejection of a user into an *Error, and explains the errors of QUIC.
+func explainHelloError(err error) error {
 	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseForbidden {
 		return &Error{Code: CodeForbidden, Outcome: NotApplied, Detail: closed.ErrorMessage, causes: []error{err}}
 	}
-	failed, ok := errors.AsType[*quic.TransportError](err)
-	switch {
-	case !ok || !failed.ErrorCode.IsCryptoError():
-		return err
-	case clientproto.IsHandshakeAborted(failed.ErrorCode):
-		return fmt.Errorf("the replica has too many handshakes in progress, or is stopping: %w", err)
-	case failed.Remote:
-		return fmt.Errorf("the replica rejected this client's certificate; see the replica's log for the reason: %w", err)
-	default:
-		return fmt.Errorf("this client does not trust the replica's certificate; correct the authority (ca) "+
-			"or the endpoint: %w", err)
-	}
+	return dial.Explain(err)
 }
 
 // isPermanent reports whether the next attempt is going to fail for the same reason.
 func isPermanent(err error) bool {
-	if errors.Is(err, errWrongCluster) || errors.Is(err, errOldHistory) || errors.Is(err, wire.ErrMalformed) {
-		return true
-	}
-	if failed, ok := errors.AsType[*quic.TransportError](err); ok && failed.ErrorCode.IsCryptoError() {
-		return !clientproto.IsHandshakeAborted(failed.ErrorCode) // one end does not accept a certificate or an authority
+	for _, cause := range []error{errWrongCluster, errOldHistory, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrClock} {
+		if errors.Is(err, cause) {
+			return true
+		}
 	}
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
 	return ok && closed.Remote && clientproto.IsPermanent(closed.ErrorCode)
-}
-
-// resolveEndpoint returns the address of an endpoint, and the host name for the certificate check. Since some addresses
-// of the host may be unreachable, they are used in turn, IPv4 first.
-func resolveEndpoint(ctx context.Context, endpoint string, attempt int) (*net.UDPAddr, string, error) {
-	host, service, err := net.SplitHostPort(endpoint)
-	if err != nil {
-		return nil, "", err
-	}
-	port, err := strconv.ParseUint(service, 10, 16)
-	if err != nil {
-		return nil, "", fmt.Errorf("port %q: must be a number below 65536", service)
-	}
-	addresses, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	if err != nil {
-		return nil, "", err
-	}
-	slices.SortStableFunc(addresses, func(a, b net.IPAddr) int { return len(b.IP.To4()) - len(a.IP.To4()) })
-	pick := addresses[attempt%len(addresses)]
-	return &net.UDPAddr{IP: pick.IP, Zone: pick.Zone, Port: int(port)}, host, nil
 }

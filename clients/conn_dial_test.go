@@ -10,7 +10,7 @@ import (
 )
 
 func TestAbortedHandshakeIsRetried(t *testing.T) {
-	err := explainDialError(&quic.TransportError{Remote: true, ErrorCode: clientproto.HandshakeAborted})
+	err := explainHelloError(&quic.TransportError{Remote: true, ErrorCode: clientproto.HandshakeAborted})
 	require.False(t, isPermanent(err))
 	require.NotContains(t, err.Error(), "certificate")
 }

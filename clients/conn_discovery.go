@@ -123,7 +123,7 @@ func (c *Client) addDialer(endpoint string, given bool) {
 	if c.closed || slices.ContainsFunc(c.dialers, func(d *dialer) bool { return d.endpoint == endpoint }) {
 		return
 	}
-	d := &dialer{client: c, endpoint: endpoint, isSeed: given, wakeup: make(chan struct{}, 1)}
+	d := &dialer{client: c, endpoint: endpoint, isSeed: given, wakeup: make(chan struct{}, 1), results: map[string]error{}}
 	c.dialers = append(c.dialers, d)
 	c.wg.Add(1)
 	go d.dialLoop()

@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -252,7 +251,7 @@ func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	case cn.hello.HistoryID != c.historyID, !c.isMember(replica):
 		err = errNotMember
 	case other == nil:
-		c.conns, c.forbiddenErr = append(c.conns, cn), nil
+		c.conns, c.hasConnected, c.forbiddenErr = append(c.conns, cn), true, nil
 		c.selector.add(replica)
 		c.selector.setVoter(replica, c.isVoter(replica))
 		c.selector.recordRTT(replica, cn.helloRTT)
@@ -267,7 +266,6 @@ func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	if other != nil || err != nil {
 		return other, err
 	}
-	c.connected.open()
 	c.wakeTimerLoop()
 	return nil, nil
 }
@@ -336,23 +334,6 @@ func (c *Client) penalizeReplica(replica ReplicaID) {
 	c.selector.penalize(replica, now)
 	c.reselect(now)
 	c.mu.Unlock()
-}
-
-func (c *Client) recordDialError(d *dialer, err error, refused bool) {
-	if refused { // an operator has to act, for example replace a certificate
-		c.log.Warn("cannot connect", "error", err)
-	} else {
-		c.log.Debug("cannot connect", "error", err)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	d.lastErr, d.refused = err, refused
-	if denied, ok := errors.AsType[*Error](err); ok && denied.Code == CodeForbidden {
-		c.forbiddenErr = denied
-	}
-	if !slices.ContainsFunc(c.dialers, func(d *dialer) bool { return !d.refused }) {
-		c.allRejected.open()
-	}
 }
 
 // checkHello checks that the replica belongs to our cluster, is not in an earlier history, and uses a supported format.

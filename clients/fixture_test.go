@@ -112,6 +112,7 @@ type fakeCluster struct {
 	replicas      map[epaxos.ReplicaID]*fakeReplica
 
 	histories map[epaxos.ReplicaID]epaxos.HistoryID
+	endpoints []string // what clients dial; nil for the address of replica 1
 }
 
 type fakeReplica struct {
@@ -212,6 +213,9 @@ func (fc *fakeCluster) tryDial(opts ...clients.Option) (*clients.Client, error) 
 	opts = append([]clients.Option{
 		clients.WithTLS(clientTLS), clients.WithPacketConn(open), clients.WithoutSession(),
 	}, opts...)
+	if fc.endpoints != nil {
+		return clients.Dial(context.Background(), fc.endpoints, opts...)
+	}
 	return clients.Dial(context.Background(), []string{fc.replicas[1].address.String()}, opts...)
 }
 

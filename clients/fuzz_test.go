@@ -20,7 +20,7 @@ func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	c := &Client{
 		options:       options{policy: Policy{}.withDefaults(), probeInterval: probeIntervalDefault},
 		inFlightSlots: make(chan struct{}, futures), timerWake: make(chan struct{}, 1),
-		selector: newSelector(Policy{}), connected: newLatch(), allRejected: newLatch(), dialers: make([]*dialer, endpointsMax),
+		selector: newSelector(Policy{}), dialers: make([]*dialer, endpointsMax),
 	}
 	for i := range c.dialers {
 		c.dialers[i] = &dialer{client: c, wakeup: make(chan struct{}, 1)}

@@ -49,8 +49,8 @@ type options struct {
 func WithTLS(config *tls.Config) Option { return func(o *options) { o.tls = config } }
 
 // WithPacketConn sets the packet connection of the client, for example one that emulates a wide-area network. open is
-// called once, and the connection is closed at the end. The default is a UDP socket on a free port. The optimizations
-// of QUIC are only supported by UDP sockets.
+// called once, and the connection is closed at the end. By default, each connection has a new UDP socket. The
+// optimizations of QUIC are only supported by UDP sockets.
 func WithPacketConn(open func() (net.PacketConn, error)) Option {
 	return func(o *options) { o.openPacketConn = open }
 }
@@ -95,7 +95,7 @@ func WithoutSession() Option { return func(o *options) { o.sessionTTL = 0 } }
 func WithLogger(log *slog.Logger) Option { return func(o *options) { o.givenLog = log } }
 
 func newOptions(opts []Option) (options, error) {
-	o := options{openPacketConn: openUDP, sessionTTL: sessionTTLDefault}
+	o := options{sessionTTL: sessionTTLDefault}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -111,8 +111,6 @@ func (o *options) validate() error {
 	switch {
 	case o.tls == nil:
 		return errors.New("no TLS configuration: pass WithTLS")
-	case o.openPacketConn == nil:
-		return errors.New("WithPacketConn(nil): pass a function or omit the option")
 	case o.probeInterval < probeIntervalMin:
 		return fmt.Errorf("probe interval %v: need at least %v", o.probeInterval, probeIntervalMin)
 	case len(o.name) > wire.NameMax:
@@ -139,5 +137,3 @@ func (p *Policy) validate() error {
 	}
 	return nil
 }
-
-func openUDP() (net.PacketConn, error) { return net.ListenUDP("udp", nil) }

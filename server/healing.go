@@ -70,7 +70,7 @@ func (s *Server) noteCandidate(call *transport.IncomingCall, c forming.Candidate
 	if len(c.Addr) > wire.EndpointMax || config.CheckReachable(c.Addr) != nil {
 		return fmt.Errorf("%.80q is not an address at which others can reach it: correct --advertise", c.Addr)
 	}
-	s.candidates.Add(time.Now(), c, 2*forming.CallTimeout+4*s.config.Timing.Suspect) // at least two of its rounds
+	s.candidates.Add(time.Now(), c, c.TTL(s.config.Timing.Suspect))
 	if err := s.healer().Check(&c); !errors.Is(err, forming.ErrTooEarly) {
 		return err
 	}

@@ -1,11 +1,12 @@
-// Package transport sends opaque bodies between replicas, using QUIC and a single UDP socket per replica. It is not a
+// Package transport sends opaque bodies between replicas, using QUIC and a single UDP port per replica. It is not a
 // stable API.
 //
 // # Connections
 //
 // Each replica dials every other member. Frames are sent on the connections that were dialed, and received on those
 // that were accepted. As a result, two replicas never have to negotiate which connection to keep, and it still works
-// if a pair can only communicate in one direction.
+// if a pair can only communicate in one direction. Package dial finds an address that responds, and only uses another
+// source port if packets from the replica's own do not arrive.
 //
 // Such a connection is a lane. It has one long-lived bidirectional stream of frames (frame.go). After an exchange of
 // hellos, data and heartbeats are sent in one direction, and the echoes of the heartbeats in the other.

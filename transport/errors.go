@@ -8,7 +8,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/dial"
 )
 
 // CloseCode is the reason why a connection between replicas was closed. It is sent to the other side.
@@ -171,33 +171,15 @@ func closeCodeFor(err error) CloseCode {
 	}
 }
 
-// Reasons for the end of a connection.
-var (
-	errRestarted          = errors.New("the peer has forgotten the connection: it was restarted or paused")
-	errSilent             = errors.New("the peer does not respond")
-	errCertRefused        = errors.New("the peer rejected this replica's certificate; see the peer's log for the reason")
-	errPeerHandshakeLimit = errors.New("the peer has too many handshakes in progress")
-)
+var errRestarted = errors.New("the peer has forgotten the connection: it was restarted or paused")
 
 // translateError turns a close by the peer into a *PeerError, and adds a plain explanation to other known QUIC errors.
 func translateError(err error) error {
-	var application *quic.ApplicationError
-	var transport *quic.TransportError
-	var reset *quic.StatelessResetError
-	var idle *quic.IdleTimeoutError
-	switch {
-	case errors.As(err, &application) && application.Remote:
-		return &PeerError{Code: CloseCode(application.ErrorCode), Reason: application.ErrorMessage}
-	case errors.As(err, &transport) && transport.Remote &&
-		(transport.ErrorCode == quic.ConnectionRefused || clientproto.IsHandshakeAborted(transport.ErrorCode)):
-		return fmt.Errorf("%w: %w", errPeerHandshakeLimit, err)
-	case errors.As(err, &transport) && transport.Remote && transport.ErrorCode.IsCryptoError():
-		return fmt.Errorf("%w: %w", errCertRefused, err)
-	case errors.As(err, &reset):
-		return fmt.Errorf("%w: %w", errRestarted, err)
-	case errors.As(err, &idle):
-		return fmt.Errorf("%w: %w", errSilent, err)
-	default:
-		return err
+	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.Remote {
+		return &PeerError{Code: CloseCode(closed.ErrorCode), Reason: closed.ErrorMessage}
 	}
+	if _, ok := errors.AsType[*quic.StatelessResetError](err); ok {
+		return fmt.Errorf("%w: %w", errRestarted, err)
+	}
+	return dial.Explain(err)
 }

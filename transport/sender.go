@@ -17,7 +17,7 @@ import (
 type sender struct {
 	peer  *peer
 	group uint64
-	addr  net.Addr // where the first lane has reached the peer
+	addr  *net.UDPAddr // where the first lane has reached the peer
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -37,7 +37,7 @@ type laneSlot struct {
 	resume   chan struct{} // signals that the lane is used again
 }
 
-func newSender(p *peer, addr net.Addr) *sender {
+func newSender(p *peer, addr *net.UDPAddr) *sender {
 	s := &sender{peer: p, group: rand.Uint64(), addr: addr}
 	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
 	s.usedLanes.Store(1)
@@ -95,11 +95,9 @@ func (s *sender) runExtraLane(number int) {
 }
 
 func (s *sender) dialLane(number int) (*lane, error) {
-	ctx, cancel := context.WithTimeout(s.ctx, dialTimeout)
-	defer cancel()
-	conn, err := s.peer.dial(ctx, s.addr)
+	conn, err := s.peer.dial(s.ctx, s.addr)
 	if err != nil {
-		return nil, translateError(err)
+		return nil, err
 	}
 	l, _, err := s.openLane(conn, number)
 	return l, err

@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/dial"
+	"github.com/epaxos/epaxos/internal/dial/dialtest"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -122,7 +124,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 		}
 		network.setDown(cluster.identities.Members[1].Addr, true)
 		reason := <-reasons
-		if !errors.Is(reason, errSilent) {
+		if !errors.Is(reason, dial.ErrSilent) {
 			t.Errorf("down because: %v", reason)
 		}
 		one.Send(2, Flow{Class: Small}, []byte("queued during the outage"))
@@ -213,6 +215,19 @@ func TestRedialingContinues(t *testing.T) {
 		if took := time.Since(appeared); took > dialTimeout+redialDelayMax+time.Second {
 			t.Errorf("found a peer only %v after it had appeared", took)
 		}
+	})
+}
+
+func TestPeerIsFoundAtTheLastAddressOfASlowName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dialtest.SetNames(t, dialTimeout+time.Second, map[string][]string{"two": {"127.0.0.9", "127.0.0.1"}})
+		cluster, network := newFakeCluster(t, 2)
+		first := &cluster.identities.Members[0]
+		own := first.Addr
+		first.Addr = "127.0.0.1:1" // so that replica 1 cannot learn the address from a connection
+		cluster.startFake(network, 2, nil)
+		first.Addr, cluster.identities.Members[1].Addr = own, "two:40002"
+		awaitValue(t, cluster.startFake(network, 1, nil).peerUps, "connection")
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -134,20 +135,26 @@ func NewCaller(config *tls.Config) Caller {
 	}
 }
 
-// CallTimeout is how long a replica has to respond to a request without a backup, including the handshake.
-const CallTimeout = 3 * time.Second
+// callTimeout is how long a replica has to respond to a request without a backup, once it is connected.
+const callTimeout = 3 * time.Second
+
+// onRead is an empty reader that calls a function.
+type onRead func()
+
+func (f onRead) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
+}
 
 // call sends a request, followed by backup unless that is nil.
 func (c Caller) call(ctx context.Context, addr string, r *Request, backup io.Reader) (*Response, error) {
-	line, _ := json.Marshal(r) // all fields can be encoded
-	var request io.Reader = bytes.NewReader(append(line, '\n'))
-	if backup != nil {
-		request = io.MultiReader(request, backup)
-	} else {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, CallTimeout)
-		defer cancel()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if backup == nil { // the time begins when the request is sent, because the lookup alone may take longer
+		backup = onRead(func() { time.AfterFunc(callTimeout, cancel) })
 	}
+	line, _ := json.Marshal(r) // all fields can be encoded
+	request := io.MultiReader(bytes.NewReader(append(line, '\n')), backup)
 	received, err := c(ctx, addr, request)
 	if err != nil {
 		return nil, err
@@ -174,7 +181,12 @@ type Results struct {
 	Errors   map[string]error // for the replicas that have not responded
 }
 
-// CallAll sends a request to several addresses at the same time, and waits for at most CallTimeout.
+// failure describes why the replica at an address has not responded.
+func (r *Results) failure(addr string) string {
+	return fmt.Sprintf("%s (%s)", addr, strings.TrimPrefix(r.Errors[addr].Error(), addr+": "))
+}
+
+// CallAll sends a request to several addresses at the same time, and waits until each has responded or failed.
 func (c Caller) CallAll(ctx context.Context, addrs []string, r *Request) Results {
 	return callEach(addrs, func(addr string) (*Response, error) { return c.call(ctx, addr, r, nil) })
 }

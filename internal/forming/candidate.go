@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/dial"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/transport"
 )
 
 // Candidate is a waiting replica that has announced itself to a member.
@@ -18,6 +21,8 @@ type Candidate struct {
 	Addr        string `json:"addr,omitempty"` // if it is empty, the member uses the address that the call comes from
 	AutoReplace bool   `json:"auto_replace,omitempty"`
 	FormatMax   uint32 `json:"format_max"`
+	// CallTime is how long its last calls have taken, including their lookups. It determines when the next ones follow.
+	CallTime time.Duration `json:"call_time,omitempty"`
 
 	// The member takes these fields from the certificate.
 	Name     string `json:"-"`
@@ -35,7 +40,14 @@ func ApprovalCommand(m *wire.Members, name string) string {
 // Announce asks the replicas at the join addresses for their descriptions, and announces a candidate to the voters of
 // their cluster. It returns the descriptions that Record.Adopt may use, and what the candidate waits for.
 func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
+	began := time.Now()
 	first := c.CallAll(ctx, join, &Request{Kind: KindDescribe})
+	if first.Survey.newestMembers() == nil { // an empty replica, even this one, may have responded for a shared name
+		if each := c.describeEachAddress(ctx, first.Survey.addrs()); each.Survey.newestMembers() != nil {
+			first = each
+		}
+	}
+	self.CallTime = time.Since(began)
 	if err := first.Survey.CheckSameHistory(); err != nil {
 		return nil, err.Error()
 	}
@@ -47,9 +59,7 @@ func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s 
 		if slices.ContainsFunc(slices.Collect(maps.Values(first.Survey)), (*Description).isRestoring) {
 			return nil, "a restore has begun: if it was interrupted, repeat \"epaxos form --restore\""
 		}
-		return nil, cmp.Or(first.firstRefusal(), "no replica of --join is a member of a cluster. To begin a new "+
-			"one, run \"epaxos form\". If the cluster has existed before, start its replicas with their disks, or run "+
-			"\"epaxos form --restore BACKUP\"")
+		return nil, cmp.Or(first.firstRefusal(), first.noMemberReason())
 	}
 	if _, found := findIncarnation(members, self.Incarnation); found {
 		return first.Survey, "it has been added to the members"
@@ -77,6 +87,25 @@ func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s 
 		}
 	}
 	return nil, cmp.Or(second.firstRefusal(), reason)
+}
+
+// noMemberReason says what to do if no member has responded.
+func (r *Results) noMemberReason() string {
+	if len(r.Errors) == 0 {
+		return "no replica of --join is a member of a cluster. To begin a new one, run \"epaxos form\". If the cluster " +
+			"has existed before, start its replicas with their disks, or run \"epaxos form --restore BACKUP\""
+	}
+	var failures []string
+	for _, addr := range slices.Sorted(maps.Keys(r.Errors)) {
+		failures = append(failures, r.failure(addr))
+	}
+	return "it has found no member, and cannot reach " + strings.Join(failures, ", ") + ": start these replicas, or " +
+		"repair the network. For a new cluster, then run \"epaxos form\""
+}
+
+// TTL returns how long a member must remember the candidate: longer than its round of two calls and a pause.
+func (c *Candidate) TTL(pause time.Duration) time.Duration {
+	return 2*min(max(c.CallTime, transport.CallDialTimeout), dial.LookupTimeout) + 4*pause
 }
 
 func (d *Description) isRestoring() bool { return d.Prepared != nil && d.Prepared.Backup != "" }

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/epaxos/epaxos/transport"
+	"github.com/epaxos/epaxos/internal/dial"
 )
 
 // Command forms a cluster.
@@ -41,7 +41,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 	addrs, refusals, state := c.Endpoints, 0, ""
 	for ctx.Err() == nil {
 		results := c.Call.CallAll(ctx, addrs, &Request{Kind: KindDescribe})
-		next, err := c.decide(&results, addrs)
+		next, err := c.decide(ctx, &results, addrs)
 		if err != nil || next.kind == "" {
 			return results.Survey, existed, err
 		}
@@ -79,7 +79,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 }
 
 // decide returns the next step after the replicas at some addresses have been asked for their descriptions.
-func (c *Command) decide(r *Results, asked []string) (step, error) {
+func (c *Command) decide(ctx context.Context, r *Results, asked []string) (step, error) {
 	if err := r.foreignError(); err != nil {
 		return step{}, err
 	}
@@ -89,18 +89,25 @@ func (c *Command) decide(r *Results, asked []string) (step, error) {
 	if len(r.Survey) == 0 {
 		return step{kind: KindDescribe, addrs: asked}, nil
 	}
-	return c.Goal.next(r.Survey)
+	next, err := c.Goal.next(r.Survey)
+	if err != nil || next.kind != KindPrepare {
+		return next, err
+	}
+	if unsure, err := c.Call.checkOneReplicaEach(ctx, r); err != nil || len(unsure) > 0 {
+		return step{kind: KindDescribe, addrs: unsure}, err
+	}
+	return next, nil
 }
 
 // foreignError returns an error if a replica and the caller do not accept each other's certificates, or if one is
-// revoked.
+// revoked. A certificate that is only rejected because of the time is no such error, since it may soon be valid.
 func (r *Results) foreignError() error {
 	for _, addr := range slices.Sorted(maps.Keys(r.Errors)) {
 		if err := r.Errors[addr]; errors.Is(err, errRevoked) {
 			return fmt.Errorf("%s: %w: issue a new one, or remove the machine that was revoked from --join", addr, err)
-		} else if errors.Is(err, transport.ErrUntrusted) {
-			return fmt.Errorf("%s belongs to another cluster or authority: correct --join, or the certificates, which may "+
-				"also have expired: %w", addr, err)
+		} else if errors.Is(err, dial.ErrUntrusted) {
+			return fmt.Errorf("%s belongs to another cluster or authority: correct --join, or the certificates: %w",
+				addr, err)
 		}
 	}
 	return nil
@@ -126,10 +133,10 @@ func (c *Command) send(ctx context.Context, s step) Results {
 func describeStep(s step, r *Results) string {
 	replicas := make([]string, len(s.addrs))
 	for i, addr := range s.addrs {
-		if d := r.Survey[addr]; d != nil {
+		if replicas[i] = addr; r.Errors[addr] != nil {
+			replicas[i] = r.failure(addr)
+		} else if d := r.Survey[addr]; d != nil {
 			replicas[i] = d.Name
-		} else if replicas[i] = addr; r.Errors[addr] != nil {
-			replicas[i] = fmt.Sprintf("%s (%v)", addr, r.Errors[addr])
 		}
 	}
 	verb := "waiting for "

@@ -15,9 +15,9 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/dial"
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
-	"github.com/epaxos/epaxos/transport"
 )
 
 // checkMachine checks the certificate, disk, socket buffers and address of a replica, and whether its peers respond.
@@ -132,7 +132,9 @@ func checkAddress(address string) finding {
 func checkJoinAddress(addr string, results *forming.Results) finding {
 	f := finding{subject: addr}
 	switch d, err := results.Survey[addr], results.Errors[addr]; {
-	case errors.Is(err, transport.ErrUntrusted):
+	case errors.Is(err, dial.ErrClock):
+		f.detail, f.advice = "a clock is wrong, or a certificate has expired", err.Error()
+	case errors.Is(err, dial.ErrUntrusted):
 		f.detail = "belongs to another cluster or authority"
 		f.advice = fmt.Sprintf("correct join, or the certificates. The error was: %v", err)
 	case err != nil:
