@@ -118,11 +118,16 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	switch missing = p.admin.notCaughtUpReason(ctx, member.Replica, role); {
 	case missing == notUp && role == RoleVoter:
 		missing = "does not respond, and " + notWaiting
+	case missing == notUp:
+		missing = "does not respond at " + member.Addr + wrongAddrAdvice
 	case missing == "" && len(named) > 1:
-		missing = "has caught up, and waits until the old member is silent"
+		missing = "has caught up, and waits until the old member is silent and the voters reach it at " + member.Addr +
+			wrongAddrAdvice
 	}
 	return member, missing, nil
 }
+
+const wrongAddrAdvice = ` (if that address is wrong, run "epaxos member update", and set --advertise)`
 
 const notWaiting = "has not asked to join, or was refused: start it with an empty directory and --join, and see its log"
 

@@ -49,10 +49,9 @@ func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description)
 		return err
 	}
 	if view != nil && view.role != replica.Joining {
-		status := s.Status()
 		d.Members, d.Silence = &forming.Members{Members: view.members}, s.silence(view)
 		d.Members.LocalReads = nil // they can be large, and no caller needs them
-		d.Ready = status.NotReady() == "" && status.NotCaughtUp() == ""
+		d.Ready = s.isReady()
 	}
 	switch {
 	case request.Kind == forming.KindPrepare:
@@ -119,15 +118,33 @@ func (s *Server) heal(ctx context.Context) {
 		if s.sharedMembers.Load().role != replica.Voter || !h.HasWork() {
 			continue
 		}
-		var addrs []string
-		for _, m := range h.Members.All() {
-			addrs = append(addrs, m.Addr)
-		}
-		results := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe})
-		if change := s.healer().Next(results.Survey); change != nil { // an epoch may have begun in the meantime
+		survey := s.surveyMembers(ctx)
+		if change := s.healer().Next(survey); change != nil { // an epoch may have begun in the meantime
 			s.proposeChange(ctx, change)
 		}
 	}
+}
+
+// surveyMembers asks at the addresses of all members. It answers for this replica, which may be unable to reach its own
+// address behind a NAT.
+func (s *Server) surveyMembers(ctx context.Context) forming.Survey {
+	view := s.sharedMembers.Load()
+	self, _, _ := view.members.Find(s.id)
+	var addrs []string
+	for _, m := range view.members.All() {
+		if m.Addr != self.Addr {
+			addrs = append(addrs, m.Addr)
+		}
+	}
+	survey := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
+	survey[self.Addr] = &forming.Description{Incarnation: self.Incarnation, Silence: s.silence(view), Ready: s.isReady()}
+	return survey
+}
+
+// isReady returns the value of forming.Description.Ready.
+func (s *Server) isReady() bool {
+	status := s.Status()
+	return status.NotReady() == "" && status.NotCaughtUp() == ""
 }
 
 // proposeChange proposes a change and waits for its result. If it fails, the next round of heal decides again.

@@ -101,6 +101,8 @@ func (h *Healer) Next(s Survey) *Change {
 		switch old := h.Members.Voters[i]; {
 		case s.isReady(old):
 			return &Change{h.without(learner), "the member " + old.Name + " works again, so it is not replaced"}
+		case s.isPublishedAt(old.Addr, learner):
+			return &Change{h.moved(learner, old.Addr), "the new " + old.Name + " responds at the address of the old member"}
 		case s.isReady(learner) && h.isSilent(s, old, silenceFactor):
 			return &Change{h.replaced(old, learner), "the new " + old.Name + " has caught up, and replaces the silent member"}
 		}
@@ -124,6 +126,14 @@ func (s Survey) describing(m wire.Member) *Description {
 		return d
 	}
 	return nil
+}
+
+// isPublishedAt reports whether a member responds at another address than its own, and that was only taken from its
+// packets. Behind a NAT, a replica may be unable to find itself in its join list.
+func (s Survey) isPublishedAt(addr string, m wire.Member) bool {
+	d := s[addr]
+	return addr != m.Addr && d != nil && d.Incarnation == m.Incarnation && d.Advertise == "" &&
+		!slices.Contains(d.Join, m.Addr)
 }
 
 func (s Survey) isReady(m wire.Member) bool {
@@ -152,6 +162,14 @@ func (h *Healer) without(m wire.Member) wire.Members {
 	next.Epoch++
 	is := func(other wire.Member) bool { return other == m }
 	next.Voters, next.Learners = slices.DeleteFunc(next.Voters, is), slices.DeleteFunc(next.Learners, is)
+	return next
+}
+
+// moved returns the next epoch, in which a learner has another address.
+func (h *Healer) moved(learner wire.Member, addr string) wire.Members {
+	next := h.Members.Clone()
+	next.Epoch++
+	next.Learners[slices.Index(next.Learners, learner)].Addr = addr
 	return next
 }
 

@@ -107,6 +107,19 @@ func TestLearnerReplacesVoterWhenItHasCaughtUp(t *testing.T) {
 	require.False(t, h.HasWork())
 }
 
+// Behind a published port, the learner is added at the address that its packets come from, where nobody can call it.
+func TestLearnerMovesToTheAddressAtWhichItResponds(t *testing.T) {
+	h, s := newHealer(time.Hour, "c:7400")
+	apply(t, h, s)
+	delete(s, "c:7400")
+	s["c:1"] = &Description{Incarnation: 14, Ready: true, Advertise: "c:7400"}
+	require.Nil(t, h.Next(s), "the operator has chosen the address")
+	s["c:1"].Advertise = ""
+	apply(t, h, s)
+	apply(t, h, s)
+	require.Equal(t, wire.Member{Replica: 4, Incarnation: 14, Name: "c", Addr: "c:1"}, h.Members.Voters[2])
+}
+
 func TestReplacementEndsIfTheVoterReturns(t *testing.T) {
 	h, s := newHealer(time.Hour, "d:1")
 	apply(t, h, s)
