@@ -18,7 +18,7 @@ func dialLoopback(t testing.TB, p gateway.Proposer, opts ...clients.Option) *cli
 	t.Helper()
 	packets, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
-	t.Cleanup(listen(t, packets, gateway.New(gateway.Config{Proposer: p, Cluster: clusterID, Replica: 1}), new(atomic.Int32)))
+	t.Cleanup(listen(t, packets, serverTLS, gateway.New(gateway.Config{Proposer: p, Cluster: clusterID, Replica: 1}), new(atomic.Int32)))
 	opts = append([]clients.Option{clients.WithTLS(clientTLS), clients.WithoutSession()}, opts...)
 	c, err := clients.Dial(context.Background(), []string{packets.LocalAddr().String()}, opts...)
 	require.NoError(t, err)

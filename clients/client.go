@@ -39,8 +39,9 @@ type Client struct {
 	cluster       [16]byte // all zero until known
 	dialers       []*dialer
 	conns         []*conn // at most one per replica, only with members
-	hasConnected  bool    // whether there has been such a connection
+	hasConnected  bool    // whether there has been such a connection, and not all have become drainingConns
 	drainingConns []*conn // connections with former members, until their last response
+	reports       reports // what the replicas have announced; the next three fields follow from it
 	members       []wire.MemberInfo
 	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
 	historyID     epaxos.HistoryID // the newest known history; we do not use replicas of earlier ones
@@ -82,9 +83,12 @@ func (l latch) isOpen() bool {
 	}
 }
 
-// Dial connects to the cluster at the given endpoints ("host:port"). It returns as soon as the first replica is
-// connected. Connections to the other replicas are created in the background, including those that the first one
-// announced.
+// Dial connects to the cluster at the given endpoints ("host:port"), and in the background to the other replicas that
+// they announce. The client uses the latest history that any replica reports, except for replicas whose certificates
+// the others have revoked.
+//
+// So that the first answer does not decide, Dial waits for the other endpoints: for at most 50 ms once it is connected
+// to as many replicas as a majority of the endpoints, and otherwise for at most a second after the first.
 //
 // Dial fails when ctx ends, after 10 s if ctx has no deadline, or when every endpoint has rejected the client. The
 // error matches ErrForbidden if the user does not exist or the certificate is revoked. ctx is no longer used after Dial

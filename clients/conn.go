@@ -43,7 +43,8 @@ type conn struct {
 	quicConn    *quic.Conn
 	stream      *quic.Stream
 	frameReader *wire.FrameReader
-	endpoint    string           // the endpoint that we have dialled
+	endpoint    string // the endpoint that we have dialled
+	certificate certificate
 	hello       wire.ServerHello // the first hello
 	helloRTT    time.Duration    // round trip of the hello
 

@@ -8,36 +8,78 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/epaxos/epaxos/internal/dial"
 )
 
 // The results of the dialers' attempts, for which Dial waits.
 
+// A removed replica or one of an old history may answer first, so Dial gives the other endpoints time to contradict it.
+const (
+	// majorityPatience begins when a majority agrees. It suffices within a site, and is all that a replica costs that is
+	// far away or down.
+	majorityPatience = 50 * time.Millisecond
+	// minorityPatience begins with the first connection. It suffices for a handshake and a hello between any two regions.
+	minorityPatience = time.Second
+)
+
 // awaitReplicas waits until the client can be used.
 func (c *Client) awaitReplicas(ctx context.Context) error {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, dialTimeout)
-		defer cancel()
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = time.Now().Add(dialTimeout)
 	}
-	for {
-		c.mu.Lock()
-		connected := c.hasConnected
-		allRefused := !slices.ContainsFunc(c.dialers, func(d *dialer) bool { return !d.isRefused() })
-		c.mu.Unlock()
-		switch {
-		case connected:
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	var minorityWait, majorityWait <-chan time.Time
+	for waited := false; ; {
+		switch p := c.progress(); {
+		case p.connected && (p.allAnswered || waited):
 			return nil
-		case allRefused:
+		case !p.connected && p.allRefused:
 			return fmt.Errorf("dial: every replica rejected the client: %w", c.dialErrors())
+		case p.hasMajority && majorityWait == nil:
+			majorityWait = time.After(min(majorityPatience, time.Until(deadline)/2))
+		case p.connected && minorityWait == nil:
+			minorityWait = time.After(min(minorityPatience, time.Until(deadline)/2))
 		}
 		select {
 		case <-c.dialProgress:
+		case <-minorityWait:
+			waited = true
+		case <-majorityWait:
+			waited = true
 		case <-ctx.Done():
 			return fmt.Errorf("dial: no replica answered: %w", errors.Join(ctx.Err(), c.dialErrors()))
 		}
 	}
+}
+
+// progress describes how far the dialers have come.
+type progress struct {
+	connected   bool
+	hasMajority bool // whether there are connections to as many members as a majority of the endpoints of Dial
+	allAnswered bool // whether each address of these endpoints has a result
+	allRefused  bool
+}
+
+func (c *Client) progress() progress {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := progress{connected: c.hasConnected, allAnswered: true, allRefused: true}
+	seeds, addrsMax := 0, 0
+	for _, d := range c.dialers {
+		p.allRefused = p.allRefused && d.isRefused()
+		if !d.isSeed {
+			continue
+		}
+		p.allAnswered = p.allAnswered && (d.lookupErr != nil || d.addrs != nil && len(d.results) == len(d.addrs))
+		families := dial.ByFamily(d.addrs) // one name may stand for all replicas
+		seeds, addrsMax = seeds+1, max(addrsMax, len(families[0]), len(families[1]))
+	}
+	p.hasMajority = 2*len(c.conns) > max(seeds, addrsMax)
+	return p
 }
 
 // dialErrors names each address that is not connected, with the cause.
@@ -107,7 +149,7 @@ func (c *Client) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
 
 // recordAttempt records why an address of an endpoint cannot be used, or nil if it is connected.
 func (c *Client) recordAttempt(d *dialer, addr *net.UDPAddr, err error) {
-	if isPermanent(err) { // an operator has to act, for example replace a certificate
+	if isPermanent(err) || errors.Is(err, errRevoked) { // an operator has to act, for example replace a certificate
 		c.log.Warn("cannot connect", "error", d.describe(err))
 	} else if err != nil {
 		c.log.Debug("cannot connect", "error", d.describe(err))

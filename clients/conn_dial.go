@@ -2,12 +2,10 @@ package clients
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +14,6 @@ import (
 
 	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/dial"
-	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -218,10 +215,7 @@ func closeUnused(quicConn *quic.Conn, reason error) {
 	clientproto.Close(quicConn, code, reason.Error())
 }
 
-var (
-	errWrongCluster = errors.New("the replica belongs to another cluster")
-	errOldHistory   = errors.New("the cluster was restored or continued without this replica")
-)
+var errWrongCluster = errors.New("the replica belongs to another cluster")
 
 // handshake opens the stream, sends our hello and waits for that of the replica.
 func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
@@ -250,31 +244,15 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 	if err := c.checkHello(&hello); err != nil {
 		return nil, err
 	}
-	if err := c.checkReplicaName(&hello, quicConn.ConnectionState().TLS.PeerCertificates[0]); err != nil {
-		return nil, err
-	}
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for responses: %w", err)
 	}
 	return &conn{
 		client: c, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
-		wake: make(chan struct{}, 1), done: make(chan struct{}),
+		certificate: certificateOf(quicConn.ConnectionState().TLS.PeerCertificates[0]),
+		wake:        make(chan struct{}, 1), done: make(chan struct{}),
 		inFlight: make(map[uint64]attempt), hedgedAttempts: make(map[uint64]attempt),
 	}, nil
-}
-
-// checkReplicaName returns an error if a replica claims the ID of a member with another name. If the certificate has no
-// name, we rely on the caller's TLS configuration.
-func (c *Client) checkReplicaName(hello *wire.ServerHello, cert *x509.Certificate) error {
-	name, unnamed := identity.NameOf(cert)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	i := slices.IndexFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == hello.Replica })
-	if unnamed == nil && i >= 0 && hello.HistoryID == c.historyID && c.members[i].Name != name.Replica {
-		return fmt.Errorf("%w hello: it names replica %d, which is %s, but the certificate belongs to %s",
-			wire.ErrMalformed, hello.Replica, c.members[i].Name, name.Replica)
-	}
-	return nil
 }
 
 func helloFrame(c *Client) []byte {

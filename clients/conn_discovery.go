@@ -2,53 +2,65 @@ package clients
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
-	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// errNotMember ends the connection to a replica that is not a member, or is no longer one.
-var errNotMember = errors.New("the replica is not a member of the cluster")
+// The reasons for not using a replica.
+var (
+	errNotMember  = errors.New("the replica is not a member of the cluster")
+	errOldHistory = errors.New("the cluster was restored or continued without this replica")
+	errRevoked    = errors.New("the replica was removed, and its certificate is revoked")
+)
 
-// updateMembers applies the members that a replica announced, unless they are outdated. It connects to new members,
-// forgets the endpoints of removed ones and returns the connections of removed members, which get no new operations. mu
-// must be held. After unlocking it, the caller must pass the result to rerouteAll.
-//
-// Hellos without an epoch may be of any age, so they only add members.
-func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
-	if hello.HistoryID > c.historyID {
-		removed = c.switchHistory(hello.HistoryID)
+// updateMembers records the hello of a replica, and follows the newest history and members that any replica has
+// announced whose certificate is not revoked. It connects to new members, forgets the endpoints of removed ones and
+// returns the connections that get no new operations. mu must be held. After unlocking it, the caller must pass the
+// result to rerouteAll.
+func (c *Client) updateMembers(from *conn, hello *wire.ServerHello) (removed []*conn) {
+	c.reports = c.reports.with(report{from.certificate, hello})
+	newest := c.reports.newest()
+	history := max(newest.HistoryID, c.options.historyID)
+	if c.historyID != 0 && history > c.historyID {
+		c.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
+			"history", history, "before", c.historyID)
 	}
-	if hello.HistoryID < c.historyID || len(hello.Members) == 0 || hello.Epoch < c.epoch {
-		return removed
+	c.historyID, c.epoch, c.members = history, 0, nil
+	if newest.HistoryID == history && len(newest.Members) > 0 {
+		c.epoch, c.members = newest.Epoch, newest.Members
 	}
-	c.epoch, c.members = hello.Epoch, slices.Clone(hello.Members)
-	for i := range c.members {
-		m := &c.members[i]
+	for _, m := range c.members {
 		if m.Endpoint != "" && len(c.dialers) < endpointsMax {
 			c.addDialer(m.Endpoint, false)
 		}
 		c.selector.setVoter(m.Replica, m.Role == wire.RoleVoter)
 	}
-	removed = append(removed, c.drainConns(func(cn *conn) bool { return !c.isMember(cn.hello.Replica) })...)
 	for _, d := range c.dialers {
 		d.wake() // the dialer then checks whether it is still needed
 	}
-	return removed
+	return c.drainConns(func(cn *conn) bool { return c.checkMember(cn) != nil })
 }
 
-// switchHistory starts a new history of the cluster, which was restored or continued by one replica. Its epochs may
-// start from the beginning, so the members are forgotten. The connections with replicas in the old history are
-// returned. mu must be held.
-func (c *Client) switchHistory(history epaxos.HistoryID) (removed []*conn) {
-	if c.historyID != 0 {
-		c.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
-			"history", history, "before", c.historyID)
+// checkMember returns an error unless the replica of a connection may be a member, as far as we know. mu must be held.
+func (c *Client) checkMember(cn *conn) error {
+	id, name := cn.hello.Replica, cn.certificate.name
+	i := slices.IndexFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == id })
+	switch revoker := c.reports.revoker(cn.certificate); {
+	case revoker != "":
+		return fmt.Errorf("%w: %s says so of %s: delete the removed replica from the endpoints", errRevoked, revoker, name)
+	case cn.hello.HistoryID != c.historyID:
+		return fmt.Errorf("%w: stop replica %d, which is in history %v, and the cluster in %v", errOldHistory, id,
+			cn.hello.HistoryID, c.historyID)
+	case !c.isMember(id):
+		return errNotMember
+	case name != "" && i >= 0 && c.members[i].Name != name:
+		return fmt.Errorf("%w hello: it names replica %d, which is %s, but the certificate belongs to %s",
+			wire.ErrMalformed, id, c.members[i].Name, name)
 	}
-	c.historyID, c.epoch, c.members = history, 0, nil
-	return c.drainConns(func(cn *conn) bool { return cn.hello.HistoryID != history })
+	return nil
 }
 
 // drainConns stops using the connections that meet a condition and returns them. mu must be held.
@@ -61,6 +73,7 @@ func (c *Client) drainConns(match func(*conn) bool) (removed []*conn) {
 		c.conns = slices.DeleteFunc(c.conns, func(other *conn) bool { return other == cn })
 		c.drainingConns = append(c.drainingConns, cn)
 		c.selector.remove(cn.hello.Replica)
+		c.hasConnected = len(c.conns) > 0
 		c.log.Info("replica left the cluster", "replica", cn.hello.Replica, "epoch", c.epoch)
 	}
 	return removed
@@ -79,7 +92,8 @@ func (c *Client) rerouteAll(removed []*conn) {
 	}
 }
 
-// isMember reports whether a replica may be a member, as far as we know. mu must be held.
+// isMember reports whether a replica may be a member, as far as we know. Members without an epoch may be of any age, so
+// they exclude nobody. mu must be held.
 func (c *Client) isMember(replica ReplicaID) bool {
 	return c.epoch == 0 || slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
 }

@@ -241,16 +241,8 @@ func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 		c.mu.Unlock()
 		return nil, ErrClosed
 	}
-	if len(c.conns) > 0 && !c.isMember(replica) {
-		c.mu.Unlock()
-		return nil, errNotMember // while we are connected to a member, only a member can announce a new replica
-	}
-	removed := c.updateMembers(&cn.hello)
-	other = c.connTo(replica)
-	switch {
-	case cn.hello.HistoryID != c.historyID, !c.isMember(replica):
-		err = errNotMember
-	case other == nil:
+	removed := c.updateMembers(cn, &cn.hello)
+	if other, err = c.connTo(replica), c.checkMember(cn); other == nil && err == nil {
 		c.conns, c.hasConnected, c.forbiddenErr = append(c.conns, cn), true, nil
 		c.selector.add(replica)
 		c.selector.setVoter(replica, c.isVoter(replica))
@@ -310,7 +302,7 @@ func (c *Client) handleHello(cn *conn, hello *wire.ServerHello) {
 		c.selector.setSlowness(replica, hello.Slowness)
 		lost, behind := c.selector.setIsolated(replica, hello.Isolated), c.selector.setCatchingUp(replica, hello.CatchingUp)
 		reroute = (lost || behind) && c.selector.alternative(replica, now) != 0
-		removed = c.updateMembers(hello)
+		removed = c.updateMembers(cn, hello)
 	}
 	c.reselect(now)
 	c.mu.Unlock()
@@ -336,8 +328,8 @@ func (c *Client) penalizeReplica(replica ReplicaID) {
 	c.mu.Unlock()
 }
 
-// checkHello checks that the replica belongs to our cluster, is not in an earlier history, and uses a supported format.
-// If the cluster is not known yet, the hello sets it.
+// checkHello checks that the replica belongs to our cluster, and uses a supported format. If the cluster is not known
+// yet, the hello sets it.
 func (c *Client) checkHello(hello *wire.ServerHello) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -348,9 +340,6 @@ func (c *Client) checkHello(hello *wire.ServerHello) error {
 	case hello.Cluster != c.cluster:
 		return fmt.Errorf("%w: its cluster is %x, and this client needs %x: correct the endpoint or the cluster",
 			errWrongCluster, hello.Cluster, c.cluster)
-	case hello.HistoryID < c.historyID:
-		return fmt.Errorf("%w: stop replica %d, which is in history %v, and the cluster in %v", errOldHistory,
-			hello.Replica, hello.HistoryID, c.historyID)
 	case hello.Format < wire.FormatMin || hello.Format > wire.Format:
 		return fmt.Errorf("%w hello: the replica uses format %d, and this client supports %d to %d: upgrade the older one",
 			wire.ErrMalformed, hello.Format, wire.FormatMin, wire.Format)

@@ -123,6 +123,7 @@ type fakeReplica struct {
 	gateway       *gateway.Gateway
 	proposer      *fakeProposer
 	socket        *unpluggableConn
+	tls           atomic.Pointer[tls.Config] // replaces serverTLS, if set
 	openConnCount atomic.Int32
 	stop          func()
 }
@@ -231,14 +232,16 @@ func (r *fakeReplica) start() {
 			return fmt.Appendf(nil, `{"replica":%d}`, r.id)
 		},
 	})
-	r.stop = sync.OnceFunc(listen(r.cluster.t, r.socket, r.gateway, &r.openConnCount))
+	config := serverTLS.Clone()
+	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return r.tls.Load(), nil }
+	r.stop = sync.OnceFunc(listen(r.cluster.t, r.socket, config, r.gateway, &r.openConnCount))
 }
 
 // listen serves client connections on a socket. Call the returned function to stop it gracefully.
-func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway, openConns *atomic.Int32) func() {
+func listen(t testing.TB, packets net.PacketConn, config *tls.Config, g *gateway.Gateway, openConns *atomic.Int32) func() {
 	t.Helper()
 	transport := &quic.Transport{Conn: packets}
-	listener, err := transport.Listen(serverTLS, &quic.Config{
+	listener, err := transport.Listen(config, &quic.Config{
 		InitialPacketSize: wire.InitialPacketBytes, MaxIdleTimeout: 5 * time.Second,
 	})
 	require.NoError(t, err)

@@ -147,6 +147,10 @@ func (c *Client) mergeResponseToken(token []byte) {
 		return
 	}
 	c.readTokenMu.Lock()
+	cn := c.currentConn.Load()
+	if cn != nil && t.HistoryID == cn.hello.HistoryID && t.HistoryID < c.readToken.token.HistoryID {
+		c.readToken = ReadToken{} // the later history has turned out to be that of a removed replica
+	}
 	c.readToken.token.Merge(t)
 	c.readTokenMu.Unlock()
 }

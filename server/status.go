@@ -127,6 +127,9 @@ func (s *Server) publishStatus() {
 		s.logWarnings(nil, status.Warnings)
 	}
 	s.warnAboutLag(s.now(), n.LargestLag)
+	if s.gateway != nil {
+		s.gateway.SetRevocations(n.Members.Revocations)
+	}
 }
 
 // addWarnings adds the warnings to a status, and the fields that they are about.

@@ -29,6 +29,8 @@ type ServerHello struct {
 	// Slowness is how much longer a write takes because the replica is much slower than the others. It is usually 0.
 	Slowness   time.Duration
 	CatchingUp bool // whether the replica is far behind the others (rule L18)
+	// Revocations are those of the members (rule M18). Older replicas send none.
+	Revocations []Revocation
 }
 
 // ClientRequest is a request of a client. No other open request of the same connection may use the same ID.
@@ -169,7 +171,7 @@ func (d *decoder) decodeClientHello() ClientHello {
 // AppendServerHello appends a replica's response to the hello of a client.
 func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e := newEncoder(dst)
-	e.encodeMessageHeader(TypeServerHello, 10)
+	e.encodeMessageHeader(TypeServerHello, 11)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.Format))
 	e.uint(uint64(h.Replica))
@@ -180,6 +182,7 @@ func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e.bool(h.Isolated)
 	e.duration(h.Slowness)
 	e.bool(h.CatchingUp)
+	e.encodeRevocations(h.Revocations)
 	return e.finish()
 }
 
@@ -202,6 +205,10 @@ func (d *decoder) decodeServerHello() ServerHello {
 	h.Slowness = d.duration("slowness")
 	if extra > 0 {
 		h.CatchingUp = d.bool("catching up")
+		extra--
+	}
+	if extra > 0 {
+		h.Revocations = d.decodeRevocations()
 		extra--
 	}
 	d.skip(extra)

@@ -47,6 +47,9 @@ var serverHelloCodec = codec[ServerHello]{
 			},
 		}},
 		{"catching up", ServerHello{Cluster: clusterID, Format: 1, Replica: 1, CatchingUp: true}},
+		{"revocations", ServerHello{
+			Cluster: clusterID, Format: 1, Replica: 1, Revocations: []Revocation{{Name: "lim", NotBefore: 1_700_000_000}},
+		}},
 	},
 	generate: func(t *rapid.T) ServerHello {
 		return ServerHello{
@@ -271,8 +274,8 @@ func TestMergeReadTokens(t *testing.T) {
 func TestServerHelloOfAnOlderReplica(t *testing.T) {
 	want := ServerHello{Cluster: clusterID, Format: 1, Replica: 1, Isolated: true}
 	body := AppendServerHello(nil, &want)
-	body[0]-- // the number of fields, without CatchingUp
-	got, err := DecodeServerHello(body[:len(body)-1])
+	body[0] -= 2 // the number of fields, without CatchingUp and Revocations
+	got, err := DecodeServerHello(body[:len(body)-2])
 	require.NoError(t, err)
 	require.Equal(t, want, got)
 }

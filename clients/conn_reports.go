@@ -1,0 +1,87 @@
+package clients
+
+import (
+	"cmp"
+	"crypto/x509"
+	"slices"
+
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// certificate identifies the certificate of a replica. It is zero if the caller's TLS configuration has accepted one
+// without a name.
+type certificate struct {
+	name     string
+	issuedAt uint64 // in seconds since 1970
+}
+
+func certificateOf(cert *x509.Certificate) certificate {
+	name, err := identity.NameOf(cert)
+	if err != nil {
+		return certificate{}
+	}
+	return certificate{name.Replica, identity.IssuedAt(cert)}
+}
+
+// report is what a replica has said about the cluster.
+type report struct {
+	from  certificate
+	hello *wire.ServerHello
+}
+
+// compareAge orders reports from old to new.
+func (r report) compareAge(other report) int {
+	a, b := r.hello, other.hello
+	return cmp.Or(cmp.Compare(a.HistoryID, b.HistoryID), cmp.Compare(min(len(a.Members), 1), min(len(b.Members), 1)),
+		cmp.Compare(a.Epoch, b.Epoch))
+}
+
+// reports contains the newest report for each certificate, even if its replica is no longer connected or was rejected.
+// The result does not depend on which replica has answered first.
+type reports []report
+
+// with adds a report, and removes those that it supersedes.
+func (rs reports) with(next report) reports {
+	if slices.ContainsFunc(rs, func(r report) bool { return r.from == next.from && r.compareAge(next) > 0 }) {
+		return rs
+	}
+	return append(slices.DeleteFunc(rs, func(r report) bool {
+		return r.from.name == next.from.name && r.from.issuedAt <= next.from.issuedAt && r.compareAge(next) <= 0
+	}), next)
+}
+
+// newest returns the hello with the latest history and epoch among those whose certificate is not revoked.
+func (rs reports) newest() *wire.ServerHello {
+	newest := report{hello: &wire.ServerHello{}}
+	for _, r := range rs {
+		if r.compareAge(newest) >= 0 && rs.revoker(r.from) == "" {
+			newest = r
+		}
+	}
+	return newest.hello
+}
+
+// revoker returns the name of a replica that revokes a certificate, or "". A removed replica may claim that the members
+// are revoked, so a claim does not count if more names revoke its author than its target. In a tie, both count.
+func (rs reports) revoker(target certificate) string {
+	claims := rs.revoking(target)
+	for _, author := range claims {
+		if len(rs.revoking(author)) <= len(claims) {
+			return author.name
+		}
+	}
+	return ""
+}
+
+// revoking returns the replicas that claim that a certificate is revoked, one for each name.
+func (rs reports) revoking(target certificate) (authors []certificate) {
+	for _, r := range rs {
+		claimed := wire.Members{Revocations: r.hello.Revocations}
+		if r.from != target && target.issuedAt < claimed.NotBefore(target.name) &&
+			!slices.ContainsFunc(authors, func(a certificate) bool { return a.name == r.from.name }) {
+			authors = append(authors, r.from)
+		}
+	}
+	return authors
+}
