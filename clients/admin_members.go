@@ -240,7 +240,7 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 		option(&o)
 	}
 	if !o.force {
-		if err := a.checkQuorumAfterChange(ctx, &next); err != nil {
+		if err := a.checkQuorumAfterChange(ctx, &current, &next); err != nil {
 			return Members{}, err
 		}
 	}
@@ -317,29 +317,40 @@ func changeRefusedError(reason string, causes ...error) error {
 
 // checkQuorumAfterChange returns an error if the running replicas could not form a quorum after the change, or if only
 // one of several voters would remain.
-func (a Admin) checkQuorumAfterChange(ctx context.Context, next *Members) error {
+func (a Admin) checkQuorumAfterChange(ctx context.Context, current, next *Members) error {
 	need := len(next.Voters) - next.F
-	running := a.fetchStatuses(ctx, next.Voters, need)
-	if len(running) < need && !slices.ContainsFunc(running, func(s *Status) bool {
-		return s.NotReady() == "" && sameQuorums(&s.Members, next)
-	}) {
+	if running := a.countRunning(ctx, current, next.Voters, need); running < need {
 		return changeRefusedError(fmt.Sprintf("only %d of the %d voters would be running, but %d are required: "+
-			"start the other voters first", len(running), len(next.Voters), need))
+			"start the other voters first", running, len(next.Voters), need))
 	}
-	if len(next.Voters) == 1 && len(running[0].Members.Voters) > 1 {
+	if len(next.Voters) == 1 && len(current.Voters) > 1 {
 		return changeRefusedError(fmt.Sprintf("replica %d would be the only voter: if its disk fails, all data is lost",
 			next.Voters[0].Replica))
 	}
 	return nil
 }
 
-// sameQuorums reports whether now and next have the same voters and the same F. In that case, a quorum that is running
-// now is also a quorum after the change, so the caller need not reach each voter. This matters when all replicas have
-// moved, because the client cannot reach them at their old addresses.
-func sameQuorums(now, next *Members) bool {
-	return now.F == next.F && slices.EqualFunc(now.Voters, next.Voters, func(a, b Member) bool {
-		return a.Replica == b.Replica
-	})
+// countRunning counts the members that respond, until there are enough. It also counts a current voter that this client
+// cannot reach, if a replica that responds is connected to it.
+func (a Admin) countRunning(ctx context.Context, current *Members, members []Member, enough int) (count int) {
+	responded := a.fetchStatuses(ctx, members, enough)
+	if len(responded) >= enough {
+		return len(responded)
+	}
+	askAgain := []Member{{}} // the nearest one; a voter may just have crashed when the first statuses were made
+	for _, s := range responded {
+		askAgain = append(askAgain, Member{Replica: s.Replica})
+	}
+	witnesses := a.fetchStatuses(ctx, askAgain, len(askAgain))
+	for _, m := range members {
+		_, isVoter, _ := current.Find(m.Replica)
+		if slices.ContainsFunc(witnesses, func(s *Status) bool {
+			return s.Replica == m.Replica || isVoter && s.IsConnectedTo(m.Replica)
+		}) {
+			count++
+		}
+	}
+	return count
 }
 
 // awaitChangeOutcome polls the members after all responses to a change were lost, until the epoch of the change has
@@ -480,7 +491,7 @@ func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) s
 	return s.NotCaughtUp()
 }
 
-const notUp = "is not up yet"
+const notUp = "is not up yet, or this machine cannot reach it"
 
 // NotCaughtUp describes what the replica still has to fetch or execute. It returns "" if it has caught up.
 func (s *Status) NotCaughtUp() string {

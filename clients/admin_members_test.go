@@ -54,6 +54,30 @@ func TestMembersAfterALostResponse(t *testing.T) {
 	})
 }
 
+func TestVotersThatOnlyTheClientCannotReachCountAsRunning(t *testing.T) {
+	for _, crashed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newFakeCluster(t, ms)
+			status := clients.Status{Replica: 1, Role: clients.RoleVoter, Members: clients.Members{Epoch: 1, Format: 1, NextReplica: 4}}
+			for id := range clients.ReplicaID(3) {
+				status.Members.Voters = append(status.Members.Voters, clients.Member{Replica: id + 1, Addr: fmt.Sprint("a:", id+1), Incarnation: "1"})
+			}
+			report := func(suspected bool) {
+				status.Peers = []clients.PeerStatus{{Replica: 2, Up: true, Suspected: suspected}}
+				body, _ := json.Marshal(status)
+				w.replicas[1].status.Store(&body)
+			}
+			report(false)
+			next := status.Members.Clone()
+			next.Remove(3)
+			time.AfterFunc(time.Second, func() { report(crashed) })
+			w.replicas[1].proposer.setHandler(refuseWith(wire.CodeInvalid, wire.OutcomeNotApplied, false))
+			_, err := w.dial().Admin().ChangeMembers(t.Context(), next, next)
+			require.ErrorContains(t, err, map[bool]string{false: "from the test", true: "only 1 of the 2 voters"}[crashed])
+		})
+	}
+}
+
 // fakeMembers executes membership changes like a cluster.
 type fakeMembers struct {
 	mu      sync.Mutex

@@ -171,13 +171,16 @@ func (s *Status) NotReady() string {
 	return ""
 }
 
+// IsConnectedTo reports whether the replica has a connection to another one, and has heard from it recently.
+func (s *Status) IsConnectedTo(id ReplicaID) bool {
+	return slices.ContainsFunc(s.Peers, func(p PeerStatus) bool { return p.Replica == id && p.Up && !p.Suspected })
+}
+
 // reachesQuorum reports whether the replica is connected to enough voters to commit commands.
 func (s *Status) reachesQuorum() bool {
 	connected := 0
 	for _, voter := range s.Members.Voters {
-		if voter.Replica == s.Replica || slices.ContainsFunc(s.Peers, func(p PeerStatus) bool {
-			return p.Replica == voter.Replica && p.Up && !p.Suspected
-		}) {
+		if voter.Replica == s.Replica || s.IsConnectedTo(voter.Replica) {
 			connected++
 		}
 	}

@@ -39,7 +39,7 @@ With --machine or --config, examines the machine of a replica instead: its setti
 environment or the file, certificate, clock, disk, socket buffers, its own address, and
 whether the replicas of --join respond. It changes nothing.
 
-The exit code is 1 if there is something to fix.`,
+The exit code is 1 if there is something to fix, or if a member cannot be examined from here.`,
 		Example: "  epaxos check --config cluster/n1/config.yaml\n" +
 			"  epaxos check --profile cluster/client.yaml",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
@@ -123,15 +123,12 @@ func printFindings(out io.Writer, all []finding) error {
 func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	newest := cli.NewestStatus(replicas)
 	if newest == nil {
-		return []finding{{"cluster", "no replica responds", "start the replicas, or repair the network"}}
+		return []finding{{"cluster", "no replica responds here", "start the replicas, or repair the network"}}
 	}
-	serving, versions, old := 0, map[string]bool{}, []string{}
-	all := make([]finding, 1, 2+len(replicas))
+	versions, old := map[string]bool{}, []string{}
+	all := []finding{checkQuorum(replicas, newest)}
 	for i := range replicas {
 		one := &replicas[i]
-		if canServeWrites(*one) {
-			serving++
-		}
 		if one.Reachable {
 			versions[one.Status.Version] = true
 			if highest := one.Status.Formats; len(highest) == 2 && highest[1] > newest.Members.Format {
@@ -139,19 +136,6 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 			}
 		}
 		all = append(all, checkReplica(one, newest, replicas))
-	}
-	all[0] = finding{subject: "quorum", detail: fmt.Sprintf("%d voters can serve writes, %d are required",
-		serving, newest.SlowQuorum)}
-	switch spare := serving - newest.SlowQuorum; {
-	case spare <= 0 && awaitsCatchUp(replicas, newest.SlowQuorum):
-		all[0].advice = cli.Choose(spare < 0, "writes are blocked", "the next failure will block writes") +
-			" until a voter has caught up"
-	case spare < 0:
-		all[0].advice = "writes are blocked: start the replicas that are down, or repair the network between them. " +
-			"If too many of them are lost forever, see \"epaxos member force-new-cluster --help\""
-	case spare == 0:
-		all[0].advice = "the next failure will block writes: " + cli.Choose(serving < len(newest.Members.Voters),
-			"start or replace the replicas that are down", "add members with \"epaxos member add\"")
 	}
 	version := finding{subject: "version", detail: cli.Sanitize(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
 	switch {
@@ -162,18 +146,6 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 			"raise-format\" to use new features", newest.Members.Format)
 	}
 	return append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)
-}
-
-// awaitsCatchUp reports whether a voter is catching up, and a quorum is running if we count that voter. The others may
-// report that they have no quorum until it has caught up.
-func awaitsCatchUp(replicas []cli.ReplicaStatus, quorum int) bool {
-	running, catchingUp := 0, false
-	for _, one := range replicas {
-		if one.Reachable && one.Status.Role == clients.RoleVoter && one.Status.DiskFull == "" {
-			running, catchingUp = running+1, catchingUp || one.Status.IsCatchingUp()
-		}
-	}
-	return catchingUp && running >= quorum
 }
 
 // checkDataComparison reports a difference that any replica has found in its last comparison, or else the newest
@@ -204,6 +176,12 @@ const clockSkewMax = 5 * time.Second
 
 func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.ReplicaStatus) finding {
 	f := finding{subject: fmt.Sprintf("replica %d", one.Replica)}
+	if witnesses := seenBy(all, one.Replica); !one.Reachable && len(witnesses) > 0 {
+		f.detail = "is connected to " + formatReplicas(witnesses) + ", but this machine cannot reach it"
+		f.advice = "to examine it, allow UDP from here to " + cli.Sanitize(one.Addr) + ", or run this command on " +
+			"another machine"
+		return f
+	}
 	if !one.Reachable {
 		f.detail = cli.Sanitize(one.Addr) + " does not respond"
 		f.advice = "start it. If it is running, look at its log and check that its UDP port is open. If its disk is " +

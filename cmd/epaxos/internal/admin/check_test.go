@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +32,15 @@ func TestCheckCluster(t *testing.T) {
 		}
 		return all
 	}
-	stop := func(all []cli.ReplicaStatus, i int) { all[i].Reachable, all[i].Status = false, nil }
+	hide := func(all []cli.ReplicaStatus, i int) { all[i].Reachable, all[i].Status = false, nil }
+	stop := func(all []cli.ReplicaStatus, i int) {
+		hide(all, i)
+		for _, one := range all {
+			if one.Reachable {
+				one.Status.Peers = slices.DeleteFunc(one.Status.Peers, func(p clients.PeerStatus) bool { return p.Replica == all[i].Replica })
+			}
+		}
+	}
 	for _, c := range []struct {
 		name   string
 		change func(all []cli.ReplicaStatus)
@@ -39,7 +48,10 @@ func TestCheckCluster(t *testing.T) {
 	}{
 		{"healthy", func([]cli.ReplicaStatus) {}, ""},
 		{"one is down", func(all []cli.ReplicaStatus) { stop(all, 1) }, "the next failure will block writes: start or replace"},
-		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "writes are blocked"},
+		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "The other 2 voters are down, or work without them"},
+		{"one is down and one is full", func(all []cli.ReplicaStatus) { stop(all, 0); all[1].Status.DiskFull = "full" }, "writes are blocked"},
+		{"two are behind a firewall", func(all []cli.ReplicaStatus) { hide(all, 1); hide(all, 2) }, "to examine it, allow UDP"},
+		{"one is down and one behind a firewall", func(all []cli.ReplicaStatus) { hide(all, 1); stop(all, 2) }, "the next failure will"},
 		{"all are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 1); stop(all, 2) }, "start the replicas"},
 		{"one catches up", func(all []cli.ReplicaStatus) { all[2].Status.Transfer.Source = 1 }, "until a voter has caught up"},
 		{"one is down and one catches up", func(all []cli.ReplicaStatus) {
@@ -74,7 +86,7 @@ func TestCheckCluster(t *testing.T) {
 			if advice == "" {
 				advice = f.advice
 			}
-			if f.advice != "" && strings.HasPrefix(f.detail, "ok") {
+			if f.advice != "" && strings.HasPrefix(f.detail, "ok") || strings.Contains(f.advice, "force-new-cluster") {
 				t.Errorf("%s: %s is %q, but needs %q", c.name, f.subject, f.detail, f.advice)
 			}
 		}

@@ -46,6 +46,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 				return err
 			}
 			c.progressf("removed %s in epoch %d", old.Name, c.members.Epoch)
+			c.progressf("delete %s from the endpoints of clients, and from --join", cli.Sanitize(old.Addr))
 			for _, l := range next.LocalReads {
 				if slices.Contains(l.Readers, old.Replica) {
 					c.progressf("it was %s local reader of prefix %q", cli.Choose(len(l.Readers) == 1, "the only", "a"), l.Prefix)
@@ -194,6 +195,9 @@ func (c *memberChange) highestCommonFormat() (uint32, error) {
 		switch {
 		case s == nil && c.force:
 			continue
+		case s == nil && len(seenBy(c.statuses, m.Replica)) > 0:
+			return 0, fmt.Errorf("replica %d is running, but this machine cannot ask it for its formats: run this command "+
+				"on one that reaches %s", m.Replica, m.Addr)
 		case s == nil:
 			return 0, fmt.Errorf("replica %d does not respond, so we do not know its formats; start it, remove it, or "+
 				"use --force", m.Replica)

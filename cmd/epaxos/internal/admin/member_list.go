@@ -101,6 +101,7 @@ func printMembers(c *cli.ClientFlags, all []cli.ReplicaStatus) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
+	printWarnings(c.Env, all)
 	printLaggingVoter(c.Env, all)
 	printWaiting(c.Env.Stdout, all)
 	return nil
@@ -131,7 +132,7 @@ func newMemberListJSON(newest *server.Status, all []cli.ReplicaStatus) memberLis
 }
 
 func newMemberJSON(m clients.Member, role clients.Role, newest *server.Status, all []cli.ReplicaStatus) memberJSON {
-	one := memberJSON{Replica: m.Replica, Name: m.Name, Addr: m.Addr, Role: role, State: "unreachable"}
+	one := memberJSON{Replica: m.Replica, Name: m.Name, Addr: m.Addr, Role: role, State: formatAbsence(all, m.Replica)}
 	for _, r := range all {
 		if !r.Reachable {
 			continue

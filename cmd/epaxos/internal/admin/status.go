@@ -23,6 +23,7 @@ func statusCommand(env *cli.Env) *cobra.Command {
 		Short: "Show the state of every replica",
 		Long: `Shows the state of every replica and the round-trip times between them.
 
+  STATE      ok, or what is wrong; the text of a warning follows the tables
   EXECUTED   commands executed, one number for each replica that led them
   BEHIND     commands that the replica knows but has not executed yet
   LED        commands that this replica has led
@@ -36,7 +37,7 @@ If there are local readers (see "epaxos reads"), another table follows:
   LOCAL READS   linearizable reads that it has served without asking other replicas
   READER WAITS  commands that had a quorum and waited for a local reader
 
-The exit code is 4 if no replica can serve writes.` +
+The exit code is 4 if no replica that responds can serve writes.` +
 			cli.ExitHelpSuffix,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
@@ -53,8 +54,8 @@ The exit code is 4 if no replica can serve writes.` +
 				err = printStatus(c.Env, replicas)
 			}
 			if err == nil && !slices.ContainsFunc(replicas, canServeWrites) {
-				err = &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("no replica can reach a quorum, so writes are " +
-					"blocked: start the replicas that are down, or repair the network between them")}
+				err = &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("no replica that responds here can serve " +
+					"writes: \"epaxos check\" says what to do")}
 			}
 			return err
 		})
@@ -81,7 +82,7 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 	for _, one := range all {
 		name, addr := cli.Sanitize(one.Name), cli.Sanitize(one.Addr)
 		if !one.Reachable {
-			t.AddRow(one.Replica, name, addr, "unreachable", "-", "-", "-", "-", "-", "-", "-", "-", "-")
+			t.AddRow(one.Replica, name, addr, formatAbsence(all, one.Replica), "-", "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
 		s := one.Status
@@ -97,6 +98,14 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 	if err := printLocalReadStatus(env, all); err != nil {
 		return err
 	}
+	printWarnings(env, all)
+	printLaggingVoter(env, all)
+	printWaiting(env.Stdout, all)
+	return nil
+}
+
+// printWarnings prints the warnings and the state transfers of all replicas.
+func printWarnings(env *cli.Env, all []cli.ReplicaStatus) {
 	for _, one := range all {
 		if !one.Reachable {
 			continue
@@ -108,9 +117,6 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 			fmt.Fprintf(env.Stdout, "\nreplica %d %s\n", one.Replica, progress)
 		}
 	}
-	printLaggingVoter(env, all)
-	printWaiting(env.Stdout, all)
-	return nil
 }
 
 // lagThreshold is how long a voter may be behind without progress before we report it.
@@ -185,9 +191,9 @@ func formatLoss(peer *clients.PeerStatus) string {
 	}
 }
 
-// formatState returns the value of the STATE column: why the replica is not ready, or else "slow" or "ok".
+// formatState returns the value of the STATE column: why the replica is not ready, or else "slow", "warning" or "ok".
 func formatState(s *server.Status) string {
-	return cmp.Or(s.NotReady(), cli.Choose(s.SlownessMS > 0, "slow", "ok"))
+	return cmp.Or(s.NotReady(), cli.Choose(s.SlownessMS > 0, "slow", cli.Choose(len(s.Warnings) > 0, "warning", "ok")))
 }
 
 // canServeWrites reports whether a replica is a voter that responds and is ready.

@@ -39,7 +39,7 @@ func TestStatusTable(t *testing.T) {
 	for _, line := range []string{
 		"cluster c0ffee: 2 of 3 replicas respond",
 		"1 paris a:1 disk full 1h0m0s [10 4 0] 3 12 75.0% 0 7 5.0MiB 100GiB",
-		"2 - b:1 unreachable - - - - - - - -",
+		"2 - b:1 running, unreachable from here - - - - - - - -",
 		"3 - c:1 waiting for a quorum 0s [] 0 0 - 0 0 0B 0B",
 		"from 1 - 70.5ms suspected",
 		"from 3 down ? -",
@@ -66,8 +66,9 @@ func TestOnlyHealthyVotersServeWrites(t *testing.T) {
 		Replica: 1, Role: clients.RoleVoter, Members: voters, SlowQuorum: 2, Admitted: true,
 		Peers: []clients.PeerStatus{up, down, {Replica: 4, Up: true}}, // 4 is a learner
 	}
-	alone, full, fresh, learner := healthy, healthy, healthy, healthy
+	alone, full, low, fresh, learner := healthy, healthy, healthy, healthy, healthy
 	alone.Peers = []clients.PeerStatus{{Replica: 2, Up: true, Suspected: true}, down, {Replica: 4, Up: true}}
+	low.Warnings = []string{"the disk is almost full"}
 	full.DiskFull, fresh.Admitted, learner.Role = "full", false, clients.RoleLearner
 	for i, c := range []struct {
 		status server.Status
@@ -75,7 +76,7 @@ func TestOnlyHealthyVotersServeWrites(t *testing.T) {
 		serves bool
 	}{
 		{healthy, "ok", true}, {alone, "no quorum", false}, {full, "disk full", false}, {fresh, "waiting for a quorum", false},
-		{learner, "ok", false},
+		{learner, "ok", false}, {low, "warning", true},
 	} {
 		if got := formatState(&c.status); got != c.state || canServeWrites(cli.ReplicaStatus{Reachable: true, Status: &c.status}) != c.serves {
 			t.Errorf("%d: state %s, want %s; serves must be %t", i, got, c.state, c.serves)

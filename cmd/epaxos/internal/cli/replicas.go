@@ -45,19 +45,7 @@ func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]ReplicaSta
 	}
 	for {
 		all := MembersOf(known)
-		var wg sync.WaitGroup
-		for i := range all {
-			one := &all[i]
-			wg.Go(func() {
-				status, err := FetchStatus(ctx, client, one.Replica)
-				if err != nil {
-					one.Error = err.Error()
-					return
-				}
-				one.Reachable, one.Status = true, status
-			})
-		}
-		wg.Wait()
+		fetchStatuses(ctx, client, all)
 		newest := NewestStatus(all)
 		if newest == nil || newest.Members.Epoch <= known.Members.Epoch || newest.Members.SameAs(&known.Members) ||
 			ctx.Err() != nil {
@@ -65,6 +53,40 @@ func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]ReplicaSta
 		}
 		known = newest
 	}
+}
+
+// fetchStatuses sets the status or the error of each replica. While it waits for some, it keeps asking the others,
+// because these may not have noticed a crash yet.
+func fetchStatuses(ctx context.Context, client *clients.Client, all []ReplicaStatus) {
+	const refreshInterval = 500 * time.Millisecond
+	waiting, stopWaiting := context.WithCancel(ctx)
+	var firstRound, refreshes sync.WaitGroup
+	for i := range all {
+		one := &all[i]
+		firstRound.Go(func() {
+			status, err := FetchStatus(ctx, client, one.Replica)
+			if err != nil {
+				one.Error = err.Error()
+				return
+			}
+			one.Reachable, one.Status = true, status
+			refreshes.Go(func() {
+				for {
+					select {
+					case <-waiting.Done():
+						return
+					case <-time.After(refreshInterval):
+					}
+					if status, err := FetchStatus(waiting, client, one.Replica); err == nil {
+						one.Status = status
+					}
+				}
+			})
+		})
+	}
+	firstRound.Wait()
+	stopWaiting()
+	refreshes.Wait()
 }
 
 // FetchMembers fetches the status of all members. The one with the newest epoch is also returned separately.
