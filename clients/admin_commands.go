@@ -43,10 +43,11 @@ type CommandInfo struct {
 	Limit         string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
 	StalledMicros int64       `json:"stalled_us,omitempty"`   // time that its leader was blocked by the disk or the CPU
 	Fast          bool        `json:"fast,omitempty"`         // whether it was committed on the fast path
-	Disputed      bool        `json:"disputed,omitempty"`     // whether a write to the same key forced the slow path
+	Disputed      bool        `json:"disputed,omitempty"`     // whether a voter knew other dependencies
 	LastVote      ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
 	MissingVotes  []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
-	RecoveredBy   ReplicaID   `json:"recovered_by,omitempty"` // the replica that took it over from its leader
+	RecoveredBy   ReplicaID   `json:"recovered_by,omitempty"` // the replica that recovers it, or has done so
+	Home          ReplicaID   `json:"home,omitempty"`         // the replica to which a finished write was forwarded
 	WaitsFor      string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
 	WaitedFor     []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that delayed it most, longest first
 	MoreWaits     int         `json:"more_waits,omitempty"`   // number of dependencies that are not in WaitedFor

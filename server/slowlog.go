@@ -367,6 +367,9 @@ func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Durati
 		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
 		AwaitedReader: a.Led.AwaitedReader, ReaderWaitMicros: a.Led.ReaderWait.Microseconds(),
 	}
+	if a.Led.ID.Replica != s.id {
+		one.Home = a.Led.ID.Replica
+	}
 	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
 		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy
 	}

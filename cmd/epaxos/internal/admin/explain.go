@@ -52,7 +52,8 @@ You need the right to read the key.` + cli.ExitHelpSuffix,
 // explanation combines what all replicas know about the commands in flight on a key.
 type explanation struct {
 	commands     []clients.CommandInfo // oldest first
-	unresponsive []epaxos.ReplicaID    // replicas that do not respond to us or to others
+	unresponsive []epaxos.ReplicaID    // replicas that seem to be down
+	hidden       []epaxos.ReplicaID    // replicas that are running, but do not respond to us
 	lagging      []epaxos.ReplicaID    // replicas that have not executed commands which are finished
 	replicaCount int
 	quorumSize   int
@@ -61,15 +62,18 @@ type explanation struct {
 func newExplanation(all []commandList, status *server.Status) *explanation {
 	e := &explanation{replicaCount: len(all), quorumSize: status.SlowQuorum}
 	for _, one := range all {
-		if !one.Reachable || suspects(status, one.Replica) {
+		if !one.Reachable && status.IsConnectedTo(one.Replica) {
+			e.hidden = append(e.hidden, one.Replica)
+		} else if !one.Reachable || suspects(status, one.Replica) {
 			e.unresponsive = append(e.unresponsive, one.Replica)
 		}
 	}
+	unasked := slices.Concat(e.unresponsive, e.hidden)
 	known := map[string]int{}
 	for _, one := range all {
 		for _, command := range one.Commands {
 			leads := command.Leader == one.Replica
-			if !leads && !slices.Contains(e.unresponsive, command.Leader) && !reportsCommand(all, command.Leader, command.ID) {
+			if !leads && !slices.Contains(unasked, command.Leader) && !reportsCommand(all, command.Leader, command.ID) {
 				if !slices.Contains(e.lagging, one.Replica) {
 					e.lagging = append(e.lagging, one.Replica)
 				}
@@ -122,9 +126,9 @@ func (e *explanation) describeState(c *clients.CommandInfo) string {
 	case c.Phase == clients.PhaseExecution:
 		return "committed; runs next"
 	case leaderDown && c.RecoveredBy != 0:
-		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.RecoveredBy)
+		return fmt.Sprintf("replica %d does not respond; replica %d tries to finish it", c.Leader, c.RecoveredBy)
 	case leaderDown:
-		return fmt.Sprintf("replica %d does not respond; another one will finish it", c.Leader)
+		return fmt.Sprintf("replica %d does not respond; another one must finish it", c.Leader)
 	case c.AwaitedReader != 0:
 		return describeReaderWait(c)
 	case len(c.MissingVotes) > 0:
@@ -158,9 +162,9 @@ func (e *explanation) advice(key string) string {
 	case len(e.commands) == 0 && len(e.lagging) > 0:
 		return fmt.Sprintf("All writes to %s are finished, but %s has not executed some of them yet.",
 			cli.Printable([]byte(key)), formatReplicas(e.lagging))
-	case len(e.commands) == 0 && len(e.unresponsive) > 0:
+	case len(e.commands) == 0 && len(e.unresponsive)+len(e.hidden) > 0:
 		return fmt.Sprintf("The replicas that respond know of no write to %s in flight, but there is no response from %s.",
-			cli.Printable([]byte(key)), formatReplicas(e.unresponsive))
+			cli.Printable([]byte(key)), formatReplicas(slices.Concat(e.unresponsive, e.hidden)))
 	case len(e.commands) == 0:
 		return fmt.Sprintf("No write to %s is in flight. \"epaxos slow\" lists earlier ones.", cli.Printable([]byte(key)))
 	case slices.ContainsFunc(e.commands, leaderDown):

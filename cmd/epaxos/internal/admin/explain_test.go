@@ -51,12 +51,12 @@ func TestExplanation(t *testing.T) {
 		{
 			name: "crashed leader", silent: []epaxos.ReplicaID{3},
 			lists: [3][]clients.CommandInfo{{waiting, voting("3.4", 3)}, {waiting, voting("3.4", 3)}},
-			want: "3.4 3 k 2s replica 3 does not respond; another one will finish it " +
+			want: "3.4 3 k 2s replica 3 does not respond; another one must finish it " +
 				"1.7 1 k 1s committed; waits for 3.4 Wait: the others finish the writes of replica 3",
 		},
 		{
 			name: "recovery", silent: []epaxos.ReplicaID{3}, lists: [3][]clients.CommandInfo{{recovered}, {voting("3.4", 3)}},
-			want: "3.4 3 k 2s replica 3 does not respond; replica 1 finishes it Wait:",
+			want: "3.4 3 k 2s replica 3 does not respond; replica 1 tries to finish it Wait:",
 		},
 		{
 			name: "no quorum", silent: []epaxos.ReplicaID{2, 3}, lists: [3][]clients.CommandInfo{{voting("1.7", 1, 2, 3)}},
@@ -88,6 +88,15 @@ func TestExplanation(t *testing.T) {
 	}
 }
 
+func TestExplainDoesNotTakeHiddenReplicasForDown(t *testing.T) {
+	status := &server.Status{SlowQuorum: 2, Peers: []clients.PeerStatus{{Replica: 2, Up: true}, {Replica: 3, Up: true}}}
+	write := clients.CommandInfo{ID: "2.1", Leader: 2, Keys: []string{"k"}, Phase: clients.PhaseVotes}
+	all := []commandList{{Replica: 1, Reachable: true, Commands: []clients.CommandInfo{write}}, {Replica: 2}, {Replica: 3}}
+	var out bytes.Buffer
+	require.NoError(t, newExplanation(all, status).print(&cli.Env{Stdout: &out}, "k"))
+	require.Contains(t, collapseSpaces(out.String()), "waits for votes Nothing else delays this write.")
+}
+
 // TestSlowReason checks the explanation of each phase.
 func TestSlowReason(t *testing.T) {
 	spent := func(phase clients.Phase, c clients.CommandInfo) clients.CommandInfo {
@@ -103,13 +112,19 @@ func TestSlowReason(t *testing.T) {
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight_per_key"}), "too many writes to this key"},
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight"}), "too many writes at this replica"},
 		{spent(clients.PhaseSync, clients.CommandInfo{}), "the disk of this replica"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{MissingVotes: []epaxos.ReplicaID{2, 3}}), "no vote yet from replicas 2, 3"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{RecoveredBy: 2}), "replica 2 had to finish it"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{Disputed: true}), "another write to this key was in flight"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{LastVote: 2}), "too few votes for the fast path"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{Phase: clients.PhaseVotes, MissingVotes: []epaxos.ReplicaID{2, 3}}), "no vote yet from replicas 2, 3"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{RecoveredBy: 2}), "replica 2 recovered it"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{Phase: clients.PhaseVotes, RecoveredBy: 2}), "is not committed yet"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{Home: 2, LastVote: 2}), "replica 2, the home of its key"},
+		{
+			spent(clients.PhaseExecution, clients.CommandInfo{WaitedFor: []clients.WaitInfo{wait}, WaitsFor: wait.ID, MoreWaits: 9}),
+			"waits for a write of replica 3 to other (0.4ms)",
+		},
+		{spent(clients.PhaseVotes, clients.CommandInfo{Disputed: true, LastVote: 2}), "a voter knew other commands"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{LastVote: 2}), "the vote of replica 2, in a second round"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{LastVote: 2, Fast: true}), "waited for the vote of replica 2"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{StalledMicros: 800}), "the replica was stopped"},
-		{spent(clients.PhaseExecution, clients.CommandInfo{}), "the disk of this replica"},
+		{spent(clients.PhaseExecution, clients.CommandInfo{}), "saving its commit"},
 		{
 			spent(clients.PhaseExecution, clients.CommandInfo{WaitedFor: []clients.WaitInfo{wait}, MoreWaits: 9}),
 			"waited for a write of replica 3 to other, which replica 1 had to finish (0.4ms), and for 9 others",
@@ -124,7 +139,7 @@ func TestSlowReason(t *testing.T) {
 			}),
 			"has a quorum; waits for replica 3, a local reader",
 		},
-		{spent(clients.PhaseReply, clients.CommandInfo{}), "no CPU time"},
+		{spent(clients.PhaseReply, clients.CommandInfo{}), "preparing the response"},
 	} {
 		if got := slowReason(&c.command); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %q, want %q", c.command, got, c.want)

@@ -218,24 +218,42 @@ func slowReason(c *clients.CommandInfo) string {
 		return "too many writes at this replica at once (" + c.Limit + ")"
 	case longest == clients.PhaseQueue:
 		return "earlier writes came first: its user was throttled, or the replica or its disk was busy"
-	case longest == clients.PhaseVotes && c.AwaitedReader != 0:
-		return describeReaderWait(c)
-	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
-		return "no vote yet from " + formatReplicas(c.MissingVotes)
-	case longest == clients.PhaseVotes && c.RecoveredBy != 0:
-		return fmt.Sprintf("replica %d had to finish it", c.RecoveredBy)
-	case longest == clients.PhaseVotes && c.Disputed:
-		return "another write to this key was in flight, so it needed two round trips"
-	case longest == clients.PhaseVotes && !c.Fast:
-		return "too few votes for the fast path, so it needed two round trips"
+	case longest == clients.PhaseSync:
+		return "saving it to the disk of this replica"
 	case longest == clients.PhaseVotes:
-		return fmt.Sprintf("waited for the vote of replica %d", c.LastVote)
+		return describeVotes(c)
 	case longest == clients.PhaseExecution && len(c.WaitedFor) > 0:
 		return describeWaits(c)
-	case longest == clients.PhaseReply:
-		return "no CPU time at this replica"
+	case longest == clients.PhaseExecution:
+		return "saving its commit and executing it"
 	default:
-		return "the disk of this replica"
+		return "preparing the response"
+	}
+}
+
+// describeVotes describes a write that has spent most of its time until it was committed. The replica does not know on
+// which keys the commands were that made a vote differ, or who has sent them.
+func describeVotes(c *clients.CommandInfo) string {
+	switch waiting := c.Phase == clients.PhaseVotes; {
+	case c.Home != 0:
+		return fmt.Sprintf("waited for replica %d, the home of its key", c.Home)
+	case c.AwaitedReader != 0:
+		return describeReaderWait(c)
+	case waiting && len(c.MissingVotes) > 0:
+		return "no vote yet from " + formatReplicas(c.MissingVotes)
+	case waiting:
+		return "is not committed yet"
+	case c.RecoveredBy != 0:
+		return fmt.Sprintf("its first attempt had no result, and replica %d recovered it", c.RecoveredBy)
+	case c.LastVote == 0:
+		return "waited for votes"
+	case c.Disputed:
+		return fmt.Sprintf("waited for the vote of replica %d, in a second round because a voter knew other commands",
+			c.LastVote)
+	case !c.Fast:
+		return fmt.Sprintf("waited for the vote of replica %d, in a second round", c.LastVote)
+	default:
+		return fmt.Sprintf("waited for the vote of replica %d", c.LastVote)
 	}
 }
 
@@ -251,11 +269,12 @@ func describeReaderWait(c *clients.CommandInfo) string {
 // describeWaits describes the commands that a write has waited for.
 func describeWaits(c *clients.CommandInfo) string {
 	w := &c.WaitedFor[0]
-	text := fmt.Sprintf("waited for a write of replica %d", w.Leader)
+	waiting := w.ID == c.WaitsFor
+	text := fmt.Sprintf("%s for a write of replica %d", cli.Choose(waiting, "waits", "waited"), w.Leader)
 	if len(w.Keys) > 0 && !slices.Equal(w.Keys, c.Keys) {
 		text += " to " + formatKeys(w.Keys, w.MoreKeys)
 	}
-	if w.RecoveredBy != 0 {
+	if w.RecoveredBy != 0 && !waiting {
 		text += fmt.Sprintf(", which replica %d had to finish", w.RecoveredBy)
 	}
 	if others := len(c.WaitedFor) - 1 + c.MoreWaits; others > 0 && 2*w.Micros < c.Phases[clients.PhaseExecution] {
