@@ -3,6 +3,7 @@ package demo
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -14,8 +15,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/server/admin"
+	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -81,6 +85,38 @@ func TestPageInBrowser(t *testing.T) {
 	b.awaitText("#region-2", `(?s)running.*\d requests/s`)
 	stop()
 	b.awaitText("#notice", "The demo has ended")
+	require.Empty(t, b.exceptions)
+}
+
+// The page of a single replica shares its code with that of the demo.
+func TestReplicaPageOnlyShowsWhatItKnows(t *testing.T) {
+	longtest.Only(t, "starts a browser")
+	b, c := startBrowser(t), servertest.NewCluster(t, 3)
+	c.StartAll()
+	status := c.Servers[0].Status
+	real := admin.Handler(c.Servers[0], admin.Options{Details: true})
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch s := status(); r.URL.Path {
+		case "/status":
+			s.Warnings = []string{"the disk is <b>almost</b> full"}
+			json.NewEncoder(w).Encode(s)
+		case "/slow":
+			votes := map[clients.Phase]int64{clients.PhaseVotes: 9e6}
+			json.NewEncoder(w).Encode([]clients.CommandInfo{
+				{Leader: 1, Micros: 9e6, Phases: votes, Phase: clients.PhaseVotes, RecoveredBy: 1, MissingVotes: []clients.ReplicaID{2}},
+				{Leader: 1, Micros: 9e6, Phases: votes, Disputed: true, LastVote: 3},
+			})
+		default:
+			real.ServeHTTP(w, r)
+		}
+	}))
+	defer web.Close()
+	b.open(web.URL)
+	b.awaitText("#replicas", `(?s)n1\s+warning.*n2\s+connected.*n3\s+connected`)
+	b.awaitText("#warnings", "n1: the disk is <b>almost</b> full")
+	b.awaitText("#slow", `(?s)none yet from n2\n.*the last from n3, in a second round because a voter knew other commands`)
+	c.Stop(0)
+	b.awaitText("#replicas", `(?s)n1\s+unreachable.*n2\s+unknown.*n3\s+unknown`)
 	require.Empty(t, b.exceptions)
 }
 
