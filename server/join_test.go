@@ -169,8 +169,11 @@ func TestEmptyReplicasFormNothingUnasked(t *testing.T) {
 	require.ErrorContains(t, err, "needs 2 voters and has 1")
 
 	c.Crash(0)
-	for _, r := range append(empty, c.restartEmpty(0)...) {
+	empty = append(empty, c.restartEmpty(0)...)
+	for _, r := range empty {
 		awaitReason(t, r, `"epaxos form --restore BACKUP"`)
+	}
+	for _, r := range empty {
 		r.Crash()
 	}
 	_, err = server.Open(c.Config(0), kv.Machine{})
