@@ -81,26 +81,23 @@ func (m *Members) Remove(id ReplicaID) {
 }
 
 // Revoke revokes the certificates of replicas with a name that have become valid until now, which should be the
-// Status.Time of a replica. It does nothing if a member has this name. If 256 names are revoked already, it forgets the
+// result of Admin.AgreedTime. It does nothing if a member has this name. If 256 names are revoked already, it forgets the
 // oldest revocation of a name that no member has.
 func (m *Members) Revoke(name string, now time.Time) {
 	if m.hasName(name) {
 		return
 	}
-	next := Revocation{Name: name, NotBefore: time.Unix(now.Unix()+1, 0).UTC()}
-	i, found := slices.BinarySearchFunc(m.Revocations, name, func(r Revocation, name string) int {
-		return cmp.Compare(r.Name, name)
-	})
-	switch {
-	case !found:
-		m.Revocations = slices.Insert(m.Revocations, i, next)
-	case next.NotBefore.After(m.Revocations[i].NotBefore):
-		m.Revocations[i] = next
+	var all wire.Members // only names and revocations matter
+	for _, one := range slices.Concat(m.Voters, m.Learners) {
+		all.Voters = append(all.Voters, wire.Member{Name: one.Name})
 	}
-	if len(m.Revocations) > wire.RevocationsMax {
-		unused := slices.DeleteFunc(slices.Clone(m.Revocations), func(r Revocation) bool { return m.hasName(r.Name) })
-		oldest := slices.MinFunc(unused, func(a, b Revocation) int { return a.NotBefore.Compare(b.NotBefore) })
-		m.Revocations = slices.DeleteFunc(m.Revocations, oldest.equal)
+	for _, r := range m.Revocations {
+		all.Revoke(r.Name, uint64(r.NotBefore.Unix()))
+	}
+	all.Revoke(name, uint64(now.Unix()+1))
+	m.Revocations = nil
+	for _, r := range all.Revocations {
+		m.Revocations = append(m.Revocations, Revocation{Name: r.Name, NotBefore: time.Unix(int64(r.NotBefore), 0).UTC()})
 	}
 }
 
@@ -428,7 +425,7 @@ func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...Change
 	if err != nil {
 		return Members{}, err
 	}
-	status, err := a.Status(ctx, 0)
+	now, err := a.AgreedTime(ctx)
 	if err != nil {
 		return Members{}, err
 	}
@@ -436,7 +433,7 @@ func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...Change
 	if next.Remove(id); isVoter {
 		next.SetFaultTolerance(-1, -1)
 	}
-	next.Revoke(member.Name, status.Time)
+	next.Revoke(member.Name, now)
 	return a.ChangeMembers(ctx, current, next, options...)
 }
 

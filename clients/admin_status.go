@@ -90,6 +90,9 @@ type Status struct {
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
 	// CertificateExpiry is the time when the certificate of the replica or that of its authority expires, whichever is
 	// first.
+	// AgreedTime is the time by the clocks of a majority of the voters, or zero if the replica does not know it.
+	AgreedTime time.Time `json:"agreed_time,omitzero"`
+
 	CertificateExpiry time.Time    `json:"certificate_expiry"`
 	Warnings          []string     `json:"warnings,omitempty"` // problems that an operator should fix
 	Peers             []PeerStatus `json:"peers"`

@@ -23,6 +23,8 @@ type User struct {
 	// NotBefore is the time when a user of this name was last removed, or zero. Certificates that became valid earlier
 	// are revoked. SetUser ignores it.
 	NotBefore time.Time `json:"not_before,omitzero"`
+	// Unconfirmed is set from a restore until ConfirmUsers. The user has no access meanwhile. SetUser ignores it.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
 // ErrForbidden means that this is not allowed for the user in the client's certificate. An administrator can change
@@ -33,7 +35,16 @@ var ErrForbidden = errors.New("the user may not do this")
 var ErrQuota = errors.New("storage quota exceeded")
 
 // Users returns all users and their rights. Only administrators can call it.
-func (a Admin) Users(ctx context.Context) ([]User, error) { return a.changeUser(ctx, nil) }
+func (a Admin) Users(ctx context.Context) ([]User, error) {
+	return a.changeUsers(ctx, wire.Control{Kind: wire.ControlUser})
+}
+
+// ConfirmUsers gives the users of a restored backup their access, and returns all users. A backup lacks the removals
+// that came after it, so repeat these with SetUser first. This also confirms older certificates of the user who has
+// restored the cluster.
+func (a Admin) ConfirmUsers(ctx context.Context) ([]User, error) {
+	return a.changeUsers(ctx, wire.Control{Kind: wire.ControlConfirmUsers})
+}
 
 // SetUser sets the rights of a user. A user without any rights is removed. When SetUser has returned, the new rights
 // apply to all linearizable reads and all writes. Stale reads, session reads and watches use them as soon as their
@@ -43,12 +54,12 @@ func (a Admin) Users(ctx context.Context) ([]User, error) { return a.changeUser(
 // about ten seconds after their last renewal, which may be at once. A removal also disconnects the user and revokes all
 // its certificates for good: if the name is added again, it needs a new one.
 func (a Admin) SetUser(ctx context.Context, u User) error {
-	_, err := a.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota})
+	user := wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+	_, err := a.changeUsers(ctx, wire.Control{Kind: wire.ControlUser, User: &user})
 	return err
 }
 
-func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
-	control := wire.Control{Kind: wire.ControlUser, User: u}
+func (a Admin) changeUsers(ctx context.Context, control wire.Control) ([]User, error) {
 	payload := wire.AppendControl(nil, &control)
 	if _, err := wire.DecodeControl(payload); err != nil {
 		return nil, changeRefusedError("too many prefixes, or a name is too long")
@@ -67,6 +78,7 @@ func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	users := make([]User, len(result.Users))
 	for i, u := range result.Users {
 		users[i] = User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+		users[i].Unconfirmed = u.UnconfirmedBefore == wire.AllCertificates
 		if u.NotBefore != 0 {
 			users[i].NotBefore = time.Unix(int64(u.NotBefore), 0).UTC()
 		}

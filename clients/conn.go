@@ -215,7 +215,9 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.HistoryI
 			request.Kind = b.future.kind
 			request.TimeoutMicros = uint64(left.Microseconds())
 			request.Payload = b.future.request.Payload
-			b.future.fillHeader(&request, history)
+			if b.future.fillHeader(&request, history); request.Kind == wire.RequestCommand {
+				request.UnixMillis = uint64(max(now.UnixMilli(), 0))
+			}
 		}
 		buf = clientproto.AppendFrame(buf, func(b []byte) []byte { return wire.AppendClientRequest(b, &request) })
 	}
@@ -324,7 +326,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	cn.mu.Unlock()
 	if open || succeeded { // after an error of a hedged operation, its other copy may still succeed
 		cn.client.hedger.recordResponse(f.Future, response, now.Sub(f.sentAt))
-		cn.client.handleResponse(f.Future, response)
+		cn.client.handleResponse(f.Future, response, clockError(response, f.sentAt, now))
 	}
 }
 

@@ -45,6 +45,8 @@ type Reply struct {
 	// Age is set for stale reads. The result includes every write that was acknowledged more than Age ago. It is negative
 	// if the replica cannot determine it.
 	Age time.Duration
+
+	clockError time.Duration // how far the clock of this process is ahead of the agreed time; usually 0
 }
 
 // These are the states of an operation. The goroutine that moves it to stateFinished delivers the result. This can be

@@ -211,7 +211,7 @@ func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{
 		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge, Omitted: r.Status == wire.OpResultTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
-		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.ExpiresAt), Claim: r.Claim,
-		Replica: reply.Replica, Fast: reply.Fast, Local: reply.Local, Home: reply.Home, Age: reply.Age,
+		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: reply.expiresAt(r.ExpiresAt),
+		Claim: r.Claim, Replica: reply.Replica, Fast: reply.Fast, Local: reply.Local, Home: reply.Home, Age: reply.Age,
 	}
 }

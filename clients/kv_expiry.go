@@ -21,7 +21,8 @@ func (e withExpiry) applyPut(op *wire.Op) { op.Expiry = e() }
 //
 // Restarts and restores extend the TTL by at most a round trip and the difference between the wall clocks of the
 // voters. If no majority of these is within two seconds, the TTL begins again at a restart. One wrong wall clock
-// deletes nothing early, unless it is that of the only voter.
+// deletes nothing early, unless it is that of the only voter. Result.Expires is on the clock of this process, even if
+// that is wrong.
 func WithTTL(ttl time.Duration) PutOption {
 	return withExpiry(func() wire.Expiry { return expiryAfter(ttl) })
 }
@@ -86,12 +87,4 @@ func expiryAfter(ttl time.Duration) wire.Expiry { return expiryOf(ttl, time.Now(
 func expiryOf(ttl time.Duration, at time.Time) wire.Expiry {
 	milliseconds := uint64((max(ttl, 1)-1)/time.Millisecond + 1)
 	return wire.Expiry{TTLMillis: min(milliseconds, wire.TTLMillisMax), AtUnixMillis: uint64(max(at.UnixMilli(), 1))}
-}
-
-// expiresAt converts Unix milliseconds to a time, and 0 to the zero time.
-func expiresAt(milliseconds uint64) time.Time {
-	if milliseconds == 0 {
-		return time.Time{}
-	}
-	return time.UnixMilli(int64(milliseconds))
 }

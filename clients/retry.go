@@ -105,7 +105,7 @@ const (
 )
 
 // handleResponse delivers a response. If a retry is safe and may help, the operation is retried instead.
-func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
+func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockError time.Duration) {
 	c.mergeResponseToken(response.Token)
 	if f.isThrottleable() {
 		c.throttle.recordResponse(time.Now(), response.Code == wire.CodeOverloaded)
@@ -113,7 +113,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 	if response.Code == wire.CodeOK {
 		f.succeed(Reply{
 			Result: response.Result, Replica: response.Replica, Fast: response.FastPath, Home: response.Home,
-			Local: response.Local, Age: ageOf(response.AgeMicros),
+			Local: response.Local, Age: ageOf(response.AgeMicros), clockError: clockError,
 		})
 		return
 	}

@@ -6,12 +6,32 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strconv"
+	"time"
 )
 
-// HistoryID identifies a history of a cluster. A new one is created when a cluster is restored from a snapshot, or when
-// a single replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs
-// that clients store must include the history. Later histories have higher numbers.
+// HistoryID identifies a history of a cluster. A new one begins when a cluster is formed or restored, or when a single
+// replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs that
+// clients store must include the history.
+//
+// A history cannot know its predecessors, so the time of its beginning orders them: the upper 53 bits count ticks of
+// 2^-21 seconds since 1970, and the lower 11 are random.
 type HistoryID uint64
+
+const historyRandomBits = 11
+
+// NewHistoryID returns the ID of a history that begins at a time since 1970. It is greater than after.
+func NewHistoryID(now time.Duration, after HistoryID, random uint64) HistoryID {
+	ticks := uint64(now/time.Second)<<21 | uint64(now%time.Second)<<21/uint64(time.Second)
+	return HistoryID(max(ticks, after.VersionFloor()+1)<<historyRandomBits | random&(1<<historyRandomBits-1))
+}
+
+// Began returns the second in which the history has begun, as a time since 1970.
+func (h HistoryID) Began() time.Duration { return time.Duration(h>>32) * time.Second }
+
+// VersionFloor returns the lowest version of a key in this history (rule J9). It is above all versions of earlier
+// histories, because no cluster sustains two million changes of a key per second. It is below 2^53, so that JSON can
+// carry it.
+func (h HistoryID) VersionFloor() uint64 { return uint64(h) >> historyRandomBits }
 
 // String returns 16 hexadecimal digits.
 func (h HistoryID) String() string { return fmt.Sprintf("%016x", uint64(h)) }

@@ -80,6 +80,14 @@ type Expirer interface {
 	SetsTTL(payload []byte) bool
 }
 
+// DeadlineShifter is a Checksummer whose requests contain times from the clock of a client, which it shows to others.
+type DeadlineShifter interface {
+	Checksummer
+	// ShiftDeadlines returns a payload whose times are later by d. It must keep the footprint and the checksum, and be
+	// pure. A replica calls it before it proposes the request of a client with a wrong clock.
+	ShiftDeadlines(payload []byte, d time.Duration) []byte
+}
+
 // Expiry specifies when a key is deleted. The time starts again whenever a write changes TTL or Stamp. A key must never
 // return to a TTL and a Stamp that it had before, even after a delete.
 type Expiry struct {
@@ -105,6 +113,15 @@ type Checksummer interface {
 	StateMachine
 	// RequestChecksum returns a checksum that is the same for all retries of a request. It must be pure.
 	RequestChecksum(payload []byte) uint32
+}
+
+// Versioner is a StateMachine whose values contain versions that clients rely on, such as fencing tokens. A restore or
+// a forced recovery loses writes, so their versions would occur again without this interface.
+type Versioner interface {
+	StateMachine
+	// RaiseVersion returns a value or a tombstone with a version of at least floor. For nil, it returns the tombstone that
+	// stands for all keys without a value. It is called for each key when a history begins, and must be pure.
+	RaiseVersion(saved []byte, floor uint64) (raised []byte, err error)
 }
 
 // Attachment is the result of View.Attach.

@@ -484,3 +484,38 @@ func TestExpiryOfARepeatedRequest(t *testing.T) {
 		t.Errorf("violation of once: got %q, want 1", got)
 	}
 }
+
+// putDated puts a key with a TTL at a replica, from a client whose clock is wrong by clockError.
+func (c *testCluster) putDated(i int, key string, ttl, clockError time.Duration) epaxos.ProposalID {
+	op, sentAt := withTTL(wire.OpPut, key, ttl), uint64((1e9*time.Second + c.now + clockError).Milliseconds())
+	op.Expiry.AtUnixMillis = sentAt + op.Expiry.TTLMillis
+	payload := wire.AppendOp(nil, &op)
+	footprint, err := kv.Machine{}.Footprint(payload)
+	require.NoError(c.t, err)
+	return c.propose(i, epaxos.Request{Payload: payload, UnixMillis: sentAt}, footprint)
+}
+
+// A replica cannot notice that its machine was paused. For it, the rest of the world has jumped ahead.
+func TestPausedMachineDeletesNoKeyEarly(t *testing.T) {
+	for _, pause := range []time.Duration{time.Second, 25 * time.Second} {
+		c := newExpiryCluster(t, ttl.Config{})
+		c.clockErrors = [3]time.Duration{0, pause, pause}
+		c.awaitResult(c.putDated(0, "k", 30*time.Second, pause))
+		c.runFor(2 * time.Second)
+		c.restartAll(0)
+		c.checkExpiresIn("k", 28*time.Second)
+	}
+}
+
+func TestWrongClockOfAClientChangesNoExpiry(t *testing.T) {
+	for _, clockError := range []time.Duration{0, time.Minute, -time.Hour} {
+		c := newExpiryCluster(t, ttl.Config{})
+		end := 1e9*time.Second + c.now + 30*time.Second
+		c.awaitResult(c.putDated(0, "k", 30*time.Second, clockError))
+		result := c.awaitResult(c.submitOp(1, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, wire.Linearizable))
+		require.InDelta(t, end.Milliseconds(), result.ExpiresAt, 100)
+		c.runFor(2 * time.Second)
+		c.restartAll(0)
+		c.checkExpiresIn("k", 28*time.Second)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -20,6 +21,8 @@ type Survivor struct {
 	Members     wire.Members
 	NewestEpoch epaxos.Epoch
 	Losses      []ColumnLoss // one for each column
+	// LastTime is the latest time that the voters have agreed on, as far as the log shows, as a time since 1970.
+	LastTime time.Duration
 }
 
 // ColumnLoss describes the commands of one column that the replica has seen but cannot execute alone.
@@ -33,11 +36,17 @@ type ColumnLoss struct {
 // ErrNoSurvivor means that this directory cannot be used to continue a cluster.
 var ErrNoSurvivor = errors.New("the cluster cannot continue from this directory")
 
+// ErrForceInterrupted means that the state is neither that of the old history nor that of a new one.
+var ErrForceInterrupted = errors.New("force-new-cluster was interrupted: run it again")
+
+// forcingKey is in the state while ForceNewEpoch raises the versions.
+const forcingKey = "forcing"
+
 // OpenSurvivor replays the store of a stopped replica, without writing to it.
 func OpenSurvivor(config Config) (*Survivor, error) {
-	// ForceNewEpoch saves everything at once.
+	// ForceNewEpoch saves the results of the replay at once.
 	config.UnsavedBytesMax, config.UnsavedWritesMax = storage.SaveBytesMax/2, math.MaxInt
-	n, err := New(config)
+	n, err := open(config)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +58,10 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if n.role != Voter && n.role != Learner {
 		return nil, fmt.Errorf("%w: it belongs to a %v replica; use the directory of a voter", ErrNoSurvivor, n.role)
 	}
-	if n.core == nil {
+	if s.LastTime, err = lastAgreedTime(config.Store); err != nil {
+		return nil, err
+	}
+	if s.LastTime = max(s.LastTime, s.Members.HistoryID.Began()); n.core == nil {
 		return s, nil
 	}
 	executed, above, highestSlots := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()
@@ -68,9 +80,28 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	return s, nil
 }
 
+// lastAgreedTime returns the latest time of a request in the log, or 0.
+func lastAgreedTime(store storage.Store) (time.Duration, error) {
+	var millis uint64
+	err := scanGroups(store, func(_ uint64, _ int, g *wire.Group) error {
+		for i := range g.Records {
+			if c := g.Records[i].Command; c != nil {
+				for j := range c.Requests {
+					millis = max(millis, c.Requests[j].UnixMillis)
+				}
+			}
+		}
+		return nil
+	})
+	return time.Duration(millis) * time.Millisecond, err
+}
+
+// Users returns the users that have rights in the survivor's state.
+func (s *Survivor) Users() ([]wire.User, error) { return s.node.state.Users() }
+
 // ForceNewEpoch ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that
 // have not been executed are lost. The new epoch has a new history, because clients may have seen results that no
-// longer exist. The change is atomic: if the replica crashes, either all of the changes are saved or none.
+// longer exist. It writes every key again (rule J9). If it is interrupted, New returns ErrForceInterrupted.
 func (s *Survivor) ForceNewEpoch(history epaxos.HistoryID) (wire.Members, error) {
 	n := s.node
 	self, _, found := s.Members.Find(n.config.ID)
@@ -85,11 +116,25 @@ func (s *Survivor) ForceNewEpoch(history epaxos.HistoryID) (wire.Members, error)
 	if err := next.Validate(); err != nil {
 		return next, err
 	}
-	n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, &next))
-	n.unsaved.holdAction = storage.HoldThis
-	n.unsaved.markDirty(n.now)
-	if err := n.flush(true); err != nil {
+	if err := s.save(&next); err != nil {
 		return next, fmt.Errorf("begin epoch %d alone: %w", next.Epoch, err)
 	}
 	return next, nil
+}
+
+func (s *Survivor) save(next *wire.Members) error {
+	n := s.node
+	n.state.Put(epaxos.SpaceControl, forcingKey, []byte{1})
+	n.unsaved.holdAction = storage.HoldThis
+	if err := n.flush(true); err != nil {
+		return err
+	}
+	r := newVersionRaiser(n.config.Store, n.config.Machine, next.HistoryID)
+	if err := r.raiseStored(); err != nil {
+		return err
+	}
+	r.writes = []storage.Write{
+		{Key: controlKey(forcingKey), Delete: true}, {Key: controlKey(membersKey), Value: wire.AppendMembers(nil, next)},
+	}
+	return r.finish(storage.HoldThis)
 }

@@ -43,9 +43,10 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	if again, err := replica.OpenSurvivor(config); err != nil || c.stores[1].LastGroup() != before {
 		t.Errorf("to look has changed something: %+v, %v", again, err)
 	}
-	members, err := s.ForceNewEpoch(7)
+	const history = 7 << 11 // its versions begin at 7
+	members, err := s.ForceNewEpoch(history)
 	if err != nil || members.Epoch != 2 || len(members.Voters) != 1 || members.F != 0 || members.NextReplica != 4 ||
-		members.HistoryID != 7 {
+		members.HistoryID != history {
 		t.Fatalf("%+v, %v", members, err)
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}
@@ -55,12 +56,13 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	if m, role := c.nodes[1].Members(); m.Epoch != 2 || role != replica.Voter || !c.nodes[1].ProbationOver() {
 		t.Fatalf("alone: %+v, %v", m, role)
 	}
-	if got := c.encodedValue(1, "a"); got != c.encodedFirstVersion("kept") {
-		t.Errorf("a is %s", got)
+	get := func(key string) wire.Result {
+		return c.awaitResult(c.submitOp(1, wire.Op{Kind: wire.OpGet, Key: []byte(key)}, wire.Linearizable))
 	}
-	c.put(1, "a", "new")
-	if got := c.encodedValue(1, "a"); got == c.encodedFirstVersion("kept") {
-		t.Errorf("a is still %s", got)
+	require.Equal(t, wire.Result{Status: wire.OpOK, Found: true, Value: []byte("kept"), Version: 7}, get("a"))
+	for _, key := range []string{"a", "unknown to the survivor"} {
+		c.awaitResult(c.put(1, key, "new"))
+		require.EqualValues(t, 8, get(key).Version, "the version of a lost write must not occur again")
 	}
 }
 
@@ -163,14 +165,6 @@ func (c *testCluster) pollWith(i int, request wire.WatchRequest) wire.WatchResul
 	result, err := wire.DecodeWatchResult(answer.Result)
 	require.NoError(c.t, err)
 	return result
-}
-
-// encodedFirstVersion returns the result of encodedValue for the first version of a key.
-func (c *testCluster) encodedFirstVersion(value string) string {
-	alone := newTestCluster(c.t, 1)
-	alone.put(0, "a", value)
-	alone.runFor(time.Second)
-	return alone.encodedValue(0, "a")
 }
 
 // A directory without a state must not be used to continue a cluster.

@@ -42,7 +42,7 @@ type peer struct {
 type peerKind uint8
 
 const (
-	removedMember peerKind = iota // it was a member of the previous epoch, and is none of this one
+	removedMember peerKind = iota // it was a voter of the previous epoch, and is no member of this one
 	currentMember                 // it is a member of this epoch
 	laterMember                   // we know that it is added in a later epoch; see beginEpoch
 	newcomer                      // it is unknown in this epoch, and claims to belong to a later one
@@ -75,9 +75,10 @@ func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
 	return nil
 }
 
-// beginEpoch updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they
+// beginEpoch updates the peers for a new epoch. The voters of the previous epoch are kept for a while, because they
 // may not have learned yet that it has ended. Newcomers that are ahead of us are kept as well. So are the members of
-// the epoch that a joining replica was started with, if it installs an earlier one.
+// the epoch that a joining replica was started with, if it installs an earlier one. Nobody needs a removed learner, and
+// it stops when the voters reject it.
 func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
 	ps.all, ps.epoch, ps.voters, ps.quorumSize = nil, m.Epoch, m.Voters, m.SlowQuorum()
@@ -95,12 +96,13 @@ func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 		ps.all = append(ps.all, p)
 	}
 	for _, p := range before {
+		wasVoter := p.isVoter
 		p.wasMember, p.isVoter = false, false
 		switch unassigned := p.Replica >= members.NextReplica; {
 		case unassigned && (p.kind == currentMember || p.kind == laterMember):
 			p.kind = laterMember
 		case unassigned && p.kind == newcomer && p.epoch > ps.epoch:
-		case p.kind == currentMember:
+		case p.kind == currentMember && (wasVoter || p.Replica == ps.self):
 			p.kind, p.wasMember, p.epoch = removedMember, true, min(p.epoch, ps.epoch) // as in noteEpoch
 		default:
 			continue

@@ -119,16 +119,18 @@ func TestRemovedReplicaIsNoSource(t *testing.T) {
 // Rule M14: a source can hold back its last chunk until just after its removal.
 func TestStateOfARemovedSourceIsNotInstalled(t *testing.T) {
 	c := newClusterWithFalseLearner(t)
+	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.Learners = m.All(), nil }) // only voters stay peers
+	c.runFor(time.Second)
 	n, key := c.nodes[0], []byte{0, 1}
 	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{epaxos.Ended{Epoch: 1000}})
 	c.runFor(1500 * time.Millisecond)
 	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{
 		epaxos.StateChunk{Epoch: 1000, AtGroup: 5, EpochStart: true, Writes: []epaxos.StateWrite{{Key: key}}},
 	})
-	c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
+	c.reconfigure(0, func(m *wire.Members) { m.Voters = m.Voters[:3] })
 	c.runFor(0)
-	for deadline := c.now + 10*time.Second; c.epochs()[0] == 2; c.runFor(50 * time.Millisecond) {
-		require.Less(t, c.now, deadline, "the learner is not removed")
+	for deadline := c.now + 10*time.Second; c.epochs()[0] == 3; c.runFor(50 * time.Millisecond) {
+		require.Less(t, c.now, deadline, "the source is not removed")
 	}
 	require.EqualValues(t, 4, n.Status().Transfer.Source, "a tick has already aborted the transfer")
 	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{
@@ -299,5 +301,16 @@ func TestHelloClearsEarlierRejection(t *testing.T) {
 	require.NoError(t, n.HandleHello(c.now, c.nodes[1].Hello(1)))
 	if n.MayRetire() {
 		t.Error("the replica would stop, although replica 2 accepts it")
+	}
+}
+
+// A removed learner gets no state, so only the rejection of its hellos tells it to stop.
+func TestRemovedLearnerIsRejectedAtOnce(t *testing.T) {
+	c := newClusterWithFalseLearner(t)
+	require.Len(t, c.nodes[0].Peers(), 4)
+	c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
+	c.runFor(time.Second)
+	for _, n := range c.nodes[:3] {
+		require.Len(t, n.Peers(), 3)
 	}
 }

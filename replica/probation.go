@@ -179,10 +179,14 @@ func (n *Node) maybeEndProbation() {
 			hellos++
 		}
 	}
+	needed := n.membership.SlowQuorum()
+	if n.awaitsHistories {
+		needed = n.membership.N()
+	}
 	switch {
-	case n.probationOver || n.role == Joining:
+	case n.probationOver || n.role == Joining || n.fatalErr != nil:
 		return
-	case n.role != Removed && hellos < n.membership.SlowQuorum():
+	case n.role != Removed && hellos < needed:
 		return // a removed replica never votes, and may need to contact members that it does not know yet
 	}
 	n.probationOver = true

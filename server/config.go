@@ -38,6 +38,9 @@ type Config struct {
 	// AutoReplace lets an empty replica replace the silent member of its name without approval. It must be set for that
 	// replica and for a voter.
 	AutoReplace bool
+	// AdminUser is the only user who may form a cluster from this replica while Dir is empty, and becomes an administrator
+	// of it. The default is "admin". An empty replica knows no revocations, so name another one if that key was stolen.
+	AdminUser string
 	// Conn, if set, is used instead of a socket at Listen. The replica closes it.
 	Conn net.PacketConn
 	// FormatMax limits the format level that this replica supports, for tests of upgrades. The default is the highest
@@ -118,8 +121,8 @@ func fromSettings(s config.Config) Config {
 	core.Silence = max(core.Silence, s.Timing.Suspect/5)
 	return Config{
 		Name: s.Name, Dir: s.Dir, Listen: s.Listen, Join: s.Join, Advertise: s.Advertise, AutoReplace: s.AutoReplace,
-		FormatMax: uint32(s.FormatMax),
-		CAFile:    s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
+		FormatMax: uint32(s.FormatMax), AdminUser: s.AdminUser,
+		CAFile: s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
 		Limits: limits, MemoryBytes: int64(s.Limits.Memory), ClientRequests: s.Limits.ClientRequests,
 		PeerQueueBytes: int(s.Limits.PeerQueueBytes), RequestKeys: s.Limits.RequestKeys,
 		Watches: s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
@@ -173,6 +176,8 @@ func (c *Config) checkRanges() error {
 }
 
 func (c *Config) formatMax() uint32 { return cmp.Or(c.FormatMax, wire.Format) }
+
+func (c *Config) adminUser() string { return cmp.Or(c.AdminUser, wire.FirstUser) }
 
 func (c *Config) requestKeysMax() int { return cmp.Or(c.RequestKeys, config.RequestKeysMax) }
 

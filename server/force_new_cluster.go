@@ -8,7 +8,9 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
@@ -20,7 +22,9 @@ type Survivor struct {
 	Members     clients.Members // the members known to this replica
 	NewestEpoch uint64          // newest epoch that it has heard of
 	Losses      []Loss          // commands that it knows of but cannot execute alone
+	Users       []clients.User  // who has access, as far as it has executed
 
+	dir   string
 	node  *replica.Survivor
 	store *diskstore.Store
 }
@@ -32,6 +36,9 @@ type Loss struct {
 	To      epaxos.Slot // the last known slot; below From if nothing is missing
 	Missing int         // how many slots from From to To are not executed
 }
+
+// ErrForceInterrupted means that Force has not finished on this directory, and must be repeated.
+var ErrForceInterrupted = replica.ErrForceInterrupted
 
 // ErrNoSurvivor means that the cluster cannot be continued with this directory.
 var ErrNoSurvivor = replica.ErrNoSurvivor
@@ -48,13 +55,20 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		return nil, err
 	}
 	survivor, err := replica.OpenSurvivor(s.nodeConfig(store))
+	var users []wire.User
+	if err == nil {
+		users, err = survivor.Users()
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("replay %s: %w", config.Dir, err), store.Close())
 	}
 	result := &Survivor{
 		Name: s.dir.Record.Name, Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
 		NewestEpoch: uint64(survivor.NewestEpoch),
-		node:        survivor, store: store,
+		dir:         config.Dir, node: survivor, store: store,
+	}
+	for _, u := range users {
+		result.Users = append(result.Users, publicUser(&u))
 	}
 	for _, l := range survivor.Losses {
 		result.Losses = append(result.Losses, Loss(l))
@@ -62,15 +76,22 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 	return result, nil
 }
 
-// Force immediately makes the replica the only voter of the next epoch. This is durable when it returns. The commands
-// in Losses are lost. The other members must never be started again. Otherwise, they could continue without this one,
-// and there would be two clusters with the same name.
+// Force makes the replica the only voter of a new history. This is durable when it returns. The commands in Losses are
+// lost. It writes every key again, and must be repeated if it is interrupted. The other members stop with ErrSuperseded
+// when they reach this one. Until then, a quorum of them continues the old history.
 func (s *Survivor) Force() (clients.Members, error) {
+	if last := time.Unix(0, int64(s.node.LastTime)); time.Until(last) > forming.ClockTolerance {
+		return clients.Members{}, fmt.Errorf("nothing was changed: the clock of this machine is behind %s, at which the "+
+			"cluster was running, so versions could repeat: correct the clock", last.Format(time.RFC3339))
+	}
 	history, err := identity.NewHistory(time.Now(), s.Members.HistoryID)
 	if err != nil {
 		return clients.Members{}, err
 	}
 	members, err := s.node.ForceNewEpoch(history)
+	if err == nil {
+		err = clearSuperseded(s.dir)
+	}
 	return membersStatus(&members), err
 }
 

@@ -21,9 +21,13 @@ import (
 // FormOptions configures Form. Endpoints and TLS are required.
 type FormOptions struct {
 	Endpoints []string    // host:port of one or more of the replicas
-	TLS       *tls.Config // with the certificate of the user "admin", as package profile loads it
+	TLS       *tls.Config // with the certificate of Config.AdminUser, as package profile loads it
 	F, E      *int        // crashes to tolerate, overall and on the fast path; nil is the largest possible number
 	Backup    string      // path of a backup with the first state; empty for an empty cluster
+
+	// ConfirmUsers gives the users of the backup access at once. Otherwise, they wait for clients.Admin.ConfirmUsers,
+	// because the backup lacks the removals that came after it.
+	ConfirmUsers bool
 
 	// BackupReader, if set, is read instead of the file Backup. If ctx ends first, a call of Read may outlast Form.
 	BackupReader io.Reader
@@ -36,7 +40,7 @@ type FormResult struct {
 	Existed bool     // whether it had been formed before
 	Names   []string // the replicas that have responded, sorted
 	History clients.HistoryID
-	Users   []clients.User // who has access according to the backup, sorted by name
+	Users   []clients.User // the users of the backup, sorted by name
 }
 
 // ErrIncomplete means that Form has ended before all replicas were members. It can be repeated.
@@ -54,12 +58,17 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	if len(o.Endpoints) == 0 || o.TLS == nil {
 		return FormResult{}, errors.New("form a cluster: Endpoints and TLS are required")
 	}
+	admin, issuedAt, err := identity.UserOf(o.TLS)
+	if err != nil {
+		return FormResult{}, fmt.Errorf("form a cluster: %w", err)
+	}
 	auto := forming.Auto
 	command := forming.Command{
 		Goal: forming.Goal{
-			F: *cmp.Or(o.F, &auto), E: *cmp.Or(o.E, &auto),
-			NewHistory: func(after epaxos.HistoryID) epaxos.HistoryID {
-				history, _ := identity.NewHistory(time.Now(), after) // crypto/rand never fails
+			F: *cmp.Or(o.F, &auto), E: *cmp.Or(o.E, &auto), Now: time.Now,
+			Origin: forming.Origin{Admin: admin, AdminIssuedAt: issuedAt, ConfirmUsers: o.ConfirmUsers},
+			NewHistory: func(now time.Time, after epaxos.HistoryID) epaxos.HistoryID {
+				history, _ := identity.NewHistory(now, after) // crypto/rand never fails
 				return history
 			},
 		},
@@ -71,7 +80,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	}
 	var result FormResult
 	if o.Backup != "" || o.BackupReader != nil {
-		file, users, err := prepareBackup(ctx, o)
+		file, users, err := prepareBackup(ctx, o, command.Goal.Origin)
 		if err != nil {
 			return FormResult{}, err
 		}
@@ -96,8 +105,8 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	return result, nil
 }
 
-// prepareBackup checks a backup, and returns the file for the replicas and the users that have access in it.
-func prepareBackup(ctx context.Context, o FormOptions) (*backup.Prepared, []clients.User, error) {
+// prepareBackup checks a backup, and returns the file for the replicas and the users that have rights in it.
+func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*backup.Prepared, []clients.User, error) {
 	users := []clients.User{{Name: wire.FirstUser, Admin: true}} // unless the backup has a record of this user
 	file, err := backup.Prepare(ctx, o.Backup, o.BackupReader, func(p *wire.SnapshotPart) error {
 		for _, e := range p.Entries {
@@ -108,13 +117,21 @@ func prepareBackup(ctx context.Context, o FormOptions) (*backup.Prepared, []clie
 			if err != nil {
 				return fmt.Errorf("key %q: %w", e.Key[1:], err)
 			}
+			if u.Name == by.Admin && by.AdminIssuedAt < u.NotBefore {
+				return fmt.Errorf("it revokes this certificate of %s: issue a new one, or name another user in the replicas' "+
+					"--admin-user", u.Name)
+			}
 			users = slices.DeleteFunc(users, func(other clients.User) bool { return other.Name == u.Name })
 			if !u.HasNoRights() {
-				users = append(users, clients.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write})
+				users = append(users, publicUser(&u))
 			}
 		}
 		return nil
 	})
 	slices.SortFunc(users, func(a, b clients.User) int { return cmp.Compare(a.Name, b.Name) })
 	return file, users, err
+}
+
+func publicUser(u *wire.User) clients.User {
+	return clients.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
 }

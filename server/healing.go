@@ -35,16 +35,16 @@ func (s *Server) handleCall(call *transport.IncomingCall) []byte {
 // serveCall serves a call, and adds to the description what the caller may know.
 func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description) error {
 	view := s.sharedMembers.Load()
-	d.History, d.Started = view.members.HistoryID, true
+	d.Forced, d.History, d.Started = view.members.HistoryID != d.History, view.members.HistoryID, true
 	if caller := call.Caller; caller.IsReplica() {
 		if err := identity.CheckNotRevoked(call.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
 			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", call.Addr)
 			return err
 		}
 	} else if s.users.Load().checkCertificate(caller.Client, identity.IssuedAt(call.Certificate)) != nil {
-		view = nil // after a restore, even the user who has formed the cluster may be unknown
+		view = nil
 	}
-	request, _, err := forming.ReadRequest(call, view != nil && call.Caller.Client == wire.FirstUser)
+	request, _, err := forming.ReadRequest(call, view != nil && call.Caller.Client == s.config.adminUser())
 	if err != nil {
 		return err
 	}
@@ -169,28 +169,37 @@ func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
 	}
 }
 
-// findMovedPeers looks for silent peers at the addresses of Config.Join, until ctx ends. Without this, the replicas
-// could not find each other if all their addresses change at once.
-func (s *Server) findMovedPeers(ctx context.Context) {
+// lookForSilentPeers calls surveyPeers at the start, and then while a member is silent, until ctx ends.
+func (s *Server) lookForSilentPeers(ctx context.Context) {
+	first, cancel := context.WithTimeout(ctx, s.config.Timing.Suspect) // probation waits for it
+	s.surveyPeers(first)
+	cancel()
+	isSilent := func(m wire.Member) bool { return m.Replica != s.id && s.host.Suspected(m.Replica) }
 	for sleepAbout(ctx, 2*s.config.Timing.Suspect) {
-		view := s.sharedMembers.Load()
-		addrs, anySilent := slices.Clone(s.config.Join), false
-		for _, m := range view.members.All() {
-			if m.Replica != s.id && s.host.Suspected(m.Replica) {
-				anySilent = true
-			} else {
-				addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == m.Addr })
-			}
-		}
-		if !anySilent {
-			continue
-		}
-		results := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe})
-		for addr, d := range results.Survey {
-			m, _, found := view.members.Find(d.Replica)
-			if found && m.Incarnation == d.Incarnation && m.Addr != addr && m.Replica != s.id && s.host.Suspected(m.Replica) {
-				s.inbox.runOnLoop(func() { s.setFallbackAddr(m.Replica, addr) })
-			}
+		if slices.ContainsFunc(s.sharedMembers.Load().members.All(), isSilent) {
+			s.surveyPeers(ctx)
 		}
 	}
+}
+
+// surveyPeers asks at the addresses of the members and of Config.Join. A silent member may have gone on to a later
+// history (rule J11). It may also have moved, and replicas could not find each other otherwise if all their addresses
+// change at once.
+func (s *Server) surveyPeers(ctx context.Context) {
+	members, addrs := &s.sharedMembers.Load().members, slices.Clone(s.config.Join)
+	for _, m := range members.All() {
+		addrs = append(addrs, m.Addr)
+	}
+	self, _, _ := members.Find(s.id)
+	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == self.Addr })
+	survey := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
+	s.inbox.runOnLoop(func() {
+		s.node.NoteHistories(s.now(), historyReports(survey))
+		for addr, d := range survey {
+			m, _, found := members.Find(d.Replica)
+			if found && m.Incarnation == d.Incarnation && m.Addr != addr && m.Replica != s.id && s.host.Suspected(m.Replica) {
+				s.setFallbackAddr(m.Replica, addr)
+			}
+		}
+	})
 }

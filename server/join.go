@@ -12,7 +12,6 @@ import (
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/loglimit"
-	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
 )
@@ -100,7 +99,9 @@ func (c *Config) openDirectory(credential *identity.Credential) (*forming.Direct
 
 // describe returns the part of a replica's description that does not depend on whether it is a member.
 func (c *Config) describe(incarnation uint64) forming.Description {
-	return forming.Description{Incarnation: incarnation, Advertise: c.Advertise, Join: c.Join, FormatMax: c.formatMax()}
+	return forming.Description{
+		Incarnation: incarnation, Advertise: c.Advertise, Join: c.Join, FormatMax: c.formatMax(), Time: time.Now(),
+	}
 }
 
 // waitingReplica is a replica that has no ID yet.
@@ -198,16 +199,19 @@ func (w *waitingReplica) record() forming.Record {
 }
 
 func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
-	request, rest, err := forming.ReadRequest(call, call.Caller.Client == wire.FirstUser)
+	admin := w.config.adminUser()
+	request, rest, err := forming.ReadRequest(call, call.Caller.Client == admin)
 	switch {
 	case err != nil:
 		return err
 	case call.Caller.IsReplica() && (request.Kind == forming.KindDescribe || request.Kind == forming.KindAnnounce):
 		return nil
-	case call.Caller.Client != wire.FirstUser:
+	case call.Caller.Client != admin:
 		w.log.Warn("a request was denied", "caller", call.Caller, "remote", call.Addr)
-		return fmt.Errorf("only the user %s may form a cluster, and this is %s: use that certificate", wire.FirstUser,
-			call.Caller)
+		return fmt.Errorf("only the user %s may form a cluster, and this is %s: use that certificate, or start the "+
+			"replicas with another --admin-user", admin, call.Caller)
+	case request.Plan != nil && request.Plan.Admin != admin:
+		return errors.New("the command is of an earlier version: upgrade it")
 	case request.Kind == forming.KindActivate:
 		return w.update(func(r forming.Record) (forming.Record, error) { return r.Activate(w.incarnation, request.Plan) })
 	case request.Kind != forming.KindPrepare:

@@ -32,7 +32,7 @@ type publishedMembers struct {
 type peer struct {
 	id         epaxos.ReplicaID
 	knownSince time.Duration // when this replica learned about it
-	foundAt    string        // where findMovedPeers has found it; may be empty
+	foundAt    string        // where lookForSilentPeers has found it; may be empty
 	notBefore  uint64        // its certificates that became valid earlier are revoked, in seconds since 1970
 }
 
@@ -105,6 +105,7 @@ func (s *Server) announceMembers() {
 	if err != nil { // we checked this before the proposal, so another program must have proposed the change
 		s.log.Error("cannot connect to the new members: correct them with another membership change", "error", err)
 	}
+	s.gateway.SetRevocations(s.publishedMembers.members.Revocations)
 	s.gateway.SetMembers(s.publishedMembers.members.Epoch, s.publishedMembers.members.Infos())
 	s.gateway.SetDraining(s.redirectsClients())
 }

@@ -282,6 +282,7 @@ func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func
 	duration, began := s.instruments.latency.histogramFor(r), s.now()
 	return func(reply Reply, err error) {
 		a := answerOf(reply, err)
+		a.Time, _ = s.agreedTime()
 		if duration != nil {
 			duration.Observe((s.now() - began).Seconds())
 		}

@@ -30,6 +30,7 @@ const statusInterval = 500 * time.Millisecond
 func (s *Server) Status() Status {
 	status := *s.status.Load()
 	status.Peers = nil
+	status.AgreedTime, _ = s.agreedTime()
 	if s.host == nil {
 		return status
 	}
@@ -127,9 +128,6 @@ func (s *Server) publishStatus() {
 		s.logWarnings(nil, status.Warnings)
 	}
 	s.warnAboutLag(s.now(), n.LargestLag)
-	if s.gateway != nil {
-		s.gateway.SetRevocations(n.Members.Revocations)
-	}
 }
 
 // addWarnings adds the warnings to a status, and the fields that they are about.

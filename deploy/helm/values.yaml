@@ -36,6 +36,8 @@ form:
   enabled: true
   # A file in backup.claim, from which the cluster is formed.
   restore: ""
+  # Whether the users of that backup have access at once. Otherwise, they wait for "epaxos access confirm".
+  confirmUsers: false
   kubectlImage: registry.k8s.io/kubectl:v1.34.3 # writes the record, and replaces pods after an upgrade
 
 # Users of applications, with the flags of "epaxos access add": see examples/agent-sidecar.yaml.

@@ -16,7 +16,7 @@ type expiry struct {
 	// and later ones keep it (rule E3).
 	stamp     uint64
 	ttlMillis uint64 // time to live in milliseconds; 0 if the key does not expire
-	deadline  uint64 // end of the TTL by the client's clock, see wire.Expiry
+	deadline  uint64 // end of the TTL as a time of day, see wire.Expiry
 	start     uint64 // execution.View.RequestTime of the write in Unix milliseconds; 0 if it had none
 	fromAdd   bool   // whether ttlMillis was set by an addition
 }
@@ -133,14 +133,31 @@ func (Machine) RequestChecksum(payload []byte) uint32 {
 	return wire.PayloadChecksum(payload)
 }
 
+// ShiftDeadlines implements execution.DeadlineShifter.
+func (Machine) ShiftDeadlines(payload []byte, d time.Duration) []byte {
+	shift := func(x wire.Expiry) wire.Expiry {
+		x.AtUnixMillis = uint64(max(int64(x.AtUnixMillis)+d.Milliseconds(), 1))
+		return x
+	}
+	if op, err := wire.DecodeOp(payload); err == nil && changeTTLs(&op, shift) {
+		return wire.AppendOp(nil, &op)
+	}
+	return payload
+}
+
 // maskTTLs replaces all TTLs of a request with a constant. It reports whether there are any.
-func maskTTLs(op *wire.Op) (found bool) {
+func maskTTLs(op *wire.Op) bool {
+	return changeTTLs(op, func(wire.Expiry) wire.Expiry { return wire.Expiry{TTLMillis: 1} })
+}
+
+// changeTTLs calls change for all TTLs of a request. It reports whether there are any.
+func changeTTLs(op *wire.Op, change func(wire.Expiry) wire.Expiry) (found bool) {
 	if found = op.Expiry.TTLMillis > 0; found {
-		op.Expiry = wire.Expiry{TTLMillis: 1}
+		op.Expiry = change(op.Expiry)
 	}
 	for _, branch := range [][]wire.Op{op.Then, op.Else} {
 		for i := range branch {
-			found = maskTTLs(&branch[i]) || found
+			found = changeTTLs(&branch[i], change) || found
 		}
 	}
 	return found

@@ -105,22 +105,16 @@ func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, a
 	return encodeTombstone(rec.version + 1), true, nil
 }
 
-// restoreVersionGap is added to all versions when a cluster is restored from a snapshot. It is larger than the number
-// of times that a key may have been changed between the snapshot and the restore.
-const restoreVersionGap = 1_000_000_000_000
-
-// AdvanceVersion converts a saved value, or a tombstone, for a restored cluster. The version is increased so much that
-// it is higher than all versions that clients have seen since the snapshot. If saved is nil, it returns the tombstone
-// floor of the restored cluster, above which the versions of new keys start.
-func (Machine) AdvanceVersion(saved []byte) (after []byte, err error) {
+// RaiseVersion implements execution.Versioner.
+func (Machine) RaiseVersion(saved []byte, floor uint64) (after []byte, err error) {
 	if saved == nil {
-		return encodeTombstone(restoreVersionGap), nil
+		return encodeTombstone(floor), nil
 	}
 	rec, err := parseKeyState(saved)
 	if err != nil {
 		return nil, err
 	}
-	if rec.version += restoreVersionGap; !rec.found {
+	if rec.version = max(rec.version, floor); !rec.found {
 		return encodeTombstone(rec.version), nil
 	}
 	return rec.encode(), nil

@@ -486,7 +486,7 @@ func TestTransactionResultIsBounded(t *testing.T) {
 }
 
 // A restored cluster must never reuse a version that clients of the old cluster may have seen.
-func TestAdvanceVersion(t *testing.T) {
+func TestRaiseVersion(t *testing.T) {
 	lease := epaxos.SessionID{1}
 	for _, rec := range []keyState{
 		{found: true, version: 5, value: []byte("v"), lease: lease}, {found: true, version: 5, value: []byte{}}, {version: 5}, {},
@@ -498,14 +498,14 @@ func TestAdvanceVersion(t *testing.T) {
 		case rec.version == 0:
 			saved = nil
 		}
-		after, err := Machine{}.AdvanceVersion(saved)
+		after, err := Machine{}.RaiseVersion(saved, 1000)
 		require.NoError(t, err)
-		rec.version += restoreVersionGap
+		rec.version = 1000
 		if got, err := parseKeyState(after); err != nil || !reflect.DeepEqual(got, rec) {
 			t.Errorf("%+v became %+v, %v", rec, got, err)
 		}
 	}
-	if _, err := (Machine{}).AdvanceVersion([]byte("short")); !errors.Is(err, errMalformedValue) {
+	if _, err := (Machine{}).RaiseVersion([]byte("short"), 1000); !errors.Is(err, errMalformedValue) {
 		t.Errorf("nonsense: %v", err)
 	}
 }

@@ -67,7 +67,7 @@ func (s *State) Users() (all []wire.User, err error) {
 }
 
 // SetUser changes the rights of a user. If it refuses the change, refused is the reason. u.NotBefore only counts for a
-// removal, and u.RevocationCount is ignored.
+// removal, and u.RevocationCount and u.UnconfirmedBefore are ignored.
 func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	all, err := s.Users()
 	if err != nil {
@@ -79,12 +79,13 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	}
 	u = changedUser(old, *u)
 	others := slices.DeleteFunc(all, func(other wire.User) bool { return other.Name == u.Name })
+	isActiveAdmin := func(other wire.User) bool { return other.Admin && other.UnconfirmedBefore != wire.AllCertificates }
 	switch {
 	case u.Name == "":
 		return "a user needs a name", nil
 	case u.Admin && u.Quota > 0:
 		return "an administrator cannot have a quota", nil
-	case !u.Admin && !slices.ContainsFunc(others, func(other wire.User) bool { return other.Admin }):
+	case !u.Admin && !slices.ContainsFunc(others, isActiveAdmin):
 		return "there would be no administrator left", nil
 	case !u.HasNoRights() && len(others) >= wire.UsersMax-1:
 		return "there are too many users", nil
@@ -98,6 +99,19 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	return "", nil
 }
 
+// ConfirmUsers gives the users of a restored backup their access (rule J10).
+func (s *State) ConfirmUsers() error {
+	all, err := s.Users()
+	for _, u := range all {
+		if u.UnconfirmedBefore != 0 {
+			u.UnconfirmedBefore = 0
+			s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, &u))
+		}
+	}
+	clear(s.users)
+	return err
+}
+
 // changedUser returns the record that replaces old if the user gets the rights of u (rules U11 and U13).
 func changedUser(old *wire.User, u wire.User) *wire.User {
 	switch {
@@ -108,7 +122,9 @@ func changedUser(old *wire.User, u wire.User) *wire.User {
 	default: // a removal must raise NotBefore, even if the clock has not advanced since the last one
 		u.NotBefore = max(u.NotBefore, old.NotBefore+1)
 	}
-	u.RevocationCount = old.RevocationCount
+	if u.RevocationCount, u.UnconfirmedBefore = old.RevocationCount, old.UnconfirmedBefore; u.HasNoRights() {
+		u.UnconfirmedBefore = 0 // the removal revokes these certificates
+	}
 	if !u.Admin && (old.Admin || !permitsAll(&u, epaxos.Read, old.Read) || !permitsAll(&u, epaxos.Write, old.Write)) {
 		u.RevocationCount++
 	}
@@ -123,10 +139,10 @@ func permitsAll(u *wire.User, mode epaxos.Mode, prefixes []string) bool {
 }
 
 // SenderRights returns the rights with which a request executes: those of its user, or none if its certificate is
-// revoked (rule U11). They must not be modified.
+// revoked or unconfirmed (rules U11 and J10). They must not be modified.
 func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 	u, err := s.User(request.User)
-	if err == nil && u.Revoked(request.CertIssuedAt) {
+	if err == nil && u.Refuses(request.CertIssuedAt) {
 		u = &wire.User{Name: u.Name}
 	}
 	return u, err

@@ -15,6 +15,7 @@ type Config struct {
 	Join        []string `mapstructure:"join"`         // host:port of the first replicas, or of some members
 	Advertise   string   `mapstructure:"advertise"`    // host:port of this replica; may be empty
 	AutoReplace bool     `mapstructure:"auto_replace"` // whether empty replicas replace silent members without approval
+	AdminUser   string   `mapstructure:"admin_user"`   // who may form a cluster from an empty replica
 	FormatMax   int      `mapstructure:"format_max"`   // highest format level to support; 0 is no limit
 
 	TLS     TLS     `mapstructure:"tls"`

@@ -68,7 +68,7 @@ log: {level: warn, format: json}
 	dir := filepath.Dir(path)
 	want := Config{
 		Name: "virginia", Dir: filepath.Join(dir, "data"), Listen: ":7000", Advertise: "b.example:7000",
-		Join: []string{"a.example:7000", "b.example:7000", "c.example:7000"}, AutoReplace: true, FormatMax: 2,
+		Join: []string{"a.example:7000", "b.example:7000", "c.example:7000"}, AutoReplace: true, AdminUser: "admin", FormatMax: 2,
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
 		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, RequestKeys: 4000, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
 		Watch:   Watch{JournalBytes: 16 * MiB},
@@ -135,7 +135,7 @@ func (e environment) lookup(name string) (string, bool) {
 func TestEveryKeyFromEverySource(t *testing.T) {
 	texts := map[string]string{
 		"name": "virginia", "dir": "data", "listen": ":7000", "join": "a:1, [::1]:1,", "advertise": "a:1",
-		"auto_replace": "true", "format_max": "4", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
+		"auto_replace": "true", "admin_user": "ops", "format_max": "4", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
 		"limits.in_flight": "7", "limits.in_flight_per_key": "2", "limits.queue": "9",
 		"limits.client_requests": "11", "limits.request_keys": "300", "limits.peer_queue_bytes": "3MiB",
 		"timing.tick": "2ms", "timing.heartbeat": "20ms", "timing.suspect": "2s", "timing.resend": "200ms",

@@ -65,6 +65,9 @@ var keys = []Key{
 	{Name: "auto_replace", kind: kindBool, Default: "false",
 		Help: "let an empty replica replace the silent member of its name without epaxos member replace; set it on all " +
 			"replicas"},
+	{Name: "admin_user", kind: kindName, Default: "admin",
+		Help: "the only user who may form or restore a cluster while dir is empty; name another one if a key of admin was " +
+			"stolen"},
 	{Name: "format_max", kind: kindCount, Default: "0",
 		Help: "highest format level to support, to test upgrades; 0 is what the program supports"},
 	{Name: "tls.ca", kind: kindPath, Required: true,

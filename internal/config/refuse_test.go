@@ -125,6 +125,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"listen":                   {[]string{":0", ":65536", "7000"}, "between 1 and 65535|not host:port"},
 		"join":                     {[]string{"a", "a:1,b", "a:1,:1", "a:1,a:1"}, "not host:port|has no host|listed twice"},
 		"advertise":                {[]string{"a", ":1"}, "not host:port|has no host"},
+		"admin_user":               {[]string{"a\tb"}, "control characters"},
 		"auto_replace":             {[]string{"yes"}, "neither true nor false"},
 		"format_max":               {[]string{"65537"}, "between 0 and 65536"},
 		"tls.ca":                   {[]string{long}, "the limit is 4096"},

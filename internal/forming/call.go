@@ -50,6 +50,9 @@ type Description struct {
 	Name     string `json:"-"`
 	IssuedAt uint64 `json:"-"` // in seconds since 1970
 
+	Time        time.Time     `json:"time"` // on its clock
+	ClockOffset time.Duration `json:"-"`    // how far that is ahead of the caller's
+
 	Incarnation uint64   `json:"incarnation"`
 	Advertise   string   `json:"advertise,omitempty"` // its address, if that is configured
 	Join        []string `json:"join"`
@@ -61,7 +64,8 @@ type Description struct {
 	// The remaining fields are zero while the replica waits.
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
 	History epaxos.HistoryID `json:"history,omitempty"`
-	Backup  string           `json:"backup,omitempty"`  // Plan.Backup, if it is one of the first members
+	Origin                   // that of the plan, if it is one of the first members
+	Forced  bool             `json:"forced,omitempty"`  // whether it has begun this history as a survivor
 	Started bool             `json:"started,omitempty"` // whether it has opened its store
 	// Members are its current members. They are nil until it has a state, and if the caller has no access.
 	Members *Members `json:"members,omitempty"`
@@ -76,7 +80,7 @@ func (d *Description) SetRecord(r Record) {
 	if r.Replica == 0 {
 		d.Prepared, d.Superseded = r.Plan, r.Superseded
 	} else {
-		d.Replica, d.History, d.Backup = r.Replica, r.Plan.history(), r.Plan.Backup
+		d.Replica, d.History, d.Origin = r.Replica, r.Plan.history(), r.Plan.Origin
 	}
 }
 
@@ -165,6 +169,7 @@ func (c Caller) call(ctx context.Context, addr string, r *Request, backup io.Rea
 	}
 	name, _ := identity.NameOf(received.Certificate) // TLS has read it
 	response.Description.Name, response.Description.IssuedAt = name.Replica, identity.IssuedAt(received.Certificate)
+	response.Description.ClockOffset = time.Until(response.Description.Time)
 	return &response, nil
 }
 

@@ -73,7 +73,7 @@ func (f *fakeReplicas) serve(n int, in io.Reader) (*transport.CallResponse, erro
 	case KindAnnounce:
 		f.announcement = request.Candidate
 	}
-	response := Response{Description: Description{Incarnation: uint64(n), Join: f.join, FormatMax: wire.Format}}
+	response := Response{Description: Description{Incarnation: uint64(n), Join: f.join, FormatMax: wire.Format, Time: time.Now()}}
 	if response.Description.SetRecord(*record); record.Replica != 0 {
 		response.Description.Started, response.Description.Members = true, &record.Plan.Members
 	}
@@ -84,7 +84,7 @@ func (f *fakeReplicas) form(t *testing.T) (Survey, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	c := Command{
-		Goal:      Goal{F: Auto, E: Auto, NewHistory: func(after epaxos.HistoryID) epaxos.HistoryID { return after + 1 }},
+		Goal:      Goal{F: Auto, E: Auto, Now: time.Now, NewHistory: func(_ time.Time, after epaxos.HistoryID) epaxos.HistoryID { return after + 1 }},
 		Endpoints: f.join, Call: f.call, Progress: func(string) {},
 	}
 	s, _, err := c.Form(ctx)

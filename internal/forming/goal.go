@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -15,11 +16,13 @@ import (
 type Goal struct {
 	F, E int // tolerated crashes, overall and on the fast path; may be Auto
 
-	Backup        string       // digest of the backup to restore; empty for an empty cluster
-	BackupMembers wire.Members // the members in that backup
+	Origin
+	BackupMembers wire.Members // the members in the backup
 
-	// NewHistory returns a random history that is greater than its argument.
-	NewHistory func(after epaxos.HistoryID) epaxos.HistoryID
+	// Now returns the time on the command's clock, and NewHistory a random history that begins at a time and is greater
+	// than after.
+	Now        func() time.Time
+	NewHistory func(now time.Time, after epaxos.HistoryID) epaxos.HistoryID
 }
 
 // step is what a command does after a survey. The zero step means that the cluster is formed and complete.
@@ -188,7 +191,11 @@ func (g *Goal) choosePlan(s Survey, listed []string) (*Plan, error) {
 		return p.history() == plan.history() && !p.Equal(plan)
 	}
 	if slices.ContainsFunc(listed, competes) || plan.history() <= g.BackupMembers.HistoryID {
-		plan.Members.HistoryID = g.NewHistory(max(plan.history(), g.BackupMembers.HistoryID))
+		now, err := g.agreedTime(s, listed)
+		if err != nil {
+			return nil, err
+		}
+		plan.Members.HistoryID = g.NewHistory(now, max(plan.history(), g.BackupMembers.HistoryID))
 	}
 	return plan, nil
 }
@@ -212,9 +219,9 @@ func (g *Goal) newPlan(s Survey, listed []string, history epaxos.HistoryID) (*Pl
 				return nil, fmt.Errorf("%s and %s have copies of the same directory: empty both", other.Name, d.Name)
 			}
 		}
-		if d.FormatMax < g.BackupMembers.Format {
-			return nil, fmt.Errorf("the backup has format level %d, but %s only supports %d: upgrade it",
-				g.BackupMembers.Format, d.Name, d.FormatMax)
+		if need := max(g.BackupMembers.Format, wire.FormatOfHistories); d.FormatMax < need {
+			return nil, fmt.Errorf("the new cluster needs format level %d, but %s only supports %d: upgrade it", need, d.Name,
+				d.FormatMax)
 		}
 		if d.IssuedAt < g.BackupMembers.NotBefore(d.Name) {
 			return nil, fmt.Errorf("the backup revokes the certificate of %s, because a member of this name was removed: "+
@@ -223,8 +230,13 @@ func (g *Goal) newPlan(s Survey, listed []string, history epaxos.HistoryID) (*Pl
 		format = min(format, d.FormatMax)
 	}
 	members := FirstMembers(voters, g.F, g.E, max(format, g.BackupMembers.Format), history)
-	members.Revocations = g.BackupMembers.Revocations
-	return &Plan{Members: members, Backup: g.Backup}, members.Validate()
+	members.Revocations = slices.Clone(g.BackupMembers.Revocations)
+	for _, addr := range listed {
+		if d := s[addr]; g.Backup != "" { // the name may have been removed and added again after the backup (rule J10)
+			members.Revoke(d.Name, d.IssuedAt)
+		}
+	}
+	return &Plan{Members: members, Origin: g.Origin}, members.Validate()
 }
 
 func filter(all []string, keep func(string) bool) []string {

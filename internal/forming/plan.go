@@ -15,13 +15,22 @@ const Auto = -1
 
 // Plan describes the beginning of a history.
 type Plan struct {
-	Members Members `json:"members"`          // the first epoch
-	Backup  string  `json:"backup,omitempty"` // digest of the backup with the first state; empty for an empty state
+	Members Members `json:"members"` // the first epoch
+	Origin
+}
+
+// Origin determines the first state of a history that was formed. It is zero for a replica that joins later, and for a
+// cluster of "epaxos init", which has a new authority and thus no earlier history.
+type Origin struct {
+	Backup        string `json:"backup,omitempty"`          // digest of the backup; empty for a state without keys
+	Admin         string `json:"admin,omitempty"`           // the user who has formed it
+	AdminIssuedAt uint64 `json:"admin_issued_at,omitempty"` // when that certificate became valid, in seconds since 1970
+	ConfirmUsers  bool   `json:"confirm_users,omitempty"`   // whether the users of the backup have access at once
 }
 
 // Equal reports whether two plans are the same. A nil plan equals no plan.
 func (p *Plan) Equal(other *Plan) bool {
-	return p != nil && other != nil && p.Backup == other.Backup && bytes.Equal(p.Members.encode(), other.Members.encode())
+	return p != nil && other != nil && p.Origin == other.Origin && bytes.Equal(p.Members.encode(), other.Members.encode())
 }
 
 // history returns the history that the plan begins, or 0 for a nil plan.

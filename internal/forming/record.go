@@ -20,7 +20,7 @@ type Record struct {
 	// Superseded contains the plans that a waiting replica has prepared before Plan, unless the next one had the same
 	// voters. They may have started without this replica (rule J5).
 	Superseded []*Plan `json:"superseded,omitempty"`
-	// Restored is set when the store contains the whole state of Plan.Backup.
+	// Restored is set when the store contains the whole state of Plan.Origin.
 	Restored bool `json:"restored,omitempty"`
 }
 
@@ -84,7 +84,7 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 			return r, errLaterPlan
 		}
 	}
-	plan := &Plan{Members: *d.Members, Backup: d.Backup}
+	plan := &Plan{Members: *d.Members, Origin: d.Origin}
 	if d.Members.Epoch > 1 {
 		contacts := slices.DeleteFunc(slices.Clone(d.Members.Voters), func(m wire.Member) bool { return m.Name == self.Name })
 		if len(contacts) == 0 {

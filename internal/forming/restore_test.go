@@ -16,13 +16,13 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
-// newBackup returns a backup that needs three batches, and its digest.
+// newBackup returns a backup with three keys, and its digest.
 func newBackup(t *testing.T, members Members) ([]byte, string) {
 	var file bytes.Buffer
 	w := backup.NewWriter(&file)
 	parts := []wire.SnapshotPart{{Header: &wire.SnapshotHeader{Members: members.Members}}, {}, {Last: true}}
 	for i, part := range parts {
-		part.Entries = []wire.SnapshotEntry{{Key: []byte{byte(epaxos.SpaceState), byte(i)}, Value: make([]byte, restoreBatchBytes-2)}}
+		part.Entries = []wire.SnapshotEntry{{Key: []byte{byte(epaxos.SpaceState), byte(i)}, Value: make([]byte, 100)}}
 		_, err := w.Add(wire.AppendSnapshotPart(nil, &part))
 		require.NoError(t, err)
 	}
@@ -32,20 +32,19 @@ func newBackup(t *testing.T, members Members) ([]byte, string) {
 	return file.Bytes(), info.Digest
 }
 
-// failingStore fails when it has saved some batches.
-type failingStore struct {
-	storage.Store
-	savesLeft int
-}
+// countingWriter counts the entries, and fails after some.
+type countingWriter struct{ count, limit int }
 
 var errPlanted = errors.New("planted")
 
-func (s *failingStore) Save(b storage.Batch) error {
-	if s.savesLeft--; s.savesLeft < 0 {
+func (w *countingWriter) Add(_, _ []byte) error {
+	if w.count++; w.count > w.limit {
 		return errPlanted
 	}
-	return s.Store.Save(b)
+	return nil
 }
+
+func (w *countingWriter) Finish() error { return nil }
 
 func TestRestoreIsRepeatedUntilItIsComplete(t *testing.T) {
 	path := t.TempDir()
@@ -62,16 +61,16 @@ func TestRestoreIsRepeatedUntilItIsComplete(t *testing.T) {
 
 	d, err := OpenDirectory(path, [16]byte{})
 	require.NoError(t, err)
-	require.NoError(t, d.Save(Record{Replica: 1, Name: "a", Plan: &Plan{Members: members, Backup: digest}}))
-	require.NoError(t, d.Unlock())
-	store, err := diskstore.Open(diskstore.Options{Dir: path, Identity: d.Identity, FreeReserveBytes: 1})
-	require.NoError(t, err)
-	defer store.Close()
-	require.ErrorIs(t, d.Restore(&failingStore{store, 2}, nil), errPlanted)
-	require.NoError(t, d.Restore(store, nil))
-	require.NoError(t, d.Restore(&failingStore{store, 0}, nil), "a later start must not overwrite the state")
-	keys := 0
-	require.NoError(t, store.Scan(nil, nil, func(_, _ []byte) error { keys++; return nil }))
-	require.Equal(t, 3, keys)
+	defer d.Unlock()
+	plan := &Plan{Members: members, Origin: Origin{Backup: digest}}
+	require.NoError(t, d.Save(Record{Replica: 1, Name: "a", Plan: plan}))
+	require.ErrorIs(t, d.WriteFirstState(nil), storage.ErrFormat, "an earlier version has begun the restore")
+	plan.Admin = "admin"
+	require.NoError(t, d.Save(Record{Replica: 1, Name: "a", Plan: plan}))
+	require.ErrorIs(t, d.WriteFirstState(&countingWriter{limit: 2}), errPlanted)
+	w := &countingWriter{limit: 3}
+	require.NoError(t, d.WriteFirstState(w))
+	require.NoError(t, d.WriteFirstState(w), "a later start must not overwrite the state")
+	require.Equal(t, 3, w.count)
 	require.NoDirExists(t, filepath.Join(path, backupsDirName))
 }

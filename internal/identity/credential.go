@@ -26,6 +26,8 @@ type Credential struct {
 
 	reloadMu sync.Mutex
 	lastRead fileContents // the contents that current and reloadErr are the result of
+
+	agreedTime func() (time.Time, bool) // see UseClock; may be nil
 }
 
 // keyMaterial is the result of reading the files once. It is immutable.
@@ -121,6 +123,10 @@ func (c *Credential) reloaded() *keyMaterial {
 	c.Reload()
 	return c.current.Load()
 }
+
+// UseClock makes handshakes check certificates against another time than that of this machine, while there is one. It
+// must be called before the first handshake.
+func (c *Credential) UseClock(agreedTime func() (time.Time, bool)) { c.agreedTime = agreedTime }
 
 // Certificate returns the certificate that is in use.
 func (c *Credential) Certificate() *x509.Certificate { return c.current.Load().pair.Leaf }

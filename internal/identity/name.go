@@ -45,15 +45,13 @@ func NewClusterName() string { return strings.ToLower(rand.Text()[:12]) }
 // String returns 32 lower-case hex digits.
 func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
-// NewHistory returns the ID of a new history. It consists of the time in seconds, so that it is higher than those of
-// earlier histories, and 32 random bits. It is higher than the argument before, even if the clock is behind.
-func NewHistory(now time.Time, before epaxos.HistoryID) (epaxos.HistoryID, error) {
-	var random [4]byte
+// NewHistory returns the ID of a history that begins now, and is greater than after.
+func NewHistory(now time.Time, after epaxos.HistoryID) (epaxos.HistoryID, error) {
+	var random [8]byte
 	if _, err := rand.Read(random[:]); err != nil {
 		return 0, fmt.Errorf("draw a history id: %w", err)
 	}
-	seconds := max(uint64(now.Unix()), uint64(before>>32)+1)
-	return epaxos.HistoryID(seconds<<32 | uint64(binary.BigEndian.Uint32(random[:]))), nil
+	return epaxos.NewHistoryID(time.Duration(now.UnixNano()), after, binary.BigEndian.Uint64(random[:])), nil
 }
 
 // NewIncarnation returns a random number to identify a data directory. It is never zero.

@@ -110,6 +110,11 @@ func (c *Credential) verifyRemote(m *keyMaterial, state tls.ConnectionState) (Na
 			name, c.Name.Cluster)
 	}
 	now := time.Now()
+	if c.agreedTime != nil {
+		if agreed, ok := c.agreedTime(); ok {
+			now = agreed
+		}
+	}
 	if _, err = m.verify(name, state.PeerCertificates, now); err != nil {
 		return name, cmp.Or(m.checkDates(name, state.PeerCertificates, now), err)
 	}
@@ -151,4 +156,23 @@ func (c *Credential) verifyCaller(state tls.ConnectionState) error {
 		return fmt.Errorf("%s has named no protocol", name)
 	}
 	return nil
+}
+
+// UserOf returns the user whose certificate a client's configuration presents, and the result of IssuedAt for it.
+func UserOf(config *tls.Config) (user string, issuedAt uint64, err error) {
+	pair := &tls.Certificate{}
+	if config.GetClientCertificate != nil {
+		pair, err = config.GetClientCertificate(&tls.CertificateRequestInfo{})
+	} else if len(config.Certificates) > 0 {
+		pair = &config.Certificates[0]
+	}
+	if err != nil || len(pair.Certificate) == 0 {
+		return "", 0, cmp.Or(err, errors.New("the TLS configuration has no certificate"))
+	}
+	cert, err := x509.ParseCertificate(pair.Certificate[0])
+	if err != nil {
+		return "", 0, err
+	}
+	name, err := NameOf(cert)
+	return name.Client, IssuedAt(cert), err
 }

@@ -47,6 +47,8 @@ type ClientRequest struct {
 	// it covers must be included in the result. For SnapshotConsistency, it is the ID of the snapshot (see
 	// AppendSnapshotID).
 	Token []byte
+
+	UnixMillis uint64 // when a RequestCommand was sent, by the clock of the client (rule E6); may be 0
 }
 
 // RequestKind is the kind of a ClientRequest.
@@ -91,6 +93,8 @@ type ClientResponse struct {
 	Detail    string // an explanation for humans; empty with CodeOK
 	Token     []byte // covers everything that the result may include (see AppendReadToken); may be empty
 	AgeMicros uint64 // age of a stale read, in microseconds; see AgeUnknown
+
+	UnixMillis uint64 // the agreed time (rule E6); 0 if the replica does not know it
 }
 
 // AgeUnknown means that the replica cannot determine the age of the state. With any other AgeMicros, the state includes
@@ -312,7 +316,7 @@ func ClientRequestID(start []byte) (uint64, error) {
 // AppendClientRequest appends one request of a client.
 func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	e := newEncoder(dst)
-	e.encodeMessageHeader(TypeClientRequest, 8)
+	e.encodeMessageHeader(TypeClientRequest, 8+trailingCount(r.UnixMillis))
 	e.uint(r.ID)
 	e.uint(uint64(r.Kind))
 	e.uint(r.TimeoutMicros)
@@ -321,6 +325,7 @@ func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	e.bytes(r.Payload)
 	e.uint(uint64(r.Consistency))
 	e.bytes(r.Token)
+	e.encodeTrailingNumbers(r.UnixMillis)
 	return e.finish()
 }
 
@@ -343,7 +348,10 @@ func (d *decoder) decodeClientRequest() ClientRequest {
 	if extra >= 2 { // early versions of format 1 have no reads
 		r.Consistency = Consistency(d.uint("consistency", 0, math.MaxUint8))
 		r.Token = d.bytes("token", ReadTokenMax)
-		extra -= 2
+		if extra -= 2; extra > 0 {
+			r.UnixMillis = d.uint64("time")
+			extra--
+		}
 	}
 	d.skipClientFields(extra)
 	return r
@@ -352,7 +360,7 @@ func (d *decoder) decodeClientRequest() ClientRequest {
 // AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
 func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e := newEncoder(dst)
-	e.encodeMessageHeader(TypeClientResponse, 12)
+	e.encodeMessageHeader(TypeClientResponse, 12+trailingCount(r.UnixMillis))
 	e.uint(r.ID)
 	e.uint(uint64(r.Code))
 	e.uint(uint64(r.Outcome))
@@ -365,6 +373,7 @@ func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e.uint(r.AgeMicros)
 	e.uint(uint64(r.Home))
 	e.bool(r.Local)
+	e.encodeTrailingNumbers(r.UnixMillis)
 	return e.finish()
 }
 
@@ -396,6 +405,10 @@ func (d *decoder) decodeClientResponse() ClientResponse {
 		}
 		if extra > 0 {
 			r.Local = d.bool("local")
+			extra--
+		}
+		if extra > 0 {
+			r.UnixMillis = d.uint64("time")
 			extra--
 		}
 	}

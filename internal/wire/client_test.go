@@ -102,10 +102,13 @@ var clientRequestCodec = codec[ClientRequest]{
 			Token: AppendReadToken(nil, &readTokenCodec.samples[1].value),
 		}},
 		{"of a later version", ClientRequest{ID: 1, Kind: 200, Payload: []byte{}}},
+		{"with the time", ClientRequest{ID: 6, Kind: RequestCommand, UnixMillis: 1_800_000_000_000}},
 	},
+	omitsLastField: func(r ClientRequest) bool { return r.UnixMillis == 0 },
 	generate: func(t *rapid.T) ClientRequest {
 		return ClientRequest{
-			ID: drawNumber(t, 0, math.MaxUint64), Kind: RequestKind(drawNumber(t, 1, math.MaxUint8)),
+			UnixMillis: rapid.Uint64().Draw(t, "time"),
+			ID:         drawNumber(t, 0, math.MaxUint64), Kind: RequestKind(drawNumber(t, 1, math.MaxUint8)),
 			TimeoutMicros: drawNumber(t, 0, math.MaxUint64), Session: drawSession(t),
 			Number: drawNumber(t, 0, math.MaxUint64), Payload: drawBytes(t),
 			Consistency: Consistency(drawNumber(t, 0, math.MaxUint8)), Token: drawBytes(t),
@@ -168,14 +171,17 @@ var clientResponseCodec = codec[ClientResponse]{
 			ID: 3, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, AgeMicros: 70_000,
 			Token: AppendReadToken(nil, &readTokenCodec.samples[1].value),
 		}},
+		{"with the time", ClientResponse{ID: 6, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, UnixMillis: 1_800_000_000_000}},
 		{"local read", ClientResponse{ID: 5, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Local: true}},
 		{"of an expired session", ClientResponse{
 			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
 		}},
 	},
+	omitsLastField: func(r ClientResponse) bool { return r.UnixMillis == 0 },
 	generate: func(t *rapid.T) ClientResponse {
 		return ClientResponse{
-			ID: drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
+			UnixMillis: rapid.Uint64().Draw(t, "time"),
+			ID:         drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
 			Outcome:   Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
 			Retryable: rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), FastPath: rapid.Bool().Draw(t, "fast"),
 			Home: drawReplica(t), Local: rapid.Bool().Draw(t, "local"),

@@ -27,6 +27,8 @@ const (
 	ControlUser
 	// ControlExpire deletes keys whose TTL has ended. Only replicas may propose it.
 	ControlExpire
+	// ControlConfirmUsers gives the users of a restored backup their access, and returns all users (rule J10).
+	ControlConfirmUsers
 )
 
 // SnapshotTTLMillisMax is the longest time to keep a snapshot, in milliseconds: one hour.
@@ -109,7 +111,7 @@ func DecodeControl(body []byte) (Control, error) {
 
 func (d *decoder) decodeControl() Control {
 	d.exactFields("array", 2)
-	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlExpire)))}
+	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlConfirmUsers)))}
 	switch c.Kind {
 	case ControlSnapshot:
 		c.TTLMillis = d.uint("ttl", 1, SnapshotTTLMillisMax)
@@ -147,7 +149,7 @@ func (d *decoder) decodeControl() Control {
 }
 
 // ControlResult is the result of a control request. The result of ControlSnapshot is a SnapshotID, and that of
-// ControlUser a UsersResult.
+// ControlUser and ControlConfirmUsers a UsersResult.
 type ControlResult struct {
 	RefusalReason string  // why the request had no effect; empty if it succeeded
 	Members       Members // the members after the request
@@ -406,18 +408,26 @@ type User struct {
 	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
 	NotBefore       uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
 	RevocationCount uint64 // how often the user has lost a right (rule U13)
+
+	// UnconfirmedBefore is like NotBefore, but only lasts from a restore until ControlConfirmUsers (rule J10).
+	UnconfirmedBefore uint64
 }
+
+// AllCertificates, as User.UnconfirmedBefore, is later than the beginning of any certificate.
+const AllCertificates = math.MaxUint64
 
 // HasNoRights reports whether the user is no administrator and has no prefixes, like an unknown or removed user.
 func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
 
-// Revoked reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked.
-func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }
+// Refuses reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked or unconfirmed.
+func (u *User) Refuses(issued uint64) bool {
+	return issued != 0 && issued < max(u.NotBefore, u.UnconfirmedBefore)
+}
 
-// encodeUser encodes a User as [Name, Admin, [Read...], [Write...], NotBefore, RevocationCount, Quota]. Numbers at the
-// end are omitted if they are 0.
+// encodeUser encodes a User as [Name, Admin, [Read...], [Write...], NotBefore, RevocationCount, Quota,
+// UnconfirmedBefore]. Numbers at the end are omitted if they are 0.
 func (e *encoder) encodeUser(u *User) {
-	numbers := []uint64{u.NotBefore, u.RevocationCount, u.Quota}
+	numbers := []uint64{u.NotBefore, u.RevocationCount, u.Quota, u.UnconfirmedBefore}
 	e.array(4 + trailingCount(numbers...))
 	e.text(u.Name)
 	e.bool(u.Admin)
@@ -439,7 +449,7 @@ func (d *decoder) decodeUser() User {
 		Name: d.text("name", NameMax), Admin: d.bool("admin"),
 		Read: d.decodePrefixes("read"), Write: d.decodePrefixes("write"),
 	}
-	d.decodeTrailingNumbers("user", extra, &u.NotBefore, &u.RevocationCount, &u.Quota)
+	d.decodeTrailingNumbers("user", extra, &u.NotBefore, &u.RevocationCount, &u.Quota, &u.UnconfirmedBefore)
 	return u
 }
 

@@ -145,7 +145,7 @@ func drawUser(t *rapid.T) User {
 		Name: rapid.SampledFrom([]string{FirstUser, "shop"}).Draw(t, "name"), Admin: rapid.Bool().Draw(t, "admin"),
 		Read: drawList(t, 3, drawString), Write: drawList(t, 3, drawString),
 		NotBefore: rapid.Uint64().Draw(t, "not before"), RevocationCount: rapid.Uint64().Draw(t, "generation"),
-		Quota: rapid.Uint64().Draw(t, "quota"),
+		Quota: rapid.Uint64().Draw(t, "quota"), UnconfirmedBefore: rapid.Uint64().Draw(t, "unconfirmed"),
 	}
 }
 
@@ -168,8 +168,9 @@ var userCodec = codec[User]{
 		{"some", User{Name: "shop", Read: []string{"config/"}, Write: []string{"shop/", "tmp/"}}},
 		{"removed", User{Name: "shop", NotBefore: 1800000000, RevocationCount: 2}},
 		{"quota", User{Name: "shop", Write: []string{"shop/"}, Quota: 1 << 30}},
+		{"restored", User{Name: "shop", Write: []string{"shop/"}, UnconfirmedBefore: AllCertificates}},
 	},
-	omitsLastField: func(u User) bool { return u.Quota == 0 },
+	omitsLastField: func(u User) bool { return u.UnconfirmedBefore == 0 },
 	generate:       drawUser,
 	encode:         func(dst []byte, u User) []byte { return AppendUser(dst, &u) }, decode: DecodeUser,
 }

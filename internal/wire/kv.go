@@ -672,8 +672,8 @@ const (
 // Expiry specifies when a key is deleted. The zero value means never.
 type Expiry struct {
 	TTLMillis uint64 // time to live; 0 means that the key does not expire
-	// AtUnixMillis is the end of the TTL by the clock of the client, in Unix milliseconds. Replicas only return it to
-	// readers.
+	// AtUnixMillis is the end of the TTL in Unix milliseconds. Replicas only return it to readers, and correct it if the
+	// clock of the client is wrong (rule E6).
 	AtUnixMillis uint64
 	Keep         bool // for puts: leave the current expiry of the key unchanged
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -23,6 +24,24 @@ func (m *Members) NotBefore(name string) uint64 {
 		return m.Revocations[i].NotBefore
 	}
 	return 0
+}
+
+// Revoke revokes the certificates of replicas with a name that became valid before a time. If there are too many names,
+// it forgets the oldest revocation of one that no member has.
+func (m *Members) Revoke(name string, notBefore uint64) {
+	byName := func(r Revocation, name string) int { return cmp.Compare(r.Name, name) }
+	i, found := slices.BinarySearchFunc(m.Revocations, name, byName)
+	if !found {
+		m.Revocations = slices.Insert(m.Revocations, i, Revocation{Name: name})
+	}
+	m.Revocations[i].NotBefore = max(m.Revocations[i].NotBefore, notBefore)
+	if len(m.Revocations) > RevocationsMax {
+		unused := slices.DeleteFunc(slices.Clone(m.Revocations), func(r Revocation) bool {
+			return slices.ContainsFunc(m.All(), func(member Member) bool { return member.Name == r.Name })
+		})
+		oldest := slices.MinFunc(unused, func(a, b Revocation) int { return cmp.Compare(a.NotBefore, b.NotBefore) })
+		m.Revocations = slices.DeleteFunc(m.Revocations, func(r Revocation) bool { return r == oldest })
+	}
 }
 
 func (m *Members) validateRevocations() error {

@@ -68,6 +68,44 @@ func (c *AgreedClock) Bounds(now time.Duration) (earliest, latest time.Duration,
 	return max(now+c.agreed.low-drift, 0), now + c.agreed.high + drift, true
 }
 
+// Now returns the time since 1970 on our wall clock, or the nearest one within Bounds.
+func (c *AgreedClock) Now(now time.Duration) (t time.Duration, ok bool) {
+	earliest, latest, ok := c.Bounds(now)
+	return min(max(now+c.ownOffset, earliest), latest), ok
+}
+
+// Start returns when the TTLs of a request begin, as a time since 1970, or 0 if the clocks do not agree. sentAt is the
+// time on the client's clock when it sent the request, or 0.
+//
+// A machine cannot notice that it was paused, because its clocks stand still, too. So if the client is far ahead of the
+// agreed time, that is in doubt until it rests on readings from after the arrival. Meanwhile, start is 0.
+func (c *AgreedClock) Start(now, arrivedAt, sentAt time.Duration) (start time.Duration, inDoubt bool) {
+	switch _, latest, ok := c.Bounds(now); {
+	case !ok:
+		return 0, false
+	case sentAt <= latest+ClockTolerance:
+		return max(latest, sentAt), false
+	case c.agreedEnd-readingLifetime >= arrivedAt:
+		return latest, false
+	default:
+		return 0, true
+	}
+}
+
+// Correction returns what must be added to the times of a client that has sent a request at sentAt on its clock. It is
+// 0 unless this clock is wrong.
+func (c *AgreedClock) Correction(now, arrivedAt, sentAt time.Duration) time.Duration {
+	earliest, latest, ok := c.Bounds(now)
+	if !ok || sentAt == 0 || earliest-(now-arrivedAt)-ClockTolerance <= sentAt && sentAt <= latest+ClockTolerance {
+		return 0
+	}
+	agreed, _ := c.Now(now)
+	return agreed - sentAt
+}
+
+// QuerySoon makes the next Tick return a query.
+func (c *AgreedClock) QuerySoon() { c.nextQuery = 0 }
+
 // isFresh reports whether Bounds rests on readings that still count.
 func (c *AgreedClock) isFresh(now time.Duration) bool {
 	_, _, ok := c.Bounds(now)

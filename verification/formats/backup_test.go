@@ -29,7 +29,7 @@ import (
 func TestBackupsRestore(t *testing.T) {
 	forEachFixture(t, "backup.snapshot", func(t *testing.T, f fixture) {
 		r := newReplica(t)
-		client := r.form(t, server.FormOptions{Backup: backupFile(t, f)}, kv.Machine{})
+		client := r.form(t, server.FormOptions{Backup: backupFile(t, f), ConfirmUsers: true}, kv.Machine{})
 		awaitOverdue(t, client)
 		poll.Until(t, "the end of all leases", func() (any, bool) { // rule O8
 			for lease := range client.Leases(t.Context()) {

@@ -34,7 +34,8 @@
 // In two of five seeds, replicas postpone ordinary writes as if they were large, and their disks interrupt scans, each
 // replica at other points (slow_commands.go). The clients then count as several users, who overtake each other.
 //
-// At most f voters of an epoch can be lost for good.
+// At most f voters of an epoch can be lost for good. After a run, a disk from its middle begins new histories
+// (disaster.go).
 //
 // # Invariants
 //

@@ -27,18 +27,67 @@ var wrongClockErrors = [...]time.Duration{
 	0, time.Hour, -time.Hour, 1500 * time.Millisecond, -1500 * time.Millisecond, 300 * time.Millisecond, -3 * time.Second,
 }
 
-// wallClock returns the wall clock of a host. One host of each run has a wrong one, whose error changes every few
-// seconds. In runs without TTLs there are no wall clocks, because their messages would only cost time.
+// wrongClockHost returns the host whose wall clock is wrong. In half of the runs, this is because its machine is paused
+// now and then. Otherwise, the error changes every few seconds.
+func (sim *simulator) wrongClockHost() (host int, isPaused bool) {
+	seed := sim.options.Seed / 5
+	return int(seed / 2 % uint64(sim.members.N())), seed%2 == 1 && !sim.setup.withLocalReads
+}
+
+// wallClock returns the wall clock of a host. In runs without TTLs there are none, because their messages would only
+// cost time.
 func (sim *simulator) wallClock(i int) ttl.WallClock {
 	if !sim.setup.withExpiry {
 		return nil
 	}
 	return func(at time.Duration) time.Duration {
 		now := startOfRun + sim.now + at - sim.localTime(i)
-		if seed := sim.options.Seed / 5; uint64(i) == seed%uint64(sim.members.N()) {
-			return now + wrongClockErrors[(seed+uint64(sim.now/(4*time.Second)))%uint64(len(wrongClockErrors))]
+		if wrong, isPaused := sim.wrongClockHost(); i == wrong && !isPaused {
+			return now + wrongClockErrors[(sim.options.Seed/5+uint64(sim.now/(4*time.Second)))%uint64(len(wrongClockErrors))]
 		}
-		return now
+		return now - sim.hosts[i].wallClockLag
+	}
+}
+
+// clientUnixMillis returns the time on the clocks of the clients, which are right.
+func (sim *simulator) clientUnixMillis() uint64 {
+	if !sim.setup.withExpiry {
+		return 0
+	}
+	return uint64((startOfRun + sim.now).Milliseconds())
+}
+
+// scheduleMachinePauses lets both clocks of a host stand still for some seconds, as in a paused virtual machine. After
+// each pause, another replica restarts, so that it relies on the starts of the TTLs that the host has just proposed.
+func (sim *simulator) scheduleMachinePauses() {
+	i, isPaused := sim.wrongClockHost()
+	if !sim.setup.withExpiry || !isPaused {
+		return
+	}
+	h, r := sim.hosts[i], randomStream(sim.options.Seed, streamPlan, 2)
+	for at := time.Duration(0); ; {
+		pause := randomDuration(r, 300*time.Millisecond, 4*time.Second)
+		if at += randomDuration(r, 2*time.Second, 3*time.Second) + pause; at >= sim.options.FaultDuration {
+			return
+		}
+		other, restartAfter := (i+1+r.IntN(6))%sim.members.N(), randomDuration(r, 100*time.Millisecond, time.Second)
+		sim.schedule(at-pause, func() {
+			boot, end := h.bootCount, sim.now+pause
+			h.pausedUntil = end
+			sim.schedule(pause, func() {
+				if h.node == nil || h.bootCount != boot || h.pausedUntil != end {
+					return // another fault has ended the pause
+				}
+				sim.tracef("the machine of r%d was paused for %v", replicaOf(i), pause)
+				h.clock.jump(sim.now, -time.Duration(float64(pause)*h.clock.rate))
+				h.wallClockLag += pause
+				sim.schedule(restartAfter, func() {
+					if sim.faultsActive && sim.hosts[other].node != nil {
+						sim.crash(other, crashOptions{downtime: 10 * time.Millisecond})
+					}
+				})
+			})
+		})
 	}
 }
 
@@ -56,9 +105,21 @@ func (c *client) withExpiry(op wire.Op) wire.Op {
 	// The TTL includes the last byte of the key, so checkedMachine.Expired can tell the key from it.
 	if n := uint64(c.rand.IntN(5)); n > 0 {
 		op.Expiry.TTLMillis = (n-1)*(n-1)*256 + uint64(op.Key[len(op.Key)-1])
-		op.Expiry.AtUnixMillis = uint64((startOfRun + c.sim.now).Milliseconds()) + op.Expiry.TTLMillis
+		op.Expiry.AtUnixMillis = c.sim.clientUnixMillis() + op.Expiry.TTLMillis
 	}
 	return op
+}
+
+// checkStart checks that no TTL begins before its client has sent the request (rule E6). This requires another voter
+// that outvotes the wrong clock.
+func (sim *simulator) checkStart(host, voters int, r *epaxos.Request) {
+	if r.UnixMillis == 0 || voters == 1 || sim.checker.access.clockSkewed {
+		return
+	}
+	if op, err := wire.DecodeOp(r.Payload); err == nil && r.UnixMillis+op.Expiry.TTLMillis < op.Expiry.AtUnixMillis {
+		sim.failf("linearizability", "r%d lets the TTL of %q begin %d ms before it was sent", replicaOf(host), op.Key,
+			op.Expiry.AtUnixMillis-op.Expiry.TTLMillis-r.UnixMillis)
+	}
 }
 
 // dueTimer is a timer in a command that is being executed.
@@ -97,8 +158,9 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 	return tombstone
 }
 
-// checkNotEarly checks that the time has come which the writer of a key has asked for, in spite of restarts and a wrong
-// wall clock (rules E4 and E7). This requires right monotonic clocks, and another voter that outvotes the wrong clock.
+// checkNotEarly checks that the time has come which the writer of a key has asked for, in spite of restarts, a wrong
+// wall clock and a paused machine (rules E4 to E7). No monotonic clock may be fast, and another voter must outvote the
+// wrong clock.
 func (o *checkedOrder) checkNotEarly(key string, stored []byte) {
 	sim := o.sim
 	alone := slices.ContainsFunc(sim.checker.epochs, func(e *epochState) bool { return e.members.N() == 1 })

@@ -38,6 +38,8 @@ func (sim *simulator) run() {
 	sim.startWatchers()
 	sim.startTenants()
 	sim.scheduleFaults()
+	sim.scheduleMachinePauses()
+	sim.scheduleDisaster()
 	sim.runUntil(sim.options.FaultDuration)
 	sim.healAndFinish()
 }
@@ -49,6 +51,7 @@ func (sim *simulator) healAndFinish() {
 	sim.watchingDone = true
 	sim.checkBecomesIdle()
 	sim.checkFinalState()
+	sim.checkDisaster()
 }
 
 // runUntilDone runs until all requests are finished, or reports a violation if that takes too long.

@@ -29,7 +29,7 @@ template:
             fi
           - form
         {{- with .Values.form.restore }}
-        args: [{{ print "--restore=/backups/" . | quote }}, --timeout=24h]
+        args: [{{ print "--restore=/backups/" . | quote }}, --timeout=24h, --confirm-users={{ $.Values.form.confirmUsers | default false }}]
         {{- else }}
         args: [--timeout=10m]
         {{- end }}

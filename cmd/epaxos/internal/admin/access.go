@@ -26,7 +26,7 @@ func accessCommand(env *cli.Env) *cobra.Command {
 has one user, the administrator "admin".`,
 		GroupID: cli.GroupCluster,
 	}
-	cmd.AddCommand(accessAddCommand(env), accessListCommand(env), accessRemoveCommand(env))
+	cmd.AddCommand(accessAddCommand(env), accessListCommand(env), accessRemoveCommand(env), accessConfirmCommand(env))
 	return cmd
 }
 
@@ -120,7 +120,7 @@ func replaceRevokedCertificate(
 		return false, err
 	}
 	// Wait for NotBefore. The times in certificates are whole seconds, so the new one is not yet valid in the second of
-	// the removal.
+	// the removal. It is dated by the cluster, whatever our clock says.
 	time.Sleep(min(time.Until(users[at].NotBefore), time.Second))
 	return bootstrap.ReplaceRevoked(clusterDir, name, users[at].NotBefore)
 }
@@ -140,21 +140,59 @@ func accessListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if c.Output == cli.FormatJSON {
-				return cli.PrintJSON(env.Stdout, users)
-			}
-			t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
-			for _, u := range users {
-				quota := "-"
-				if u.Quota > 0 {
-					quota = config.Bytes(u.Quota).String()
-				}
-				t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota)
-			}
-			return t.Flush()
+			return printUsers(c, users)
 		})
 	})
 	return cmd
+}
+
+func accessConfirmCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	cmd := &cobra.Command{
+		Use:   "confirm",
+		Short: "Give the users of a restored backup their access",
+		Long: `After a restore, only the administrator who has run it has access. The backup lacks the
+removals that came after it, so a stolen key could work again. Repeat these removals with
+"epaxos access remove", and then confirm the remaining users. Their clients continue by
+themselves.` + cli.ExitHelpSuffix,
+		Args: cobra.NoArgs,
+	}
+	c.AddFlags(cmd, cli.TimeoutDefault)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			users, err := client.Admin().ConfirmUsers(ctx)
+			if err != nil {
+				return err
+			}
+			return printUsers(c, users)
+		})
+	})
+	return cmd
+}
+
+const confirmAdvice = "The users of the backup have no access yet, because it lacks the removals that came after it.\n" +
+	"Repeat those with \"epaxos access remove\", and then run \"epaxos access confirm\".\n"
+
+func printUsers(c *cli.ClientFlags, users []clients.User) error {
+	if slices.ContainsFunc(users, func(u clients.User) bool { return u.Unconfirmed }) {
+		defer fmt.Fprint(c.Env.Stderr, confirmAdvice)
+	}
+	if c.Output == cli.FormatJSON {
+		return cli.PrintJSON(c.Env.Stdout, users)
+	}
+	return printUserTable(c.Env, users)
+}
+
+func printUserTable(env *cli.Env, users []clients.User) error {
+	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
+	for _, u := range users {
+		quota := "-"
+		if u.Quota > 0 {
+			quota = config.Bytes(u.Quota).String()
+		}
+		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota)
+	}
+	return t.Flush()
 }
 
 func yesOrDash(b bool) string {

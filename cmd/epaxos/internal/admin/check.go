@@ -140,9 +140,9 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	version := finding{subject: "version", detail: cli.Sanitize(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
 	switch {
 	case len(versions) > 1:
-		version.advice = "the replicas run different versions: finish the upgrade"
+		version.detail += "; the upgrade is not finished" // no failure, because each of its steps waits for this command
 	case len(old) == len(replicas):
-		version.advice = fmt.Sprintf("all replicas support a higher format level than %d: run \"epaxos member "+
+		version.detail += fmt.Sprintf("; all replicas support a higher format level than %d: run \"epaxos member "+
 			"raise-format\" to use new features", newest.Members.Format)
 	}
 	return append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)

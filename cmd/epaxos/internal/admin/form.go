@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
 )
@@ -19,14 +18,15 @@ const formTimeout = 5 * time.Minute
 
 const formHelp = `Forms a cluster from the replicas that were started with empty directories. One endpoint is
 sufficient. The command needs every replica of their --join, and waits for them. It requires
-the certificate of the user admin.
+the certificate of the user that their --admin-user names, which is admin by default.
 
 It is safe to interrupt, to repeat and to run twice at once. If the cluster is formed and
 complete already, it succeeds without a change. If some replicas are members and others are
 empty, it fails and says what to do.
 
 With --restore, the replicas receive a backup and begin a new history with its keys and
-users. Stop all replicas of the old cluster first. The new cluster rejects everything that
+users. The users only get access with --confirm-users, or with "epaxos access confirm".
+Stop all replicas of the old cluster first. The new cluster rejects everything that
 clients remember of the old one: sessions, request IDs, leases, snapshots and tokens.
 BACKUP can also be a pipe, or - for standard input. Such a backup, and one in an earlier
 format, needs room for a copy in $TMPDIR.`
@@ -48,6 +48,8 @@ func formCommand(env *cli.Env) *cobra.Command {
 	flags := cmd.Flags()
 	flags.Lookup("timeout").Usage = "time limit for the whole command; one hour with --restore"
 	flags.StringVar(&o.Backup, "restore", "", "`file` that \"epaxos snapshot save\" has created")
+	flags.BoolVar(&o.ConfirmUsers, "confirm-users", false,
+		"give the users of the backup access at once: none of them was removed after it")
 	flags.StringVar(&f, "f", "auto", fFlagHelp)
 	flags.StringVar(&e, "e", "auto", eFlagHelp)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) (err error) {
@@ -99,17 +101,10 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 		fmt.Fprintf(out, "formed the cluster of %s\n", names)
 	default:
 		fmt.Fprintf(out, "restored %s on %s, as history %v\n", o.Backup, names, result.History)
-		return printRestoredUsers(c.Env, result.Users)
+		if !o.ConfirmUsers {
+			defer fmt.Fprint(out, confirmAdvice)
+		}
+		return printUserTable(c.Env, result.Users)
 	}
 	return nil
-}
-
-func printRestoredUsers(env *cli.Env, users []clients.User) error {
-	fmt.Fprint(env.Stdout, "\nThese users have access. The backup knows nothing of later removals and revoked keys:\n"+
-		"repeat them with \"epaxos access\" before you let clients reach the cluster.\n")
-	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE")
-	for _, u := range users {
-		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write))
-	}
-	return t.Flush()
 }

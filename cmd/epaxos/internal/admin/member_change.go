@@ -32,11 +32,11 @@ again, and the certificates that were issued for its name so far are revoked.` +
 				next.Remove(m.Replica)
 			}
 			old, isVoter, _ := c.members.Find(named[0].Replica)
-			status, err := c.client.Admin().Status(ctx, 0)
+			now, err := c.client.Admin().AgreedTime(ctx)
 			if err != nil {
 				return err
 			}
-			next.Revoke(old.Name, status.Time)
+			next.Revoke(old.Name, now)
 			if isVoter {
 				if err := c.applyQuorumFlags(&next); err != nil {
 					return err

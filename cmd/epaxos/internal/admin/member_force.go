@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -27,8 +28,8 @@ replicas knew are lost.
 
 Choose the survivor that has executed the most commands, stop it, and run this on its
 machine, with its settings. Without --yes, it only prints what may be lost. Then start the
-replica, and add empty ones with "epaxos member add". NEVER start another old replica on its
-old directory again.`,
+replica, and add empty ones with "epaxos member add". It writes every key again, so that
+no version is used twice. Other old replicas stop for good when they reach the survivor.`,
 		Example: "  epaxos member force-new-cluster --config cluster/n2/config.yaml",
 		Args:    cobra.NoArgs,
 	}
@@ -50,7 +51,9 @@ old directory again.`,
 }
 
 func forceNewCluster(env *cli.Env, survivor *server.Survivor, yes bool) error {
-	printLosses(env, survivor)
+	if err := printLosses(env, survivor); err != nil {
+		return err
+	}
 	if !yes {
 		return errors.New("nothing was changed: use --yes to confirm")
 	}
@@ -64,9 +67,8 @@ func forceNewCluster(env *cli.Env, survivor *server.Survivor, yes bool) error {
 	return nil
 }
 
-// printLosses prints which commands and epochs are lost if the survivor continues alone, and warns against starting the
-// other replicas.
-func printLosses(env *cli.Env, s *server.Survivor) {
+// printLosses prints which commands and epochs are lost if the survivor continues alone, and what --yes confirms.
+func printLosses(env *cli.Env, s *server.Survivor) error {
 	fmt.Fprintf(env.Stdout, "%s is a %s in epoch %d, of %d voters\n", s.Name, s.Role, s.Members.Epoch,
 		len(s.Members.Voters))
 	if s.NewestEpoch > s.Members.Epoch {
@@ -85,9 +87,11 @@ func printLosses(env *cli.Env, s *server.Survivor) {
 	if missing == 0 && s.Role == clients.RoleVoter {
 		fmt.Fprintln(env.Stdout, "it has executed all commands that it knows")
 	}
-	fmt.Fprint(env.Stdout, `
-Writes that only the other replicas knew are lost, even if clients got an acknowledgement. NEVER start another
-old member again, neither on its directory nor on a copy: enough of them would form a second cluster with the
-same ID.
-`)
+	fmt.Fprintf(env.Stdout, `
+Writes that only the other replicas knew are lost, even if clients got an acknowledgement. Stop the old replicas
+that this machine cannot reach: a quorum of them serves the old history until it hears of the new one.
+The versions of the new history follow from the clock of this machine, which must be right: %s.
+These users keep their access. Repeat any removal that is lost:
+`, time.Now().Format(time.RFC3339))
+	return printUserTable(env, s.Users)
 }

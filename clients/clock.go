@@ -1,0 +1,48 @@
+package clients
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// clockTolerance is the error up to which the clock of this process counts as right, as it does for the replicas.
+const clockTolerance = 2 * time.Second
+
+// clockError returns how far the clock of this process is ahead of the time in the response to a request that was sent
+// at sentAt. It is 0 unless the clock is wrong.
+func clockError(response *wire.ClientResponse, sentAt, receivedAt time.Time) time.Duration {
+	agreed := time.UnixMilli(int64(response.UnixMillis))
+	if response.UnixMillis == 0 || sentAt.Sub(agreed) <= clockTolerance && agreed.Sub(receivedAt) <= clockTolerance {
+		return 0
+	}
+	return receivedAt.Sub(agreed)
+}
+
+// expiresAt converts a deadline of the cluster in Unix milliseconds to our clock, and 0 to the zero time.
+func (r *Reply) expiresAt(milliseconds uint64) time.Time {
+	if milliseconds == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(milliseconds)).Add(r.clockError)
+}
+
+// AgreedTime returns the time by the clocks of a majority of the voters. It fails if they do not agree.
+func (a Admin) AgreedTime(ctx context.Context) (time.Time, error) {
+	members, err := a.Members(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	for attempt := 0; attempt < 10 && ctx.Err() == nil; attempt++ { // voters that have just started need a moment
+		for _, s := range a.fetchStatuses(ctx, members.Voters, len(members.Voters)-members.F) {
+			if !s.AgreedTime.IsZero() {
+				return s.AgreedTime, nil
+			}
+		}
+		sleepBeforeRetry(ctx)
+	}
+	return time.Time{}, errors.New("nothing was changed: no voter knows the time. Their clocks differ, too few of them " +
+		"are running, or they need an upgrade: see \"epaxos check\"")
+}

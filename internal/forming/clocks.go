@@ -1,0 +1,38 @@
+package forming
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ClockTolerance is how far the clocks that date a new history may differ. It includes the delay of a response.
+const ClockTolerance = 5 * time.Second
+
+// agreedTime returns the time of a new history (rule J9): the median of the clocks of the listed replicas and the
+// command, if a majority is near it.
+func (g *Goal) agreedTime(s Survey, listed []string) (time.Time, error) {
+	offsets, texts := []time.Duration{0}, []string(nil)
+	for _, addr := range listed {
+		d := s[addr]
+		offsets, texts = append(offsets, d.ClockOffset), append(texts, fmt.Sprintf("%s %+.0f s", d.Name, d.ClockOffset.Seconds()))
+	}
+	slices.Sort(offsets)
+	median, near := offsets[len(offsets)/2], 0
+	for _, offset := range offsets {
+		if (offset - median).Abs() <= ClockTolerance {
+			near++
+		}
+	}
+	now, began := g.Now().Add(median), time.Unix(0, int64(g.BackupMembers.HistoryID.Began()))
+	switch {
+	case near <= len(offsets)/2:
+		return now, fmt.Errorf("the clocks differ from the one of this machine (%s), and the versions of a new history "+
+			"follow from the time: synchronize them", strings.Join(texts, ", "))
+	case began.Sub(now) > ClockTolerance:
+		return now, fmt.Errorf("the clocks are behind %s, at which the history of the backup began, so versions could "+
+			"repeat: correct them", began.UTC().Format(time.RFC3339))
+	}
+	return now, nil
+}

@@ -1,0 +1,169 @@
+package replica
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// The state with which a history begins (rules J9 and J10). It is written while no node uses the store. Writing it
+// again gives the same result, so an interrupted attempt is simply repeated.
+
+// firstStateBatchBytes is the amount of data that is saved at once.
+const firstStateBatchBytes = 512 << 10
+
+// FirstState writes the state of a cluster that is formed, with or without a backup.
+type FirstState struct {
+	raiser   versionRaiser
+	access   FirstAccess
+	admin    wire.User // the record of access.Admin in the backup
+	hasFirst bool      // whether the backup has a record of wire.FirstUser
+	restores bool      // whether there is a backup
+}
+
+// FirstAccess determines who may use a cluster that has just been formed.
+type FirstAccess struct {
+	Admin         string // the user who has formed it, and becomes an administrator
+	AdminIssuedAt uint64 // when that user's certificate became valid, in seconds since 1970
+	ConfirmUsers  bool   // whether the users of the backup have access at once
+}
+
+// NewFirstState returns a writer for the first state of a history.
+func NewFirstState(store storage.Store, m execution.StateMachine, history epaxos.HistoryID, a FirstAccess) *FirstState {
+	return &FirstState{raiser: newVersionRaiser(store, m, history), access: a, admin: wire.User{Name: a.Admin}}
+}
+
+// Add writes an entry of a backup, and keeps its slices. It skips the members. Sessions and leases expire soon after
+// the start (rule O8).
+func (f *FirstState) Add(key, value []byte) error {
+	f.restores = true
+	if epaxos.Space(key[0]) != epaxos.SpaceControl {
+		return f.raiser.add(key, value)
+	}
+	if !strings.HasPrefix(string(key[1:]), wire.UserPrefix) {
+		return nil
+	}
+	u, err := wire.DecodeUser(value)
+	if err != nil {
+		return fmt.Errorf("key %q: %w", key[1:], err)
+	}
+	if f.hasFirst = f.hasFirst || u.Name == wire.FirstUser; u.Name == f.access.Admin {
+		f.admin = u
+		return nil
+	}
+	return f.addUser(u, wire.AllCertificates)
+}
+
+// addUser writes a user. Its certificates before a time need a confirmation.
+func (f *FirstState) addUser(u wire.User, unconfirmedBefore uint64) error {
+	if u.UnconfirmedBefore = 0; f.restores && !f.access.ConfirmUsers && !u.HasNoRights() {
+		u.UnconfirmedBefore = unconfirmedBefore
+	}
+	return f.raiser.add(controlKey(wire.UserPrefix+u.Name), wire.AppendUser(nil, &u))
+}
+
+// Finish writes the administrator, and saves the rest.
+func (f *FirstState) Finish() error {
+	if !f.hasFirst && f.access.Admin != wire.FirstUser { // without a record, this user is an administrator
+		if err := f.addUser(wire.User{Name: wire.FirstUser, Admin: f.restores}, wire.AllCertificates); err != nil {
+			return err
+		}
+	}
+	f.admin.Admin, f.admin.Quota = true, 0
+	if err := f.addUser(f.admin, f.access.AdminIssuedAt); err != nil {
+		return err
+	}
+	return f.raiser.finish(storage.HoldKeep)
+}
+
+func controlKey(name string) []byte { return append([]byte{byte(epaxos.SpaceControl)}, name...) }
+
+// versionRaiser saves entries in batches, with versions above those of all earlier histories.
+type versionRaiser struct {
+	store    storage.Store
+	machine  execution.Versioner // nil if the state machine has no versions
+	floor    uint64
+	hasFloor bool // whether the tombstone floor was among the entries
+
+	writes []storage.Write
+	bytes  int
+}
+
+func newVersionRaiser(store storage.Store, m execution.StateMachine, history epaxos.HistoryID) versionRaiser {
+	machine, _ := m.(execution.Versioner)
+	return versionRaiser{store: store, machine: machine, floor: history.VersionFloor()}
+}
+
+// add queues an entry, and saves the batch if it is full.
+func (r *versionRaiser) add(key, value []byte) error {
+	if err := r.queue(key, value); err != nil || r.bytes < firstStateBatchBytes {
+		return err
+	}
+	return r.save(storage.HoldKeep)
+}
+
+func (r *versionRaiser) queue(key, value []byte) (err error) {
+	if space := epaxos.Space(key[0]); r.machine != nil && (space == epaxos.SpaceState || space == epaxos.SpaceTombstones) {
+		if value, err = r.machine.RaiseVersion(value, r.floor); err != nil {
+			return fmt.Errorf("key %q: %w", key[1:], err)
+		}
+		r.hasFloor = r.hasFloor || space == epaxos.SpaceTombstones && len(key) == 1
+	}
+	r.writes = append(r.writes, storage.Write{Key: key, Value: value})
+	r.bytes += len(key) + len(value) + storage.WriteBytesOverhead
+	return nil
+}
+
+// raiseStored raises all versions that the store contains. It releases earlier states, which would keep a second copy
+// of the data.
+func (r *versionRaiser) raiseStored() error {
+	if r.machine == nil {
+		return nil
+	}
+	errFull := errors.New("the batch is full")
+	for _, space := range []epaxos.Space{epaxos.SpaceState, epaxos.SpaceTombstones} {
+		for from := []byte{byte(space)}; from != nil; {
+			var next []byte
+			err := r.store.Scan(from, []byte{byte(space) + 1}, func(key, value []byte) error {
+				if r.bytes >= firstStateBatchBytes {
+					next = bytes.Clone(key)
+					return errFull
+				}
+				return r.queue(bytes.Clone(key), bytes.Clone(value))
+			})
+			if err != nil && !errors.Is(err, errFull) {
+				return err
+			}
+			if err := r.save(storage.HoldNone); err != nil {
+				return err
+			}
+			from = next
+		}
+	}
+	return nil
+}
+
+// finish saves the last batch, with the floor above which new keys start (rule X8).
+func (r *versionRaiser) finish(hold storage.HoldAction) error {
+	if r.machine != nil && !r.hasFloor {
+		if err := r.queue([]byte{byte(epaxos.SpaceTombstones)}, nil); err != nil {
+			return err
+		}
+	}
+	return r.save(hold)
+}
+
+func (r *versionRaiser) save(hold storage.HoldAction) error {
+	batch := storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{}), Writes: r.writes, Hold: hold}
+	if hold != storage.HoldKeep {
+		batch.KeepFrom = r.store.LastGroup() + 1
+	}
+	r.writes, r.bytes = nil, 0
+	return r.store.Save(batch)
+}

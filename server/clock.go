@@ -1,0 +1,34 @@
+package server
+
+import (
+	"errors"
+	"time"
+)
+
+// errNoAgreedTime refuses what must not rest on the clock of one machine.
+var errNoAgreedTime = errors.New("the clocks of a majority of the voters do not agree, or were not compared yet: " +
+	"correct them, see \"epaxos check\"")
+
+// wallClock implements ttl.WallClock.
+func (s *Server) wallClock(at time.Duration) time.Duration {
+	now := time.Now()
+	return time.Duration(now.UnixNano()) + at - now.Sub(s.startedAt)
+}
+
+// publishAgreedTime updates the result of agreedTime. Only the event loop may call it.
+func (s *Server) publishAgreedTime(now time.Duration) {
+	offset := time.Duration(0)
+	if t, ok := s.node.AgreedTime(now); ok {
+		offset = t - now
+	}
+	s.agreedOffset.Store(int64(offset))
+}
+
+// agreedTime returns the time of day by the clocks of a majority of the voters (rule E6). Any goroutine may call it.
+func (s *Server) agreedTime() (t time.Time, ok bool) {
+	offset := s.agreedOffset.Load()
+	if offset == 0 {
+		return time.Time{}, false
+	}
+	return time.Unix(0, offset+int64(s.now())), true
+}

@@ -1,0 +1,61 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/epaxos/epaxos/internal/forming"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage/segment"
+)
+
+// ErrSuperseded means that a member has gone on to a later history, through a restore or Survivor.Force (rule J11). The
+// replica does not start again while its directory contains the file "superseded".
+var ErrSuperseded = replica.ErrSuperseded
+
+// supersededFile keeps the reason, because the later history may be out of reach at the next start. Unlike a
+// retirement, this can be undone: the data is sound, and the later history may be the mistake.
+const supersededFile = "superseded"
+
+func markSuperseded(dir string, reason error) error {
+	file, err := os.OpenFile(filepath.Join(dir, supersededFile), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(file, reason)
+	return errors.Join(err, file.Sync(), file.Close(), segment.SyncDir(dir))
+}
+
+func checkNotSuperseded(dir string) error {
+	path := filepath.Join(dir, supersededFile)
+	_, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: see %s", ErrSuperseded, path)
+}
+
+func clearSuperseded(dir string) error {
+	return errors.Join(os.RemoveAll(filepath.Join(dir, supersededFile)), segment.SyncDir(dir))
+}
+
+// historyReports returns what a survey says about histories.
+func historyReports(survey forming.Survey) (all []replica.HistoryReport) {
+	for _, d := range survey {
+		r := replica.HistoryReport{
+			Name: d.Name, IssuedAt: d.IssuedAt, Incarnation: d.Incarnation, History: d.History, Forced: d.Forced,
+		}
+		if d.Members != nil {
+			r.Members = &d.Members.Members
+		}
+		all = append(all, r)
+	}
+	return all
+}
