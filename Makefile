@@ -103,7 +103,7 @@ campaign.endurance = ./server -run 'TestEndurance' -args -commands=5000000 ## me
 campaign.robustness = ./verification/process -run 'TestScenarios' -args -robustness -seed=$$(date +%s) ## real processes in all scenarios, with a new seed
 campaign.failover = ./verification/process -run 'TestHomeFails' -args -failover=5s ## what clients notice when a real process fails
 campaign.local-reads = ./verification/process -run 'TestLocalReadTimes' -args -local-reads=6s ## times of reads and writes with local readers in five regions; needs root or "unshare -r"
-campaign.isolation = ./verification/process -run 'TestIsolation' -args -isolation=10s ## what one user can do to another one, and to the memory of real processes
+campaign.overload = ./verification/process -run 'TestOverload' -args -overload=30s ## what a heavy user does to a light one, in twelve workloads on real processes; one needs root or "unshare -r"
 campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' -args -ops-per-step=5000 ## grow real processes to seven replicas and back under load
 
 ##@ Measure and demonstrate

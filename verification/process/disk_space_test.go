@@ -1,14 +1,14 @@
 package process
 
 import (
+	"context"
 	"fmt"
-	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/process/cluster"
@@ -24,24 +24,18 @@ func TestAdminDeletesAfterAUserHasFilledTheDisks(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, result.Err())
 	}
-	run("access", "add", "victim", "--write", "v")
+	writer := addUser(t, c, "writer", "v/")
 	for _, r := range c.Replicas[1:] {
 		require.NoError(t, r.Disk.Shrink(100<<20)) // the logs keep some segments even without data
 	}
-	user, err := profile.Load(filepath.Join(c.Dir(), "victim.yaml"))
-	require.NoError(t, err)
-	awaitService(t, c.Replicas[0], &user)
-	conn, err := dialRaw(&user, c.Replicas[0].Addr, victimIP)
-	require.NoError(t, err)
-	defer conn.close()
-	response := wire.ClientResponse{Code: wire.CodeOK}
-	for i := 0; response.Code == wire.CodeOK || response.Code == wire.CodeOverloaded; i++ {
-		require.Less(t, i, 80, "the data and its headroom exceed the room on the smaller disks")
-		require.NoError(t, conn.send(command(put(fmt.Sprint("v/", i), wire.ValueMax))))
-		response, err = conn.receive()
-		require.NoError(t, err)
+	client := writer.awaitService(t, c.Replicas[0], "v/ready")
+	var err error
+	for i := 0; !strings.Contains(fmt.Sprint(err), replica.ErrDiskLow.Error()); i++ {
+		require.Less(t, i, 80, "the data and its headroom exceed the room on the smaller disks: %v", err)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // the client repeats a refused put until then
+		_, err = client.Put(ctx, fmt.Sprint("v/", i), randomBytes(largestValue))
+		cancel()
 	}
-	require.Contains(t, response.Detail, replica.ErrDiskLow.Error())
 	run("del", "--prefix", "v/")
 	run("put", "space", "returns", "--timeout", "2m")
 }

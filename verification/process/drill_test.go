@@ -41,7 +41,7 @@ type drill struct {
 	cluster *cluster.Cluster
 	router  *wan.Router
 	clients []*clients.Client // one for each region
-	memory  worstCase
+	memory  memoryPeak
 	written atomic.Int64 // number of large values written so far
 }
 
@@ -115,7 +115,7 @@ func newDrill(t *testing.T) *drill {
 	})
 	require.NoError(t, d.cluster.Start(ctx))
 	for _, r := range d.cluster.Replicas {
-		go d.memory.sampleMemory(ctx, r.PID)
+		go d.memory.sample(ctx, r.PID)
 		client, err := d.cluster.Dial(ctx, r.ID)
 		require.NoError(t, err)
 		t.Cleanup(func() { client.Close() })

@@ -25,7 +25,7 @@ func TestLateAckDoesNotPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &simnet.Simnet{Router: &simnet.PerfectRouter{}}
 		listen := func(port int) *simnet.SimConn {
-			return network.NewEndpoint(&net.UDPAddr{IP: attackerIP, Port: port},
+			return network.NewEndpoint(&net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port},
 				simnet.NodeBiDiLinkSettings{Latency: 500 * time.Microsecond})
 		}
 		replica, firstPort, secondPort := listen(1), listen(2), listen(3)

@@ -3,6 +3,7 @@ package process
 import (
 	"flag"
 	"fmt"
+	"log"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -18,9 +19,13 @@ const scenarioTimeout = 3 * time.Minute
 // binary is the path of the production binary.
 var binary string
 
+func init() {
+	flag.StringVar(&binary, "program", "", "test the program at this absolute path instead of building it")
+}
+
 func TestMain(m *testing.M) {
-	if len(os.Args) == 4 && os.Args[1] == attackerCommand {
-		attackerMain(os.Args[2], os.Args[3])
+	if len(os.Args) == 3 && os.Args[1] == heavyCommand {
+		heavyMain(os.Args[2])
 		os.Exit(0)
 	}
 	os.Exit(testMain(m))
@@ -29,6 +34,11 @@ func TestMain(m *testing.M) {
 func testMain(m *testing.M) int {
 	// If the tests run under nohup, the processes that we start would otherwise ignore SIGHUP.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	flag.Parse()
+	_ = flag.Set("test.parallel", "4") // the tests mostly wait
+	if binary != "" {
+		return m.Run()
+	}
 	dir, err := os.MkdirTemp("", "epaxos-process-*")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -45,6 +55,13 @@ func testMain(m *testing.M) int {
 		fmt.Fprintf(os.Stderr, "build the binary: %v\n%s", err, output)
 		return 1
 	}
-	_ = flag.Set("test.parallel", "4") // the tests mostly wait
 	return m.Run()
+}
+
+// orExit ends the process after an error that no test expects.
+func orExit[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
 }

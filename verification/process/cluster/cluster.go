@@ -14,7 +14,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -47,11 +46,9 @@ type Options struct {
 	// OwnDisks creates a small file system for each replica. If this process isn't allowed to mount one, New returns
 	// ErrCannotMount.
 	OwnDisks bool
-	// ControlGroups are the directories of the Linux control groups for the first replicas.
-	ControlGroups []string
 }
 
-// Cluster contains the replicas. Except for Command and Dial, its methods are not safe for concurrent use.
+// Cluster contains the replicas. Except for Command, Dial and AtSite, its methods are not safe for concurrent use.
 type Cluster struct {
 	Replicas      []*Replica // ordered by ID, starting with 1
 	Network       *Network   // nil without emulation
@@ -115,12 +112,13 @@ func (c *Cluster) newAddr(site int) (string, error) {
 	return freeAddr()
 }
 
-// startAt starts a process at a site.
-func (c *Cluster) startAt(site int, cmd *exec.Cmd) error {
+// AtSite calls f so that the sockets that it opens and the processes that it starts are at the site of a replica. This
+// only makes a difference with a router.
+func (c *Cluster) AtSite(site epaxos.ReplicaID, f func() error) error {
 	if router := c.options.Router; router != nil {
-		return router.Do(site, cmd.Start)
+		return router.Do(int(site)-1, f)
 	}
-	return cmd.Start()
+	return f()
 }
 
 func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {

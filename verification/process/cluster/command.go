@@ -41,7 +41,7 @@ func (c *Cluster) Command(ctx context.Context, args ...string) (CommandResult, e
 	cmd.Env = append(os.Environ(), "EPAXOS_PROFILE="+c.profilePath)
 	var out, errs strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errs
-	err := c.startAt(0, cmd)
+	err := c.AtSite(1, cmd.Start)
 	if err == nil {
 		err = cmd.Wait()
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -78,17 +77,12 @@ func (r *Replica) StartMayExit() error {
 	p.cmd = exec.Command(binary, append([]string{"serve", "--config", r.configPath}, r.flags...)...)
 	p.cmd.Stderr = r.outputFile
 	p.cmd.Stdout = &outputMatcher{text: []byte("listens at " + r.Addr), found: p.listening, to: r.outputFile}
-	if err := r.cluster.startAt(int(r.ID)-1, p.cmd); err != nil {
+	if err := r.cluster.AtSite(r.ID, p.cmd.Start); err != nil {
 		return fmt.Errorf("start replica %d: %w", r.ID, err)
 	}
 	r.process = p
 	r.pid.Store(int64(p.cmd.Process.Pid))
 	go r.reap(p)
-	if groups := r.cluster.options.ControlGroups; int(r.ID) <= len(groups) {
-		if err := os.WriteFile(filepath.Join(groups[r.ID-1], "cgroup.procs"), fmt.Append(nil, r.PID()), 0o600); err != nil {
-			return fmt.Errorf("move replica %d into its control group: %w", r.ID, err)
-		}
-	}
 	return nil
 }
 
