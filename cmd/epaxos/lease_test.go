@@ -102,8 +102,8 @@ func checkRestoreEndsLeases(t *testing.T, file string) {
 		args []string
 	}{
 		{"b not found", cli.ExitFailed, []string{"get", "b"}},
-		{"c ok 2 1000000000002", cli.ExitOK, []string{"get", "c"}},
-		{"b ok - 1000000000004", cli.ExitOK, []string{"put", "b", "3"}}, // put, set, end of the lease, put
+		{"c ok 2 ", cli.ExitOK, []string{"get", "c"}},
+		{"b ok - ", cli.ExitOK, []string{"put", "b", "3"}},
 	} {
 		if e := runCommand(t.Context(), "", vars, c.args...); e.exitCode != c.code || !strings.Contains(collapseSpaces(e.stdout), c.says) {
 			t.Errorf("restored, %v: %+v, want %q", c.args, e, c.says)

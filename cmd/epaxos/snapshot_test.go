@@ -91,7 +91,7 @@ func TestBackupAndRestore(t *testing.T) {
 		c.Wipe(i)
 	}
 	empty := []*servertest.EmptyReplica{c.StartEmpty(0), c.StartEmpty(1), c.StartEmpty(2)}
-	do(0, `admin yes - - shop - - "shop/"`, "form", "--restore", file)
+	do(0, `admin yes - - - shop - - "shop/"`, "form", "--restore", file)
 	do(0, "is formed already", "form", "--restore", file)
 	for i, r := range empty {
 		r.Await()
@@ -106,8 +106,17 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, "41", "get", "n", "-o", "raw")
 	do(0, large, "get", "k7", "-o", "raw")
 	do(1, "does not exist", "get", "late", "-o", "raw")
-	do(0, "ok 42 1000000000002", "incr", "n")
-	do(0, "ok - 1000000000001", "put", "never seen", "1")
+	next := c.Servers[0].Status().Members.HistoryID.VersionFloor() + 1
+	do(0, fmt.Sprint("ok 42 ", next), "incr", "n")
+	do(0, fmt.Sprint("ok - ", next), "put", "never seen", "1")
+
+	// The user may have been removed after the backup. Setting its rights again, as scripts do, does not confirm it.
+	putAsShop := []string{"put", "shop/1", "1", "--profile", filepath.Join(c.Dir, "shop.yaml")}
+	do(0, "", "access", "add", "shop", "--write", "shop/")
+	do(cli.ExitUnavailable, "epaxos access confirm", append(putAsShop, "--timeout", "1s")...)
+	do(0, "have no access yet", "access", "list")
+	do(0, "shop", "access", "confirm")
+	do(0, "ok", putAsShop...)
 	poll.Until(t, "the restored replicas to agree", func() (string, bool) {
 		time.Sleep(200 * time.Millisecond) // each check connects to all replicas
 		out := runCommand(ctx, "", vars, "check").stdout

@@ -16,7 +16,8 @@ func (g *Goal) agreedTime(s Survey, listed []string) (time.Time, error) {
 	offsets, texts := []time.Duration{0}, []string(nil)
 	for _, addr := range listed {
 		d := s[addr]
-		offsets, texts = append(offsets, d.ClockOffset), append(texts, fmt.Sprintf("%s %+.0f s", d.Name, d.ClockOffset.Seconds()))
+		offsets = append(offsets, d.ClockOffset)
+		texts = append(texts, fmt.Sprintf("%s %+.0f s", d.Name, d.ClockOffset.Seconds()))
 	}
 	slices.Sort(offsets)
 	median, near := offsets[len(offsets)/2], 0

@@ -229,7 +229,7 @@ func (n *node) loseAllVolumes(t *testing.T) {
 
 func (n *node) restore(t *testing.T) {
 	sh(t, "kubectl delete statefulset,pvc --cascade=foreground"+replicas+"; kubectl delete configmap epaxos-formed")
-	sh(t, upgrade+"--set form.restore="+n.backups(t)[1]+wait)
+	sh(t, upgrade+"--set form.confirmUsers=true --set form.restore="+n.backups(t)[1]+wait)
 	require.Equal(t, "blue", n.await(t, "epaxos-admin", "epaxos get colour -o raw 2>/dev/null"))
 	sh(t, upgrade+"--set form.restore="+wait+"; kubectl get configmap epaxos-formed")
 	sh(t, uninstall)

@@ -192,7 +192,7 @@ func (j *journey) restoreOnEmptyMachines() {
 			j.wipe(site)
 		}
 		j.serve(0, 1, 2)
-		j.run("form --restore " + backup)
+		j.run("form --confirm-users --restore " + backup)
 	})
 	for _, w := range writers {
 		output, err := j.try("shop", "incr "+w.key+" -o raw")

@@ -48,7 +48,7 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	require.NoError(t, load.Await(ctx, 100))
 	for _, r := range c.Replicas {
-		expect(0, "the format level is 1 already, the highest that all members support", "member", "raise-format")
+		expect(0, fmt.Sprintf("the format level is %d already, the highest", wire.Format), "member", "raise-format")
 		restart(r, next)
 	}
 

@@ -170,7 +170,7 @@ themselves.` + cli.ExitHelpSuffix,
 	return cmd
 }
 
-const confirmAdvice = "The users of the backup have no access yet, because it lacks the removals that came after it.\n" +
+const confirmAdvice = "The users of the backup have no access yet, because it lacks later removals.\n" +
 	"Repeat those with \"epaxos access remove\", and then run \"epaxos access confirm\".\n"
 
 func printUsers(c *cli.ClientFlags, users []clients.User) error {

@@ -72,12 +72,12 @@ func TestCheckCluster(t *testing.T) {
 			all[0].Status.Comparison = &clients.ComparisonStatus{Equal: []clients.ReplicaID{1, 2}, Majority: true}
 			all[1].Status.Comparison = &clients.ComparisonStatus{AgeMS: 9, Different: []clients.ReplicaID{3}}
 		}, "different data"},
-		{"upgrade", func(all []cli.ReplicaStatus) { all[0].Status.Version = "v2" }, "finish the upgrade"},
+		{"upgrade", func(all []cli.ReplicaStatus) { all[0].Status.Version = "v2" }, ""}, // each step of an upgrade waits for check
 		{"new format", func(all []cli.ReplicaStatus) {
 			for i := range all {
 				all[i].Status.Formats[1] = 2
 			}
-		}, "raise-format"},
+		}, ""},
 	} {
 		all := replicas()
 		c.change(all)

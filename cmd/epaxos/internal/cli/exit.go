@@ -36,7 +36,7 @@ const ExitHelp = `Exit codes:
   3  outcome unknown: the write may have taken effect, or may still do so
   4  unavailable: no quorum, or no answer in time; nothing was changed
   5  superseded: another membership change came first; nothing was changed
-  6  retired: this replica was removed or has lost data; never start it again
+  6  retired: this replica was removed, was superseded or has lost data; never start it again
   7  lost: the lock or leadership ended too early
   8  forgotten: the write may have taken effect, but its session has ended; do not retry
   9  unprinted: the command has run, but could not write all of its output`
