@@ -39,6 +39,7 @@ linters:
           files:
             - ${base-path}/deps/**
             - ${base-path}/execution/**
+            - ${base-path}/internal/admission/**
             - ${base-path}/internal/watch/**
             - ${base-path}/internal/wire/**
             - ${base-path}/experiments/paxos/**
@@ -69,6 +70,7 @@ linters:
             - github.com/epaxos/epaxos/deps
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/execution
+            - github.com/epaxos/epaxos/internal/admission
             - github.com/epaxos/epaxos/internal/events
             - github.com/epaxos/epaxos/internal/heapblock
             - github.com/epaxos/epaxos/internal/share

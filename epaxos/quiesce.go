@@ -2,6 +2,7 @@ package epaxos
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -232,7 +233,8 @@ func (r *Replica) advanceQuiesceStage() (hasEnded bool) {
 		r.restartQuiesceDeadline()
 	}
 	// A scan may be long at one voter only, see longScanReport.
-	voterMayScan := len(a.scansAtPeers) > 0 || a.longScansArePossible() && r.AnySaturated(r.now)
+	hasPressure := slices.ContainsFunc(r.members.Voters, func(id ReplicaID) bool { return r.Pressure(id) != 0 })
+	voterMayScan := len(a.scansAtPeers) > 0 || a.longScansArePossible() && hasPressure
 	hasQuorum := q.quiesced.count() >= r.members.SlowQuorum() && !voterMayScan
 	if !hasQuorum {
 		q.noQuorumAt = r.now

@@ -210,7 +210,7 @@ func TestL17GlobalCommandWaitsForASaturatedVoter(t *testing.T) {
 	l, global := newQuiescingReplica(t)
 	l.SetLongScans(0, epaxos.LongScanUsers{Chained: []string{"eve"}})
 	none := make(epaxos.Dependencies, 3)
-	l.deliver(3, epaxos.Gossip{Epoch: 1, Executed: none, HighestSlots: none, Stable: none, Saturated: true})
+	l.deliver(3, epaxos.Gossip{Epoch: 1, Executed: none, HighestSlots: none, Stable: none, Pressure: 1})
 	l.deliver(2, quiesceReply)
 	l.tickWithPeers(epaxos.DefaultTiming().Resend)
 	require.Contains(t, l.Cancellable(), global, "violation of progress: it follows the backlog of the third voter")

@@ -160,7 +160,6 @@ func TestQuotaLimitsTombstones(t *testing.T) {
 	c.setUser(wire.User{Name: "owner", Write: []string{"s"}, Quota: 1 << 30})
 	c.runFor(time.Second)
 	require.NoError(t, c.executeAs("shop", wire.Op{Kind: wire.OpPut, Key: shopDelete.Key}))
-	c.nodes[0].SuspendUser("eve") // this postpones the raise of the floor
 	putAndDelete := func(n int) wire.Op {
 		key := fmt.Appendf(nil, "shop/%0*d", keyBytes, n)
 		return wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: key}, {Kind: wire.OpDelete, Key: key}}}

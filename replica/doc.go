@@ -46,7 +46,7 @@
 //	start.go       New, and the replay after a restart
 //	admit.go       limits on what a user may propose
 //	deferred.go    requests that need a larger budget
-//	suspension.go  commands that wait while their user is paused for a delayed one
+//	pressure.go    why voters are under pressure
 //	read.go        reads that are not commands
 //	watch.go       watches
 //	compact.go     truncation of the log

@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -109,7 +110,7 @@ func TestLongOutageCostsABoundedAmount(t *testing.T) {
 // Rule U19.
 func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 	c := newRenewingCluster(t, 3)
-	c.nodes[1].SetShortOfMemory(true, "")
+	c.nodes[1].SetPressure(admission.Heap)
 	c.isolate(3)
 	c.nodes[1].Suspect(c.now, 3, true)
 	c.overwrite(18, 1)

@@ -69,11 +69,10 @@ const (
 // so that they get their answers, and the next one begins with the large command.
 func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	l, isLarge := &n.large, n.graph.IsLarge(v.Command)
-	isSuspended := n.checkSuspended(v.Command)
-	if isLarge && !isSuspended && n.prefetched[v.ID].accesses < len(v.Command.Footprint) && n.mayPauseUserOf(v.Command) {
+	if isLarge && n.prefetched[v.ID].accesses < len(v.Command.Footprint) && n.mayPauseUserOf(v.Command) {
 		return stepPrefetch
 	}
-	if isSuspended || isLarge && n.isPaused(v.Command) {
+	if isLarge && n.isPaused(v.Command) {
 		if slices.Contains(l.skipped, v.ID) {
 			return stepEndTurn // nothing else is left, and a tick ends the pause
 		}

@@ -115,7 +115,7 @@ func (n *Node) reportLongScans() {
 	for _, s := range n.interruptedCommands {
 		switch {
 		case !n.mayHoldBack(s.user):
-		case s.duration(n.now) < saturatedAfter:
+		case s.duration(n.now) < backlogAgeMin:
 			scans.Possible = append(scans.Possible, s.user)
 		default:
 			if scans.Running = append(scans.Running, s.user); !n.hasDeleted(s.user, 1) {

@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -277,7 +278,7 @@ func TestWritesOvertakeAnInterruptedCollection(t *testing.T) {
 	putAndDelete("a")
 	putAndDelete("b")
 	c.runFor(5 * time.Second)
-	require.True(t, c.nodes[2].AnySaturated(), "the collection is not interrupted")
+	require.Equal(t, admission.Backlog, c.pressureAt(2, 3), "the collection is not interrupted")
 	putAndDelete("a")
 	store.stuck = false
 	require.Equal(t, []int{1, 1, 2}, counts())
@@ -317,23 +318,6 @@ func TestCollectionStopsAtLongEntries(t *testing.T) {
 	require.Equal(t, 4, c.countTombstones(0))
 	c.runFor(time.Minute)
 	require.Zero(t, c.countTombstones(0), "violation of boundedness: the tombstones stay")
-}
-
-// Rule U22: all users would wait for the suspended commands.
-func TestRaiseOfTheFloorIsPostponedDuringASuspension(t *testing.T) {
-	c := newTestCluster(t, 1)
-	c.configs[0].TombstonesMax = 1
-	c.crash(0)
-	c.exchangeHellos()
-	c.nodes[0].SuspendUser("eve")
-	c.put(0, "k", "v")
-	c.runFor(time.Second)
-	c.submit(0, wire.Op{Kind: wire.OpDelete, Key: []byte("k")}, false)
-	c.runFor(30 * time.Second)
-	require.NotZero(t, c.countTombstones(0), "violation of progress: the raise is not postponed")
-	c.nodes[0].SuspendUser("")
-	c.runFor(20 * time.Second)
-	require.Zero(t, c.countTombstones(0))
 }
 
 // A round must end although the keys of a queue always lie ahead of it, and each tick executes many deletes.

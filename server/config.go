@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
-	"math"
 	"net"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/config"
-	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -20,7 +18,6 @@ import (
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage/diskstore"
-	"github.com/epaxos/epaxos/transport"
 )
 
 // Config configures a replica. Start with DefaultConfig, or use Load to read it from a file. Dir and the three PEM
@@ -49,17 +46,10 @@ type Config struct {
 
 	CAFile, CertFile, KeyFile string // PEM files
 
-	// LiveHeapBytes returns how much of MemoryBytes is in use, without garbage. Above two thirds, restricted users get
-	// smaller shares (rule U19). Their connections may hold half of the rest (rule U24). A process that is only a replica
-	// should return /gc/heap/live:bytes of runtime/metrics. It is called up to 20 times per second, and must not block.
-	// While it stays at one high value, the replica calls runtime.GC at growing intervals. If it is nil, the replica never
-	// detects a shortage.
+	// LiveHeapBytes returns how much of MemoryBytes is in use, without garbage. Above two thirds, the replica slows down
+	// restricted users. A process that is only a replica should return /gc/heap/live:bytes of runtime/metrics. It is
+	// called ten times per second, must not block, and may be nil.
 	LiveHeapBytes func() int64
-	// UnusedHeapBytes must return /memory/classes/heap/unused:bytes of runtime/metrics. If this stays above a sixth of
-	// MemoryBytes, the replica may drop caches and waiting requests (rule U23). It also drops such requests if both
-	// values together exceed five sixths. It is called after each call of LiveHeapBytes. If either is nil, a user can
-	// exceed MemoryBytes, for example by fragmenting the heap.
-	UnusedHeapBytes func() int64
 
 	Limits         epaxos.Limits
 	MemoryBytes    int64 // should be 256 MiB or more; each cache and buffer gets a fixed fraction; 0 means no limit
@@ -67,8 +57,8 @@ type Config struct {
 	RequestKeys    int   // different keys, ranges and leases in a request; 0 means 4000, which is also the maximum
 	PeerQueueBytes int   // bytes of commands that can be queued for each member
 	Watches        int   // maximum number of open watch requests; 0 means 16384
-	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/8
-	JournalBytes   int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/16
+	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/16
+	JournalBytes   int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/32
 	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
 	Timing         Timing
 
@@ -217,57 +207,4 @@ func (c *Config) listen() (net.PacketConn, error) {
 func newSecretHash() func([]byte) uint64 {
 	seed := maphash.MakeSeed()
 	return func(b []byte) uint64 { return maphash.Bytes(seed, b) }
-}
-
-// memoryLimits contains the limits of caches and buffers, in bytes. Together with Badger, they exceed
-// Config.MemoryBytes, so shares shrink if too many are filled at once (checkMemory, and docs/performance.md).
-type memoryLimits struct {
-	journalBytes, timerBytes int
-	// clientBytes applies once each to QUIC frames, unread responses and the states of long reads.
-	clientBytes                  int
-	requestBytes                 int // applies once each to open requests and watches
-	commandBytes                 int // recent commands, see commandLifetime
-	sessionBytes                 int // applies once each to sessions and leases
-	versionBytes                 int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
-	retainBytes                  int // commands that some voter has not executed (rule M16)
-	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
-	handshakeBytes               int // only a modified caller gets near it
-}
-
-const (
-	clientBytesMax = 128 << 20
-	// twoUsersRequestBytes leaves room for the largest request if another user holds all of its share (rule U7).
-	twoUsersRequestBytes = 8 * PayloadBytesMax
-	retainBytesMin       = 32 << 20 // above the commands in flight, unless many voters lead large transactions at once
-)
-
-func (c *Config) memoryLimits() memoryLimits {
-	share := func(wanted int, parts int64) int {
-		if c.MemoryBytes <= 0 {
-			return wanted
-		}
-		return int(min(int64(wanted), c.MemoryBytes/parts))
-	}
-	versionBytes := snapshots.DefaultVersionBytes
-	if c.MemoryBytes > 0 { // it has no upper bound, so that more memory allows longer backups and transfers
-		versionBytes = share(math.MaxInt, 16)
-	}
-	return memoryLimits{
-		journalBytes: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
-		timerBytes:   share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
-		clientBytes:  max(share(clientBytesMax, 16), 2*PayloadBytesMax),
-		requestBytes: max(share(clientBytesMax, 16), share(twoUsersRequestBytes, 8), 2*PayloadBytesMax),
-
-		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
-		commandBytes:    share(math.MaxInt32, 8),
-		handshakeBytes:  max(share(transport.DefaultHandshakesMax*transport.HandshakeBytes, 8), 16<<20),
-		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
-		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
-		versionBytes:    versionBytes,
-		windowBytes:     share(2*clientBytesMax, 32),
-	}
-}
-
-func (c *Config) handshakesMax() int {
-	return c.memoryLimits().handshakeBytes / transport.HandshakeBytes
 }

@@ -54,13 +54,10 @@ func flowOf(message epaxos.Message) transport.Flow {
 // frameSender is the part of transport.Host that a framer uses.
 type frameSender interface {
 	Send(to epaxos.ReplicaID, flow transport.Flow, body []byte, spans ...wire.Span) bool
-	QueuedBytes(to epaxos.ReplicaID, flow transport.Flow) int
 }
 
 // framer encodes the messages of a turn into frames, each for one peer and flow. It keeps the order within a flow.
 type framer struct {
-	announcement func(epaxos.PreAccept) (a epaxos.Announcement, ok bool) // see replica.Node.Announcement
-
 	sender       frameSender
 	buffer       []byte // the frame header, followed by the newest message
 	headerBytes  int
@@ -91,12 +88,9 @@ func (f *framer) add(to epaxos.ReplicaID, flow transport.Flow, m epaxos.Message)
 	}
 	f.buffer, f.spans = wire.AppendMessageWithSpans(f.buffer[:f.headerBytes], f.spans[:0], m)
 	frame, message := f.sharedFrameFor(to, flow), f.buffer[f.headerBytes:]
-	if a, announce := f.announcementFor(to, flow, m, len(message)); announce || len(message) > sharedMessageBytesMax {
+	if len(message) > sharedMessageBytesMax {
 		f.send(frame)
-		// A link that drops commands must not be filled with their announcements.
-		if f.sender.Send(to, flow, f.buffer, f.spans...) && announce {
-			f.add(to, transport.Flow{Class: transport.Control}, a)
-		}
+		f.sender.Send(to, flow, f.buffer, f.spans...)
 		return
 	}
 	if len(frame.body)+len(message) > sharedFrameBytesMax {
@@ -106,16 +100,6 @@ func (f *framer) add(to epaxos.ReplicaID, flow transport.Flow, m epaxos.Message)
 		message = f.buffer
 	}
 	frame.body = append(frame.body, message...)
-}
-
-// announcementFor returns the announcement of a PreAccept that other flows may overtake by far (rule X15).
-func (f *framer) announcementFor(
-	to epaxos.ReplicaID, flow transport.Flow, m epaxos.Message, bytes int,
-) (a epaxos.Announcement, ok bool) {
-	if p, ok := m.(epaxos.PreAccept); ok && f.sender.QueuedBytes(to, flow)+bytes > smallCommandBytesMax {
-		return f.announcement(p)
-	}
-	return a, false
 }
 
 func (f *framer) sharedFrameFor(to epaxos.ReplicaID, flow transport.Flow) *sharedFrame {

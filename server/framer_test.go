@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -117,23 +116,4 @@ func TestEachPayloadAndValueHasItsOwnSpan(t *testing.T) {
 	f.add(2, transport.Flow{Class: transport.Large}, epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: requests}})
 	f.add(2, transport.Flow{Class: transport.Bulk}, epaxos.StateChunk{Writes: writes})
 	require.Equal(t, []string{a, b, b, a}, r.spans)
-}
-
-func TestCommandsThatWaitForTheirLinkAreAnnounced(t *testing.T) {
-	f := framer{announcement: func(m epaxos.PreAccept) (epaxos.Announcement, bool) {
-		return epaxos.Announcement{ID: m.ID}, true
-	}}
-	announces := func(commandBytes int, r *frameRecorder) bool {
-		m := epaxos.PreAccept{
-			ID: epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}, Command: commandOfSize(commandBytes), Initial: epaxos.Dependencies{0},
-		}
-		f.begin(r, wire.FrameHeader{Group: 9})
-		f.add(2, flowOf(m), m)
-		f.flush()
-		return slices.Contains(r.frames, describeFrame(2, transport.Control, 1))
-	}
-	require.False(t, announces(2000, &frameRecorder{t: t}))
-	require.True(t, announces(10, &frameRecorder{t: t, queuedBytes: smallCommandBytesMax}))
-	require.True(t, announces(smallCommandBytesMax+1, &frameRecorder{t: t}))
-	require.False(t, announces(smallCommandBytesMax+1, &frameRecorder{t: t, full: true}))
 }

@@ -10,19 +10,19 @@ const isolatedWarning = "no quorum replies, so the replica refuses writes, linea
 	"start the other voters, or repair the network"
 
 // refuseWaiting refuses the calls that a node which is isolated or catching up cannot refuse itself. These are the open
-// commands that only read, and the calls that wait in the scheduler. The latter would not reach the node, because the
+// commands that only read, and the calls that wait in the queue. The latter would not reach the node, because the
 // windows are full of calls that cannot end.
 func (s *Server) refuseWaiting() {
 	refusal := s.node.Refusal()
 	if refusal == nil || s.node.DiskFull() != nil {
 		return
 	}
-	for _, c := range s.scheduler.remove((*call).needsQuorum) {
+	for _, c := range s.queue.Remove((*call).needsQuorum) {
 		s.calls.refuse(c.id, refusal)
 	}
 	for id, c := range s.calls.open {
 		switch {
-		case c.read != nil && c.needsQuorum(): // it may have become a command
+		case c.kind == kindRead && c.needsQuorum(): // it may have become a command
 			s.node.CancelRead(id)
 			fallthrough
 		case c.footprint.ReadsOnly():
@@ -33,5 +33,5 @@ func (s *Server) refuseWaiting() {
 
 // needsQuorum reports whether a call is a command, a poll or a linearizable read.
 func (c *call) needsQuorum() bool {
-	return c.inspect == nil && (c.read == nil || c.read.Consistency == wire.Linearizable)
+	return c.kind != kindInspection && (c.kind != kindRead || c.read.Consistency == wire.Linearizable)
 }

@@ -36,7 +36,7 @@ func TestReplicaWithoutAQuorumSaysSo(t *testing.T) {
 	command := client.Begin(ctx, clients.OpRange(clients.Prefix("pending"))) // it meets the put (rule Q10)
 	var writes []*clients.Pending
 	for i := range 1500 {
-		writes = append(writes, flood.Begin(ctx, clients.OpPut(fmt.Sprint("flood/", i), nil)))
+		writes = append(writes, flood.Begin(ctx, clients.OpPut(fmt.Sprint("flood/", i), make([]byte, 2000)))) // exceeds a window
 	}
 
 	_, err := watch.Next(ctx)

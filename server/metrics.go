@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -149,9 +150,6 @@ var metrics = []metric{
 	gauge("sessions", "Open sessions of clients, without leases.", singleValue(func(s *Status) int { return s.Sessions })),
 	gauge("leases", "Leases.", singleValue(func(s *Status) int { return s.Leases })),
 	gauge("expiring_keys", "Keys with a TTL.", singleValue(func(s *Status) int { return s.ExpiringKeys })),
-	gauge("write_rate_limit_bytes_per_second",
-		"What each restricted user may write here if transfers or compactions lag, or disk space is low; 0 if unlimited.",
-		singleValue(func(s *Status) int { return s.WriteRateMax })),
 	gauge("snapshots", "Snapshots that clients can read.", singleValue(func(s *Status) int { return len(s.Snapshots) })),
 
 	gauge("disk_used_bytes", "Size of the data directory.", singleValue(func(s *Status) uint64 { return s.DiskBytes })),
@@ -239,16 +237,17 @@ func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer
 
 // instruments holds the metrics that are updated when something happens, instead of being computed from the Status.
 type instruments struct {
-	latency          latencyHistograms
-	phases           phaseHistograms
-	failures         *prometheus.CounterVec
-	throttles        prometheus.Counter
-	shortOfMemory    prometheus.Gauge
-	defragmentations prometheus.Counter
+	latency         latencyHistograms
+	phases          phaseHistograms
+	failures        *prometheus.CounterVec
+	throttles       prometheus.Counter
+	allowance       prometheus.Gauge
+	pressure        *prometheus.GaugeVec
+	pressureByCause []prometheus.Gauge // without admission.None
 }
 
 func newInstruments() instruments {
-	return instruments{
+	i := instruments{
 		latency: newLatencyHistograms(),
 		phases:  newPhaseHistograms(),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -257,22 +256,27 @@ func newInstruments() instruments {
 		}, []string{"code"}),
 		throttles: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "epaxos_user_throttles_total",
-			Help: "How often this replica has begun to slow down a user who made it slow for others. The log names the user.",
+			Help: "Minutes in which a user has had to wait for its allowance, for each user. The log names the user.",
 		}),
-		shortOfMemory: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "epaxos_short_of_memory",
-			Help: "Whether restricted users get smaller shares, because the heap has exceeded two thirds of limits.memory.",
+		allowance: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "epaxos_allowance_units_per_second",
+			Help: "What each restricted user may spend, in units of 10 µs. 200,000 means no limit.",
 		}),
-		defragmentations: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "epaxos_defragmentations_total",
-			Help: "How often this replica has dropped caches and waiting requests, because its heap was fragmented.",
-		}),
+		pressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "epaxos_pressure",
+			Help: "Whether the allowance falls because of this cause at any voter: backlog, transfer, store, disk, heap, " +
+				"turns or link.",
+		}, []string{"cause"}),
 	}
+	for cause := admission.None + 1; cause < admission.CauseCount; cause++ {
+		i.pressureByCause = append(i.pressureByCause, i.pressure.WithLabelValues(cause.String()))
+	}
+	return i
 }
 
 func (i *instruments) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.shortOfMemory, i.defragmentations,
+		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.allowance, i.pressure,
 	}
 }
 

@@ -214,7 +214,7 @@ func (s *Server) noteProposed(proposed, synced time.Duration) {
 	for _, b := range s.node.Proposed() {
 		for _, id := range b.Proposals {
 			c := s.calls.open[id]
-			if c == nil || c.read != nil {
+			if c == nil || c.kind != kindCommand {
 				continue
 			}
 			c.progress.instance = b.ID

@@ -92,13 +92,13 @@ func (s *Server) publishStatus() {
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: s.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
 		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
-		ExpiringKeys: n.ExpiringKeys, WriteRateMax: n.WriteRateMax,
-		Malformed: n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
+		ExpiringKeys: n.ExpiringKeys,
+		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
-	status.Queued += s.scheduler.waitingCount
+	status.Queued += s.queue.Len()
 	status.Name, status.Rejoining = s.dir.Record.Name, s.node.CatchingUp()
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)

@@ -101,10 +101,10 @@ var keys = []Key{
 			"at least 256MiB; a full heap may exceed it by a sixth; " +
 			"0 is three quarters of the memory of the machine or container"},
 	{Name: "limits.expiry_bytes", kind: kindBytes, Default: "512MiB",
-		Help: "memory for the keys with a TTL, 160 bytes and twice the name for each, at most an eighth of " +
+		Help: "memory for the keys with a TTL, 160 bytes and twice the name for each, at most 1/16 of " +
 			"limits.memory; users with few such keys may exceed it by a quarter in all; further ones are rejected"},
 	{Name: "watch.journal_bytes", kind: kindBytes, Default: "16MiB",
-		Help: "memory for recent changes, at most 1/16 of limits.memory; a watch that is further behind gets a resync"},
+		Help: "memory for recent changes, at most 1/32 of limits.memory; a watch that is further behind gets a resync"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",
 		Help: "how often timers are checked, up to half of it later while messages arrive; " +
 			"at most as long as the times below"},

@@ -205,11 +205,9 @@ var gossipCodec = messageCodec("gossip",
 		return epaxos.Gossip{
 			Epoch:    epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
 			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
-			Saturated: rapid.Bool().Draw(t, "saturated"), SendsState: rapid.Bool().Draw(t, "sends state"),
+			Pressure: rapid.Uint8().Draw(t, "pressure"), SendsState: rapid.Bool().Draw(t, "sends state"),
 			WriteRateMax: rapid.Uint64Max(1<<31-1).Draw(t, "write rate"),
 			LongScans:    rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
-			HeaviestUser: rapid.SampledFrom([]string{"", "eve"}).Draw(t, "heaviest user"),
-			DelayedUsers: rapid.SampledFrom([][]string{nil, {"ann", "bob"}}).Draw(t, "delayed users"),
 			DiskLevel:    rapid.Uint8().Draw(t, "disk level"),
 		}
 	},
@@ -237,8 +235,8 @@ func FuzzDecodeFetch(f *testing.F)     { fetchCodec.fuzz(f) }
 func FuzzDecodeTruncated(f *testing.F) { truncatedCodec.fuzz(f) }
 
 func TestGossipOfAnOlderReplica(t *testing.T) {
-	want := epaxos.Gossip{Epoch: 1, Saturated: true}
-	for missing := range 4 { // its last three fields take one byte each
+	want := epaxos.Gossip{Epoch: 1, Pressure: 1}
+	for missing := range 5 { // its last fields take one byte each
 		message := AppendMessage(nil, want)
 		message[0] -= byte(missing)
 		_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), message[:len(message)-missing]...))

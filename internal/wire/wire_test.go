@@ -147,11 +147,9 @@ var unknownFieldSamples = [][]byte{
 	{0xc7, 3, 5, 1, 2, 3}, {0xc8, 0, 1, 5, 1}, {0xc9, 0, 0, 0, 1, 5, 1},
 }
 
-// withExtraField appends a field to an encoded message. The message must be a short array.
+// withExtraField appends a field to an encoded message of at most 15 fields.
 func withExtraField(body, field []byte) []byte {
-	body = slices.Clone(body)
-	body[0]++
-	return append(body, field...)
+	return slices.Concat([]byte{0xdc, 0, body[0]&0x0f + 1}, body[1:], field)
 }
 
 func (c *codec[T]) testUnknownFields(t *testing.T) {

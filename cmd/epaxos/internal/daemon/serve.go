@@ -98,7 +98,7 @@ var ServerConfig = hooks.ServerConfig.(func(config.Config) server.Config)
 func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	configuration := ServerConfig(settings)
 	configuration.Logger = newLogger(env, settings.Log)
-	configuration.LiveHeapBytes, configuration.UnusedHeapBytes = liveHeapBytes, unusedHeapBytes
+	configuration.LiveHeapBytes = liveHeapBytes
 	for _, name := range env.UnknownVariables() {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}

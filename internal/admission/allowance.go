@@ -1,0 +1,103 @@
+package admission
+
+import (
+	"slices"
+	"time"
+)
+
+// Allowance is what each restricted user may spend in a Step. Administrators and the service have no limit.
+type Allowance struct {
+	isRestricted func(user string) bool
+	perStep      int
+	cause        Cause
+	sick         sickVoters
+	now          time.Duration       // of the last step
+	accounts     map[string]*account // of the active users
+}
+
+type account struct {
+	balance      time.Duration // negative for a debt
+	isRestricted bool
+	activeAt     time.Duration
+}
+
+// NewAllowance returns an allowance without a limit.
+func NewAllowance(isRestricted func(user string) bool) *Allowance {
+	return &Allowance{isRestricted: isRestricted, perStep: AllowanceMax, accounts: map[string]*account{}}
+}
+
+// PerStep returns the allowance in units, and Cause why it has last fallen, or None.
+func (a *Allowance) PerStep() int { return a.perStep }
+func (a *Allowance) Cause() Cause { return a.cause }
+
+// IsIdle reports whether Step has nothing to do while there is no pressure.
+func (a *Allowance) IsIdle() bool { return a.perStep == AllowanceMax }
+
+// HasSecondUser reports whether several users are active. A user who is alone need not keep the turns short.
+func (a *Allowance) HasSecondUser() bool { return len(a.accounts) > 1 }
+
+// Charge makes a user pay for time that was measured.
+func (a *Allowance) Charge(user string, took time.Duration) {
+	if user == "" {
+		return
+	}
+	one := a.accounts[user]
+	if one == nil {
+		one = &account{balance: a.times(1), isRestricted: a.isRestricted(user)}
+		a.accounts[user] = one
+	}
+	one.activeAt = a.now
+	if one.isRestricted && a.perStep < AllowanceMax {
+		one.balance = max(one.balance-took, -a.times(owedSteps))
+	}
+}
+
+func (a *Allowance) pay(user string, cost int) { a.Charge(user, time.Duration(cost)*Unit) }
+
+func (a *Allowance) times(steps int) time.Duration { return time.Duration(steps*a.perStep) * Unit }
+
+// InDebt reports whether the requests of a user must wait.
+func (a *Allowance) InDebt(user string) bool {
+	if a.perStep == AllowanceMax {
+		return false
+	}
+	one := a.accounts[user]
+	return one != nil && one.balance < 0
+}
+
+// Debtors returns the users who are in debt, in ascending order.
+func (a *Allowance) Debtors() (users []string) {
+	//lint:ordered the result is sorted
+	for user := range a.accounts {
+		if a.InDebt(user) {
+			users = append(users, user)
+		}
+	}
+	slices.Sort(users)
+	return users
+}
+
+// Step adapts the allowance to the pressure of the voters, and pays it out, if that is due. The cluster tolerates the
+// loss of f voters. After a long turn, users get the allowance of a single step.
+func (a *Allowance) Step(now time.Duration, f int, reports func() []Report) (wasDue bool) {
+	if now-a.now < Step {
+		return false
+	}
+	a.now, a.cause = now, a.sick.relevantCause(now, reports(), f, a.perStep == AllowanceMin)
+	if a.cause == None {
+		a.perStep = min(a.perStep+increase, AllowanceMax)
+	} else {
+		a.perStep = max(a.perStep*(100-decreasePercent)/100, AllowanceMin)
+	}
+	//lint:ordered each entry is handled independently
+	for user, one := range a.accounts {
+		one.balance = min(max(one.balance, -a.times(owedSteps))+a.times(1), a.times(savedSteps))
+		if one.isRestricted = a.isRestricted(user); !one.isRestricted || a.perStep == AllowanceMax {
+			one.balance = a.times(1)
+		}
+		if now-one.activeAt > activePeriod && one.balance >= 0 {
+			delete(a.accounts, user)
+		}
+	}
+	return true
+}

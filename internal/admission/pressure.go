@@ -1,0 +1,68 @@
+package admission
+
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Cause is why a voter is under pressure. Replicas exchange these numbers.
+type Cause uint8
+
+const (
+	None     Cause = iota
+	Backlog        // it is behind with executing
+	Transfer       // it sends its state to a member, which only catches up if that is faster than the writes
+	Store          // its compactions are behind
+	Disk           // its disk, or that of a voter that it needs, is nearly full
+	Heap           // it is short of memory
+	Turns          // its turns are long, and a second user waits for them
+	Link           // our queue to it fills up
+	CauseCount
+)
+
+func (c Cause) String() string {
+	names := [...]string{"none", "backlog", "transfer", "store", "disk", "heap", "turns", "link", "other"}
+	return names[min(c, CauseCount)]
+}
+
+// Report is the pressure of a voter that is not suspected.
+type Report struct {
+	Voter  epaxos.ReplicaID
+	Cause  Cause
+	IsSelf bool
+}
+
+// sickVoters finds the voters whose pressure users cannot relieve, because they have a slow disk or link. Up to f of
+// them are left to fall behind (rule M16). Otherwise, one of them would slow down the cluster for good.
+type sickVoters struct {
+	since map[epaxos.ReplicaID]time.Duration // since when each has had pressure at the lowest allowance
+}
+
+// relevantCause returns the cause of the first report that counts, or None.
+func (s *sickVoters) relevantCause(now time.Duration, reports []Report, f int, atMinimum bool) Cause {
+	cause, since := None, map[epaxos.ReplicaID]time.Duration(nil)
+	for _, r := range reports {
+		began, known := s.since[r.Voter]
+		isSick := known && now-began >= sickAfter
+		if r.Cause == None {
+			continue
+		} else if !r.IsSelf && r.Cause != Transfer && (atMinimum || isSick) {
+			if since == nil {
+				since = map[epaxos.ReplicaID]time.Duration{}
+			}
+			if since[r.Voter] = began; !known {
+				since[r.Voter] = now
+			}
+			if isSick && f > 0 {
+				f--
+				continue
+			}
+		}
+		if cause == None {
+			cause = r.Cause
+		}
+	}
+	s.since = since
+	return cause
+}

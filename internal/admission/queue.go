@@ -1,0 +1,97 @@
+package admission
+
+import "github.com/epaxos/epaxos/internal/share"
+
+// Lane separates the requests of one user that must not wait for each other.
+type Lane uint8
+
+const (
+	Quorum    Lane = iota // commands and linearizable reads
+	Contended             // commands that wait for others on the same keys, perhaps for many round trips
+	Local                 // reads and polls that need no quorum, and must work without one
+	Upkeep                // what keeps sessions and leases alive; it does not wait for the allowance
+	laneCount
+)
+
+// Ticket is the place of a request in a Queue.
+type Ticket struct {
+	User string
+	Lane Lane
+	Cost int
+
+	inFlight *int // what its cost counts towards; nil unless it has started
+}
+
+// Release frees the window of a request that has ended, or that only waits for a change. It may be called at any time.
+func (t *Ticket) Release() {
+	if t.inFlight != nil {
+		*t.inFlight, t.inFlight = *t.inFlight-t.Cost, nil
+	}
+}
+
+// Queue holds the requests that have not started. Within a lane, those of a user start in the order of their arrival.
+type Queue[T any] struct {
+	allowance *Allowance
+	lanes     [laneCount]share.Queue[entry[T]]
+	inFlight  map[string]*[laneCount]int // by user; there are at most wire.UsersMax at a time
+	lastLane  Lane
+	length    int
+}
+
+type entry[T any] struct {
+	ticket   *Ticket
+	inFlight *int
+	request  T
+}
+
+// NewQueue returns an empty queue whose requests are paid from an allowance.
+func NewQueue[T any](allowance *Allowance) *Queue[T] {
+	return &Queue[T]{allowance: allowance, inFlight: map[string]*[laneCount]int{}}
+}
+
+// Len returns the number of requests that wait.
+func (q *Queue[T]) Len() int { return q.length }
+
+// Push adds a request. Its ticket must not change until it is released.
+func (q *Queue[T]) Push(t *Ticket, request T) {
+	inFlight := q.inFlight[t.User]
+	if inFlight == nil {
+		inFlight = new([laneCount]int)
+		q.inFlight[t.User] = inFlight
+	}
+	q.lanes[t.Lane].Push(t.User, entry[T]{t, &inFlight[t.Lane], request})
+	q.length++
+}
+
+// Pop starts the next request whose window has room and whose user is not in debt. Lanes and users take turns. A
+// request may exceed what is left of either, or a large one would never start.
+func (q *Queue[T]) Pop() (request T, ok bool) {
+	mayStart := func(e entry[T]) bool {
+		return *e.inFlight < Window && (e.ticket.Lane == Upkeep || !q.allowance.InDebt(e.ticket.User))
+	}
+	for range laneCount {
+		q.lastLane = (q.lastLane + 1) % laneCount
+		if e, ok := q.lanes[q.lastLane].Pop(mayStart); ok {
+			*e.inFlight, e.ticket.inFlight = *e.inFlight+e.ticket.Cost, e.inFlight
+			q.allowance.pay(e.ticket.User, e.ticket.Cost)
+			q.length--
+			return e.request, true
+		}
+	}
+	return request, false
+}
+
+// Remove removes and returns the waiting requests that match.
+func (q *Queue[T]) Remove(matches func(T) bool) (removed []T) {
+	for i := range q.lanes {
+		q.lanes[i].DeleteFunc(func(e entry[T]) bool {
+			if !matches(e.request) {
+				return false
+			}
+			removed = append(removed, e.request)
+			return true
+		})
+	}
+	q.length -= len(removed)
+	return removed
+}

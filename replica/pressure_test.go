@@ -1,0 +1,66 @@
+package replica_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// pressureAt returns the pressure of a voter according to a replica.
+func (c *testCluster) pressureAt(i int, voter epaxos.ReplicaID) admission.Cause {
+	for _, r := range c.nodes[i].Pressures() {
+		if r.Voter == voter {
+			return r.Cause
+		}
+	}
+	return admission.None
+}
+
+// Rule U8: all voters know that one of them is under pressure, until that ends, it falls silent or it is suspected.
+func TestVotersLearnOfPressure(t *testing.T) {
+	c := newTestCluster(t, 3)
+	requireAfter := func(d time.Duration, want admission.Cause) {
+		t.Helper()
+		c.runFor(d)
+		for i := range c.nodes {
+			require.Equal(t, want, c.pressureAt(i, 3), "at replica %d", i+1)
+		}
+	}
+	requireAfter(time.Second, admission.None)
+	for _, cause := range []admission.Cause{admission.Heap, admission.None, admission.Turns} {
+		c.nodes[2].SetPressure(cause)
+		requireAfter(100*time.Millisecond, cause)
+		requireAfter(3*time.Second, cause)
+	}
+	c.nodes[1].Suspect(c.now, 3, true)
+	require.Equal(t, admission.None, c.pressureAt(1, 3))
+	c.crash(2) // the first one does not suspect it, as with a full disk
+	c.runFor(2 * time.Second)
+	require.Equal(t, admission.None, c.pressureAt(0, 3), "violation of progress: the last report still counts")
+}
+
+func TestBacklogIsPressure(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].TurnWork = 1
+	c.start(0)
+	for i := range 100 {
+		c.submitOp(0, wire.Op{Kind: wire.OpDeleteRange, Key: fmt.Append(nil, i)}, 0) // these share no instance
+	}
+	turnAfter := func(d time.Duration) admission.Cause {
+		c.now += d
+		c.nodes[0].Tick(c.now)
+		c.turn(0)
+		return c.pressureAt(0, 1)
+	}
+	require.Equal(t, admission.None, turnAfter(0))
+	require.Equal(t, admission.None, turnAfter(100*time.Millisecond))
+	require.Equal(t, admission.Backlog, turnAfter(time.Second))
+	c.runFor(time.Second)
+	require.Equal(t, admission.None, turnAfter(0))
+}

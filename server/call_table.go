@@ -1,0 +1,129 @@
+package server
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// callTable contains the calls that the event loop has taken, until they are answered.
+type callTable struct {
+	open              map[epaxos.ProposalID]*call
+	lastExpiryCheckAt time.Time // last run of expireCalls
+	latePollsLeft     bool      // whether expireCalls has left polls for the next tick
+}
+
+// remove removes a call, and frees its place in its window. It returns nil if it is not open.
+func (c *callTable) remove(id epaxos.ProposalID) *call {
+	one := c.open[id]
+	if one != nil {
+		delete(c.open, id)
+		one.ticket.Release()
+	}
+	return one
+}
+
+// refuse fails a request that was never proposed.
+func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
+
+// isAwaited reports whether the client of a request is still waiting.
+func (c *callTable) isAwaited(id epaxos.ProposalID) bool {
+	one := c.open[id]
+	return one != nil && !one.abandoned()
+}
+
+// failAll fails all requests with an unknown outcome, because other replicas may still execute them.
+func (c *callTable) failAll(err error) {
+	for id, one := range c.open {
+		delete(c.open, id)
+		one.done(Reply{Outcome: Unknown}, err)
+	}
+}
+
+// respond returns the results of a turn to the clients. All answers that have a read token share one encoding of it. An
+// answer with a pinned state goes to startQuery.
+func (s *Server) respond(answers []replica.Answer) {
+	var token []byte
+	executed := s.now()
+	for i := range answers {
+		a := &answers[i]
+		c := s.calls.open[a.Proposal]
+		if c == nil {
+			if a.Snapshot != nil {
+				a.Snapshot.Close()
+			}
+			continue
+		}
+		s.calls.remove(c.id)
+		outcome, err := c.outcome(a)
+		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}
+		if a.Local && err == nil {
+			s.localReadCount++
+		}
+		if leader := a.Led.ID.Replica; leader != s.id {
+			reply.home = leader
+		}
+		if a.Token.Epoch != 0 {
+			if token == nil {
+				token = wire.AppendReadToken(nil, &a.Token)
+			}
+			reply.token = token
+		}
+		if c.kind == kindRead && c.read.Consistency == wire.Stale {
+			reply.ageMicros = s.ageOf(a)
+		}
+		if a.Snapshot != nil {
+			s.startQuery(c, a, reply)
+		} else {
+			if c.done(reply, err); c.id == a.Proposal { // otherwise, done has submitted it again
+				s.recordWriteMetrics(c, a, executed)
+			}
+		}
+	}
+}
+
+// expireCalls fails the calls that can be cancelled, if they are overdue, or only read for a client that has left. All
+// others stay open until they are executed, because we don't know their outcome before that.
+func (s *Server) expireCalls(now time.Time) {
+	if now.Sub(s.calls.lastExpiryCheckAt) < callExpiryInterval && !s.calls.latePollsLeft {
+		return
+	}
+	s.calls.lastExpiryCheckAt, s.calls.latePollsLeft = now, false
+	late := map[*call]bool{} // computed once, because clientNotReading can change at any time
+	for _, c := range s.calls.open {
+		isOverdue := !c.deadline.IsZero() && now.After(c.deadline)
+		if isOverdue || !c.isWrite() && c.clientNotReading != nil && c.clientNotReading() {
+			late[c] = true
+		}
+	}
+	if len(late) == 0 {
+		return
+	}
+	refuse := func(c *call) {
+		if c.overdue() {
+			s.calls.refuse(c.id, ErrDeadline)
+		} else {
+			s.calls.refuse(c.id, errClientNotReading)
+		}
+	}
+	for _, c := range s.queue.Remove(func(c *call) bool { return late[c] }) {
+		delete(late, c)
+		refuse(c)
+	}
+	until := s.now() + dispatchTimeMax // thousands of polls can end at once, each with a large token
+	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
+		switch {
+		case c.kind == kindPoll && s.now() >= until:
+			s.calls.latePollsLeft = true
+		case c.kind == kindPoll:
+			s.endWatch(c)
+		case c.kind == kindRead && s.node.CancelRead(c.id), c.kind == kindCommand && s.node.Cancel(c.id):
+			refuse(c)
+		}
+	}
+}

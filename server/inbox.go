@@ -1,0 +1,122 @@
+package server
+
+import (
+	"sync"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// frame is a decoded frame from another replica.
+type frame struct {
+	from     epaxos.ReplicaID
+	header   wire.FrameHeader
+	messages []epaxos.Message
+	bytes    int
+}
+
+// inputs contains what one turn processes.
+type inputs struct {
+	frames []frame
+	calls  []*call
+	funcs  []func()
+	bytes  int
+}
+
+// inbox passes inputs from any goroutine to the event loop.
+type inbox struct {
+	mu      sync.Mutex
+	notFull *sync.Cond // signalled when bytes decreases
+	waiting inputs
+	closed  bool
+	ended   chan struct{} // closed with the inbox
+	signal  chan struct{} // holds a token while there are inputs
+}
+
+func newInbox() *inbox {
+	b := &inbox{signal: make(chan struct{}, 1), ended: make(chan struct{})}
+	b.notFull = sync.NewCond(&b.mu)
+	return b
+}
+
+func (in *inbox) wake() {
+	select {
+	case in.signal <- struct{}{}:
+	default:
+	}
+}
+
+// addFrame adds a frame. It blocks while the inbox is full. If the replica has stopped, the frame is dropped.
+func (in *inbox) addFrame(f frame) {
+	in.mu.Lock()
+	for in.waiting.bytes >= inboxBytesMax && !in.closed {
+		in.notFull.Wait()
+	}
+	if in.closed {
+		in.mu.Unlock()
+		return
+	}
+	in.waiting.frames = append(in.waiting.frames, f)
+	in.waiting.bytes += f.bytes
+	in.mu.Unlock()
+	in.wake()
+}
+
+// addCall adds a request. It returns false if the replica has stopped.
+func (in *inbox) addCall(c *call) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.closed {
+		return false
+	}
+	in.waiting.calls = append(in.waiting.calls, c)
+	in.wake()
+	return true
+}
+
+// runOnLoop runs f on the event loop and waits until it has returned. If the replica stopped before f was called, it
+// returns false.
+func (in *inbox) runOnLoop(f func()) bool {
+	done := make(chan struct{})
+	in.mu.Lock()
+	if in.closed {
+		in.mu.Unlock()
+		return false
+	}
+	in.waiting.funcs = append(in.waiting.funcs, func() { f(); close(done) })
+	in.mu.Unlock()
+	in.wake()
+	select {
+	case <-done:
+		return true
+	case <-in.ended:
+	}
+	select {
+	case <-done: // f ran in the last turn
+		return true
+	default:
+		return false
+	}
+}
+
+// take returns all inputs. It reuses the memory of the previous ones.
+func (in *inbox) take(reuse inputs) inputs {
+	clear(reuse.frames)
+	clear(reuse.calls)
+	clear(reuse.funcs)
+	in.mu.Lock()
+	taken := in.waiting
+	in.waiting = inputs{frames: reuse.frames[:0], calls: reuse.calls[:0], funcs: reuse.funcs[:0]}
+	in.mu.Unlock()
+	in.notFull.Broadcast()
+	return taken
+}
+
+// close rejects further inputs and returns the remaining ones. Only the event loop may call it.
+func (in *inbox) close() inputs {
+	in.mu.Lock()
+	in.closed = true
+	close(in.ended)
+	in.mu.Unlock()
+	return in.take(inputs{})
+}

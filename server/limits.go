@@ -1,0 +1,102 @@
+package server
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/replica/ttl"
+	"github.com/epaxos/epaxos/transport"
+)
+
+// The limits of a replica that do not belong to another package. They are static: nothing shrinks or is evicted while
+// it runs. Users share each one by the rule of share.Pool.
+
+// Requests.
+const (
+	// PayloadBytesMax is the largest payload of a request.
+	PayloadBytesMax = 4 << 20
+	// FootprintBytesMax limits the keys and the bounds of ranges in the footprint of a request. They cost much more than
+	// values, because each replica compares them with those of all recent commands.
+	FootprintBytesMax = 512 << 10
+	// accessBytes is the memory for one access of a footprint, besides its key.
+	accessBytes = 256
+)
+
+// The event loop.
+const (
+	// inboxBytesMax limits the frames that wait for a turn. Above it, the transport blocks, which slows down the senders.
+	inboxBytesMax = 16 << 20
+	// dispatchTimeMax limits the part of a turn that starts or ends calls, so that peers get their votes.
+	dispatchTimeMax = 10 * time.Millisecond
+	// longTurn is the duration of a turn, without its sync, that counts as pressure. A write waits for about six turns.
+	longTurn = 30 * time.Millisecond
+	// callExpiryInterval is the time between two checks of all deadlines.
+	callExpiryInterval = 100 * time.Millisecond
+	// throttleLogInterval is the time between two log messages about the same user.
+	throttleLogInterval = time.Minute
+)
+
+// Long reads.
+const (
+	runningQueriesMax = 8       // further ones wait
+	queriesMax        = 1 << 10 // that run or wait; each of them pins a state
+	// pinnedDiskBytesMax is how much may be saved while a read waits and runs. Its state keeps all of that on the disk.
+	pinnedDiskBytesMax = snapshots.DefaultBytes
+	// narrowedBytesMax limits the unsaved writes that are copied for one read.
+	narrowedBytesMax = 1 << 20
+)
+
+// memoryLimits divides Config.MemoryBytes. All fields are bytes.
+type memoryLimits struct {
+	retainBytes     int // commands that some voter has not executed (rule M16)
+	requestBytes    int // once each for open requests and for watches
+	responseBytes   int // once each for unread responses and for the states of long reads
+	timerBytes      int // keys with a TTL
+	sessionBytes    int // once each for sessions and for leases
+	journalBytes    int // recent changes, which watches read
+	versionBytes    int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
+	connectionBytes int // connections of clients
+	windowBytes     int // the growth of their receive windows
+	handshakeBytes  int // only huge certificates get near it
+}
+
+// heapLimit returns how much of the memory may be in use. The limits add up to less. The last third is for Badger, the
+// queues to the peers, and garbage.
+func heapLimit(memoryBytes int64) int64 { return memoryBytes / 3 * 2 }
+
+func (m memoryLimits) sum() int {
+	return m.retainBytes + 2*m.requestBytes + 2*m.responseBytes + m.timerBytes + 2*m.sessionBytes + m.journalBytes +
+		m.versionBytes + m.connectionBytes + m.windowBytes + m.handshakeBytes
+}
+
+// memoryLimits returns parts that add up to 39/64 of the memory from 256 MiB on, and to less when they reach their
+// caps. A part has a floor if less would refuse the largest request.
+func (c *Config) memoryLimits() memoryLimits {
+	part := func(divisor int64, floor, limit int) int {
+		if c.MemoryBytes <= 0 {
+			return limit
+		}
+		return min(max(int(min(c.MemoryBytes/divisor, math.MaxInt)), floor), limit)
+	}
+	versionBytesMax := snapshots.DefaultVersionBytes
+	if c.MemoryBytes > 0 { // more memory allows longer backups and transfers
+		versionBytesMax = math.MaxInt
+	}
+	return memoryLimits{
+		retainBytes:     part(8, 8*PayloadBytesMax, replica.RetainBytes), // the floor is above the commands in flight
+		requestBytes:    part(16, 2*PayloadBytesMax, 128<<20),
+		responseBytes:   part(32, 2*PayloadBytesMax, 128<<20),
+		timerBytes:      part(16, 0, cmp.Or(c.ExpiryBytes, ttl.DefaultBytes)),
+		sessionBytes:    part(64, 0, sessions.Max*sessions.BytesEach),
+		journalBytes:    part(32, 0, cmp.Or(c.JournalBytes, replica.JournalBytes)),
+		versionBytes:    part(32, 0, versionBytesMax),
+		connectionBytes: part(16, 0, transport.DefaultClientsMax*gateway.ConnBytes),
+		windowBytes:     part(64, 0, 256<<20),
+		handshakeBytes:  part(16, 16<<20, transport.DefaultHandshakesMax*transport.HandshakeBytes),
+	}
+}

@@ -1,0 +1,199 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/share"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// To avoid delays in the event loop, we execute reads of ranges, of several keys and of snapshots in separate
+// goroutines, using an immutable state.
+
+var (
+	errClientNotReading = errors.New("the client does not read its responses")
+	errReadTooSlow      = errors.New("too much was written during the read: try again, or read less at a time")
+	errStateReplaced    = errors.New("the replica installed another state during the read: try again")
+)
+
+// queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
+type queryPool struct {
+	pinnedStateBytes int           // memory that we count for a pinned state, without its unsaved writes
+	savedBytes       atomic.Uint64 // replica.Node.SavedBytes after the last turn
+
+	mu      sync.Mutex
+	waiting share.Queue[*query]
+	running *share.Pool
+	memory  *share.Pool
+	pinned  map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
+	spent   map[string]time.Duration          // see takeSpent
+}
+
+// pinnedUnsavedWrites is a copy of the unsaved writes that reads of a user share.
+type pinnedUnsavedWrites struct {
+	unsaved   state.Unsaved
+	bytes     int // what it counts in queryPool.memory until its last read ends
+	readCount int
+}
+
+// query is a long read in a queryPool.
+type query struct {
+	call   *call
+	admin  bool
+	run    func(state.Unsaved) (took time.Duration)
+	writes *pinnedUnsavedWrites
+}
+
+func newQueryPool(bytes int) *queryPool {
+	return &queryPool{
+		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
+		pinned: map[string][]*pinnedUnsavedWrites{}, spent: map[string]time.Duration{},
+	}
+}
+
+// add runs a read in another goroutine when it is the turn of its user. It returns false if the user has no room.
+//
+// Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
+// footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
+func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
+	user, admin := one.call.ticket.User, one.admin
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
+	isSame := func(w *pinnedUnsavedWrites) bool { return w.unsaved.Same(unsaved) }
+	if i := slices.IndexFunc(q.pinned[user], isSame); i >= 0 {
+		writes = q.pinned[user][i]
+	} else if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
+		if writes.bytes = unsaved.Bytes(); writes.bytes > q.memory.Room(user, admin)/2 {
+			writes.unsaved = one.narrow(unsaved)
+			writes.bytes = writes.unsaved.Bytes()
+		}
+		bytes += writes.bytes
+	}
+	if !q.memory.Take(user, admin, bytes) {
+		return false
+	}
+	if writes.readCount++; writes.readCount == 1 {
+		q.pinned[user] = append(q.pinned[user], writes)
+	}
+	one.writes = writes
+	q.waiting.Push(user, one)
+	q.startWaiting()
+	return true
+}
+
+// narrow returns the writes that the read needs, or all if these exceed narrowedBytesMax.
+func (q *query) narrow(unsaved state.Unsaved) state.Unsaved {
+	footprint, _ := q.call.footprintAndPayload()
+	return unsaved.Narrow(footprint, narrowedBytesMax)
+}
+
+// startWaiting starts the reads that may run. mu must be held.
+func (q *queryPool) startWaiting() {
+	for {
+		next, ok := q.waiting.Pop(func(next *query) bool { return q.running.Room(next.call.ticket.User, next.admin) > 0 })
+		if !ok {
+			return
+		}
+		q.running.Add(next.call.ticket.User, 1)
+		go q.run(next)
+	}
+}
+
+// run runs a read, releases what it has held, and starts further ones.
+func (q *queryPool) run(one *query) {
+	user, writes := one.call.ticket.User, one.writes
+	took := one.run(writes.unsaved)
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.spent[user] += took
+	q.running.Add(user, -1)
+	q.memory.Add(user, -q.pinnedStateBytes)
+	if writes.readCount--; writes.readCount == 0 {
+		q.memory.Add(user, -writes.bytes)
+		q.pinned[user] = slices.DeleteFunc(q.pinned[user], func(w *pinnedUnsavedWrites) bool { return w == writes })
+		if len(q.pinned[user]) == 0 {
+			delete(q.pinned, user)
+		}
+	}
+	q.startWaiting()
+}
+
+// takeSpent returns how long the reads of each user have run since the last call.
+func (q *queryPool) takeSpent() map[string]time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	spent := maps.Clone(q.spent)
+	clear(q.spent)
+	return spent
+}
+
+// startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
+// refuses the call if the user has no room in the pool.
+func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
+	began, snapshot, savedBefore := s.now(), a.Snapshot, s.queries.savedBytes.Load()
+	one := &query{call: c, admin: s.isAdmin(c.ticket.User)}
+	one.run = func(unsaved state.Unsaved) time.Duration {
+		reader := newYieldingReader(snapshot, func() error {
+			switch {
+			case c.abandoned():
+				return errClientNotReading
+			case s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
+				return errReadTooSlow
+			}
+			return nil
+		})
+		result, err := s.readFrom(reader, unsaved, c)
+		snapshot.Close()
+		if reply.Result = result; err != nil {
+			c.refuse(queryError(err, c))
+		} else {
+			c.done(reply, nil)
+		}
+		return reader.runningTime()
+	}
+	footprint, _ := c.footprintAndPayload()
+	state.PrepareQuery(snapshot, footprint)
+	if !s.queries.add(one, a.Unsaved) {
+		snapshot.Close()
+		c.refuse(replica.ErrTooManyReads)
+	}
+	s.allowance.Charge(c.ticket.User, s.now()-began)
+}
+
+func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
+	footprint, payload := c.footprintAndPayload()
+	if c.isSnapshotPart {
+		return s.readSnapshotPart(saved, payload)
+	}
+	return state.Query(saved, unsaved, s.machine, footprint, payload)
+}
+
+// queryError converts the error of a long read to the error for the client, see errorCodes.
+func queryError(err error, c *call) error {
+	switch {
+	case errors.Is(err, errClientNotReading):
+		return c.abortReason()
+	case errors.Is(err, errReadTooSlow):
+		return errReadTooSlow
+	case errors.Is(err, storage.ErrGone) && c.kind == kindRead && c.read.Consistency == wire.SnapshotConsistency:
+		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
+	case errors.Is(err, storage.ErrGone):
+		return errStateReplaced
+	case errors.Is(err, storage.ErrClosed):
+		return fmt.Errorf("%w: %w", ErrStopped, err)
+	default:
+		return fmt.Errorf("read: %w", err)
+	}
+}

@@ -1,0 +1,97 @@
+package server
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Operations on sessions and leases (docs/protocol.md, sections O and T).
+
+var errBusyLease = errors.New("the request had no effect, because clients keep attaching keys to the lease: try again")
+
+// newSessionID returns a random session ID. If it were possible to guess it, a client could use the sessions of other
+// clients.
+func (s *Server) newSessionID() epaxos.SessionID {
+	var random [12]byte
+	_, _ = rand.Read(random[:]) // never fails
+	return epaxos.NewSessionID(s.status.Load().Members.HistoryID, random)
+}
+
+// submitSession passes an operation on a session to the event loop, see submit. holder describes the client.
+func (s *Server) submitSession(request epaxos.Request, holder string, deadline time.Time, done func(Reply, error)) {
+	op, err := wire.DecodeSessionOp(request.Payload)
+	switch {
+	case err != nil:
+	case op.Kind == wire.SessionExpire:
+		err = errors.New("only replicas may expire a session: close it instead")
+	case op.Kind.Opens() != request.Session.IsZero():
+		err = errors.New("a session ID is required for all operations except open and grant, which must not have one")
+	case op.Kind.Opens() && op.TTLMillis == 0:
+		err = errors.New("a session needs a time to live")
+	case request.Number != 0:
+		err = fmt.Errorf("an operation on a session must not have a number, but this one has %d", request.Number)
+	}
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	c := &call{request: request, deadline: deadline, done: done, ticket: smallTicket(request.User, admission.Upkeep)}
+	op.Holder = "" // the client must not choose the size of the payload
+	switch op.Kind {
+	case wire.SessionOpen, wire.SessionGrantLease:
+		op.Holder = holder
+		c.request.Session = s.newSessionID()
+	case wire.SessionClose, wire.SessionInspect:
+		c.done, c.ticket.Lane, c.closesSession = s.retryIfKeysAttached(c, done), admission.Quorum, true
+	default:
+	}
+	c.request.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
+	s.enqueueCommand(c)
+}
+
+// listSessions responds to an administrator with a page of the sessions or leases that are known to this replica.
+func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
+	request, err := wire.DecodeSessionsRequest(r.Payload)
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		if err := s.node.CheckAdmin(r.User); err != nil {
+			return nil, err
+		}
+		page, err := s.node.Sessions(&request)
+		return wire.AppendSessionsPage(nil, &page), err
+	})
+}
+
+// leaseAttemptsMax limits the number of attempts to close or inspect a lease while keys are being attached to it.
+const leaseAttemptsMax = 10
+
+// retryIfKeysAttached returns the done function for a call that closes or inspects a session. It proposes the call
+// again if it had no effect because of keys that were not in its footprint (rule T3).
+func (s *Server) retryIfKeysAttached(c *call, done func(Reply, error)) func(Reply, error) {
+	attempts := 0
+	return func(reply Reply, err error) {
+		if err != nil {
+			done(reply, err)
+			return
+		}
+		result, err := wire.DecodeSessionResult(reply.Result)
+		if attempts++; err == nil && result.Outcome == wire.OutcomeNotApplied {
+			if attempts < leaseAttemptsMax {
+				s.enqueueCommand(c)
+				return
+			}
+			reply.Outcome, err = NotApplied, errBusyLease
+		}
+		done(reply, err)
+	}
+}

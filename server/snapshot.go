@@ -1,0 +1,103 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// Snapshots and the parts of backups (rules Q5 and Q6).
+
+// parseSnapshotID decodes a snapshot ID and returns the instance that created the snapshot. It fails if the snapshot
+// belongs to another history.
+func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
+	snapshot, err := wire.DecodeSnapshotID(name)
+	if err != nil {
+		return epaxos.InstanceID{}, fmt.Errorf("invalid snapshot ID: %w", err)
+	}
+	return snapshot.Instance, s.checkHistory(snapshot)
+}
+
+func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
+	if snapshot.HistoryID != s.status.Load().Members.HistoryID {
+		return fmt.Errorf("the snapshot: %w", replica.ErrOtherHistory)
+	}
+	return nil
+}
+
+// extendSnapshot changes how long this replica keeps a snapshot.
+func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
+	x, err := wire.DecodeSnapshotExtension(r.Payload)
+	if err == nil {
+		err = s.checkHistory(x.Snapshot)
+	}
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		if err := s.node.CheckSnapshotOwner(r.User, x.Snapshot.Instance); err != nil {
+			return nil, err
+		}
+		return nil, s.node.ExtendSnapshot(s.now(), x.Snapshot.Instance, time.Duration(x.TTLMillis)*time.Millisecond)
+	})
+}
+
+// submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on
+// all replicas, a client can continue at another one.
+func (s *Server) submitSnapshotPart(r *gateway.Request, done func(Reply, error)) {
+	snapshot, err := s.parseSnapshotID(r.Token)
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	s.enqueue(&call{
+		deadline: r.Deadline, clientNotReading: r.ClientNotReading, done: done, isSnapshotPart: true,
+		kind: kindRead, ticket: smallTicket(r.User, admission.Local),
+		read: &replica.Read{Payload: r.Payload, User: r.User, Consistency: wire.SnapshotConsistency, Snapshot: snapshot},
+	})
+}
+
+// snapshotPartBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the
+// store fits into a frame.
+const snapshotPartBytes = 384 << 10
+
+var errPartFull = errors.New("the part is full")
+
+// readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information
+// about the cluster.
+func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
+	part, bytes := wire.SnapshotPart{Last: true}, 0
+	var from []byte
+	if len(after) > 0 {
+		from = append(slices.Clip(after), 0)
+	} else {
+		members, err := replica.MembersAt(state, s.dir.Record.Plan.Members.Members)
+		if err != nil {
+			return nil, err
+		}
+		part.Header = &wire.SnapshotHeader{Cluster: s.dir.Identity.Cluster, Members: members}
+	}
+	err := state.Scan(from, nil, func(key, value []byte) error {
+		size := len(key) + len(value)
+		if bytes > 0 && bytes+size > snapshotPartBytes {
+			part.Last = false
+			return errPartFull
+		}
+		bytes += size
+		part.Entries = append(part.Entries, wire.SnapshotEntry{Key: slices.Clone(key), Value: slices.Clone(value)})
+		return nil
+	})
+	if err != nil && !errors.Is(err, errPartFull) {
+		return nil, err
+	}
+	return wire.AppendSnapshotPart(nil, &part), nil
+}

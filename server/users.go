@@ -1,0 +1,115 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// These errors reject a client's connection (rules U11 and U12 of docs/protocol.md).
+
+var (
+	errNoUser  = fmt.Errorf("%w: its user does not exist; see \"epaxos access add\"", gateway.ErrForbidden)
+	errRevoked = fmt.Errorf("%w: it was revoked when its user was removed; issue a new one, on a machine whose "+
+		"clock is right", gateway.ErrForbidden)
+	// errUnconfirmed is not final, so that running clients continue after the confirmation.
+	errUnconfirmed = errors.New("the cluster was restored, and an administrator must first run \"epaxos access confirm\"")
+)
+
+// userTable contains the users by name, as far as this replica has executed. It is immutable.
+type userTable map[string]*wire.User
+
+// checkCertificate returns an error unless a certificate belongs to a user, and is neither revoked nor unconfirmed.
+func (t userTable) checkCertificate(user string, issued uint64) error {
+	switch u := t[user]; {
+	case u == nil:
+		return errNoUser
+	case !u.Refuses(issued):
+		return nil
+	case issued < u.NotBefore:
+		return errRevoked
+	default:
+		return errUnconfirmed
+	}
+}
+
+// publishUsers updates s.users and disconnects the clients that have lost their access. The event loop must call it
+// before it sends the answers of a turn. Otherwise, if a user was removed and added again, a client with the revoked
+// certificate could receive an answer that only the new user may see.
+func (s *Server) publishUsers() error {
+	all, err := s.node.TakeUsers()
+	if all == nil {
+		return err
+	}
+	table := make(userTable, len(all))
+	for i := range all {
+		table[all[i].Name] = &all[i]
+	}
+	s.users.Store(&table)
+	if s.outbox.host != nil { // otherwise there is no gateway yet
+		s.gateway.Disconnect(table.checkCertificate)
+	}
+	return nil
+}
+
+// authorize implements gateway.Config.Authorize. It rejects a revoked certificate at once. An unknown user may just
+// have been added at another replica, so it catches up with a linearizable read and checks again.
+func (s *Server) authorize(user string, issued uint64, deadline time.Time) error {
+	if err := s.users.Load().checkCertificate(user, issued); !errors.Is(err, errNoUser) {
+		return err
+	}
+	read := make(chan error, 1)
+	s.catchUpWithRights(&call{deadline: deadline, done: func(_ Reply, err error) { read <- err }}, "")
+	// We wait even if the client leaves, so that the limit for connections also limits these reads.
+	if err := <-read; err != nil {
+		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)
+	}
+	return s.users.Load().checkCertificate(user, issued)
+}
+
+// timestampUserRemoval returns the payload of a request that removes a user. It sets User.NotBefore, which revokes all
+// certificates of this user that have become valid so far.
+func timestampUserRemoval(control *wire.Control, now time.Time) []byte {
+	control.User.NotBefore = uint64(now.Unix()) + 1
+	return wire.AppendControl(nil, control)
+}
+
+// isAdmin reports whether a user is an administrator, as far as this replica has executed. Any goroutine may call it.
+func (s *Server) isAdmin(user string) bool {
+	u := (*s.users.Load())[user]
+	return u != nil && u.Admin
+}
+
+// isRestricted reports whether a user exists, and is no administrator. Any goroutine may call it.
+func (s *Server) isRestricted(user string) bool {
+	u := (*s.users.Load())[user]
+	return u != nil && !u.Admin
+}
+
+// catchUpWithRights makes c a read that ends when this replica has executed all changes of rights that were
+// acknowledged before (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
+func (s *Server) catchUpWithRights(c *call, user string) {
+	c.kind, c.ticket, c.read = kindRead, smallTicket(user, admission.Quorum), &replica.Read{
+		CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
+	}
+	s.enqueue(c)
+}
+
+// confirmRights submits a command after catchUpWithRights.
+func (s *Server) confirmRights(c *call) {
+	done := func(reply Reply, err error) {
+		if err != nil {
+			c.done(reply, err)
+			return
+		}
+		c.rightsConfirmed = true
+		s.enqueueCommand(c)
+	}
+	s.catchUpWithRights(&call{deadline: c.deadline, clientNotReading: c.clientNotReading, done: done}, c.request.User)
+}

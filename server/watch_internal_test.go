@@ -1,0 +1,20 @@
+package server
+
+import (
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+func TestWaitOfAPollDoesNotEndInTheQueue(t *testing.T) {
+	s, deadline := &Server{inbox: newInbox()}, time.Now().Add(time.Hour)
+	s.submitWatch(&gateway.Request{
+		Deadline: deadline, Payload: wire.AppendWatchRequest(nil, &wire.WatchRequest{WaitMillis: 1}),
+		Reserve: func(int) error { return nil },
+	}, func(_ Reply, err error) { t.Fatal(err) })
+	if got := s.inbox.waiting.calls[0].deadline; !got.Equal(deadline) {
+		t.Errorf("the queued poll fails %v before the deadline of its client", deadline.Sub(got))
+	}
+}

@@ -1,0 +1,100 @@
+package server
+
+import (
+	"runtime"
+	"time"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// yieldingReader reads a state for a long read. It regularly lets other goroutines run, and checks whether it must end.
+type yieldingReader struct {
+	storage.Snapshot
+	check     func() error  // fails if the read must end
+	gosched   func()        // runtime.Gosched, except in tests
+	keysLeft  int           // until the next call of yield
+	resumedAt time.Time     // the end of the last yield
+	timeSlice time.Duration // how long it continues after that
+	ranBefore time.Duration // how long it has run until then
+}
+
+func newYieldingReader(snapshot storage.Snapshot, check func() error) *yieldingReader {
+	r := &yieldingReader{Snapshot: snapshot, check: check, gosched: runtime.Gosched, resumedAt: time.Now()}
+	if s, ok := snapshot.(storage.YieldingSnapshot); ok {
+		s.SetYield(r.yield)
+	}
+	return r
+}
+
+// runningTime returns how long the read has taken, without its yields.
+func (r *yieldingReader) runningTime() time.Duration { return r.ranBefore + time.Since(r.resumedAt) }
+
+// yield lets other goroutines run if the time slice has ended. It fails if the read must end.
+func (r *yieldingReader) yield() error {
+	if err := r.check(); err != nil || time.Since(r.resumedAt) < r.timeSlice {
+		return err
+	}
+	began := time.Now()
+	r.ranBefore += began.Sub(r.resumedAt)
+	r.gosched()
+	r.resumedAt = time.Now()
+	r.timeSlice = min(r.resumedAt.Sub(began)/timeSliceDivisor, timeSliceMax)
+	return nil
+}
+
+const (
+	// keysPerYield is the number of keys between two calls of yield, about 30 µs.
+	keysPerYield = 64
+	bytesPerKey  = 1 << 10 // this many bytes of keys and values count as one more key
+	// A read continues for a part of the time that its last yield took. Otherwise, a list would wait hundreds of times
+	// behind goroutines that only stop when Go preempts them.
+	timeSliceDivisor = 4
+	timeSliceMax     = 4 * time.Millisecond
+)
+
+// beginKey must be called before each key. It calls yield regularly.
+func (r *yieldingReader) beginKey() error {
+	if r.keysLeft--; r.keysLeft > 0 {
+		return nil
+	}
+	r.keysLeft = keysPerYield
+	return r.yield()
+}
+
+// Head implements storage.HeadReader. Every read of a key begins with it.
+func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
+	if err := r.beginKey(); err != nil {
+		return nil, 0, false, err
+	}
+	head, size, found, err = r.Snapshot.Head(key)
+	r.keysLeft -= (len(key) + size) / bytesPerKey
+	return head, size, found, err
+}
+
+// Scan implements state.Reader.
+func (r *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	if err := r.beginKey(); err != nil {
+		return err
+	}
+	return r.Snapshot.Scan(from, to, func(key, value []byte) error {
+		if err := r.beginKey(); err != nil {
+			return err
+		}
+		r.keysLeft -= (len(key) + len(value)) / bytesPerKey
+		return visit(key, value)
+	})
+}
+
+// ScanHeads implements storage.HeadReader.
+func (r *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := r.beginKey(); err != nil {
+		return err
+	}
+	return r.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if err := r.beginKey(); err != nil {
+			return err
+		}
+		r.keysLeft -= (len(key) + size) / bytesPerKey
+		return visit(key, head, size, load)
+	})
+}
