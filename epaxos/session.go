@@ -22,6 +22,9 @@ const historyRandomBits = 11
 // NewHistoryID returns the ID of a history that begins at a time since 1970. It is greater than after.
 func NewHistoryID(now time.Duration, after HistoryID, random uint64) HistoryID {
 	ticks := uint64(now/time.Second)<<21 | uint64(now%time.Second)<<21/uint64(time.Second)
+	if after.Began() > now+time.Minute { // a wrong clock has dated it, so the time does not cover its changes
+		ticks = after.VersionFloor() + uint64(time.Hour/time.Second)<<21
+	}
 	return HistoryID(max(ticks, after.VersionFloor()+1)<<historyRandomBits | random&(1<<historyRandomBits-1))
 }
 

@@ -26,14 +26,9 @@ func (g *Goal) agreedTime(s Survey, listed []string) (time.Time, error) {
 			near++
 		}
 	}
-	now, began := g.Now().Add(median), time.Unix(0, int64(g.BackupMembers.HistoryID.Began()))
-	switch {
-	case near <= len(offsets)/2:
-		return now, fmt.Errorf("the clocks differ from the one of this machine (%s), and the versions of a new history "+
-			"follow from the time: synchronize them", strings.Join(texts, ", "))
-	case began.Sub(now) > ClockTolerance:
-		return now, fmt.Errorf("the clocks are behind %s, at which the history of the backup began, so versions could "+
-			"repeat: correct them", began.UTC().Format(time.RFC3339))
+	if near <= len(offsets)/2 {
+		return time.Time{}, fmt.Errorf("the clocks differ from the one of this machine (%s), and the versions of a new "+
+			"history follow from the time: synchronize them", strings.Join(texts, ", "))
 	}
-	return now, nil
+	return g.Now().Add(median), nil
 }

@@ -13,19 +13,16 @@ import (
 func TestOneWrongClockDoesNotDateAHistory(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	for name, test := range map[string]struct {
-		offsets     []time.Duration // of the replicas
-		backupBegan time.Duration   // relative to the command's clock
-		want        time.Duration
-		wantErr     string
+		offsets []time.Duration // of the replicas
+		want    time.Duration
+		wantErr string
 	}{
-		"a replica is ahead":      {offsets: []time.Duration{0, time.Hour, 0}},
-		"a replica is behind":     {offsets: []time.Duration{0, -time.Hour, 0}},
-		"the command is behind":   {offsets: []time.Duration{time.Hour, time.Hour}, want: time.Hour},
-		"one against one":         {offsets: []time.Duration{time.Hour}, wantErr: "clocks differ"},
-		"all are before a backup": {offsets: []time.Duration{0}, backupBegan: time.Hour, wantErr: "clocks are behind"},
+		"a replica is ahead":    {offsets: []time.Duration{0, time.Hour, 0}},
+		"a replica is behind":   {offsets: []time.Duration{0, -time.Hour, 0}},
+		"the command is behind": {offsets: []time.Duration{time.Hour, time.Hour}, want: time.Hour},
+		"one against one":       {offsets: []time.Duration{time.Hour}, wantErr: "clocks differ"},
 	} {
 		g, s := Goal{Now: func() time.Time { return now }}, Survey{}
-		g.BackupMembers.HistoryID = epaxos.NewHistoryID(time.Duration(now.Add(test.backupBegan).UnixNano()), 0, 0)
 		for i, offset := range test.offsets {
 			s[fmt.Sprint(i)] = &Description{ClockOffset: offset}
 		}
@@ -37,4 +34,27 @@ func TestOneWrongClockDoesNotDateAHistory(t *testing.T) {
 		require.NoError(t, err, name)
 		require.Equal(t, now.Add(test.want), got, name)
 	}
+}
+
+func TestBackupOfAHistoryFromTheFutureCanBeRestored(t *testing.T) {
+	m := newModel(t, 1, 3)
+	g := m.goal("backup")
+	g.BackupMembers.HistoryID = epaxos.NewHistoryID(time.Duration(time.Now().AddDate(0, 1, 0).UnixNano()), 0, 0)
+	g.NewHistory = func(now time.Time, after epaxos.HistoryID) epaxos.HistoryID {
+		return epaxos.NewHistoryID(time.Duration(now.UnixNano()), after, 0)
+	}
+	require.NoError(t, m.finish(g))
+	require.Greater(t, m.activated[0].history().VersionFloor(), g.BackupMembers.HistoryID.VersionFloor()+1<<32)
+}
+
+// Another history may have used higher versions between the two commands.
+func TestRepeatedRestoreDrawsANewHistory(t *testing.T) {
+	m := newModel(t, 1, 3)
+	interrupted, err := m.goal("backup").next(m.survey())
+	require.NoError(t, err)
+	for _, r := range m.machines {
+		m.deliver(r, interrupted)
+	}
+	require.NoError(t, m.finish(m.goal("backup")))
+	require.Greater(t, m.activated[0].history(), interrupted.plan.history())
 }

@@ -42,6 +42,9 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 	for ctx.Err() == nil {
 		results := c.Call.CallAll(ctx, addrs, &Request{Kind: KindDescribe})
 		next, err := c.decide(ctx, &results, addrs)
+		if err == nil && next.kind == "" && !existed {
+			next = awaitReady(results.Survey)
+		}
 		if err != nil || next.kind == "" {
 			return results.Survey, existed, err
 		}
@@ -76,6 +79,15 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 		}
 	}
 	return nil, false, fmt.Errorf("%w: %s: %w", ErrIncomplete, cmp.Or(state, "no replica was asked"), context.Cause(ctx))
+}
+
+// awaitReady waits for the members that do not serve requests yet, so that the operator's next command finds them all.
+func awaitReady(s Survey) step {
+	addrs := filter(s.addrs(), func(addr string) bool { return s[addr].Replica != 0 && !s[addr].Ready })
+	if len(addrs) > 0 {
+		return step{kind: KindDescribe, addrs: addrs}
+	}
+	return step{}
 }
 
 // decide returns the next step after the replicas at some addresses have been asked for their descriptions.

@@ -76,6 +76,7 @@ func (f *fakeReplicas) serve(n int, in io.Reader) (*transport.CallResponse, erro
 	response := Response{Description: Description{Incarnation: uint64(n), Join: f.join, FormatMax: wire.Format, Time: time.Now()}}
 	if response.Description.SetRecord(*record); record.Replica != 0 {
 		response.Description.Started, response.Description.Members = true, &record.Plan.Members
+		response.Description.Ready = true
 	}
 	return &transport.CallResponse{Body: response.Encode(), Certificate: f.certs[n-1]}, err
 }

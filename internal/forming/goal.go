@@ -23,6 +23,8 @@ type Goal struct {
 	// than after.
 	Now        func() time.Time
 	NewHistory func(now time.Time, after epaxos.HistoryID) epaxos.HistoryID
+
+	drawn epaxos.HistoryID // the last result of NewHistory
 }
 
 // step is what a command does after a survey. The zero step means that the cluster is formed and complete.
@@ -40,8 +42,7 @@ func (s Survey) listed() (addrs []string) {
 	return addrs
 }
 
-// next returns the next step of a command, which needs no memory of earlier ones. The survey must not be empty. An
-// error means that the operator must act.
+// next returns the next step of a command. The survey must not be empty. An error means that the operator must act.
 func (g *Goal) next(s Survey) (step, error) {
 	listed := s.listed()
 	if len(listed) > 2*epaxos.VotersMax {
@@ -169,8 +170,8 @@ func checkSameJoin(s Survey) error {
 	return nil
 }
 
-// choosePlan returns the newest prepared plan if it meets the goal, so that concurrent commands help each other.
-// Otherwise, it returns a plan that every replica accepts instead of its own.
+// choosePlan returns the newest prepared plan if it meets the goal and is not older than this command, so that
+// concurrent commands help each other. Otherwise, it returns a plan that every replica accepts instead of its own.
 func (g *Goal) choosePlan(s Survey, listed []string) (*Plan, error) {
 	var newest *Plan
 	for _, addr := range listed {
@@ -190,12 +191,13 @@ func (g *Goal) choosePlan(s Survey, listed []string) (*Plan, error) {
 		p := s[addr].Prepared
 		return p.history() == plan.history() && !p.Equal(plan)
 	}
-	if slices.ContainsFunc(listed, competes) || plan.history() <= g.BackupMembers.HistoryID {
+	if slices.ContainsFunc(listed, competes) || g.drawn == 0 || plan.history() < g.drawn {
 		now, err := g.agreedTime(s, listed)
 		if err != nil {
 			return nil, err
 		}
-		plan.Members.HistoryID = g.NewHistory(now, max(plan.history(), g.BackupMembers.HistoryID))
+		g.drawn = g.NewHistory(now, max(plan.history(), g.BackupMembers.HistoryID))
+		plan.Members.HistoryID = g.drawn
 	}
 	return plan, nil
 }

@@ -26,7 +26,7 @@ type machine struct {
 func (m *machine) describe() *Description {
 	d := &Description{Name: "name-" + m.addr, Incarnation: m.incarnation, Join: m.join, FormatMax: wire.Format}
 	if d.SetRecord(m.record); d.Replica != 0 {
-		d.Members, d.Started = &m.record.Plan.Members, true
+		d.Members, d.Started, d.Ready = &m.record.Plan.Members, true, true
 	}
 	return d
 }
@@ -255,8 +255,9 @@ func TestReturningDiskGivesNoQuorumToAnEarlierPlan(t *testing.T) {
 	m := newModel(t, 0, 3)
 	a, b, c := m.machines[0], m.machines[1], m.machines[2]
 	form := func(activated ...*machine) {
+		g := m.goal("")
 		for _, receivers := range [][]*machine{m.machines, activated} {
-			next, err := m.goal("").next(m.survey())
+			next, err := g.next(m.survey())
 			require.NoError(t, err)
 			for _, r := range receivers {
 				m.deliver(r, next)
