@@ -61,7 +61,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if s.LastTime, err = lastAgreedTime(config.Store); err != nil {
 		return nil, err
 	}
-	if s.LastTime = max(s.LastTime, s.Members.HistoryID.Began()); n.core == nil {
+	if n.core == nil {
 		return s, nil
 	}
 	executed, above, highestSlots := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()

@@ -3,11 +3,14 @@ package replica_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
@@ -60,4 +63,15 @@ func TestQuorumAsksAnAbsentMemberBeforeItServes(t *testing.T) {
 	c.start(2)
 	c.exchangeHellos()
 	require.True(t, c.nodes[1].ProbationOver(), "if all voters are there, nobody waits")
+}
+
+// A majority whose clocks were wrong must not keep a replica from accepting their certificates when they return.
+func TestAgreedTimeEndsWithItsReadings(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	_, ok := c.nodes[0].AgreedTime(c.now)
+	require.True(t, ok)
+	c.drop = func(epaxos.Envelope) bool { return true }
+	c.runFor(6 * time.Second)
+	_, ok = c.nodes[0].AgreedTime(c.now)
+	require.False(t, ok)
 }

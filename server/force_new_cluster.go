@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -24,9 +25,10 @@ type Survivor struct {
 	Losses      []Loss          // commands that it knows of but cannot execute alone
 	Users       []clients.User  // who has access, as far as it has executed
 
-	dir   string
-	node  *replica.Survivor
-	store *diskstore.Store
+	dir          string
+	node         *replica.Survivor
+	store        *diskstore.Store
+	reserveBytes uint64
 }
 
 // Loss describes the commands of one replica that the survivor has seen but cannot execute alone.
@@ -66,6 +68,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		Name: s.dir.Record.Name, Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
 		NewestEpoch: uint64(survivor.NewestEpoch),
 		dir:         config.Dir, node: survivor, store: store,
+		reserveBytes: cmp.Or(config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
 	for _, u := range users {
 		result.Users = append(result.Users, publicUser(&u))
@@ -83,6 +86,11 @@ func (s *Survivor) Force() (clients.Members, error) {
 	if last := time.Unix(0, int64(s.node.LastTime)); time.Until(last) > forming.ClockTolerance {
 		return clients.Members{}, fmt.Errorf("nothing was changed: the clock of this machine is behind %s, at which the "+
 			"cluster was running, so versions could repeat: correct the clock", last.Format(time.RFC3339))
+	}
+	usage := s.store.Usage()
+	if needed := usage.HeadroomBytes + s.reserveBytes; usage.FreeBytes < needed {
+		return clients.Members{}, fmt.Errorf("nothing was changed: writing every key again needs %d MiB of free space for "+
+			"%s, which has %d: make room, or move the directory", needed>>20, s.dir, usage.FreeBytes>>20)
 	}
 	history, err := identity.NewHistory(time.Now(), s.Members.HistoryID)
 	if err != nil {

@@ -40,7 +40,7 @@ type FormResult struct {
 	Existed bool     // whether it had been formed before
 	Names   []string // the replicas that have responded, sorted
 	History clients.HistoryID
-	Users   []clients.User // the users of the backup, sorted by name
+	Users   []clients.User // the users of the backup and the administrator, sorted by name
 }
 
 // ErrIncomplete means that Form has ended before all replicas were members. It can be repeated.
@@ -128,6 +128,11 @@ func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*back
 		}
 		return nil
 	})
+	if i := slices.IndexFunc(users, func(u clients.User) bool { return u.Name == by.Admin }); i >= 0 {
+		users[i].Admin = true
+	} else {
+		users = append(users, clients.User{Name: by.Admin, Admin: true})
+	}
 	slices.SortFunc(users, func(a, b clients.User) int { return cmp.Compare(a.Name, b.Name) })
 	return file, users, err
 }

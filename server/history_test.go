@@ -24,7 +24,11 @@ func TestOldQuorumStopsAfterForce(t *testing.T) {
 		c.Stop(i)
 	}
 	survivor := must(server.OpenSurvivor(c.Config(0), kv.Machine{}))(t)
+	survivor.SetReserve(1 << 60)
 	_, err := survivor.Force()
+	require.ErrorContains(t, err, "nothing was changed: writing every key again needs")
+	survivor.SetReserve(0)
+	_, err = survivor.Force()
 	require.NoError(t, errors.Join(err, survivor.Close()))
 	c.Start(0)
 	require.Greater(t, must(c.Dial(ctx).Put(ctx, "new", nil))(t).Version, before+1e9)

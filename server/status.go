@@ -153,6 +153,9 @@ func (s *Server) addWarnings(status *Status, n *replica.Status, usage storage.Us
 	if n.ClocksDisagree {
 		status.Warnings = append(status.Warnings, clockWarning)
 	}
+	if s.users.Load().hasUnconfirmed() {
+		status.Warnings = append(status.Warnings, "the users have no access: "+errUnconfirmed.Error())
+	}
 	status.CertificateExpiry = s.credential.Expiry()
 	status.Warnings = append(status.Warnings, s.credential.Warnings(time.Now())...)
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/epaxos/epaxos/internal/forming"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage/segment"
 )
@@ -50,7 +51,8 @@ func clearSuperseded(dir string) error {
 func historyReports(survey forming.Survey) (all []replica.HistoryReport) {
 	for _, d := range survey {
 		r := replica.HistoryReport{
-			Name: d.Name, IssuedAt: d.IssuedAt, Incarnation: d.Incarnation, History: d.History, Forced: d.Forced,
+			Name: d.Name, IssuedAt: d.IssuedAt, Incarnation: d.Incarnation, History: d.History,
+			Forced: d.Forced || d.FormatMax < wire.FormatOfHistories, // an older program does not say
 		}
 		if d.Members != nil {
 			r.Members = &d.Members.Members

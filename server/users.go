@@ -3,6 +3,8 @@ package server
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -37,6 +39,13 @@ func (t userTable) checkCertificate(user string, issued uint64) error {
 	default:
 		return errUnconfirmed
 	}
+}
+
+// hasUnconfirmed reports whether a user has no access since a restore. t may be nil.
+func (t *userTable) hasUnconfirmed() bool {
+	return t != nil && slices.ContainsFunc(slices.Collect(maps.Values(*t)), func(u *wire.User) bool {
+		return u.UnconfirmedBefore == wire.AllCertificates
+	})
 }
 
 // publishUsers updates s.users and disconnects the clients that have lost their access. The event loop must call it

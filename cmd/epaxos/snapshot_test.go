@@ -115,6 +115,7 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, "", "access", "add", "shop", "--write", "shop/")
 	do(cli.ExitUnavailable, "epaxos access confirm", append(putAsShop, "--timeout", "1s")...)
 	do(0, "have no access yet", "access", "list")
+	do(cli.ExitFailed, "the users have no access", "check")
 	do(0, "shop", "access", "confirm")
 	do(0, "ok", putAsShop...)
 	poll.Until(t, "the restored replicas to agree", func() (string, bool) {

@@ -106,8 +106,8 @@ func (c *AgreedClock) Correction(now, arrivedAt, sentAt time.Duration) time.Dura
 // QuerySoon makes the next Tick return a query.
 func (c *AgreedClock) QuerySoon() { c.nextQuery = 0 }
 
-// isFresh reports whether Bounds rests on readings that still count.
-func (c *AgreedClock) isFresh(now time.Duration) bool {
+// IsFresh reports whether Bounds rests on readings that still count.
+func (c *AgreedClock) IsFresh(now time.Duration) bool {
 	_, _, ok := c.Bounds(now)
 	return ok && now < c.agreedEnd
 }

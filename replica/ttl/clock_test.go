@@ -47,13 +47,13 @@ func TestReadingsThatDoNotCount(t *testing.T) {
 	c, query := newTestClock(&offset)
 	reply := epaxos.ClockReply{Query: query, Time: noon}
 	c.NoteReply(roundTrip, 2, epaxos.ClockReply{Query: epaxos.ClockQuery{Process: query.Process + 2}, Time: noon}, voters)
-	require.False(t, c.isFresh(roundTrip), "a reply to an earlier process")
+	require.False(t, c.IsFresh(roundTrip), "a reply to an earlier process")
 	c.NoteReply(roundTrip, 4, reply, voters)
-	require.False(t, c.isFresh(roundTrip), "a reply of a replica that does not vote")
+	require.False(t, c.IsFresh(roundTrip), "a reply of a replica that does not vote")
 	c.NoteReply(roundTrip, 2, reply, voters)
 	c.NoteReply(roundTrip, 3, reply, voters)
-	require.True(t, c.isFresh(time.Second))
-	require.False(t, c.isFresh(readingLifetime), "old replies")
+	require.True(t, c.IsFresh(time.Second))
+	require.False(t, c.IsFresh(readingLifetime), "old replies")
 	offset = time.Hour
-	require.False(t, c.isFresh(time.Second), "replies from before the machine was suspended")
+	require.False(t, c.IsFresh(time.Second), "replies from before the machine was suspended")
 }

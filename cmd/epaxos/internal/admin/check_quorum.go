@@ -61,7 +61,8 @@ func checkQuorum(all []cli.ReplicaStatus, newest *clients.Status) finding {
 			" until a voter has caught up"
 	case spare < 0 && n.silent >= need:
 		f.advice = fmt.Sprintf("the replicas that respond here have no quorum. The other %d voters are down, or work "+
-			"without them: look at their machines, and start them or repair the network", n.silent)
+			"without them: look at their machines, and start them or repair the network. If they are lost for good, see "+
+			"\"Writes are blocked\" in docs/operations.md", n.silent)
 	case spare < 0:
 		f.advice = "writes are blocked: start or repair the replicas that cannot serve them, or the network between " +
 			"them. See \"Writes are blocked\" in docs/operations.md"

@@ -97,6 +97,9 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 	switch {
 	case result.Existed:
 		fmt.Fprintf(out, "the cluster of %s is formed already; nothing was changed\n", names)
+		if o.ConfirmUsers {
+			fmt.Fprintln(out, "if its users still have no access, run \"epaxos access confirm\"")
+		}
 	case o.Backup == "":
 		fmt.Fprintf(out, "formed the cluster of %s\n", names)
 	default:

@@ -45,7 +45,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 			if err := c.propose(ctx, next); err != nil {
 				return err
 			}
-			c.progressf("removed %s in epoch %d", old.Name, c.members.Epoch)
+			c.progressf("removed %s in epoch %d; it needs a new certificate to return", old.Name, c.members.Epoch)
 			c.progressf("delete %s from the endpoints of clients, and from --join", cli.Sanitize(old.Addr))
 			for _, l := range next.LocalReads {
 				if slices.Contains(l.Readers, old.Replica) {

@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/daemon"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -87,11 +88,15 @@ func printLosses(env *cli.Env, s *server.Survivor) error {
 	if missing == 0 && s.Role == clients.RoleVoter {
 		fmt.Fprintln(env.Stdout, "it has executed all commands that it knows")
 	}
+	if s.Members.Format < wire.FormatOfHistories {
+		fmt.Fprintln(env.Stdout, "\nThe cluster has format level 1. Replicas with a program of that level never stop by "+
+			"themselves:\nmake sure that none of them starts again on its old directory.")
+	}
 	fmt.Fprintf(env.Stdout, `
 Writes that only the other replicas knew are lost, even if clients got an acknowledgement. Stop the old replicas
 that this machine cannot reach: a quorum of them serves the old history until it hears of the new one.
 The versions of the new history follow from the clock of this machine, which must be right: %s.
-These users keep their access. Repeat any removal that is lost:
+These users keep their rights. Repeat any removal that is lost:
 `, time.Now().Format(time.RFC3339))
 	return printUserTable(env, s.Users)
 }

@@ -198,10 +198,11 @@ var adviceByError = []struct {
 	{server.ErrFormat, "What to do: start the version of epaxos that wrote the directory. Nothing was changed.", false},
 	{server.ErrRemoved, "What to do: this directory can never be used again, because its replica was removed or " +
 		"replaced. Delete it, or use the directory of the replica that has replaced it. To bring this machine back, " +
-		"start it with an empty directory, and run the command that \"epaxos check\" shows.", true},
+		"start it with an empty directory (after a removal, also with a new certificate), and run the command that " +
+		"\"epaxos check\" shows.", true},
 	{server.ErrSuperseded, "What to do: the cluster was restored or forced to continue without this replica. Start it " +
-		"with an empty directory, and run \"epaxos member add NAME\". If the later history is the mistake, stop its " +
-		"replicas, and delete the file \"superseded\" in the data directories of this one.", true},
+		"with an empty directory, and run \"epaxos member add NAME\". If the later history is the mistake, see " +
+		"\"Writes are blocked\" in docs/operations.md.", true},
 	{server.ErrEmpty, "What to do: mount the disk that contains it, or correct dir. If this is a new replica, or its " +
 		"disk is lost, start it with --join.", false},
 	{server.ErrNoSurvivor, "What to do: use the directory of another replica. Nothing was changed.", false},
