@@ -22,6 +22,9 @@ const (
 	kindInspection                 // uses call.inspect
 )
 
+// inspection returns the encoded result of a request that only looks at the event loop.
+type inspection func(*loop) ([]byte, error)
+
 // call is a request that the replica is processing.
 type call struct {
 	kind      callKind
@@ -29,7 +32,7 @@ type call struct {
 	footprint epaxos.Footprint
 	read      *replica.Read
 	poll      *replica.Poll
-	inspect   func() ([]byte, error) // runs on the event loop
+	inspect   inspection // runs on the event loop
 
 	deadline         time.Time   // zero if there is none
 	client           string      // name and address of the client, if known
@@ -79,7 +82,7 @@ func (s *Server) enqueue(c *call) {
 }
 
 // submitInspection responds to a request with the result of a function, which runs on the event loop.
-func (s *Server) submitInspection(r *gateway.Request, done func(Reply, error), inspect func() ([]byte, error)) {
+func (s *Server) submitInspection(r *gateway.Request, done func(Reply, error), inspect inspection) {
 	s.enqueue(&call{
 		kind: kindInspection, inspect: inspect, ticket: smallTicket(r.User, admission.Local), deadline: r.Deadline,
 		clientNotReading: r.ClientNotReading, done: done,

@@ -47,25 +47,25 @@ func (c *callTable) failAll(err error) {
 
 // respond returns the results of a turn to the clients. All answers that have a read token share one encoding of it. An
 // answer with a pinned state goes to startQuery.
-func (s *Server) respond(answers []replica.Answer) {
+func (l *loop) respond(answers []replica.Answer) {
 	var token []byte
-	executed := s.now()
+	executed := l.now()
 	for i := range answers {
 		a := &answers[i]
-		c := s.calls.open[a.Proposal]
+		c := l.calls.open[a.Proposal]
 		if c == nil {
 			if a.Snapshot != nil {
 				a.Snapshot.Close()
 			}
 			continue
 		}
-		s.calls.remove(c.id)
+		l.calls.remove(c.id)
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}
 		if a.Local && err == nil {
-			s.localReadCount++
+			l.localReadCount++
 		}
-		if leader := a.Led.ID.Replica; leader != s.id {
+		if leader := a.Led.ID.Replica; leader != l.id {
 			reply.home = leader
 		}
 		if a.Token.Epoch != 0 {
@@ -75,13 +75,13 @@ func (s *Server) respond(answers []replica.Answer) {
 			reply.token = token
 		}
 		if c.kind == kindRead && c.read.Consistency == wire.Stale {
-			reply.ageMicros = s.ageOf(a)
+			reply.ageMicros = l.ageOf(a)
 		}
 		if a.Snapshot != nil {
-			s.startQuery(c, a, reply)
+			l.startQuery(c, a, reply)
 		} else {
 			if c.done(reply, err); c.id == a.Proposal { // otherwise, done has submitted it again
-				s.recordWriteMetrics(c, a, executed)
+				l.recordWriteMetrics(c, a, executed)
 			}
 		}
 	}
@@ -89,13 +89,13 @@ func (s *Server) respond(answers []replica.Answer) {
 
 // expireCalls fails the calls that can be cancelled, if they are overdue, or only read for a client that has left. All
 // others stay open until they are executed, because we don't know their outcome before that.
-func (s *Server) expireCalls(now time.Time) {
-	if now.Sub(s.calls.lastExpiryCheckAt) < callExpiryInterval && !s.calls.latePollsLeft {
+func (l *loop) expireCalls(now time.Time) {
+	if now.Sub(l.calls.lastExpiryCheckAt) < callExpiryInterval && !l.calls.latePollsLeft {
 		return
 	}
-	s.calls.lastExpiryCheckAt, s.calls.latePollsLeft = now, false
+	l.calls.lastExpiryCheckAt, l.calls.latePollsLeft = now, false
 	late := map[*call]bool{} // computed once, because clientNotReading can change at any time
-	for _, c := range s.calls.open {
+	for _, c := range l.calls.open {
 		isOverdue := !c.deadline.IsZero() && now.After(c.deadline)
 		if isOverdue || !c.isWrite() && c.clientNotReading != nil && c.clientNotReading() {
 			late[c] = true
@@ -106,23 +106,23 @@ func (s *Server) expireCalls(now time.Time) {
 	}
 	refuse := func(c *call) {
 		if c.overdue() {
-			s.calls.refuse(c.id, ErrDeadline)
+			l.calls.refuse(c.id, ErrDeadline)
 		} else {
-			s.calls.refuse(c.id, errClientNotReading)
+			l.calls.refuse(c.id, errClientNotReading)
 		}
 	}
-	for _, c := range s.queue.Remove(func(c *call) bool { return late[c] }) {
+	for _, c := range l.queue.Remove(func(c *call) bool { return late[c] }) {
 		delete(late, c)
 		refuse(c)
 	}
-	until := s.now() + dispatchTimeMax // thousands of polls can end at once, each with a large token
+	until := l.now() + dispatchTimeMax // thousands of polls can end at once, each with a large token
 	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
 		switch {
-		case c.kind == kindPoll && s.now() >= until:
-			s.calls.latePollsLeft = true
+		case c.kind == kindPoll && l.now() >= until:
+			l.calls.latePollsLeft = true
 		case c.kind == kindPoll:
-			s.endWatch(c)
-		case c.kind == kindRead && s.node.CancelRead(c.id), c.kind == kindCommand && s.node.Cancel(c.id):
+			l.endWatch(c)
+		case c.kind == kindRead && l.node.CancelRead(c.id), c.kind == kindCommand && l.node.Cancel(c.id):
 			refuse(c)
 		}
 	}

@@ -15,13 +15,13 @@ func (s *Server) wallClock(at time.Duration) time.Duration {
 	return time.Duration(now.UnixNano()) + at - now.Sub(s.startedAt)
 }
 
-// publishAgreedTime updates the result of agreedTime. Only the event loop may call it.
-func (s *Server) publishAgreedTime(now time.Duration) {
+// publishAgreedTime updates the result of agreedTime.
+func (l *loop) publishAgreedTime(now time.Duration) {
 	offset := time.Duration(0)
-	if t, ok := s.node.AgreedTime(now); ok {
+	if t, ok := l.node.AgreedTime(now); ok {
 		offset = t - now
 	}
-	s.agreedOffset.Store(int64(offset))
+	l.agreedOffset.Store(int64(offset))
 }
 
 // agreedTime returns the time of day by the clocks of a majority of the voters (rule E6). Any goroutine may call it.

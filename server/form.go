@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/backup"
+	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -139,4 +140,12 @@ func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*back
 
 func publicUser(u *wire.User) clients.User {
 	return clients.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+}
+
+// Init creates the directory of a cluster on this machine, like `epaxos init`: an authority, and a member for each
+// address (host:port). It returns the paths of their configuration files, which can be passed to Load. The directory
+// must be empty or not exist. If Init fails, nothing is created. For several machines, use Join and Form.
+func Init(dir string, addrs ...string) (configs []string, err error) {
+	layout, err := bootstrap.Init(bootstrap.Options{Dir: dir, Addrs: addrs})
+	return layout.ConfigPaths, err
 }

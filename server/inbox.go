@@ -19,7 +19,7 @@ type frame struct {
 type inputs struct {
 	frames []frame
 	calls  []*call
-	funcs  []func()
+	funcs  []func(*loop)
 	bytes  int
 }
 
@@ -76,14 +76,14 @@ func (in *inbox) addCall(c *call) bool {
 
 // runOnLoop runs f on the event loop and waits until it has returned. If the replica stopped before f was called, it
 // returns false.
-func (in *inbox) runOnLoop(f func()) bool {
+func (in *inbox) runOnLoop(f func(*loop)) bool {
 	done := make(chan struct{})
 	in.mu.Lock()
 	if in.closed {
 		in.mu.Unlock()
 		return false
 	}
-	in.waiting.funcs = append(in.waiting.funcs, func() { f(); close(done) })
+	in.waiting.funcs = append(in.waiting.funcs, func(l *loop) { f(l); close(done) })
 	in.mu.Unlock()
 	in.wake()
 	select {

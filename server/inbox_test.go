@@ -38,7 +38,7 @@ func TestFullInbox(t *testing.T) {
 		waiting.Add(1)
 		go func() {
 			defer waiting.Add(-1)
-			if b.runOnLoop(func() {}) {
+			if b.runOnLoop(func(*loop) {}) {
 				t.Error("a replica that has stopped has called a function")
 			}
 		}()

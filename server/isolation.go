@@ -12,21 +12,21 @@ const isolatedWarning = "no quorum replies, so the replica refuses writes, linea
 // refuseWaiting refuses the calls that a node which is isolated or catching up cannot refuse itself. These are the open
 // commands that only read, and the calls that wait in the queue. The latter would not reach the node, because the
 // windows are full of calls that cannot end.
-func (s *Server) refuseWaiting() {
-	refusal := s.node.Refusal()
-	if refusal == nil || s.node.DiskFull() != nil {
+func (l *loop) refuseWaiting() {
+	refusal := l.node.Refusal()
+	if refusal == nil || l.node.DiskFull() != nil {
 		return
 	}
-	for _, c := range s.queue.Remove((*call).needsQuorum) {
-		s.calls.refuse(c.id, refusal)
+	for _, c := range l.queue.Remove((*call).needsQuorum) {
+		l.calls.refuse(c.id, refusal)
 	}
-	for id, c := range s.calls.open {
+	for id, c := range l.calls.open {
 		switch {
 		case c.kind == kindRead && c.needsQuorum(): // it may have become a command
-			s.node.CancelRead(id)
+			l.node.CancelRead(id)
 			fallthrough
 		case c.footprint.ReadsOnly():
-			s.calls.refuse(id, refusal)
+			l.calls.refuse(id, refusal)
 		}
 	}
 }

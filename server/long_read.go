@@ -141,20 +141,20 @@ func (q *queryPool) takeSpent() map[string]time.Duration {
 
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
 // refuses the call if the user has no room in the pool.
-func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
-	began, snapshot, savedBefore := s.now(), a.Snapshot, s.queries.savedBytes.Load()
-	one := &query{call: c, admin: s.isAdmin(c.ticket.User)}
+func (l *loop) startQuery(c *call, a *replica.Answer, reply Reply) {
+	began, snapshot, savedBefore := l.now(), a.Snapshot, l.queries.savedBytes.Load()
+	one := &query{call: c, admin: l.isAdmin(c.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {
 			case c.abandoned():
 				return errClientNotReading
-			case s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
+			case l.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
 				return errReadTooSlow
 			}
 			return nil
 		})
-		result, err := s.readFrom(reader, unsaved, c)
+		result, err := l.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		if reply.Result = result; err != nil {
 			c.refuse(queryError(err, c))
@@ -165,11 +165,11 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	}
 	footprint, _ := c.footprintAndPayload()
 	state.PrepareQuery(snapshot, footprint)
-	if !s.queries.add(one, a.Unsaved) {
+	if !l.queries.add(one, a.Unsaved) {
 		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)
 	}
-	s.allowance.Charge(c.ticket.User, s.now()-began)
+	l.allowance.Charge(c.ticket.User, l.now()-began)
 }
 
 func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {

@@ -63,11 +63,11 @@ func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
-	s.submitInspection(r, done, func() ([]byte, error) {
-		if err := s.node.CheckAdmin(r.User); err != nil {
+	s.submitInspection(r, done, func(l *loop) ([]byte, error) {
+		if err := l.node.CheckAdmin(r.User); err != nil {
 			return nil, err
 		}
-		page, err := s.node.Sessions(&request)
+		page, err := l.node.Sessions(&request)
 		return wire.AppendSessionsPage(nil, &page), err
 	})
 }

@@ -43,11 +43,11 @@ func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
-	s.submitInspection(r, done, func() ([]byte, error) {
-		if err := s.node.CheckSnapshotOwner(r.User, x.Snapshot.Instance); err != nil {
+	s.submitInspection(r, done, func(l *loop) ([]byte, error) {
+		if err := l.node.CheckSnapshotOwner(r.User, x.Snapshot.Instance); err != nil {
 			return nil, err
 		}
-		return nil, s.node.ExtendSnapshot(s.now(), x.Snapshot.Instance, time.Duration(x.TTLMillis)*time.Millisecond)
+		return nil, l.node.ExtendSnapshot(l.now(), x.Snapshot.Instance, time.Duration(x.TTLMillis)*time.Millisecond)
 	})
 }
 

@@ -11,15 +11,15 @@ type stallMeter struct {
 
 // reportStall tells the node how long a turn took until its sync ended, or how late a tick was if that is longer, and
 // updates longStallCount. It skips turns that saved nothing.
-func (s *Server) reportStall(began, saved time.Duration) {
-	p, group := &s.stallMeter, s.store.LastGroup()
+func (l *loop) reportStall(began, saved time.Duration) {
+	p, group := &l.stallMeter, l.store.LastGroup()
 	if group == p.lastGroup {
 		return
 	}
 	stall := max(saved-began, p.tickDelay)
 	p.lastGroup, p.tickDelay = group, 0
-	s.node.NoteStall(saved, stall)
-	switch slowness := s.node.Slowness(s.id); {
+	l.node.NoteStall(saved, stall)
+	switch slowness := l.node.Slowness(l.id); {
 	case slowness == 0:
 		p.longStallCount = 0
 	case stall >= slowness/4:
@@ -29,12 +29,25 @@ func (s *Server) reportStall(began, saved time.Duration) {
 
 // reportedSlowness returns the slowness for the status, or 0 until ten long stalls have confirmed it. Clients learn of
 // the slowness at once, but the status must be more careful, because it triggers alerts.
-func (s *Server) reportedSlowness() time.Duration {
+func (l *loop) reportedSlowness() time.Duration {
 	const evidence = 10
-	if s.stallMeter.longStallCount < evidence {
+	if l.stallMeter.longStallCount < evidence {
 		return 0
 	}
-	return s.node.Slowness(s.id)
+	return l.node.Slowness(l.id)
 }
 
 const slowWarning = "the replica is much slower than the others, so clients avoid it: check its disk and its CPU limit"
+
+// stall is a time in which the replica did nothing: its disk did not respond, it was stopped, or it had no CPU time.
+type stall struct{ from, to time.Duration }
+
+// stallMin is the shortest stall that we report.
+const stallMin = time.Second
+
+// noteStall sets lastStall if the time between from and to exceeds usual by at least stallMin.
+func (l *loop) noteStall(from, to, usual time.Duration) {
+	if to-from >= usual+stallMin {
+		l.lastStall = stall{from, to}
+	}
+}

@@ -1,11 +1,13 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -60,4 +62,39 @@ func historyReports(survey forming.Survey) (all []replica.HistoryReport) {
 		all = append(all, r)
 	}
 	return all
+}
+
+// lookForSilentPeers calls surveyPeers at the start, and then while a member is silent, until ctx ends.
+func (s *Server) lookForSilentPeers(ctx context.Context) {
+	first, cancel := context.WithTimeout(ctx, s.config.Timing.Suspect) // probation waits for it
+	s.surveyPeers(first)
+	cancel()
+	isSilent := func(m wire.Member) bool { return m.Replica != s.id && s.host.Suspected(m.Replica) }
+	for sleepAbout(ctx, 2*s.config.Timing.Suspect) {
+		if slices.ContainsFunc(s.sharedMembers.Load().members.All(), isSilent) {
+			s.surveyPeers(ctx)
+		}
+	}
+}
+
+// surveyPeers asks at the addresses of the members and of Config.Join. A silent member may have gone on to a later
+// history (rule J11). It may also have moved, and replicas could not find each other otherwise if all their addresses
+// change at once.
+func (s *Server) surveyPeers(ctx context.Context) {
+	members, addrs := &s.sharedMembers.Load().members, slices.Clone(s.config.Join)
+	for _, m := range members.All() {
+		addrs = append(addrs, m.Addr)
+	}
+	self, _, _ := members.Find(s.id)
+	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == self.Addr })
+	survey := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
+	s.inbox.runOnLoop(func(l *loop) {
+		l.node.NoteHistories(l.now(), historyReports(survey))
+		for addr, d := range survey {
+			m, _, found := members.Find(d.Replica)
+			if found && m.Incarnation == d.Incarnation && m.Addr != addr && m.Replica != l.id && l.host.Suspected(m.Replica) {
+				l.setFallbackAddr(m.Replica, addr)
+			}
+		}
+	})
 }

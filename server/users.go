@@ -48,11 +48,11 @@ func (t *userTable) hasUnconfirmed() bool {
 	})
 }
 
-// publishUsers updates s.users and disconnects the clients that have lost their access. The event loop must call it
+// publishUsers updates l.users and disconnects the clients that have lost their access. The event loop must call it
 // before it sends the answers of a turn. Otherwise, if a user was removed and added again, a client with the revoked
 // certificate could receive an answer that only the new user may see.
-func (s *Server) publishUsers() error {
-	all, err := s.node.TakeUsers()
+func (l *loop) publishUsers() error {
+	all, err := l.node.TakeUsers()
 	if all == nil {
 		return err
 	}
@@ -60,9 +60,9 @@ func (s *Server) publishUsers() error {
 	for i := range all {
 		table[all[i].Name] = &all[i]
 	}
-	s.users.Store(&table)
-	if s.outbox.host != nil { // otherwise there is no gateway yet
-		s.gateway.Disconnect(table.checkCertificate)
+	l.users.Store(&table)
+	if l.outbox.host != nil { // otherwise there is no gateway yet
+		l.gateway.Disconnect(table.checkCertificate)
 	}
 	return nil
 }
@@ -80,13 +80,6 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)
 	}
 	return s.users.Load().checkCertificate(user, issued)
-}
-
-// timestampUserRemoval returns the payload of a request that removes a user. It sets User.NotBefore, which revokes all
-// certificates of this user that have become valid so far.
-func timestampUserRemoval(control *wire.Control, now time.Time) []byte {
-	control.User.NotBefore = uint64(now.Unix()) + 1
-	return wire.AppendControl(nil, control)
 }
 
 // isAdmin reports whether a user is an administrator, as far as this replica has executed. Any goroutine may call it.

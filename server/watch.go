@@ -56,30 +56,30 @@ func waitOf(r *wire.WatchRequest) time.Duration {
 
 // startPoll passes the poll of a watch to the node, or refuses it while the replica is draining. Its wait only begins
 // now, because a poll whose wait ends in a queue would fail.
-func (s *Server) startPoll(now time.Duration, c *call) error {
+func (l *loop) startPoll(now time.Duration, c *call) error {
 	if end := time.Now().Add(waitOf(&c.poll.Request)); end.Before(c.deadline) {
 		c.deadline = end
 	}
-	if s.draining.Load() {
+	if l.draining.Load() {
 		return errDraining
 	}
 	c.poll.Proposal = c.id
-	return s.node.Watch(now, *c.poll)
+	return l.node.Watch(now, *c.poll)
 }
 
 // endWatch responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
 // whether there were changes.
-func (s *Server) endWatch(c *call) {
-	result := s.node.EndWatch(c.id)
+func (l *loop) endWatch(c *call) {
+	result := l.node.EndWatch(c.id)
 	if result == nil {
-		s.calls.refuse(c.id, replica.ErrBehind)
+		l.calls.refuse(c.id, replica.ErrBehind)
 		return
 	}
-	s.respond([]replica.Answer{{Proposal: c.id, Result: result}})
+	l.respond([]replica.Answer{{Proposal: c.id, Result: result}})
 }
 
 // abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
 // while the replica is draining.
 func (s *Server) abortWatches() {
-	s.inbox.runOnLoop(func() { s.respond(s.node.AbortWatches()) })
+	s.inbox.runOnLoop(func(l *loop) { l.respond(l.node.AbortWatches()) })
 }

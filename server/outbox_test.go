@@ -9,7 +9,7 @@ import (
 
 func TestCommitsWaitForTheNextMessage(t *testing.T) {
 	var o outbox
-	o.init(&Server{})
+	o.init(&loop{})
 	now := time.Hour
 	commit := epaxos.Commit{Value: epaxos.Value{Kind: epaxos.Known}}
 	step := func(what string, after time.Duration, m epaxos.Message, want int) {

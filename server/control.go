@@ -1,0 +1,92 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Requests that change members, users or snapshots.
+
+// submitControl passes a control request to the event loop. The caller must set the payload, the deadline and done in
+// c; see submit.
+func (s *Server) submitControl(c *call) {
+	control, err := wire.DecodeControl(c.request.Payload)
+	switch {
+	case err != nil:
+	case control.Kind == wire.ControlRaiseFloor || control.Kind == wire.ControlCollectTombstones ||
+		control.Kind == wire.ControlExpire:
+		err = errors.New("only replicas may clean up deleted or expired keys")
+	case control.User != nil && control.User.HasNoRights():
+		now, agreed := s.agreedTime()
+		if !agreed {
+			c.refuse(fmt.Errorf("a removal revokes certificates by their time, but %w", errNoAgreedTime))
+			return
+		}
+		c.request.Payload = timestampUserRemoval(&control, now)
+	case control.Kind == wire.ControlConfirmUsers && s.status.Load().Members.Format < wire.FormatOfHistories:
+		err = errors.New("no user needs a confirmation, because this cluster was not restored by this version")
+	case control.Members != nil:
+		err = s.checkMembersConnectable(control.Members)
+	}
+	if err != nil {
+		c.refuse(wrapInvalid(err))
+		return
+	}
+	c.footprint = control.Footprint()
+	c.ticket = admission.Ticket{User: c.request.User, Cost: admission.SizeOf(c.request.Payload, c.footprint).Cost()}
+	if control.Kind == wire.ControlSnapshot && c.request.User != "" && !s.isAdmin(c.request.User) {
+		// Drop the fields that we do not know, which could have any size.
+		c.request.Payload = wire.AppendControl(nil, &wire.Control{Kind: control.Kind, TTLMillis: control.TTLMillis})
+	}
+	if c.request.User == "" {
+		s.enqueueCommand(c)
+		return
+	}
+	// Confirm the user's rights first, even if they seem sufficient here, because this replica may not know yet that the
+	// user is no longer an administrator. Such a request delays others even if its execution is refused: it interferes
+	// with all commands, and nothing is proposed while there is a Reconfigure. The snapshot of a restricted user must
+	// contain all prefixes that have been granted (rule Q5).
+	s.confirmRights(c)
+}
+
+// timestampUserRemoval returns the payload of a request that removes a user. It sets User.NotBefore, which revokes all
+// certificates of this user that have become valid so far.
+func timestampUserRemoval(control *wire.Control, now time.Time) []byte {
+	control.User.NotBefore = uint64(now.Unix()) + 1
+	return wire.AppendControl(nil, control)
+}
+
+// checkMembersConnectable returns an error if replicas would not be able to connect to these members, if the membership
+// is invalid, or if this replica does not support its format level.
+func (s *Server) checkMembersConnectable(m *wire.Members) error {
+	all := make([]identity.Member, 0, len(m.Voters)+len(m.Learners))
+	for _, one := range m.All() {
+		all = append(all, identity.Member{Replica: one.Replica, Name: one.Name, Addr: one.Addr})
+		if err := identity.CheckName(one.Name); err != nil {
+			return fmt.Errorf("replica %d: %w", one.Replica, err)
+		}
+		if one.Incarnation == 0 {
+			return fmt.Errorf("replica %d has no incarnation", one.Replica)
+		}
+		if err := config.CheckReachable(one.Addr); err != nil {
+			return fmt.Errorf("address of replica %d: %w", one.Replica, err)
+		}
+	}
+	if _, err := identity.NewMembers(s.dir.Identity.Cluster, all); err != nil {
+		return err
+	}
+	if err := m.Validate(); err != nil {
+		return err
+	}
+	if m.Format > s.config.formatMax() {
+		return fmt.Errorf("this replica does not support format level %d, only %d to %d: upgrade it first",
+			m.Format, wire.FormatMin, s.config.formatMax())
+	}
+	return nil
+}

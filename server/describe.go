@@ -1,0 +1,173 @@
+package server
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// What "epaxos slow" and "epaxos explain" show of a command.
+
+// viewer is the user for whom we describe commands.
+type viewer struct {
+	node    *replica.Node
+	user    string
+	isAdmin bool // whether the viewer also sees which users and clients have sent the commands
+}
+
+const (
+	keysShownMax  = 3
+	keyShownBytes = 48
+)
+
+// visibleKeys returns the first keys in a footprint that the viewer may read, and the number of the others.
+func (v *viewer) visibleKeys(footprint epaxos.Footprint) (shown []string, more int) {
+	shown = []string{}
+	for i := range footprint {
+		a := &footprint[i]
+		switch {
+		case a.Mode == epaxos.Everything:
+			return []string{"(all keys)"}, 0
+		case a.Space != epaxos.SpaceState:
+		case len(shown) == keysShownMax || !v.isAdmin && !v.node.MayRead(v.user, a):
+			more++
+		case !a.Range:
+			shown = append(shown, shortenKey(a.Key))
+		case a.End == "":
+			shown = append(shown, "from "+shortenKey(a.Key))
+		default:
+			shown = append(shown, shortenKey(a.Key)+" to "+shortenKey(a.End))
+		}
+	}
+	return shown, more
+}
+
+// shortenKey returns the beginning of a key as valid UTF-8.
+func shortenKey(key string) string {
+	if len(key) > 2*keyShownBytes { // quoting all of it would take long
+		end := 2 * keyShownBytes
+		for !utf8.RuneStart(key[end]) && end > 2*keyShownBytes-utf8.UTFMax {
+			end--
+		}
+		key = key[:end]
+	}
+	if !utf8.ValidString(key) {
+		key = strings.Trim(strconv.Quote(key), `"`)
+	}
+	if len(key) > keyShownBytes {
+		key = strings.ToValidUTF8(key[:keyShownBytes], "") + "…"
+	}
+	return key
+}
+
+var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epaxos.LimitInFlight: "limits.in_flight"}
+
+// describeCall describes a write in flight that a client has sent to this replica.
+func (l *loop) describeCall(now time.Duration, c *call, v *viewer) clients.CommandInfo {
+	p := &c.progress
+	if p.proposedAt == 0 {
+		one := clients.CommandInfo{Requests: 1, Phase: clients.PhaseQueue, Limit: limitNames[l.node.DelayedBy(c.id)]}
+		l.addLeaderDetails(&one, c, v, p.arrivedAt, now)
+		return one
+	}
+	var one clients.CommandInfo
+	ends := []time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt}
+	if instance, known := l.node.Progress(p.instance); known {
+		one = l.describeInstance(now, &instance, v)
+		if instance.CommittedAt > 0 {
+			ends = append(ends, max(p.syncedAt, instance.CommittedAt))
+		}
+	}
+	l.addLeaderDetails(&one, c, v, append(ends, now)...)
+	return one
+}
+
+// addLeaderDetails adds what only the leader of a command knows. ends contains when it arrived and when each phase
+// ended.
+func (l *loop) addLeaderDetails(one *clients.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
+	last := len(ends) - 1
+	one.Leader = l.id
+	one.Keys, one.MoreKeys = v.visibleKeys(c.footprint)
+	if v.isAdmin {
+		one.User, one.Client = c.request.User, c.client
+	}
+	l.addTiming(one, ends[0], ends[last])
+	one.StalledMicros = max(0, min(ends[last], l.lastStall.to)-max(ends[0], l.lastStall.from)).Microseconds()
+	one.Phases = map[clients.Phase]int64{}
+	for i := range last {
+		one.Phases[clients.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
+	}
+	if c.progress.delayedBy != 0 {
+		one.Limit = limitNames[c.progress.delayedBy]
+	}
+}
+
+func (s *Server) addTiming(one *clients.CommandInfo, from, to time.Duration) {
+	one.Began, one.Micros = s.startedAt.Add(from), (to - from).Microseconds()
+}
+
+// describeInstance describes a command that is not executed.
+func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
+	one := clients.CommandInfo{
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes,
+		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes, AwaitedReader: p.AwaitedReader,
+	}
+	if p.Command != nil {
+		one.Keys, one.MoreKeys = v.visibleKeys(p.Command.Footprint)
+		one.Requests = len(p.Command.Requests)
+	}
+	if p.CommittedAt > 0 {
+		one.Phase = clients.PhaseExecution
+	}
+	l.addTiming(&one, p.KnownAt, now)
+	l.addDependencyWaits(&one, p.Delay, v)
+	return one
+}
+
+// describeFinished describes a write of a client after its response.
+func (l *loop) describeFinished(c *call, a *replica.Answer, ends []time.Duration) clients.CommandInfo {
+	everything := &viewer{node: l.node, isAdmin: true}
+	one := clients.CommandInfo{
+		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
+		AwaitedReader: a.Led.AwaitedReader, ReaderWaitMicros: a.Led.ReaderWait.Microseconds(),
+	}
+	if a.Led.ID.Replica != l.id {
+		one.Home = a.Led.ID.Replica
+	}
+	if p, known := l.node.Progress(a.Led.ID); known && p.Command != nil {
+		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy
+	}
+	l.addLeaderDetails(&one, c, everything, ends...)
+	l.addDependencyWaits(&one, a.Delay, everything)
+	return one
+}
+
+// addDependencyWaits adds the dependencies that have delayed a command.
+func (l *loop) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
+	if d == nil {
+		return
+	}
+	if !d.CurrentBlocker.IsZero() {
+		one.WaitsFor = d.CurrentBlocker.String()
+	}
+	one.MoreWaits = d.WaitCount - len(d.LongestWaits)
+	for _, held := range d.LongestWaits {
+		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
+		if p, known := l.node.Progress(held.Instance); known {
+			w.RecoveredBy = p.RecoveredBy
+			if p.Command != nil {
+				w.Keys, w.MoreKeys = v.visibleKeys(p.Command.Footprint)
+			}
+		}
+		one.WaitedFor = append(one.WaitedFor, w)
+	}
+	slices.SortStableFunc(one.WaitedFor, func(a, b clients.WaitInfo) int { return cmp.Compare(b.Micros, a.Micros) })
+}

@@ -1,0 +1,135 @@
+package server
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// instruments holds the metrics that are updated when something happens, instead of being computed from the Status.
+type instruments struct {
+	latency         latencyHistograms
+	phases          phaseHistograms
+	failures        *prometheus.CounterVec
+	throttles       prometheus.Counter
+	allowance       prometheus.Gauge
+	pressure        *prometheus.GaugeVec
+	pressureByCause []prometheus.Gauge // without admission.None
+}
+
+func newInstruments() instruments {
+	i := instruments{
+		latency: newLatencyHistograms(),
+		phases:  newPhaseHistograms(),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "epaxos_request_failures_total",
+			Help: "Requests of clients that returned an error, by code.",
+		}, []string{"code"}),
+		throttles: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "epaxos_user_throttles_total",
+			Help: "Minutes in which a user has had to wait for its allowance, for each user. The log names the user.",
+		}),
+		allowance: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "epaxos_allowance_units_per_second",
+			Help: "What each restricted user may spend, in units of 10 µs. 200,000 means no limit.",
+		}),
+		pressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "epaxos_pressure",
+			Help: "Whether the allowance falls because of this cause at any voter: backlog, transfer, store, disk, heap, " +
+				"turns or link.",
+		}, []string{"cause"}),
+	}
+	for cause := admission.None + 1; cause < admission.CauseCount; cause++ {
+		i.pressureByCause = append(i.pressureByCause, i.pressure.WithLabelValues(cause.String()))
+	}
+	return i
+}
+
+func (i *instruments) all() []prometheus.Collector {
+	return []prometheus.Collector{
+		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.allowance, i.pressure,
+	}
+}
+
+// withMetrics returns a function that passes the answer for a reply to done. It also records the latency of the
+// request, counts a failure and calls audit.
+func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(Reply, error) {
+	duration, began := s.instruments.latency.histogramFor(r), s.now()
+	return func(reply Reply, err error) {
+		a := answerOf(reply, err)
+		a.Time, _ = s.agreedTime()
+		if duration != nil {
+			duration.Observe((s.now() - began).Seconds())
+		}
+		if a.Code != wire.CodeOK {
+			s.countFailure(a.Code)
+		}
+		s.audit(r, a.Code)
+		done(a)
+	}
+}
+
+func (s *Server) countFailure(code wire.Code) {
+	s.instruments.failures.WithLabelValues(clients.Code(code).String()).Inc()
+}
+
+// latencyHistograms measures how long requests take, from their arrival until the response has been created.
+type latencyHistograms struct {
+	vec    *prometheus.HistogramVec
+	write  prometheus.Observer
+	reads  [wire.SnapshotConsistency + 1]prometheus.Observer // one histogram for each consistency level
+	others prometheus.Observer
+}
+
+func newLatencyHistograms() latencyHistograms {
+	l := latencyHistograms{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "epaxos_request_duration_seconds",
+		Help: "Time from the arrival of a client's request until its response, by kind. Watches are not included.",
+		// The buckets range from a read of the local state to a write across the world that needs a recovery.
+		Buckets: prometheus.ExponentialBuckets(0.000_1, 2, 17),
+	}, []string{"request"})}
+	l.write, l.others = l.vec.WithLabelValues("write"), l.vec.WithLabelValues("other")
+	for consistency, name := range map[wire.Consistency]string{
+		wire.Linearizable: "linearizable_read", wire.SessionConsistency: "session_read",
+		wire.Stale: "stale_read", wire.SnapshotConsistency: "snapshot_read",
+	} {
+		l.reads[consistency] = l.vec.WithLabelValues(name)
+	}
+	return l
+}
+
+// histogramFor returns the histogram for a request, or nil if its duration is not measured.
+func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer {
+	switch {
+	case r.Kind == wire.RequestWatch:
+		return nil
+	case r.Kind == wire.RequestCommand:
+		return l.write
+	case r.Kind == wire.RequestRead && int(r.Consistency) < len(l.reads) && l.reads[r.Consistency] != nil:
+		return l.reads[r.Consistency]
+	default:
+		return l.others
+	}
+}
+
+// phaseHistograms measures how long writes spend in each phase.
+type phaseHistograms struct {
+	vec       *prometheus.HistogramVec
+	observers [len(clients.Phases)]prometheus.Observer
+}
+
+func newPhaseHistograms() phaseHistograms {
+	p := phaseHistograms{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "epaxos_write_phase_duration_seconds",
+		Help: "Time that writes spend in each phase: queue (until proposed), sync (until saved here), votes (until a " +
+			"quorum has voted), execution (until the commit is saved and all dependencies are executed) and reply.",
+		Buckets: prometheus.ExponentialBuckets(0.000_1, 2, 17),
+	}, []string{"phase"})}
+	for i, name := range clients.Phases {
+		p.observers[i] = p.vec.WithLabelValues(string(name))
+	}
+	return p
+}

@@ -1,0 +1,116 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/storage/diskstore"
+)
+
+// stopMode determines how a replica stops.
+type stopMode uint8
+
+const (
+	stopClean stopMode = iota + 1 // save everything that is in memory
+	stopAbrupt
+)
+
+// Done returns a channel that is closed when the replica has stopped.
+func (s *Server) Done() <-chan struct{} { return s.done }
+
+// Err returns the error that stopped the replica. It returns nil while the replica is running and after a successful
+// Close.
+func (s *Server) Err() error {
+	select {
+	case <-s.done:
+		return s.err
+	default:
+		return nil
+	}
+}
+
+// Drain requests that clients use another replica, rejects new requests and waits for those in flight, but no longer
+// than until ctx ends. The replica continues to vote. To stop a replica without failed requests, call Drain before
+// Close.
+func (s *Server) Drain(ctx context.Context) error {
+	s.draining.Store(true)
+	s.gateway.SetDraining(true)
+	s.abortWatches()
+	return s.gateway.Drain(ctx)
+}
+
+// Draining reports whether Drain has been called.
+func (s *Server) Draining() bool { return s.draining.Load() }
+
+// Close saves the changes that are still in memory and stops the replica. If this fails, the error is returned. If an
+// error has already stopped the replica, this error is returned. It can be called several times.
+func (s *Server) Close() error { return s.shutDown(stopClean) }
+
+// Abort stops the replica as if it had crashed: nothing is saved, and peers and clients are not notified. It is for
+// tests and demonstrations.
+func (s *Server) Abort() {
+	if s.config.Conn != nil {
+		s.config.Conn.Close() // close the socket first, so that nothing more is sent
+	}
+	s.shutDown(stopAbrupt) //nolint:errcheck // a crash returns nothing
+}
+
+func (s *Server) shutDown(mode stopMode) error {
+	s.stopOnce.Do(func() {
+		s.stopLoop(mode)
+		s.cancel()
+		s.gateway.Close()
+		s.host.Close() // the protocol repeats lost messages
+		s.tasks.Wait()
+	})
+	<-s.done
+	return s.err
+}
+
+func (s *Server) stopLoop(mode stopMode) {
+	select {
+	case s.stop <- mode:
+	default:
+	}
+	<-s.done
+}
+
+// endLoop closes the store, fails all remaining calls and closes l.done. Only with stopClean does it save the changes
+// in memory first, because after an error, nothing may be written to the store.
+func (l *loop) endLoop(fault error, mode stopMode) {
+	if mode == stopClean {
+		l.outbox.sendDelayed()
+		if err := l.node.Flush(); err != nil {
+			fault = fmt.Errorf("save before stopping: %w", err)
+		}
+	}
+	if err := l.store.Close(); err != nil && mode == stopClean {
+		fault = errors.Join(fault, fmt.Errorf("close the store: %w", err))
+	}
+	l.err = l.config.retireIfDamaged(fault)
+	stopped := ErrStopped
+	if l.err != nil {
+		stopped = fmt.Errorf("%w: %w", ErrStopped, l.err)
+	}
+	for _, c := range l.inbox.close().calls {
+		c.refuse(stopped)
+	}
+	for _, c := range l.queue.Remove(func(*call) bool { return true }) {
+		l.calls.refuse(c.id, stopped)
+	}
+	l.calls.failAll(stopped)
+	close(l.done)
+}
+
+// retireIfDamaged retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be
+// used again. It also marks a superseded one. It returns fault, joined with any error of the retirement.
+func (c *Config) retireIfDamaged(fault error) error {
+	if errors.Is(fault, ErrSuperseded) {
+		return errors.Join(fault, markSuperseded(c.Dir, fault))
+	}
+	if !errors.Is(fault, ErrDataLost) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
+		return fault
+	}
+	return errors.Join(fault, diskstore.Retire(c.Dir, fault.Error()))
+}

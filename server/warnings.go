@@ -1,0 +1,112 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
+)
+
+// The problems that a replica reports to its operator, in its status and its log.
+
+// addWarnings adds the warnings to a status, and the fields that they are about.
+func (l *loop) addWarnings(status *Status, n *replica.Status, usage storage.Usage) {
+	switch full := l.diskWarning(usage, n.DiskFullReason != ""); {
+	case full != "":
+		status.DiskFull = cmp.Or(n.DiskFullReason, full)
+		status.Warnings = append(status.Warnings, full)
+	case status.DiskFree < status.DiskFreeMin:
+		status.Warnings = append(status.Warnings, headroomWarning)
+	case n.DiskLow:
+		status.Warnings = append(status.Warnings, replica.ErrDiskLow.Error())
+	}
+	if status.SlownessMS = l.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
+		status.Warnings = append(status.Warnings, slowWarning)
+	}
+	switch status.Isolated = l.node.Isolated(); {
+	case status.DiskFree < n.Transfer.NeededFreeBytes:
+		status.Warnings = append(status.Warnings, transferSpaceWarning)
+	case status.Isolated && !status.IsCatchingUp():
+		status.Warnings = append(status.Warnings, isolatedWarning)
+	}
+	if n.ClocksDisagree {
+		status.Warnings = append(status.Warnings, clockWarning)
+	}
+	if l.users.Load().hasUnconfirmed() {
+		status.Warnings = append(status.Warnings, "the users have no access: "+errUnconfirmed.Error())
+	}
+	status.CertificateExpiry = l.credential.Expiry()
+	status.Warnings = append(status.Warnings, l.credential.Warnings(time.Now())...)
+}
+
+const clockWarning = "the clocks of the voters differ by more than two seconds, so keys with a TTL may live longer " +
+	"after a restart: synchronize the clocks"
+
+const headroomWarning = "the disk has no room for a further copy of the data, so the replica accepts no new data: " +
+	`delete keys as an administrator, or free disk space up to disk_free_min in "epaxos status -o json"`
+
+const transferSpaceWarning = "the replica cannot catch up, because the disk has no room for a state transfer: " +
+	`free disk space up to disk_free_min in "epaxos status -o json"`
+
+// diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
+func (s *Server) diskWarning(usage storage.Usage, diskFull bool) string {
+	reserve := cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault)
+	if !diskFull && usage.FreeBytes >= reserve {
+		return ""
+	}
+	return fmt.Sprintf("the disk of %s has less than %d MiB free, so the replica rejects writes: free disk space",
+		s.config.Dir, reserve>>20)
+}
+
+// addComparison adds the result of the last comparison to a status, with a warning if the states differ.
+func (s *Server) addComparison(status *Status, c *replica.Comparison) {
+	if c.Snapshot.IsZero() {
+		return
+	}
+	status.Comparison = &clients.ComparisonStatus{
+		AgeMS: (s.now() - c.ReportedAt).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
+		Equal: c.EqualVoters, Different: c.DifferentVoters, Majority: c.InMajority,
+	}
+	switch {
+	case !c.InMajority:
+		status.Warnings = append(status.Warnings, fmt.Sprintf("the data of replicas %d differs from the data here, and "+
+			"no majority agrees: see \"The replicas have different data\" in docs/operations.md", c.DifferentVoters))
+	case len(c.DifferentVoters) > 0:
+		status.Warnings = append(status.Warnings,
+			fmt.Sprintf("the data of replicas %d differs from that of the majority: replace them", c.DifferentVoters))
+	}
+}
+
+// logWarnings logs the changes between two lists of warnings.
+func (s *Server) logWarnings(before, now []string) {
+	for _, warning := range now {
+		if !slices.Contains(before, warning) {
+			s.log.Warn(warning)
+		}
+	}
+	for _, warning := range before {
+		if !slices.Contains(now, warning) {
+			s.log.Info("resolved: " + warning)
+		}
+	}
+}
+
+const (
+	lagWarningDelay    = 10 * time.Second // time without progress before the first warning
+	lagWarningInterval = time.Minute      // interval of further warnings
+)
+
+// warnAboutLag logs the voter that is farthest behind, if it makes no progress.
+func (l *loop) warnAboutLag(now time.Duration, lag epaxos.Lag) {
+	if lag.Duration >= lagWarningDelay && (l.lagWarnedAt == 0 || now-l.lagWarnedAt >= lagWarningInterval) {
+		l.lagWarnedAt = now
+		l.log.Warn("a voter is behind, so the cluster tolerates one failure less: \"epaxos check\" says what to do",
+			"voter", lag.Replica, "for", lag.Duration.Truncate(time.Second))
+	}
+}

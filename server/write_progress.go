@@ -1,0 +1,53 @@
+package server
+
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// writeProgress says how far a write has come, in the time of Server.now.
+type writeProgress struct {
+	arrivedAt  time.Duration
+	proposedAt time.Duration // 0 while it is queued
+	syncedAt   time.Duration // when its first record was on disk
+	delayedBy  epaxos.Limit  // the limit that has delayed it before it was proposed
+	instance   epaxos.InstanceID
+}
+
+// noteProposed notes which writes were proposed in this turn, and that their records are on disk.
+func (l *loop) noteProposed(proposed, synced time.Duration) {
+	for _, b := range l.node.Proposed() {
+		for _, id := range b.Proposals {
+			c := l.calls.open[id]
+			if c == nil || c.kind != kindCommand {
+				continue
+			}
+			c.progress.instance = b.ID
+			if c.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
+				c.progress.proposedAt, c.progress.syncedAt, c.progress.delayedBy = proposed, synced, b.Limit
+			}
+		}
+	}
+}
+
+// recordWriteMetrics adds an answered write to the phase histograms, the busy keys and the slow log. It ignores other
+// calls.
+func (l *loop) recordWriteMetrics(c *call, a *replica.Answer, executed time.Duration) {
+	p := &c.progress
+	if a.Led.ID.IsZero() || !c.isWrite() {
+		return
+	}
+	if p.proposedAt == 0 { // the home of its key has led it, and we only know when it was executed
+		p.proposedAt, p.syncedAt, a.Led.DecidedAt, a.Led.LastVoter = p.arrivedAt, p.arrivedAt, executed, a.Led.ID.Replica
+	}
+	now := l.now()
+	ends := [...]time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt, max(p.syncedAt, a.Led.DecidedAt), executed, now}
+	for i, phase := range l.instruments.phases.observers {
+		phase.Observe((ends[i+1] - ends[i]).Seconds())
+	}
+	l.busyKeys.add(now, c.footprint)
+	l.slowLog.add(now, now-p.arrivedAt, func() clients.CommandInfo { return l.describeFinished(c, a, ends[:]) })
+}
