@@ -26,6 +26,9 @@ environment: Kubernetes sets such variables for each Service whose name begins w
 |---|---|---|---|---|---|
 `)
 	for _, k := range keys {
+		if k.isHidden {
+			continue
+		}
 		value := "`" + k.Default + "`"
 		switch {
 		case k.Required:

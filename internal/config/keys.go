@@ -17,6 +17,8 @@ type Key struct {
 	Help string
 
 	kind *kind
+	// isHidden is for a setting that only tests need. The help, the manual and new files omit it.
+	isHidden bool
 }
 
 // Flag returns the name of the setting's flag without the leading "--", such as limits-in-flight.
@@ -68,7 +70,7 @@ var keys = []Key{
 	{Name: "admin_user", kind: kindName, Default: "admin",
 		Help: "the only user who may form or restore a cluster while dir is empty; name another one if a key of admin was " +
 			"stolen"},
-	{Name: "format_max", kind: kindCount, Default: "0",
+	{Name: "format_max", kind: kindCount, Default: "0", isHidden: true,
 		Help: "highest format level to support, to test upgrades; 0 is what the program supports"},
 	{Name: "tls.ca", kind: kindPath, Required: true,
 		Help: "certificates of the trusted authorities (PEM)"},

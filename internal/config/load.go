@@ -57,7 +57,7 @@ func AddFlags(flags *pflag.FlagSet, names ...string) {
 			continue
 		}
 		flag := flags.VarPF(&flagValue{kind: k.kind, text: k.Default}, k.Flag(), "", k.Help)
-		if k.kind == kindBool {
+		if flag.Hidden = k.isHidden; k.kind == kindBool {
 			flag.NoOptDefVal = "true"
 		}
 	}

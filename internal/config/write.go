@@ -37,6 +37,9 @@ func (w *writer) writeLine(format string, args ...any) { fmt.Fprintf(&w.Builder,
 
 func (w *writer) writeKeys(table []Key) {
 	for _, k := range table {
+		if k.isHidden && w.isDefault(k) {
+			continue
+		}
 		group, name, grouped := strings.Cut(k.Name, ".")
 		if !grouped {
 			group, name = "", k.Name
