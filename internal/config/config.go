@@ -135,12 +135,3 @@ var byteUnits = []struct {
 	name string
 	size Bytes
 }{{"GiB", GiB}, {"MiB", MiB}, {"KiB", KiB}}
-
-// Default returns a Config with all defaults. Settings that are required are empty.
-func Default() Config {
-	var c Config
-	if err := decode(newViper(keys), &c); err != nil {
-		panic("config: a default does not fit its setting: " + err.Error())
-	}
-	return c
-}

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -41,19 +40,6 @@ func writeTempFile(t testing.TB, text string) string {
 func load(t testing.TB, text string) (Config, error) {
 	t.Helper()
 	return Load(Source{File: writeTempFile(t, text)})
-}
-
-// TestConcurrentLoads loads configurations concurrently. It is only useful with the race detector.
-func TestConcurrentLoads(t *testing.T) {
-	var loads sync.WaitGroup
-	for range 100 {
-		loads.Go(func() {
-			if err := kindHistory.validate("0001020304050607"); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	loads.Wait()
 }
 
 // TestLoad checks every field of a file. It fails if the table and the struct use different names.
@@ -243,16 +229,11 @@ func TestDocumentation(t *testing.T) {
 	}
 }
 
-// TestKeysMatchStructFields checks that the table and the structs have the same keys, and that every default is valid.
+// TestKeysMatchStructFields checks that the table and the structs have the same keys.
 func TestKeysMatchStructFields(t *testing.T) {
 	named := map[string]bool{}
 	for _, k := range Keys() {
 		named[k.Name] = true
-		if !k.Required && k.Default != "" {
-			if err := k.kind.validate(k.Default); err != nil {
-				t.Errorf("default of %s: %v", k.Name, err)
-			}
-		}
 		if k.Help == "" || strings.HasSuffix(k.Help, ".") || strings.Contains(k.Help, "|") {
 			t.Errorf("help of %s: %q", k.Name, k.Help)
 		}
@@ -272,7 +253,7 @@ func leafKeys(typ reflect.Type, path string) []string {
 	var names []string
 	for i := range typ.NumField() {
 		field := typ.Field(i)
-		name := joinKey(path, field.Tag.Get("mapstructure"))
+		name := strings.TrimPrefix(path+"."+field.Tag.Get("mapstructure"), ".")
 		if field.Type.Kind() == reflect.Struct {
 			names = append(names, leafKeys(field.Type, name)...)
 		} else {

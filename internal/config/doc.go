@@ -5,11 +5,10 @@
 // flags, the environment variables, the file that Write creates, and docs/configuration.md. Flags take precedence over
 // environment variables, which take precedence over the file.
 //
-// Validation is strict, because it is better not to start than to run with settings that are different from what the
-// operator expects. Unknown and repeated keys are rejected, as well as durations without a unit, values of the wrong
-// type and impossible combinations. All problems are reported at once, each with its location.
+// Viper reads the file and merges the sources, and one decode hook gives a value the same meaning in all of them. It is
+// better not to start than to run with other settings than the operator expects. So unknown and repeated keys are
+// rejected, as are durations without a unit and impossible combinations. Each problem names its setting and its source.
 //
 // No other package may use viper. Files are never reloaded, because settings of the protocol must not change while a
-// replica is running. Viper is too lenient (weak typing, lower-cased keys, octal numbers), so each text is checked
-// before it is merged.
+// replica is running.
 package config

@@ -15,7 +15,7 @@ func Markdown() string {
 ` + "`epaxos serve`" + ` reads its settings from flags, from environment variables, and from the YAML file of
 ` + "`--config`" + `. Flags override variables, which override the file. Empty variables are ignored.
 
-Sizes in bytes are whole numbers, optionally with KiB, MiB or GiB. Durations need a unit, such as 10ms or 1.5s.
+Sizes can have a unit: 512MiB and 512Mi count in 1,024s, and 2GB in 1,000s. Durations need one, such as 10ms or 1.5s.
 Relative paths in the file start at its directory. In variables and flags, they start at the working directory.
 
 If a value is invalid, or a flag or key is unknown, the replica does not start, and says why. Restart it to apply

@@ -16,7 +16,7 @@ type Key struct {
 	// Help is a short description without a full stop.
 	Help string
 
-	kind *kind
+	kind kind
 	// isHidden is for a setting that only tests need. The help, the manual and new files omit it.
 	isHidden bool
 }
@@ -46,7 +46,7 @@ func UnknownVariables(environ []string, others ...string) (names []string) {
 }
 
 // Kind returns the name of the setting's type, such as "duration".
-func (k Key) Kind() string { return k.kind.name }
+func (k Key) Kind() string { return string(k.kind) }
 
 // Keys returns all settings of a replica, in the order of the file.
 func Keys() []Key { return append([]Key(nil), keys...) }

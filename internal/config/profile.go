@@ -20,34 +20,7 @@ type Profile struct {
 
 // LoadProfile reads a client profile. It is as strict as Load.
 func LoadProfile(path string) (Profile, error) {
-	in, err := readFile(path, profileKeys)
-	if err != nil {
-		return Profile{}, err
-	}
-	return in.profile()
-}
-
-func (f *parsedFile) profile() (Profile, error) {
-	l := loader{viper: newViper(profileKeys), locations: f.locations, problems: f.problems}
-	for _, k := range profileKeys {
-		if _, given := f.locations[k.Name]; !given && k.Required {
-			l.problems = append(l.problems, Problem{Location: f.name, Key: k.Name, Text: "is not set"})
-		}
-	}
-	if len(l.problems) > 0 {
-		return Profile{}, &Error{Problems: l.problems}
-	}
-	if err := l.viper.MergeConfigMap(f.settings); err != nil {
-		return Profile{}, fmt.Errorf("merge %s: %w", f.name, err)
-	}
-	var p Profile
-	if err := decode(l.viper, &p); err != nil {
-		return Profile{}, err
-	}
-	if err := l.errorWithLocations(p.problems()); err != nil {
-		return Profile{}, err
-	}
-	return p, nil
+	return loadAs[Profile](Source{File: path}, profileKeys)
 }
 
 // WriteProfile creates a commented file that LoadProfile can read. Like Write, it does not overwrite files.
@@ -72,8 +45,8 @@ func (p Profile) Validate() error {
 func (p Profile) problems() []Problem {
 	ch := &checker{}
 	ch.require(len(p.Endpoints) > 0, "endpoints", "is empty: list at least one replica")
-	for i, endpoint := range p.Endpoints {
-		ch.requireReachable(fmt.Sprintf("endpoints[%d]", i), endpoint)
+	for _, endpoint := range p.Endpoints {
+		ch.requireReachable("endpoints", endpoint)
 	}
 	for _, path := range []struct{ key, value string }{{"ca", p.CA}, {"cert", p.Cert}, {"key", p.Key}} {
 		ch.requirePath(path.key, path.value)

@@ -4,7 +4,11 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -88,6 +92,10 @@ func (c Config) problems() []Problem {
 
 func (c Config) checkIdentity(ch *checker) {
 	ch.requireText("name", c.Name, nameBytesMax)
+	ch.requireText("admin_user", c.AdminUser, nameBytesMax)
+	for _, user := range c.Admin.OSUsers {
+		ch.requireText("admin.os_users", user, pathBytesMax)
+	}
 	for _, path := range []struct{ key, value string }{
 		{"dir", c.Dir}, {"tls.ca", c.TLS.CA}, {"tls.cert", c.TLS.Cert}, {"tls.key", c.TLS.Key},
 	} {
@@ -105,7 +113,7 @@ func (c Config) checkAddresses(ch *checker) {
 	ch.require(len(c.Join) <= epaxos.VotersMax, "join", "has %d entries, but the limit is %d", len(c.Join),
 		epaxos.VotersMax)
 	for i, addr := range c.Join {
-		ch.requireReachable("join", addr) // without the index, because the list may not come from the file
+		ch.requireReachable("join", addr)
 		ch.require(!slices.Contains(c.Join[:i], addr), "join", "%s is listed twice", addr)
 	}
 }
@@ -170,10 +178,29 @@ func (c Config) checkMaintenance(ch *checker) {
 }
 
 func (c Config) checkNetworkAndLog(ch *checker) {
-	if err := validateAdminAddress(c.Admin.Listen); err != nil {
-		ch.require(false, "admin.listen", "%v", err)
+	if listen := c.Admin.Listen; listen != AdminAuto && listen != adminOff {
+		err := validateAddress(listen)
+		ch.require(err == nil, "admin.listen", "%v, auto or off", err)
 	}
-	if err := validateLogFormat(c.Log.Format); err != nil {
-		ch.require(false, "log.format", "%v", err)
+	ch.require(c.Log.Format == "text" || c.Log.Format == "json", "log.format", "%q is not a format: text or json",
+		c.Log.Format)
+}
+
+func validatePrintable(text string) error {
+	if !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+		return fmt.Errorf("%q contains control characters or is not UTF-8", text)
 	}
+	return nil
+}
+
+// validateAddress checks that text has the form host:port. Names are resolved when we connect.
+func validateAddress(text string) error {
+	_, port, err := net.SplitHostPort(text)
+	if err != nil {
+		return fmt.Errorf("%q is not host:port", text)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return fmt.Errorf("%q has no port between 1 and 65535", text)
+	}
+	return validatePrintable(text)
 }

@@ -67,9 +67,9 @@ func (w *writer) writeKey(k Key, name string, hidden bool) {
 	}
 	w.writeLine("%s# %s", indent, k.Help)
 	switch {
-	case k.kind.isScalarList && value.Len() == 0:
+	case k.kind.isList() && value.Len() == 0:
 		w.writeLine("%s%s%s: []", indent, w.commentPrefix(!hidden), name)
-	case k.kind.isScalarList:
+	case k.kind.isList():
 		w.writeLine("%s%s:", indent, name)
 		for i := range value.Len() {
 			w.writeLine("%s  - %s", indent, w.formatScalar(k.kind, value.Index(i)))
@@ -88,7 +88,7 @@ func (w *writer) commentPrefix(out bool) string {
 
 func (w *writer) isDefault(k Key) bool {
 	value := fieldByKey(w.value, k.Name)
-	if k.kind.isScalarList {
+	if k.kind.isList() {
 		return value.Len() == 0
 	}
 	return !k.Required && k.kind.format(value) == k.Default
@@ -103,9 +103,9 @@ func (w *writer) allDefault(group string, table []Key) bool {
 	return true
 }
 
-func (w *writer) formatScalar(k *kind, value reflect.Value) string {
+func (w *writer) formatScalar(k kind, value reflect.Value) string {
 	text := k.format(value)
-	if k.isPath {
+	if k == kindPath {
 		text = relativePath(w.dir, text)
 	}
 	switch k {
@@ -115,9 +115,9 @@ func (w *writer) formatScalar(k *kind, value reflect.Value) string {
 	return text
 }
 
-func (k *kind) format(value reflect.Value) string {
-	if k.formatter != nil {
-		return k.formatter(value.Interface())
+func (k kind) format(value reflect.Value) string {
+	if k == kindLevel {
+		return strings.ToLower(fmt.Sprint(value.Interface()))
 	}
 	return fmt.Sprint(value.Interface())
 }
