@@ -44,7 +44,7 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 	}
 	return &headerLimitedListener{
 		Listener: l, openConns: pool, longHeaders: conns.NewPool(longHeadersMax),
-		errorLog: cmp.Or(server.ErrorLog, log.Default()), strangersSlice: h.timeSliceOf(nil),
+		errorLog: cmp.Or(server.ErrorLog, log.Default()),
 	}
 }
 
@@ -60,10 +60,7 @@ func (r *request) checkAnonymous() error {
 // 429 if the user has too many connections.
 func (r *request) countConnection() error {
 	c, limited := r.ctx.Value(connKey{}).(*headerLimitedConn)
-	if !limited {
-		return nil
-	}
-	if c.timeSlice.Store(r.timeSliceOf(r.user)); c.listener.openConns.Assign(c.Conn, r.user.Name) {
+	if !limited || c.listener.openConns.Assign(c.Conn, r.user.Name) {
 		return nil
 	}
 	r.w.Header().Set("Connection", "close")

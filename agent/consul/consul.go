@@ -17,7 +17,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -30,7 +29,6 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/metrics"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/httpguard"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -78,7 +76,6 @@ type Handler struct {
 	watches       *watchRegistry
 	indexes       *indexTable
 	snapshotSlots sync.Map // a semaphore for each user, which limits the reads that need more than one page
-	timeSlices    sync.Map // a timeslice.Slice for each user, and one for strangers
 }
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler must not
@@ -131,7 +128,6 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		defer r.memory.Set(0)
 		err = cmp.Or(r.readBody(req), r.checkScope(req.Header))
 	}
-	r.useTimeSlice(len(r.body) + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(r.query))
 	if err == nil {
 		err = r.route(req.Method, req.URL.Path)
 	}
@@ -170,28 +166,6 @@ func (r *request) authenticate(req *http.Request) (err error) {
 		return errorf(http.StatusForbidden, "Permission denied: %v", err)
 	}
 	return r.countConnection()
-}
-
-// useTimeSlice keeps the requests of a user from taking all processors. bytes is the size of a request or a reply.
-func (r *request) useTimeSlice(bytes int) {
-	const timePerMessage, timePerByte = 25 * time.Microsecond, 10 * time.Nanosecond
-	r.timeSlice().Use(timePerMessage + time.Duration(bytes)*timePerByte)
-}
-
-func (r *request) timeSlice() *timeslice.Slice {
-	if r.memory == nil {
-		return r.timeSliceOf(nil) // strangers must not use the slice of the default user
-	}
-	return r.timeSliceOf(r.user)
-}
-
-func (h *Handler) timeSliceOf(user *agent.User) *timeslice.Slice {
-	value, found := h.timeSlices.Load(user)
-	if !found {
-		value, _ = h.timeSlices.LoadOrStore(user, timeslice.New(runtime.Gosched))
-	}
-	slice, _ := value.(*timeslice.Slice)
-	return slice
 }
 
 // reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.
@@ -354,7 +328,6 @@ func (r *request) replyWithStatus(code int, value any) error {
 }
 
 func (r *request) send(code int, contentType string, body []byte) {
-	r.useTimeSlice(len(body))
 	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout)) // best effort
 	r.w.Header().Set("Content-Type", contentType)
 	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))

@@ -10,11 +10,8 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/epaxos/epaxos/agent/internal/conns"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // net/http parses the headers of a request before we know its user. Short lines take far more memory and time than
@@ -27,21 +24,14 @@ const (
 	longHeadersMax   = 512
 )
 
-// These estimate the processor time of net/http. A line may be a header, or begin a chunk of a body.
-const (
-	timePerRead = 10 * time.Microsecond
-	timePerLine = 3 * time.Microsecond
-)
-
 var errTooManyHeaders = errors.New("too many lines of headers")
 
 // headerLimitedListener accepts headerLimitedConns, and holds what they share.
 type headerLimitedListener struct {
 	net.Listener
-	openConns      *conns.Pool // divides all connections between the users
-	longHeaders    *conns.Pool // closes the oldest connection if there are too many
-	errorLog       *log.Logger
-	strangersSlice *timeslice.Slice
+	openConns   *conns.Pool // divides all connections between the users
+	longHeaders *conns.Pool // closes the oldest connection if there are too many
+	errorLog    *log.Logger
 }
 
 func (l *headerLimitedListener) Accept() (net.Conn, error) {
@@ -59,7 +49,6 @@ type headerLimitedConn struct {
 	in            *bufio.Reader
 	anonymousErr  error // the result of agent.Users.CheckAnonymous
 	handshakeOnce sync.Once
-	timeSlice     atomic.Pointer[timeslice.Slice] // that of the last request's user; nil before the first read
 
 	mu                     sync.Mutex // net/http also reads in the background
 	active                 bool       // whether the headers of a request are complete
@@ -75,13 +64,6 @@ func (c *headerLimitedConn) Read(p []byte) (int, error) {
 	length, lineCount := firstLines(buffered, readLinesMax)
 	if !c.countHeaders(length, lineCount) {
 		return 0, errTooManyHeaders
-	}
-	// net/http also reads without a handler, when it discards a body. The first read is free, so that the new connections
-	// of users pass a flood of strangers.
-	if slice := c.timeSlice.Load(); slice != nil {
-		slice.Use(timePerRead + time.Duration(lineCount)*timePerLine)
-	} else {
-		c.timeSlice.Store(c.listener.strangersSlice)
 	}
 	return c.in.Read(p[:length])
 }

@@ -5,13 +5,11 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/agent/internal/conns"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // endlessConn is a connection that sends one endless line.
@@ -28,7 +26,7 @@ func (c *endlessConn) Close() error {
 }
 
 func TestFewConnectionsHaveIncompleteLongHeaders(t *testing.T) {
-	listener := &headerLimitedListener{longHeaders: conns.NewPool(2), strangersSlice: timeslice.New(func() {})}
+	listener := &headerLimitedListener{longHeaders: conns.NewPool(2)}
 	read := func(bytes int64) (*endlessConn, *headerLimitedConn) {
 		socket := &endlessConn{}
 		c := &headerLimitedConn{Conn: socket, listener: listener, in: bufio.NewReader(socket)}
@@ -45,14 +43,4 @@ func TestFewConnectionsHaveIncompleteLongHeaders(t *testing.T) {
 	second, _ := read(3 * shortHeaderBytes)
 	read(3 * shortHeaderBytes)
 	require.Equal(t, []bool{false, false, true, false}, []bool{short.closed, complete.closed, first.closed, second.closed})
-}
-
-func TestReadsUseATimeSlice(t *testing.T) {
-	yields := 0
-	listener := &headerLimitedListener{strangersSlice: timeslice.New(func() { yields++ })}
-	c := &headerLimitedConn{listener: listener, in: bufio.NewReader(strings.NewReader(strings.Repeat("1\r\nx\r\n", 1000)))}
-	c.setState(http.StateActive)
-	_, err := io.Copy(io.Discard, c)
-	require.NoError(t, err)
-	require.NotZero(t, yields)
 }

@@ -39,7 +39,7 @@ func (h *Handler) resumeSessions(user *agent.User, span *clients.Span) error {
 			return err
 		}
 		for _, pair := range page.Pairs {
-			s := storedSessionOf(pair.Value, pair.Version, h.timeSliceOf(user))
+			s := storedSessionOf(pair.Value, pair.Version)
 			if s != nil && len(s.NodeChecks) > 0 && !h.keepSession(user, parseSessionID(s.ID), s.DelayLease, 0) {
 				span.From = pair.Key
 				return errOutOfMemory

@@ -14,7 +14,6 @@ import (
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -30,11 +29,10 @@ var errNeedsSnapshot = errors.New("the read needs a snapshot")
 // reader is one attempt to answer a query from the state of one moment.
 type reader struct {
 	query
-	ctx       context.Context
-	client    *clients.Client
-	snapshot  *clients.Snapshot // if nil, the answer must fit into one page
-	memory    *memory.Reservation
-	timeSlice *timeslice.Slice
+	ctx      context.Context
+	client   *clients.Client
+	snapshot *clients.Snapshot // if nil, the answer must fit into one page
+	memory   *memory.Reservation
 
 	content *maphash.Hash // the keys and versions that determine the index
 	index   uint64        // only set if the query is for one key that exists
@@ -43,10 +41,7 @@ type reader struct {
 
 // read implements readFunc.
 func (h *Handler) read(ctx context.Context, key readKey, reserved *memory.Reservation) (answer, error) {
-	r := reader{
-		query: key.query, ctx: ctx, client: key.client, memory: reserved, timeSlice: h.timeSliceOf(key.user),
-		content: h.indexes.newContentHash(),
-	}
+	r := reader{query: key.query, ctx: ctx, client: key.client, memory: reserved, content: h.indexes.newContentHash()}
 	if key.withSnapshot {
 		snapshot, release, err := h.createSnapshot(ctx, key.user, key.client)
 		if err != nil {
@@ -212,14 +207,13 @@ func (r *reader) hasVisibleKey(folder string) (bool, error) {
 }
 
 func (r *reader) readSessions() ([]byte, error) {
-	// All pairs must count before we decode one, because that waits for the time slice.
 	pairs, err := r.readPairs(func(p clients.Pair) int { return sessionBytes(p.Value) + pairOverheadBytes })
 	if err != nil {
 		return nil, err
 	}
 	sessions := []session{}
 	for _, pair := range pairs {
-		if s := storedSessionOf(pair.Value, pair.Version, r.timeSlice); s != nil {
+		if s := storedSessionOf(pair.Value, pair.Version); s != nil {
 			sessions = append(sessions, s.session)
 			addToHash(r.content, pair.Key, pair.Version)
 		}

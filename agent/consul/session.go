@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -104,9 +103,8 @@ func (r *request) explainMissingRights(err error) error {
 }
 
 // storedSessionOf decodes the description of a session. It returns nil if there is none. The user can write these keys
-// without an agent, so the value may be anything, and can take milliseconds.
-func storedSessionOf(value []byte, version uint64, slice *timeslice.Slice) *storedSession {
-	defer func(began time.Time) { slice.Use(time.Since(began)) }(time.Now())
+// without an agent, so the value may be anything.
+func storedSessionOf(value []byte, version uint64) *storedSession {
 	var s storedSession
 	if len(value) > storedSessionBytesMax || json.Unmarshal(value, &s) != nil {
 		return nil
@@ -129,7 +127,7 @@ func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*stor
 	if err = cmp.Or(err, r.reserveMemory(bufferCopies*excess)); err != nil {
 		return nil, err
 	}
-	return storedSessionOf(result.Value, result.Version, r.timeSlice()), nil
+	return storedSessionOf(result.Value, result.Version), nil
 }
 
 // parseSession decodes the request for a new session.

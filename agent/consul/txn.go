@@ -179,11 +179,9 @@ func (t *transaction) prepare(ops []kvOp) error {
 		return err
 	}
 	for i := range ops {
-		began := time.Now()
 		if err := t.apply(&ops[i]); err != nil {
 			t.failures = append(t.failures, txnFailure{i, err.Error(), err})
 		}
-		t.timeSlice().Use(time.Since(began))
 	}
 	if len(t.failures) > 0 {
 		t.writes, t.resultBuilders = nil, nil

@@ -119,7 +119,7 @@ func (t *transaction) put(d *stagedEntry, op *kvOp) {
 func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 	id := parseSessionID(op.Session)
 	description := t.readGuarded(t.sessionKey(id))
-	s := storedSessionOf(description.Value, description.Version, t.timeSlice())
+	s := storedSessionOf(description.Value, description.Version)
 	switch {
 	case s == nil || id.IsZero() || description.Lease != id:
 		return fmt.Errorf("%w %.128q", errInvalidSession, op.Session)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -21,8 +20,8 @@ const (
 	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
 	// that several steps read together.
 	sharedBytesMax = 8 << 20
-	// timeSlicesPerTimeout divides Options.Timeout into the time that a job may run while other steps wait for it.
-	timeSlicesPerTimeout = 20
+	// jobsPerTimeout divides Options.Timeout into the time that a job may run while other steps wait for it.
+	jobsPerTimeout = 20
 	// discoveriesMax is how often a batch evaluates its steps only to find further keys, before it is split. Otherwise,
 	// a script whose keys never settle, or a long chain of scripts that select each other's keys, would fail all steps.
 	discoveriesMax = 4
@@ -67,7 +66,6 @@ func (s keySet) addAll(keys iter.Seq[string]) {
 type batch struct {
 	server    *Server
 	client    *clients.Client
-	timeSlice *timeslice.Slice // of the user
 	jobs      []*job
 	shared    bool // whether the jobs come from a queue
 	stepCount int  // steps that use the cluster
@@ -99,7 +97,6 @@ func newBatch(s *Server, user *userState, jobs []*job, shared bool) *batch {
 		server: s, client: user.Client, jobs: jobs, shared: shared, declared: keySet{}, local: keySet{},
 		valueMemory: s.memory.Reserve(user.Name), resultMemory: s.memory.Reserve(user.Name),
 		keyMemory: s.memory.Reserve(user.Name), claims: newClaims(jobs[0].arrivedAt, s.options.Timeout),
-		timeSlice: user.timeSlice,
 	}
 	for s := range b.steps() {
 		if s.usesCluster() {

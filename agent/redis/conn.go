@@ -38,14 +38,6 @@ const (
 	gatherTimeMax  = 100 * time.Millisecond
 )
 
-// These estimate the processor time of a connection, besides the measured time for dispatching its commands.
-const (
-	timePerRead          = 10 * time.Microsecond
-	timePerInputByte     = 4 * time.Nanosecond
-	timePerProcessedByte = 4 * time.Nanosecond
-	timePerCommand       = time.Microsecond
-)
-
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
 type conn struct {
 	server   *Server
@@ -243,26 +235,10 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		c.unauthenticatedBytes += n
 	}
 	c.commandBytesRead += n
-	c.useTimeSlice(timePerRead + time.Duration(n)*timePerInputByte)
 	if c.bufferFilled = n == len(p); c.bufferFilled {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
 	return n, err
-}
-
-// useTimeSlice keeps the connections of a user from taking all processors. Those that must log in belong to nobody yet.
-func (c *conn) useTimeSlice(work time.Duration) {
-	if !c.mustLogIn {
-		c.user.timeSlice.Use(work)
-	}
-}
-
-// awaitTimeFor uses the time slice before we work on a large command or reply. Otherwise, hundreds of connections could
-// begin at the same moment, and only wait afterwards.
-func (c *conn) awaitTimeFor(bytes int) {
-	if bytes > allowanceBytes {
-		c.useTimeSlice(time.Duration(bytes) * timePerProcessedByte)
-	}
 }
 
 func (c *conn) handleCommand(args []string) {
@@ -274,10 +250,8 @@ func (c *conn) handleCommand(args []string) {
 		return
 	}
 	c.server.metrics.Requests.Inc()
-	began := time.Now()
 	next := c.dispatch(args)
-	c.pendingBytes += sizeOfArgs(args) // before the wait, which must not keep the arguments of a refused command
-	c.useTimeSlice(timePerCommand + time.Since(began))
+	c.pendingBytes += sizeOfArgs(args)
 	if c.mustLogIn {
 		c.unauthenticatedCount++
 		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax
@@ -306,7 +280,7 @@ func (c *conn) dispatch(args []string) step {
 	if err != nil {
 		return c.refuse(cmd, err)
 	}
-	if c.awaitTimeFor(sizeOfArgs(args)); cmd.flags&flagBarrier != 0 {
+	if cmd.flags&flagBarrier != 0 {
 		c.executePending()
 	}
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -68,7 +67,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 	b := e.batch
 	if b.canSplit() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, b.server.options.Timeout/timeSlicesPerTimeout)
+		ctx, cancel = context.WithTimeout(ctx, b.server.options.Timeout/jobsPerTimeout)
 		defer cancel()
 	}
 	e.view.ctx = ctx
@@ -82,12 +81,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 		if e.workBytes > budgetBytes && s.usesCluster() && b.canSplit() {
 			return errSplit
 		}
-		began := time.Now()
-		err := e.runStep(j, s, budget)
-		if s.usesCluster() { // the others also come from connections that have not logged in
-			b.timeSlice.Use(time.Since(began))
-		}
-		switch {
+		switch err := e.runStep(j, s, budget); {
 		case err == nil:
 		case errors.Is(err, errOverBudget) && b.shared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
 			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):

@@ -58,7 +58,7 @@ func reportConfig(r request) reply {
 	}
 	ctx, cancel := r.conn.server.commandContext()
 	defer cancel()
-	names, err := r.conn.user.filterNames(ctx, slices.Sorted(maps.Keys(settings)), patterns...)
+	names, err := filterNames(ctx, slices.Sorted(maps.Keys(settings)), patterns...)
 	if err != nil {
 		return errorReply(err)
 	}

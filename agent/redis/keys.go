@@ -14,7 +14,7 @@ const (
 	databaseCount     = 16
 	patternBytesMax   = 1024
 	errPatternTooLong = respError("ERR a pattern can have at most 1024 bytes")
-	errPatternTimeout = respError("NOTAPPLIED the patterns of this user took too long to match")
+	errPatternTimeout = respError("NOTAPPLIED the patterns took too long to match")
 	// scanCountDefault is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.
 	scanCountDefault = 100
 )
@@ -105,7 +105,7 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	if !r.conn.workMemory.Take(bytes) {
 		return nil, "", errOutOfMemory
 	}
-	matching, err := r.conn.user.filterNames(ctx, all, pattern)
+	matching, err := filterNames(ctx, all, pattern)
 	for _, name := range matching {
 		names = append(names, name)
 	}
@@ -113,13 +113,8 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	return names, page.Next, err
 }
 
-// filterNames returns the names that match one of the patterns. A short request can cause seconds of this work,
-// and Go divides the processors between goroutines, so the connections of a user take turns.
-func (u *userState) filterNames(ctx context.Context, names []string, patterns ...string) (matching []string, _ error) {
-	if !u.matcherSlots.acquire(ctx) {
-		return nil, errPatternTimeout
-	}
-	defer u.matcherSlots.release()
+// filterNames returns the names that match one of the patterns. A short request can cause seconds of this work.
+func filterNames(ctx context.Context, names []string, patterns ...string) (matching []string, _ error) {
 	for _, name := range names {
 		if ctx.Err() != nil {
 			return nil, errPatternTimeout
@@ -175,10 +170,7 @@ func scan(r request) reply {
 }
 
 func listKeys(r request) reply {
-	result := r.conn.user.sharedReads.do("keys "+r.key(1), r.readMatchingKeys)
-	names, _ := result.([]reply)
-	r.conn.awaitTimeFor(len(names) * argumentOverheadBytes) // all that have shared it wake up together
-	return result
+	return r.conn.user.sharedReads.do("keys "+r.key(1), r.readMatchingKeys)
 }
 
 func (r request) readMatchingKeys() reply {

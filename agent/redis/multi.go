@@ -66,7 +66,6 @@ func exec(r request) step {
 	if !c.workMemory.Take(parsed) {
 		return errorStep(errOutOfMemory)
 	}
-	c.awaitTimeFor(m.bytes)
 	db := c.db
 	steps := make([]step, len(m.queue))
 	for i, q := range m.queue {

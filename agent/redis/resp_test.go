@@ -46,7 +46,7 @@ func FuzzReadCommand(f *testing.F) {
 		if cmd, err := s.lookupCommand(args); err == nil && cmd.flags&flagBarrier == 0 {
 			c := &conn{server: s, user: s.stateOf(nil), workMemory: memory.NewPool().Reserve("")}
 			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
-			v := (&batch{timeSlice: c.user.timeSlice}).newView(nil)
+			v := new(batch).newView(nil)
 			v.ctx = t.Context()
 			v.beginStep(c.workMemory, budgetBytes)
 			for _, key := range parsed.keys {

@@ -25,7 +25,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -34,7 +33,6 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/conns"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/agent/internal/metrics"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // DefaultPrefix is the default of Options.Prefix.
@@ -88,15 +86,12 @@ type userState struct {
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
-	longCompilation  sync.Mutex       // see newScript
-	matcherSlots     semaphore        // see filterNames
-	timeSlice        *timeslice.Slice // for reading, parsing and evaluating the commands of all its connections
+	longCompilation  sync.Mutex // see newScript
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
 	state, _ := s.userStates.LoadOrStore(user, &userState{
 		User: user, interpreterSlots: make(semaphore, interpretersMax),
-		matcherSlots: make(semaphore, max(runtime.GOMAXPROCS(0)/2, 1)), timeSlice: timeslice.New(runtime.Gosched),
 		queues: queues{server: s, user: user, byName: map[string]*queue{}},
 	})
 	return state.(*userState)

@@ -703,15 +703,3 @@ func TestGetIsOneLocalRead(t *testing.T) {
 	require.Equal(t, requests+1, f.requestCount.Load())
 	require.Equal(t, reads+1, cluster.Servers[0].StatusNow().LocalReads)
 }
-
-// The connections of a user must not take all processors, so their patterns wait for the same slots.
-func TestPatternsOfAUserTakeTurns(t *testing.T) {
-	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: time.Second})
-	c, slots := f.dial(), f.stateOf(f.users.Default()).matcherSlots
-	for range cap(slots) {
-		slots.acquire(t.Context())
-	}
-	for _, command := range []string{"config get s*", "scan 0 match a*b"} {
-		c.expect(command, "NOTAPPLIED")
-	}
-}

@@ -3,7 +3,6 @@ package redis
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -64,10 +63,8 @@ func combineSteps(steps []step) step {
 		return step{keys: keys, digest: digest, run: func(v *view) reply {
 			replies := make([]reply, len(steps))
 			for i, s := range steps {
-				began := time.Now()
 				replies[i] = v.runStep(s)
 				v.chargeBudget(sizeOfReply(replies[i]))
-				v.timeSlice.Use(time.Since(began))
 			}
 			return replies
 		}}

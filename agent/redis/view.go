@@ -6,7 +6,6 @@ import (
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -21,13 +20,12 @@ const (
 // needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So one evaluation
 // is often right, and otherwise usually finds everything that the batch has to read for the next one.
 type view struct {
-	ctx       context.Context // ends the scripts of the current job
-	timeSlice *timeslice.Slice
-	snapshot  map[string]clients.Result
-	entries   map[string]*entry // the keys that steps have used
-	declared  keySet
-	keyBytes  int  // the keyCost of the declared keys and of all entries
-	exact     bool // whether to abort a step instead of guessing
+	ctx      context.Context // ends the scripts of the current job
+	snapshot map[string]clients.Result
+	entries  map[string]*entry // the keys that steps have used
+	declared keySet
+	keyBytes int  // the keyCost of the declared keys and of all entries
+	exact    bool // whether to abort a step instead of guessing
 
 	hasMissingKeys bool     // whether some entries are not in the snapshot
 	omittedKeys    []string // keys whose values were needed, but are omitted in the snapshot
@@ -54,7 +52,7 @@ type entry struct {
 
 func (b *batch) newView(snapshot map[string]clients.Result) *view {
 	return &view{
-		snapshot: snapshot, declared: b.declared, keyBytes: b.declaredCost, exact: b.exact, timeSlice: b.timeSlice,
+		snapshot: snapshot, declared: b.declared, keyBytes: b.declaredCost, exact: b.exact,
 		entries: map[string]*entry{}, before: map[string]entry{},
 	}
 }

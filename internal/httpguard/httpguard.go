@@ -12,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // HasForeignHost reports whether the Host of a request is a name other than localhost. With DNS rebinding, a web page
@@ -62,71 +60,6 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 		default:
 		}
 	}
-}
-
-// ShareTime makes all connections of a listener share a time slice. Otherwise, their goroutines could take nearly all
-// processor time by parsing headers, before any handler sees them.
-func ShareTime(l net.Listener, slice *timeslice.Slice) net.Listener {
-	return timeSlicedListener{l, slice}
-}
-
-const (
-	// timePerByte estimates the processor time for parsing and answering requests.
-	timePerByte = 250 * time.Nanosecond
-	// freeBytes is what each connection may send without waiting for the slice, so that health checks pass a flood.
-	freeBytes = 1 << 10
-)
-
-// timeSlicedListener gives all its connections the same time slice.
-type timeSlicedListener struct {
-	net.Listener
-	slice *timeslice.Slice
-}
-
-func (l timeSlicedListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &timeSlicedConn{Conn: c, slice: l.slice, closed: make(chan struct{})}, nil
-}
-
-// timeSlicedConn is a connection whose reads wait for a time slice, beyond the first freeBytes.
-type timeSlicedConn struct {
-	net.Conn
-	slice     *timeslice.Slice
-	readBytes atomic.Int64
-	closeOnce sync.Once
-	closed    chan struct{} // ends a wait, or the connections that LimitConns has replaced would pile up
-}
-
-func (c *timeSlicedConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n > 0 && c.readBytes.Add(int64(n)) > freeBytes {
-		c.slice.UseUntil(c.closed, time.Duration(n)*timePerByte)
-	}
-	select {
-	case <-c.closed:
-		return 0, net.ErrClosed
-	default:
-		return n, err
-	}
-}
-
-// NetConn returns the underlying connection, like the method of tls.Conn.
-func (c *timeSlicedConn) NetConn() net.Conn { return c.Conn }
-
-// CloseWrite lets net/http end an error response before the client has sent its whole request.
-func (c *timeSlicedConn) CloseWrite() error {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
-		return tcp.CloseWrite()
-	}
-	return nil
-}
-
-func (c *timeSlicedConn) Close() error {
-	c.closeOnce.Do(func() { close(c.closed) })
-	return c.Conn.Close()
 }
 
 // throttledRequestsMax limits the requests that wait in a Throttle. A request can outlive its connection: if the client

@@ -4,7 +4,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,8 +11,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 type fakeConn struct {
@@ -52,39 +49,6 @@ func TestOneAddressCannotReplaceTheConnsOfOthers(t *testing.T) {
 	if check.closed {
 		t.Error("the health check was closed")
 	}
-}
-
-func TestHeadersUseTheTimeSlice(t *testing.T) {
-	var yields atomic.Int64
-	web := httptest.NewUnstartedServer(http.NotFoundHandler())
-	web.Listener = ShareTime(web.Listener, timeslice.New(func() { yields.Add(1) }))
-	web.Start()
-	defer web.Close()
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, web.URL, http.NoBody)
-	require.NoError(t, err)
-	request.Header.Set("Padding", strings.Repeat("x", 16<<10))
-	response, err := web.Client().Do(request)
-	require.NoError(t, err)
-	response.Body.Close()
-	require.NotZero(t, yields.Load())
-}
-
-func TestShortAndClosedConnsDoNotWaitForTheTimeSlice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		scheduled := make(chan struct{})
-		defer close(scheduled)
-		slice := timeslice.New(func() { <-scheduled })
-		go slice.Use(timeslice.Length)
-		synctest.Wait()
-		near, far := net.Pipe()
-		c, buffer := &timeSlicedConn{Conn: near, slice: slice, closed: make(chan struct{})}, make([]byte, freeBytes)
-		go far.Write(make([]byte, 2*freeBytes))
-		_, err := c.Read(buffer)
-		require.NoError(t, err)
-		time.AfterFunc(time.Second, func() { c.Close() })
-		_, err = c.Read(buffer)
-		require.ErrorIs(t, err, net.ErrClosed)
-	})
 }
 
 func TestThrottleHandler(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,7 +14,6 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/httpguard"
 	"github.com/epaxos/epaxos/internal/osuser"
-	"github.com/epaxos/epaxos/internal/timeslice"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
 )
@@ -42,11 +40,6 @@ func newAdminHTTPServer(handler http.Handler) *http.Server {
 	}
 }
 
-// serveAdminHTTP is like web.Serve, but leaves processor time for the rest of the process.
-func serveAdminHTTP(web *http.Server, listener net.Listener) error {
-	return web.Serve(httpguard.ShareTime(listener, timeslice.New(runtime.Gosched)))
-}
-
 // startAdmin listens at the address of admin.listen. If that is off, or is auto and in use, the result serves nothing.
 func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) {
 	osUsers, err := osuser.NewSet(settings.Admin.OSUsers)
@@ -67,7 +60,7 @@ func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) 
 	switch {
 	case err == nil:
 		a.options = admin.Options{Details: listener.Addr().(*net.TCPAddr).IP.IsLoopback(), PProf: settings.Admin.PProf}
-		go serveAdminHTTP(a.http, listener) //nolint:errcheck // it always returns an error, after close
+		go a.http.Serve(listener) //nolint:errcheck // it always returns an error, after close
 	case settings.Admin.Listen == config.AdminAuto:
 		log.Warn("no metrics and health checks: set admin.listen to a free address", "error", err)
 	default:

@@ -137,7 +137,7 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 		}
 		web := newAdminHTTPServer(monitor)
 		defer web.Close()
-		go serveAdminHTTP(web, listener) //nolint:errcheck // it always returns an error, after Close
+		go web.Serve(listener) //nolint:errcheck // it always returns an error, after Close
 		fmt.Fprintf(env.Stdout, "serving metrics and health checks at %s\n", listener.Addr())
 	}
 	users, err := f.connect(ctx, env, log, monitor)
