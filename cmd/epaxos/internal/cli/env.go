@@ -19,6 +19,7 @@ type Env struct {
 	ShellStdin        io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
 	SharedClient      *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
 	CompletionTimeout time.Duration // timeout of completions
+	OwnsProcess       bool          // whether the command may execute the program again; false in tests
 }
 
 // ChildStdin returns the input for a program that a command starts. In "epaxos shell", this must not include the lines
@@ -52,7 +53,7 @@ func (env *Env) PromptInput(what string) io.Reader {
 func ProcessEnv() *Env {
 	return &Env{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ(),
-		CompletionTimeout: time.Second,
+		CompletionTimeout: time.Second, OwnsProcess: true,
 	}
 }
 

@@ -54,6 +54,9 @@ replica must never be started again. The error message says what to do.`,
 		cli.SetFlagSection(cmd.Flags(), "Settings, which override the file", key.Flag())
 	}
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		if env.OwnsProcess {
+			raiseTimerSlack()
+		}
 		ctx, restore := cli.CancelOnSignal(ctx)
 		defer restore()
 		if file == "" {

@@ -13,14 +13,12 @@ const (
 	timerSlackNanos        = 2_000_000
 )
 
-// init lets Linux delay the timers of a replica by two milliseconds. While a process is busy, a thread of Go's
-// runtime wakes up after every 20 microseconds plus the slack. With the default slack, it uses a tenth of our CPU time.
-// A thread inherits the slack of its creator, so a change does not reach the runtime's thread, which is already
-// running. We therefore set the slack and then execute the program again, in the same process.
-func init() {
-	if len(os.Args) < 2 || os.Args[1] != "serve" {
-		return
-	}
+// raiseTimerSlack lets Linux delay the timers of the process by two milliseconds. While a process is busy, a thread of
+// Go's runtime wakes up after every 20 microseconds plus the slack. With the default slack, it uses a tenth of our CPU
+// time. A thread inherits the slack of its creator, so a change does not reach the runtime's thread, which is already
+// running. We therefore set the slack and execute the program again, in the same process. So the caller must not have
+// read any input yet.
+func raiseTimerSlack() {
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	program, unknown := os.Executable()
 	if err != nil || unknown != nil || slack != timerSlackDefaultNanos { // another slack may be ours, from before the Exec
