@@ -84,6 +84,7 @@ linters:
           list-mode: lax
           files:
             - ${base-path}/agent/**
+            - ${base-path}/api/**
             - ${base-path}/clients/**
             - ${base-path}/internal/dial/**
             - ${base-path}/internal/gateway/**
@@ -92,6 +93,7 @@ linters:
           deny: *ours
           allow:
             - github.com/epaxos/epaxos/agent
+            - github.com/epaxos/epaxos/api
             - github.com/epaxos/epaxos/clients
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/internal/

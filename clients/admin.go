@@ -2,8 +2,12 @@ package clients
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"iter"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Admin manages the members and users of a cluster, and inspects its replicas. It is safe for concurrent use.
@@ -32,4 +36,17 @@ func (a Admin) Sessions(ctx context.Context) iter.Seq2[SessionInfo, error] {
 			}
 		}
 	}
+}
+
+// Status returns the status of a replica. If replica is 0, the nearest one is used.
+func (a Admin) Status(ctx context.Context, replica ReplicaID) (*Status, error) {
+	reply, err := a.client.startOperation(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestStatus).Wait()
+	if err != nil {
+		return nil, err
+	}
+	var status Status
+	if err := json.Unmarshal(reply.Result, &status); err != nil {
+		return nil, protocolError(reply.Replica, fmt.Errorf("read its status: %w", err))
+	}
+	return &status, nil
 }

@@ -14,114 +14,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Members are the members of the cluster in one epoch. To change them, pass a changed copy to Admin.ChangeMembers.
-type Members struct {
-	Epoch       uint64           `json:"epoch"`
-	F           int              `json:"f"` // tolerated crashes
-	E           int              `json:"e"` // tolerated crashes without leaving the fast path
-	Format      uint32           `json:"format"`
-	NextReplica ReplicaID        `json:"next_replica"` // smaller IDs are already used
-	HistoryID   epaxos.HistoryID `json:"history"`      // changes with each restore
-	Voters      []Member         `json:"voters"`
-	Learners    []Member         `json:"learners"`
-	LocalReads  []LocalPrefix    `json:"local_reads,omitempty"`
-	Revocations []Revocation     `json:"revocations,omitempty"` // sorted by name
-}
-
-// Revocation revokes the certificates of replicas with a name that became valid before a time.
-type Revocation struct {
-	Name      string    `json:"name"`
-	NotBefore time.Time `json:"not_before"` // in whole seconds
-}
-
-func (r Revocation) equal(other Revocation) bool {
-	return r.Name == other.Name && r.NotBefore.Equal(other.NotBefore)
-}
-
-// Member is a voter or a learner.
-type Member struct {
-	Replica     ReplicaID `json:"replica"`
-	Name        string    `json:"name"`        // the name in its certificate
-	Addr        string    `json:"addr"`        // host:port
-	Incarnation string    `json:"incarnation"` // ID of its data directory, hexadecimal
-}
-
-// Clone returns a deep copy of m.
-func (m *Members) Clone() Members {
-	next := *m
-	next.Voters, next.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
-	next.LocalReads, next.Revocations = sortedLocalReads(m.LocalReads), slices.Clone(m.Revocations)
-	return next
-}
-
-// SameAs reports whether m and other differ at most in their epochs. Both must come from the cluster, which sorts them.
-func (m *Members) SameAs(other *Members) bool {
-	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
-		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners) &&
-		slices.EqualFunc(m.LocalReads, other.LocalReads, LocalPrefix.equal) &&
-		slices.EqualFunc(m.Revocations, other.Revocations, Revocation.equal)
-}
-
-// Find returns the member with this ID, whether it is a voter, and whether there is such a member.
-func (m *Members) Find(id ReplicaID) (member Member, isVoter, found bool) {
-	is := func(one Member) bool { return one.Replica == id }
-	if i := slices.IndexFunc(m.Voters, is); i >= 0 {
-		return m.Voters[i], true, true
-	}
-	if i := slices.IndexFunc(m.Learners, is); i >= 0 {
-		return m.Learners[i], false, true
-	}
-	return Member{}, false, false
-}
-
-// Remove removes a replica from the voters and learners. It ignores an unknown ID.
-func (m *Members) Remove(id ReplicaID) {
-	is := func(one Member) bool { return one.Replica == id }
-	m.Voters, m.Learners = slices.DeleteFunc(m.Voters, is), slices.DeleteFunc(m.Learners, is)
-}
-
-// Revoke revokes the certificates of replicas with a name that have become valid until now, which should be the
-// result of Admin.AgreedTime. It does nothing if a member has this name. If 256 names are revoked already, it forgets
-// the oldest revocation of a name that no member has.
-func (m *Members) Revoke(name string, now time.Time) {
-	if m.hasName(name) {
-		return
-	}
-	var all wire.Members // only names and revocations matter
-	for _, one := range slices.Concat(m.Voters, m.Learners) {
-		all.Voters = append(all.Voters, wire.Member{Name: one.Name})
-	}
-	for _, r := range m.Revocations {
-		all.Revoke(r.Name, uint64(r.NotBefore.Unix()))
-	}
-	all.Revoke(name, uint64(now.Unix()+1))
-	m.Revocations = nil
-	for _, r := range all.Revocations {
-		m.Revocations = append(m.Revocations, Revocation{Name: r.Name, NotBefore: time.Unix(int64(r.NotBefore), 0).UTC()})
-	}
-}
-
-func (m *Members) hasName(name string) bool {
-	return slices.ContainsFunc(slices.Concat(m.Voters, m.Learners), func(one Member) bool { return one.Name == name })
-}
-
-// SetFaultTolerance sets F and E. If they are negative, they become the largest possible values for the number of
-// voters.
-func (m *Members) SetFaultTolerance(f, e int) {
-	if m.F, m.E = f, e; f < 0 {
-		m.F = (len(m.Voters) - 1) / 2
-	}
-	if e < 0 {
-		m.E = epaxos.LargestE(len(m.Voters), m.F)
-	}
-}
-
-// toWire converts the members to their encoding.
-func (m *Members) toWire() (wire.Members, error) {
+// toWire converts members to their encoding.
+func toWire(m *Members) (wire.Members, error) {
 	r := wire.Members{
 		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, HistoryID: m.HistoryID,
 	}
-	for _, l := range sortedLocalReads(m.LocalReads) {
+	for _, l := range m.Clone().LocalReads { // sorted
 		r.LocalReads = append(r.LocalReads, wire.LocalPrefix(l))
 	}
 	for _, one := range m.Revocations {
@@ -222,8 +120,8 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch = current.Epoch + 1
-	from, invalid := current.toWire()
-	to, err := next.toWire()
+	from, invalid := toWire(&current)
+	to, err := toWire(&next)
 	to.PruneLocalReads()
 	if err = cmp.Or(invalid, err, checkLocalReads(&current, &next), to.Validate()); err != nil {
 		return Members{}, changeRefusedError(err.Error())
@@ -359,7 +257,7 @@ func (a Admin) awaitChangeOutcome(ctx context.Context, epoch epaxos.Epoch, lost 
 		if err != nil || members.Epoch < uint64(epoch) {
 			continue
 		}
-		if now, err := members.toWire(); err == nil {
+		if now, err := toWire(&members); err == nil {
 			refusal := wire.ControlResult{RefusalReason: "the members have already been changed", Members: now}
 			return changeResult{refusal, lost}, nil
 		}
@@ -407,17 +305,6 @@ func (a Admin) UpdateMember(ctx context.Context, id ReplicaID, addr string, opti
 	return a.ChangeMembers(ctx, current, next, options...)
 }
 
-// Update changes the address of a member.
-func (m *Members) Update(id ReplicaID, addr string) {
-	for _, all := range [][]Member{m.Voters, m.Learners} {
-		for i := range all {
-			if all[i].Replica == id {
-				all[i].Addr = addr
-			}
-		}
-	}
-}
-
 // RemoveMember removes a replica. If it is running, it stops by itself. Its directory must never be used again. Unless
 // another member has the same name, this revokes the certificates that were issued for the name so far.
 func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
@@ -448,13 +335,6 @@ func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, membe
 	}
 	return all, member, isVoter, nil
 }
-
-// A learner has caught up if its state is at most learnerLagMax old. Any replica must also have at most
-// backlogInstancesMax instances left to execute.
-const (
-	learnerLagMax       = 2 * time.Second
-	backlogInstancesMax = 10_000 // instances
-)
 
 // AwaitMember waits until a replica has a role and has caught up. In the meantime, progress is called regularly with
 // a description of what is missing, unless it is nil.
@@ -489,22 +369,3 @@ func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) s
 }
 
 const notUp = "is not up yet, or this machine cannot reach it"
-
-// NotCaughtUp describes what the replica still has to fetch or execute. It returns "" if it has caught up.
-func (s *Status) NotCaughtUp() string {
-	switch {
-	case s.Transfer.Progress() != "":
-		return s.Transfer.Progress()
-	case s.Role == RoleJoining && s.Transfer.Failed != "":
-		return "has no state yet: " + s.Transfer.Failed
-	case s.Role == RoleJoining:
-		return "has no state yet"
-	case s.Role == RoleVoter && !s.Admitted:
-		return "waits for a quorum"
-	case s.Role == RoleLearner && s.Transfer.LagMS > learnerLagMax.Milliseconds():
-		return fmt.Sprintf("is %v behind", time.Duration(s.Transfer.LagMS)*time.Millisecond)
-	case s.Behind() > backlogInstancesMax:
-		return fmt.Sprintf("still has to execute about %d instances", s.Behind())
-	}
-	return ""
-}

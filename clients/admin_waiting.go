@@ -9,40 +9,6 @@ import (
 	"time"
 )
 
-// WaitingReplica is a replica with an empty directory that has asked a member to let it join.
-type WaitingReplica struct {
-	Name        string `json:"name"`
-	Addr        string `json:"addr"`
-	Incarnation string `json:"incarnation"`
-	Refusal     string `json:"refusal,omitempty"`   // why it cannot be approved, and what to do
-	Temporary   bool   `json:"temporary,omitempty"` // whether the refusal ends by itself within seconds
-}
-
-// WaitingReplicas returns the replicas that wait according to some statuses and are not among the members, sorted by
-// name. A replica is refused if any of the statuses refuses it.
-func (m *Members) WaitingReplicas(statuses []*Status) (all []WaitingReplica) {
-	members := slices.Concat(m.Voters, m.Learners)
-	for _, s := range statuses {
-		for _, w := range s.Waiting {
-			i := slices.IndexFunc(all, func(other WaitingReplica) bool { return other.Incarnation == w.Incarnation })
-			switch {
-			case slices.ContainsFunc(members, func(one Member) bool { return one.Incarnation == w.Incarnation }):
-			case i < 0:
-				all = append(all, w)
-			case all[i].Refusal == "" || all[i].Temporary && w.Refusal != "":
-				all[i] = w
-			}
-		}
-	}
-	slices.SortStableFunc(all, func(a, b WaitingReplica) int { return cmp.Compare(a.Name, b.Name) })
-	return all
-}
-
-// Named returns the members with a name, the voter first. There are two while a learner replaces a voter.
-func (m *Members) Named(name string) []Member {
-	return slices.DeleteFunc(slices.Concat(m.Voters, m.Learners), func(one Member) bool { return one.Name != name })
-}
-
 // AddMember approves the replica that waits under a new name (see server.Join), and returns it when it is a learner
 // and has caught up. Use PromoteMember to make it a voter. If the replica has not been started yet, AddMember waits for
 // it. It can be repeated, and then also returns a member that has become a voter. progress is regularly told what is

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/epaxos/epaxos/api"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -48,40 +50,6 @@ const (
 // String returns a short description that is used in error messages.
 func (c Code) String() string {
 	switch c {
-	case CodeInvalid:
-		return "invalid request"
-	case CodeOverloaded:
-		return "overloaded"
-	case CodeUnavailable:
-		return "unavailable"
-	case CodeTimeout:
-		return "deadline exceeded"
-	case CodeInternal:
-		return "internal fault"
-	case CodeSessionGone:
-		return "session expired"
-	case CodeSessionCovered:
-		return "forgotten by the session"
-	case CodeSessionWindow:
-		return "beyond the window of the session"
-	case CodeSettled:
-		return "settled as not applied"
-	case CodeRequestIDReused:
-		return "name used by another request"
-	case CodeHistory:
-		return "of another history"
-	case CodeSnapshotGone:
-		return "snapshot gone"
-	case CodeForbidden:
-		return "forbidden"
-	case CodeOverBudget:
-		return "over budget"
-	case CodeTooManyRecords:
-		return "too many records"
-	case CodeQuota:
-		return "quota exceeded"
-	case CodeIsolated:
-		return "no quorum"
 	case CodeCanceled:
 		return "cancelled"
 	case CodeClosed:
@@ -89,34 +57,22 @@ func (c Code) String() string {
 	case CodeProtocol:
 		return "protocol violation"
 	default:
-		return fmt.Sprintf("code %d", uint8(c))
+		return clientproto.CodeText(wire.Code(c))
 	}
 }
 
 // Outcome specifies whether a failed operation took effect. This determines whether the caller can repeat the
 // operation.
-type Outcome uint8
+type Outcome = api.Outcome
 
 const (
 	// Applied means that the operation took effect, exactly once.
-	Applied = Outcome(wire.OutcomeApplied)
+	Applied = api.Applied
 	// NotApplied means that the operation had no effect and never will.
-	NotApplied = Outcome(wire.OutcomeNotApplied)
+	NotApplied = api.NotApplied
 	// Unknown means that the operation may have taken effect, or may still do so. Use Client.Outcome to find out.
-	Unknown = Outcome(wire.OutcomeUnknown)
+	Unknown = api.Unknown
 )
-
-// String returns a short description that is used in error messages.
-func (o Outcome) String() string {
-	switch o {
-	case Applied:
-		return "applied"
-	case NotApplied:
-		return "not applied"
-	default:
-		return "outcome unknown"
-	}
-}
 
 // Error is returned by all methods that send an operation.
 type Error struct {

@@ -13,7 +13,7 @@ var apiPackages = []struct {
 	dir   string
 	names []string
 }{
-	{"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
+	{"api", nil}, {"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
 	{"agent", nil}, {"agent/consul", nil}, {"agent/redis", nil},
 	{"server", nil}, {"server/admin", nil}, {"server/servertest", nil},
 	{"execution", nil}, {"execution/kv", nil},

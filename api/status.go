@@ -1,27 +1,10 @@
-package clients
+package api
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/epaxos/epaxos/internal/wire"
 )
-
-// Status returns the status of a replica. If replica is 0, the nearest one is used.
-func (a Admin) Status(ctx context.Context, replica ReplicaID) (*Status, error) {
-	reply, err := a.client.startOperation(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestStatus).Wait()
-	if err != nil {
-		return nil, err
-	}
-	var status Status
-	if err := json.Unmarshal(reply.Result, &status); err != nil {
-		return nil, protocolError(reply.Replica, fmt.Errorf("read its status: %w", err))
-	}
-	return &status, nil
-}
 
 // Status describes a replica and its peers. It can be up to half a second old. `epaxos status` prints it as JSON.
 type Status struct {
@@ -88,11 +71,10 @@ type Status struct {
 	WriteRateMax int `json:"write_rate_max,omitempty"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
-	// CertificateExpiry is the time when the certificate of the replica or that of its authority expires, whichever is
-	// first.
 	// AgreedTime is the time by the clocks of a majority of the voters, or zero if the replica does not know it.
 	AgreedTime time.Time `json:"agreed_time,omitzero"`
 
+	// CertificateExpiry is when the certificate of the replica or that of its authority expires, whichever is first.
 	CertificateExpiry time.Time    `json:"certificate_expiry"`
 	Warnings          []string     `json:"warnings,omitempty"` // problems that an operator should fix
 	Peers             []PeerStatus `json:"peers"`
@@ -174,6 +156,32 @@ func (s *Status) NotReady() string {
 	return ""
 }
 
+// A learner has caught up if its state is at most learnerLagMax old. Any replica must also have at most
+// backlogInstancesMax instances left to execute.
+const (
+	learnerLagMax       = 2 * time.Second
+	backlogInstancesMax = 10_000 // instances
+)
+
+// NotCaughtUp describes what the replica still has to fetch or execute. It returns "" if it has caught up.
+func (s *Status) NotCaughtUp() string {
+	switch {
+	case s.Transfer.Progress() != "":
+		return s.Transfer.Progress()
+	case s.Role == RoleJoining && s.Transfer.Failed != "":
+		return "has no state yet: " + s.Transfer.Failed
+	case s.Role == RoleJoining:
+		return "has no state yet"
+	case s.Role == RoleVoter && !s.Admitted:
+		return "waits for a quorum"
+	case s.Role == RoleLearner && s.Transfer.LagMS > learnerLagMax.Milliseconds():
+		return fmt.Sprintf("is %v behind", time.Duration(s.Transfer.LagMS)*time.Millisecond)
+	case s.Behind() > backlogInstancesMax:
+		return fmt.Sprintf("still has to execute about %d instances", s.Behind())
+	}
+	return ""
+}
+
 // IsConnectedTo reports whether the replica has a connection to another one, and has heard from it recently.
 func (s *Status) IsConnectedTo(id ReplicaID) bool {
 	return slices.ContainsFunc(s.Peers, func(p PeerStatus) bool { return p.Replica == id && p.Up && !p.Suspected })
@@ -236,4 +244,13 @@ func (t *TransferStatus) Progress() string {
 	left := time.Duration((max(t.TotalBytes, t.Bytes)-t.Bytes)/t.Rate+1) * time.Second
 	return fmt.Sprintf("receives the %s of replica %d: %d of about %d MiB at %.1f MiB/s, %v left", what, t.Source,
 		t.Bytes/mib, t.TotalBytes/mib, float64(t.Rate)/mib, left)
+}
+
+// WaitingReplica is a replica with an empty directory that has asked a member to let it join.
+type WaitingReplica struct {
+	Name        string `json:"name"`
+	Addr        string `json:"addr"`
+	Incarnation string `json:"incarnation"`
+	Refusal     string `json:"refusal,omitempty"`   // why it cannot be approved, and what to do
+	Temporary   bool   `json:"temporary,omitempty"` // whether the refusal ends by itself within seconds
 }
