@@ -65,7 +65,7 @@ func (b *Batch) Do() ([]BatchResult, error) {
 func (b *Batch) flush() {
 	held := b.unsent
 	b.unsent = nil
-	if cn := b.client.currentConn.Load(); cn == nil || !cn.enqueue(held...) {
+	if !b.client.pool.enqueueAtCurrent(held...) {
 		for _, f := range held {
 			b.client.route(f)
 		}

@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/clientproto"
-	"github.com/epaxos/epaxos/internal/dial"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -26,29 +24,15 @@ type Client struct {
 	ctx           context.Context // done when the client is closed
 	stop          context.CancelCauseFunc
 	wg            sync.WaitGroup
-	quicDialer    dial.Dialer
+	pool          *connPool
 	inFlightSlots chan struct{} // one token per unfinished operation
 
-	currentConn atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
-	timerIdle   atomic.Bool          // whether the timer loop sleeps until the next probe
-	timerWake   chan struct{}        // wakes the timer loop
+	timerIdle atomic.Bool   // whether the timer loop sleeps until the next probe
+	timerWake chan struct{} // wakes the timer loop
 
-	// mu must be locked before the mu of a conn. Neither of them is held while an operation is being finished.
-	mu            sync.Mutex
-	closed        bool
-	cluster       [16]byte // all zero until known
-	dialers       []*dialer
-	conns         []*conn // at most one per replica, only with members
-	hasConnected  bool    // whether there has been such a connection, and not all have become drainingConns
-	drainingConns []*conn // connections with former members, until their last response
-	reports       reports // what the replicas have announced; the next three fields follow from it
-	members       []wire.MemberInfo
-	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
-	historyID     epaxos.HistoryID // the newest known history; we do not use replicas of earlier ones
-	selector      selector
-	quorum        quorumTracker
-	waitingOps    []*Future // queued operations without a connection
-	forbiddenErr  *Error    // why a replica has rejected the user; nil once any replica has accepted the user
+	mu         sync.Mutex // it is not held while an operation is being finished
+	closed     bool
+	waitingOps []*Future // queued operations without a connection
 
 	session            *session     // makes writes take effect exactly once
 	sessionOpsInFlight atomic.Int32 // number of session operations in flight; they take no inFlightSlots
@@ -60,27 +44,6 @@ type Client struct {
 
 	readTokenMu sync.Mutex
 	readToken   ReadToken // covers all responses so far
-
-	dialProgress chan struct{} // signals to Dial that a lookup or an attempt has a result
-}
-
-// latch is a channel that is closed by the first call to open. Further calls do nothing.
-type latch struct {
-	opened chan struct{}
-	once   *sync.Once
-}
-
-func newLatch() latch { return latch{opened: make(chan struct{}), once: new(sync.Once)} }
-
-func (l latch) open() { l.once.Do(func() { close(l.opened) }) }
-
-func (l latch) isOpen() bool {
-	select {
-	case <-l.opened:
-		return true
-	default:
-		return false
-	}
 }
 
 // Dial connects to the cluster at the given endpoints ("host:port"), and in the background to the other replicas that
@@ -110,31 +73,21 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		o.tls = o.tls.Clone()
 		o.tls.NextProtos = []string{clientproto.ALPN}
 	}
-	c := &Client{
-		options: o, cluster: o.cluster, historyID: o.historyID,
-		inFlightSlots: make(chan struct{}, o.inFlightLimit),
-		timerWake:     make(chan struct{}, 1),
-		selector:      newSelector(o.policy),
-		quorum:        quorumTracker{lost: newLatch()},
-		dialProgress:  make(chan struct{}, 1),
-	}
-	if c.quicDialer, err = c.newDialer(); err != nil {
-		return nil, fmt.Errorf("dial: open a socket: %w", err)
-	}
+	c := &Client{options: o, inFlightSlots: make(chan struct{}, o.inFlightLimit), timerWake: make(chan struct{}, 1)}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
 	c.session = newSession(c, o.sessionTTL)
-	c.mu.Lock()
-	for _, endpoint := range endpoints {
-		c.addDialer(endpoint, true)
+	c.pool = newConnPool(c.ctx, &c.options, c.wakeTimerLoop)
+	if err := c.pool.start(endpoints); err != nil {
+		c.stop(ErrClosed)
+		return nil, fmt.Errorf("dial: open a socket: %w", err)
 	}
-	c.mu.Unlock()
 	c.wg.Add(1)
 	go c.timerLoop()
 	if o.sessionTTL > 0 {
 		c.wg.Add(1)
 		go c.session.maintainLoop()
 	}
-	if err := c.awaitReplicas(ctx); err != nil {
+	if err := c.pool.awaitReplicas(ctx); err != nil {
 		c.Close()
 		return nil, err
 	}
@@ -149,29 +102,16 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 func (c *Client) Close() error {
 	c.session.close()
 	c.mu.Lock()
-	if c.closed {
-		c.mu.Unlock()
-		c.wg.Wait()
-		return nil
-	}
-	c.closed = true
-	c.currentConn.Store(nil)
-	waiting, conns := c.waitingOps, slices.Concat(c.conns, c.drainingConns)
-	c.waitingOps = nil
+	waiting := c.waitingOps
+	c.closed, c.waitingOps = true, nil
 	c.mu.Unlock()
-
 	c.stop(ErrClosed)
-	for _, cn := range conns {
-		cn.close(ErrClosed)
-	}
 	for _, f := range waiting {
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
 	}
+	err := c.pool.close()
 	c.wg.Wait()
-	if t := c.quicDialer.Transport; t != nil {
-		return errors.Join(t.Close(), ignoreClosed(t.Conn.Close()))
-	}
-	return nil
+	return err
 }
 
 func (c *Client) startOperation(ctx context.Context, request Request, kind wire.RequestKind) *Future {
@@ -193,32 +133,10 @@ type ReplicaInfo struct {
 }
 
 // Replicas returns the connected replicas in the order of their IDs.
-func (c *Client) Replicas() []ReplicaInfo {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	infos := make([]ReplicaInfo, 0, len(c.selector.replicas))
-	for i := range c.selector.replicas {
-		r := &c.selector.replicas[i]
-		info := ReplicaInfo{
-			Replica: r.replica, RTT: r.rtt, Draining: r.draining, Learner: r.learner,
-			Current: r.replica == c.selector.current,
-		}
-		if cn := c.connTo(r.replica); cn != nil {
-			info.Via = cn.endpoint
-		}
-		for _, m := range c.members {
-			if m.Replica == r.replica {
-				info.Endpoint, info.Name = m.Endpoint, m.Name
-			}
-		}
-		infos = append(infos, info)
-	}
-	return infos
-}
+func (c *Client) Replicas() []ReplicaInfo { return c.pool.replicas() }
 
-func ignoreClosed(err error) error {
-	if errors.Is(err, net.ErrClosed) {
-		return nil
-	}
-	return err
-}
+// Done returns a channel that is closed when the client is closed. It can end background work that uses the client.
+func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
+
+// Logger returns the logger of WithLogger, or nil if there is none.
+func (c *Client) Logger() *slog.Logger { return c.givenLog }

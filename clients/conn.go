@@ -39,7 +39,7 @@ const PayloadMax = wire.CommandMax
 // Invariants, under mu: queue contains the operations that have not been sent yet, in order; inFlight contains those in
 // flight, by ID; both are empty if the connection is closed.
 type conn struct {
-	client      *Client
+	pool        *connPool
 	quicConn    *quic.Conn
 	stream      *quic.Stream
 	frameReader *wire.FrameReader
@@ -47,6 +47,7 @@ type conn struct {
 	certificate certificate
 	hello       wire.ServerHello // the first hello
 	helloRTT    time.Duration    // round trip of the hello
+	health      connHealth
 
 	wake chan struct{} // wakes the writer
 	done chan struct{} // closed when the connection is closed
@@ -129,7 +130,7 @@ func (cn *conn) startProbe() {
 // writeLoop sends the queue to the stream until the connection ends. All waiting operations are sent in as few writes
 // as possible. This makes batches grow under load, without causing a delay when there is no load.
 func (cn *conn) writeLoop() {
-	defer cn.client.wg.Done()
+	defer cn.pool.wg.Done()
 	var buf []byte
 	var batch []outgoingRequest
 	for {
@@ -286,7 +287,7 @@ func (cn *conn) handleMessage(kind wire.MessageType, body []byte) error {
 		if hello.Cluster != cn.hello.Cluster || hello.Replica != cn.hello.Replica {
 			return fmt.Errorf("%w: replica %d became replica %d", wire.ErrMalformed, cn.hello.Replica, hello.Replica)
 		}
-		cn.client.handleHello(cn, &hello)
+		cn.pool.handleHello(cn, &hello)
 		return nil
 	default:
 		return fmt.Errorf("%w: message of type %d from a replica", wire.ErrMalformed, kind)
@@ -301,7 +302,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 		rtt := time.Since(cn.probe.startedAt)
 		cn.probe = probe{}
 		cn.mu.Unlock()
-		cn.client.recordRTT(cn, rtt)
+		cn.pool.recordRTT(cn, rtt)
 		return
 	}
 	f, open := cn.inFlight[response.ID]
@@ -325,8 +326,8 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	}
 	cn.mu.Unlock()
 	if open || succeeded { // after an error of a hedged operation, its other copy may still succeed
-		cn.client.hedger.recordResponse(f.Future, response, now.Sub(f.sentAt))
-		cn.client.handleResponse(f.Future, response, clockError(response, f.sentAt, now))
+		f.client.hedger.recordResponse(f.Future, response, now.Sub(f.sentAt))
+		f.client.handleResponse(f.Future, response, clockError(response, f.sentAt, now))
 	}
 }
 
@@ -429,6 +430,13 @@ func (cn *conn) takeReroutable() []*Future {
 	return movable
 }
 
+// rerouteOperations sends the operations in flight to another replica, provided that this is safe.
+func (cn *conn) rerouteOperations() {
+	for _, f := range cn.takeReroutable() {
+		f.reroute(cn.hello.Replica)
+	}
+}
+
 // close ends the connection. If it is called more than once, the first reason is used.
 func (cn *conn) close(reason error) {
 	cn.mu.Lock()
@@ -460,11 +468,11 @@ func (cn *conn) closeAndUnlock(reason error) {
 	clientproto.Close(cn.quicConn, closeCode(reason), reason.Error())
 
 	for _, f := range queue {
-		cn.client.reroute(f, cn.hello.Replica)
+		f.reroute(cn.hello.Replica)
 	}
 	for _, f := range open {
 		if f.requeue() {
-			cn.client.reroute(f.Future, cn.hello.Replica)
+			f.reroute(cn.hello.Replica)
 			continue
 		}
 		f.fail(CodeUnavailable, "the connection was lost before a response arrived: "+reason.Error(), reason)

@@ -25,7 +25,7 @@ const (
 )
 
 // awaitReplicas waits until the client can be used.
-func (c *Client) awaitReplicas(ctx context.Context) error {
+func (p *connPool) awaitReplicas(ctx context.Context) error {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(dialTimeout)
@@ -34,24 +34,24 @@ func (c *Client) awaitReplicas(ctx context.Context) error {
 	defer cancel()
 	var minorityWait, majorityWait <-chan time.Time
 	for waited := false; ; {
-		switch p := c.progress(); {
-		case p.connected && (p.allAnswered || waited):
+		switch now := p.progress(); {
+		case now.connected && (now.allAnswered || waited):
 			return nil
-		case !p.connected && p.allRefused:
-			return fmt.Errorf("dial: every replica rejected the client: %w", c.dialErrors())
-		case p.hasMajority && majorityWait == nil:
+		case !now.connected && now.allRefused:
+			return fmt.Errorf("dial: every replica rejected the client: %w", p.dialErrors())
+		case now.hasMajority && majorityWait == nil:
 			majorityWait = time.After(min(majorityPatience, time.Until(deadline)/2))
-		case p.connected && minorityWait == nil:
+		case now.connected && minorityWait == nil:
 			minorityWait = time.After(min(minorityPatience, time.Until(deadline)/2))
 		}
 		select {
-		case <-c.dialProgress:
+		case <-p.dialProgress:
 		case <-minorityWait:
 			waited = true
 		case <-majorityWait:
 			waited = true
 		case <-ctx.Done():
-			return fmt.Errorf("dial: no replica answered: %w", errors.Join(ctx.Err(), c.dialErrors()))
+			return fmt.Errorf("dial: no replica answered: %w", errors.Join(ctx.Err(), p.dialErrors()))
 		}
 	}
 }
@@ -64,30 +64,30 @@ type progress struct {
 	allRefused  bool
 }
 
-func (c *Client) progress() progress {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	p := progress{connected: c.hasConnected, allAnswered: true, allRefused: true}
+func (p *connPool) progress() progress {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := progress{connected: p.hasConnected, allAnswered: true, allRefused: true}
 	seeds, addrsMax := 0, 0
-	for _, d := range c.dialers {
-		p.allRefused = p.allRefused && d.isRefused()
+	for _, d := range p.dialers {
+		now.allRefused = now.allRefused && d.isRefused()
 		if !d.isSeed {
 			continue
 		}
-		p.allAnswered = p.allAnswered && (d.lookupErr != nil || d.addrs != nil && len(d.results) == len(d.addrs))
+		now.allAnswered = now.allAnswered && (d.lookupErr != nil || d.addrs != nil && len(d.results) == len(d.addrs))
 		families := dial.ByFamily(d.addrs) // one name may stand for all replicas
 		seeds, addrsMax = seeds+1, max(addrsMax, len(families[0]), len(families[1]))
 	}
-	p.hasMajority = 2*len(c.conns) > max(seeds, addrsMax)
-	return p
+	now.hasMajority = 2*len(p.conns) > max(seeds, addrsMax)
+	return now
 }
 
 // dialErrors names each address that is not connected, with the cause.
-func (c *Client) dialErrors() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (p *connPool) dialErrors() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	var errs []error
-	for _, d := range c.dialers {
+	for _, d := range p.dialers {
 		if d.lookupErr != nil {
 			errs = append(errs, d.describe(d.lookupErr))
 		} else if d.addrs == nil {
@@ -124,48 +124,48 @@ func (d *dialer) isRefused() bool {
 	return refused && d.lookupErr == nil && len(d.results) == len(d.addrs)
 }
 
-func (c *Client) isRefusedBy(d *dialer) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (p *connPool) isRefusedBy(d *dialer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	return d.isRefused()
 }
 
 // recordLookup records the addresses of an endpoint, or why it has none.
-func (c *Client) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
-	if c.ctx.Err() != nil {
+func (p *connPool) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
+	if p.ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		c.log.Debug("cannot connect", "error", d.describe(err))
+		p.log.Debug("cannot connect", "error", d.describe(err))
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	d.addrs, d.lookupErr = addrs, err
 	maps.DeleteFunc(d.results, func(known string, _ error) bool {
 		return !slices.ContainsFunc(addrs, func(addr *net.UDPAddr) bool { return addr.String() == known })
 	})
-	c.signalDialProgress()
+	p.signalDialProgress()
 }
 
 // recordAttempt records why an address of an endpoint cannot be used, or nil if it is connected.
-func (c *Client) recordAttempt(d *dialer, addr *net.UDPAddr, err error) {
+func (p *connPool) recordAttempt(d *dialer, addr *net.UDPAddr, err error) {
 	if isPermanent(err) || errors.Is(err, errRevoked) { // an operator has to act, for example replace a certificate
-		c.log.Warn("cannot connect", "error", d.describe(err))
+		p.log.Warn("cannot connect", "error", d.describe(err))
 	} else if err != nil {
-		c.log.Debug("cannot connect", "error", d.describe(err))
+		p.log.Debug("cannot connect", "error", d.describe(err))
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	d.results[addr.String()] = err
 	if denied, ok := errors.AsType[*Error](err); ok && denied.Code == CodeForbidden {
-		c.forbiddenErr = denied
+		p.forbiddenErr = denied
 	}
-	c.signalDialProgress()
+	p.signalDialProgress()
 }
 
-func (c *Client) signalDialProgress() {
+func (p *connPool) signalDialProgress() {
 	select {
-	case c.dialProgress <- struct{}{}:
+	case p.dialProgress <- struct{}{}:
 	default:
 	}
 }

@@ -29,12 +29,12 @@ const (
 // dialer maintains the connections to an endpoint until the client is closed or the endpoint belongs to a removed
 // member. It dials all addresses of the endpoint at once, because they may belong to different replicas.
 type dialer struct {
-	client   *Client
+	pool     *connPool
 	endpoint string
 	isSeed   bool          // whether the endpoint was passed to Dial, and not announced by a replica
 	wakeup   chan struct{} // signals that the result of dialStateOf may have changed
 
-	// Client.mu protects these fields.
+	// connPool.mu protects these fields.
 	addrs     []*net.UDPAddr   // the result of the last lookup
 	lookupErr error            // why the last lookup has failed
 	results   map[string]error // for each of addrs, the result of its last attempt; missing until the first has ended
@@ -51,11 +51,11 @@ func (d *dialer) wake() {
 
 // dialLoop dials, serves the connection until it ends, and dials again with exponential backoff.
 func (d *dialer) dialLoop() {
-	defer d.client.wg.Done()
-	defer d.client.removeDialer(d)
+	defer d.pool.wg.Done()
+	defer d.pool.removeDialer(d)
 	pause := redialDelayMin
-	for d.client.ctx.Err() == nil {
-		switch d.client.dialStateOf(d) {
+	for d.pool.ctx.Err() == nil {
+		switch d.pool.dialStateOf(d) {
 		case dialObsolete:
 			return
 		case dialPaused:
@@ -66,7 +66,7 @@ func (d *dialer) dialLoop() {
 		}
 		if d.dialAll() {
 			pause = redialDelayMin
-		} else if d.client.isRefusedBy(d) {
+		} else if d.pool.isRefusedBy(d) {
 			pause = redialDelayRefused
 		}
 		if !d.sleep(pause) {
@@ -79,9 +79,9 @@ func (d *dialer) dialLoop() {
 // dialAll connects to each address of the endpoint, and serves the connections until all have ended. It reports whether
 // any of them could be used.
 func (d *dialer) dialAll() bool {
-	c := d.client
-	addrs, err := dial.Lookup(c.ctx, d.endpoint)
-	c.recordLookup(d, addrs, err)
+	p := d.pool
+	addrs, err := dial.Lookup(p.ctx, d.endpoint)
+	p.recordLookup(d, addrs, err)
 	var served atomic.Bool
 	var attempts sync.WaitGroup
 	for _, addr := range addrs {
@@ -91,7 +91,7 @@ func (d *dialer) dialAll() bool {
 				err = d.serve(addr, cn)
 			}
 			if err != nil {
-				c.recordAttempt(d, addr, err)
+				p.recordAttempt(d, addr, err)
 			} else {
 				served.Store(true)
 			}
@@ -112,10 +112,10 @@ func (d *dialer) sleep(pause time.Duration) bool {
 		case <-timer.C:
 			return true
 		case <-d.wakeup:
-			if d.client.dialStateOf(d) == dialObsolete {
+			if d.pool.dialStateOf(d) == dialObsolete {
 				return true
 			}
-		case <-d.client.ctx.Done():
+		case <-d.pool.ctx.Done():
 			return false
 		}
 	}
@@ -126,7 +126,7 @@ func (d *dialer) awaitWakeup() bool {
 	select {
 	case <-d.wakeup:
 		return true
-	case <-d.client.ctx.Done():
+	case <-d.pool.ctx.Done():
 		return false
 	}
 }
@@ -134,37 +134,37 @@ func (d *dialer) awaitWakeup() bool {
 // serve runs a connection until it ends. If the replica is already connected through another address, it waits until
 // that connection has ended. It returns an error if the replica cannot be used.
 func (d *dialer) serve(addr *net.UDPAddr, cn *conn) error {
-	c := d.client
-	other, err := c.addConn(d, cn)
+	p := d.pool
+	other, err := p.addConn(d, cn)
 	if err != nil {
 		closeUnused(cn.quicConn, err)
 		return fmt.Errorf("%s: %w", addr, err)
 	}
-	c.recordAttempt(d, addr, nil)
+	p.recordAttempt(d, addr, nil)
 	if other != nil {
 		cn.close(errors.New("connected to this replica twice"))
 		select {
 		case <-other.done:
-		case <-c.ctx.Done():
+		case <-p.ctx.Done():
 		}
 		return nil
 	}
-	c.log.Info("connected", "endpoint", d.endpoint, "replica", cn.hello.Replica)
-	c.wg.Add(1)
+	p.log.Info("connected", "endpoint", d.endpoint, "replica", cn.hello.Replica)
+	p.wg.Add(1)
 	go cn.writeLoop()
 	err = cn.readLoop()
-	if c.ctx.Err() != nil {
+	if p.ctx.Err() != nil {
 		err = ErrClosed
 	}
-	c.removeConn(cn)
+	p.removeConn(cn)
 	cn.close(err)
-	c.log.Info("connection ended", "endpoint", d.endpoint, "reason", err)
+	p.log.Info("connection ended", "endpoint", d.endpoint, "reason", err)
 	return nil
 }
 
 // newDialer returns what opens the connections of a client.
-func (c *Client) newDialer() (dial.Dialer, error) {
-	d := dial.Dialer{TLS: c.tls, Timeout: 2 * helloTimeout, QUIC: &quic.Config{
+func (p *connPool) newDialer() (dial.Dialer, error) {
+	d := dial.Dialer{TLS: p.tls, Timeout: 2 * helloTimeout, QUIC: &quic.Config{
 		InitialPacketSize:     wire.InitialPacketBytes,
 		HandshakeIdleTimeout:  helloTimeout,
 		MaxIdleTimeout:        5 * time.Second,
@@ -172,29 +172,29 @@ func (c *Client) newDialer() (dial.Dialer, error) {
 		MaxIncomingStreams:    -1,
 		MaxIncomingUniStreams: -1,
 	}}
-	if c.openPacketConn == nil {
-		d.Listen, d.Sockets = dial.ListenUDP, &c.wg
+	if p.openPacketConn == nil {
+		d.Listen, d.Sockets = dial.ListenUDP, &p.wg
 		return d, nil
 	}
-	packets, err := c.openPacketConn()
+	packets, err := p.openPacketConn()
 	d.Transport = &quic.Transport{Conn: packets}
 	return d, err
 }
 
 // connect dials an address of the endpoint and exchanges hellos.
 func (d *dialer) connect(addr *net.UDPAddr) (*conn, error) {
-	c := d.client
-	quicDialer := c.quicDialer
-	if c.tls.ServerName == "" {
-		quicDialer.TLS = c.tls.Clone()
+	p := d.pool
+	quicDialer := p.quicDialer
+	if p.tls.ServerName == "" {
+		quicDialer.TLS = p.tls.Clone()
 		quicDialer.TLS.ServerName, _, _ = net.SplitHostPort(d.endpoint) // Lookup has checked it
 	}
-	quicConn, err := quicDialer.Dial(c.ctx, addr)
+	quicConn, err := quicDialer.Dial(p.ctx, addr)
 	if err != nil {
 		return nil, err
 	}
 	// Closing the connection interrupts the handshake, so that Client.Close does not wait for a silent replica.
-	stop := context.AfterFunc(c.ctx, func() {
+	stop := context.AfterFunc(p.ctx, func() {
 		clientproto.Close(quicConn, clientproto.CloseDone, "the client was closed")
 	})
 	cn, err := d.handshake(quicConn)
@@ -219,13 +219,13 @@ var errWrongCluster = errors.New("the replica belongs to another cluster")
 
 // handshake opens the stream, sends our hello and waits for that of the replica.
 func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
-	c := d.client
-	stream, err := quicConn.OpenStreamSync(c.ctx)
+	p := d.pool
+	stream, err := quicConn.OpenStreamSync(p.ctx)
 	if err != nil {
 		return nil, fmt.Errorf("open the stream: %w", err)
 	}
 	start := time.Now()
-	if _, err := stream.Write(helloFrame(c)); err != nil {
+	if _, err := stream.Write(helloFrame(p)); err != nil {
 		return nil, fmt.Errorf("send the hello: %w", err)
 	}
 	if err := stream.SetReadDeadline(start.Add(helloTimeout)); err != nil {
@@ -241,25 +241,26 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the hello: %w", err)
 	}
-	if err := c.checkHello(&hello); err != nil {
+	if err := p.checkHello(&hello); err != nil {
 		return nil, err
 	}
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for responses: %w", err)
 	}
 	return &conn{
-		client: c, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
+		pool: p, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
 		certificate: certificateOf(quicConn.ConnectionState().TLS.PeerCertificates[0]),
 		wake:        make(chan struct{}, 1), done: make(chan struct{}),
 		inFlight: make(map[uint64]attempt), hedgedAttempts: make(map[uint64]attempt),
+		health: connHealth{stalledSince: time.Now()},
 	}, nil
 }
 
-func helloFrame(c *Client) []byte {
+func helloFrame(p *connPool) []byte {
 	return clientproto.AppendFrame(nil, func(buf []byte) []byte {
 		return wire.AppendClientHello(buf, &wire.ClientHello{
-			Cluster: c.options.cluster, FormatMin: wire.FormatMin, FormatMax: wire.Format,
-			Name: c.options.name,
+			Cluster: p.options.cluster, FormatMin: wire.FormatMin, FormatMax: wire.Format,
+			Name: p.options.name,
 		})
 	})
 }

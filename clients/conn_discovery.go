@@ -16,91 +16,182 @@ var (
 	errRevoked    = errors.New("the replica was removed, and its certificate is revoked")
 )
 
+// checkHello checks that the replica belongs to our cluster, and uses a supported format. If the cluster is not known
+// yet, the hello sets it.
+func (p *connPool) checkHello(hello *wire.ServerHello) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cluster == ([16]byte{}) {
+		p.cluster = hello.Cluster
+	}
+	switch {
+	case hello.Cluster != p.cluster:
+		return fmt.Errorf("%w: its cluster is %x, and this client needs %x: correct the endpoint or the cluster",
+			errWrongCluster, hello.Cluster, p.cluster)
+	case hello.Format < wire.FormatMin || hello.Format > wire.Format:
+		return fmt.Errorf("%w hello: the replica uses format %d, and this client supports %d to %d: upgrade the older one",
+			wire.ErrMalformed, hello.Format, wire.FormatMin, wire.Format)
+	case hello.Replica == 0:
+		return fmt.Errorf("%w: hello with replica ID 0", wire.ErrMalformed)
+	}
+	return nil
+}
+
+// addConn starts using a connection. If there is already a connection with the replica, that one is returned. An error
+// is returned if the replica cannot be used.
+func (p *connPool) addConn(d *dialer, cn *conn) (other *conn, err error) {
+	now := time.Now()
+	replica := cn.hello.Replica
+	p.mu.Lock()
+	d.replica = replica
+	if p.isClosed() {
+		p.mu.Unlock()
+		return nil, ErrClosed
+	}
+	removed := p.updateMembers(cn, &cn.hello)
+	if other, err = p.connTo(replica), p.checkMember(cn); other == nil && err == nil {
+		p.conns, p.hasConnected, p.forbiddenErr = append(p.conns, cn), true, nil
+		p.selector.add(replica)
+		p.selector.setVoter(replica, p.isVoter(replica))
+		p.selector.recordRTT(replica, cn.helloRTT)
+		p.selector.setDraining(replica, cn.hello.Draining)
+		p.selector.setIsolated(replica, cn.hello.Isolated)
+		p.selector.setCatchingUp(replica, cn.hello.CatchingUp)
+		p.selector.setSlowness(replica, cn.hello.Slowness)
+	}
+	p.reselect(now)
+	p.mu.Unlock()
+	p.rerouteAll(removed)
+	if other != nil || err != nil {
+		return other, err
+	}
+	p.onChange()
+	return nil, nil
+}
+
+func (p *connPool) removeConn(cn *conn) {
+	is := func(other *conn) bool { return other == cn }
+	p.mu.Lock()
+	p.drainingConns = slices.DeleteFunc(p.drainingConns, is)
+	if i := slices.IndexFunc(p.conns, is); i >= 0 {
+		p.conns = slices.Delete(p.conns, i, i+1)
+		p.selector.remove(cn.hello.Replica)
+		p.reselect(time.Now())
+	}
+	if len(p.conns) == 0 {
+		for _, d := range p.dialers {
+			d.wake() // we need paused dialers again
+		}
+	}
+	p.mu.Unlock()
+	p.onChange()
+}
+
+// handleHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
+// found its quorum, that it is catching up or has caught up, or that its slowness or the members have changed.
+func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
+	now, replica := time.Now(), cn.hello.Replica
+	reroute := false
+	p.mu.Lock()
+	var removed []*conn
+	if p.connTo(replica) == cn {
+		p.selector.setDraining(replica, hello.Draining)
+		p.selector.setSlowness(replica, hello.Slowness)
+		lost, behind := p.selector.setIsolated(replica, hello.Isolated), p.selector.setCatchingUp(replica, hello.CatchingUp)
+		reroute = (lost || behind) && p.selector.alternative(replica, now) != 0
+		removed = p.updateMembers(cn, hello)
+	}
+	p.reselect(now)
+	p.mu.Unlock()
+	p.rerouteAll(removed)
+	if reroute && !cn.hasLargeRequest() {
+		cn.rerouteOperations()
+	}
+}
+
 // updateMembers records the hello of a replica, and follows the newest history and members that any replica has
 // announced whose certificate is not revoked. It connects to new members, forgets the endpoints of removed ones and
 // returns the connections that get no new operations. mu must be held. After unlocking it, the caller must pass the
 // result to rerouteAll.
-func (c *Client) updateMembers(from *conn, hello *wire.ServerHello) (removed []*conn) {
-	c.reports = c.reports.with(report{from.certificate, hello})
-	newest := c.reports.newest()
-	history := max(newest.HistoryID, c.options.historyID)
-	if c.historyID != 0 && history > c.historyID {
-		c.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
-			"history", history, "before", c.historyID)
+func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed []*conn) {
+	p.reports = p.reports.with(report{from.certificate, hello})
+	newest := p.reports.newest()
+	history := max(newest.HistoryID, p.options.historyID)
+	if p.historyID != 0 && history > p.historyID {
+		p.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
+			"history", history, "before", p.historyID)
 	}
-	c.historyID, c.epoch, c.members = history, 0, nil
+	p.historyID, p.epoch, p.members = history, 0, nil
 	if newest.HistoryID == history && len(newest.Members) > 0 {
-		c.epoch, c.members = newest.Epoch, newest.Members
+		p.epoch, p.members = newest.Epoch, newest.Members
 	}
-	for _, m := range c.members {
-		if m.Endpoint != "" && len(c.dialers) < endpointsMax {
-			c.addDialer(m.Endpoint, false)
+	for _, m := range p.members {
+		if m.Endpoint != "" && len(p.dialers) < endpointsMax {
+			p.addDialer(m.Endpoint, false)
 		}
-		c.selector.setVoter(m.Replica, m.Role == wire.RoleVoter)
+		p.selector.setVoter(m.Replica, m.Role == wire.RoleVoter)
 	}
-	for _, d := range c.dialers {
+	for _, d := range p.dialers {
 		d.wake() // the dialer then checks whether it is still needed
 	}
-	return c.drainConns(func(cn *conn) bool { return c.checkMember(cn) != nil })
+	return p.drainConns(func(cn *conn) bool { return p.checkMember(cn) != nil })
 }
 
 // checkMember returns an error unless the replica of a connection may be a member, as far as we know. mu must be held.
-func (c *Client) checkMember(cn *conn) error {
+func (p *connPool) checkMember(cn *conn) error {
 	id, name := cn.hello.Replica, cn.certificate.name
-	i := slices.IndexFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == id })
-	switch revoker := c.reports.revoker(cn.certificate); {
+	i := slices.IndexFunc(p.members, func(m wire.MemberInfo) bool { return m.Replica == id })
+	switch revoker := p.reports.revoker(cn.certificate); {
 	case revoker != "":
 		return fmt.Errorf("%w: %s says so of %s: delete the removed replica from the endpoints", errRevoked, revoker, name)
-	case cn.hello.HistoryID != c.historyID:
+	case cn.hello.HistoryID != p.historyID:
 		return fmt.Errorf("%w: stop replica %d, which is in history %v, and the cluster in %v", errOldHistory, id,
-			cn.hello.HistoryID, c.historyID)
-	case !c.isMember(id):
+			cn.hello.HistoryID, p.historyID)
+	case !p.isMember(id):
 		return errNotMember
-	case name != "" && i >= 0 && c.members[i].Name != name:
+	case name != "" && i >= 0 && p.members[i].Name != name:
 		return fmt.Errorf("%w hello: it names replica %d, which is %s, but the certificate belongs to %s",
-			wire.ErrMalformed, id, c.members[i].Name, name)
+			wire.ErrMalformed, id, p.members[i].Name, name)
 	}
 	return nil
 }
 
 // drainConns stops using the connections that meet a condition and returns them. mu must be held.
-func (c *Client) drainConns(match func(*conn) bool) (removed []*conn) {
-	for _, cn := range slices.Clone(c.conns) {
+func (p *connPool) drainConns(match func(*conn) bool) (removed []*conn) {
+	for _, cn := range slices.Clone(p.conns) {
 		if !match(cn) {
 			continue
 		}
 		removed = append(removed, cn)
-		c.conns = slices.DeleteFunc(c.conns, func(other *conn) bool { return other == cn })
-		c.drainingConns = append(c.drainingConns, cn)
-		c.selector.remove(cn.hello.Replica)
-		c.hasConnected = len(c.conns) > 0
-		c.log.Info("replica left the cluster", "replica", cn.hello.Replica, "epoch", c.epoch)
+		p.conns = slices.DeleteFunc(p.conns, func(other *conn) bool { return other == cn })
+		p.drainingConns = append(p.drainingConns, cn)
+		p.selector.remove(cn.hello.Replica)
+		p.hasConnected = len(p.conns) > 0
+		p.log.Info("replica left the cluster", "replica", cn.hello.Replica, "epoch", p.epoch)
 	}
 	return removed
 }
 
 // rerouteAll moves operations from removed members to other replicas if this is safe. The removed members still respond
 // to the rest. The timer loop closes their connections when nothing is in flight.
-func (c *Client) rerouteAll(removed []*conn) {
+func (p *connPool) rerouteAll(removed []*conn) {
 	for _, cn := range removed {
-		for _, f := range cn.takeReroutable() {
-			c.reroute(f, cn.hello.Replica)
-		}
+		cn.rerouteOperations()
 	}
 	if len(removed) > 0 {
-		c.wakeTimerLoop()
+		p.onChange()
 	}
 }
 
 // isMember reports whether a replica may be a member, as far as we know. Members without an epoch may be of any age, so
 // they exclude nobody. mu must be held.
-func (c *Client) isMember(replica ReplicaID) bool {
-	return c.epoch == 0 || slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
+func (p *connPool) isMember(replica ReplicaID) bool {
+	return p.epoch == 0 || slices.ContainsFunc(p.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
 }
 
 // isVoter reports whether a replica may be a voter, as far as we know. mu must be held.
-func (c *Client) isVoter(replica ReplicaID) bool {
-	return !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
+func (p *connPool) isVoter(replica ReplicaID) bool {
+	return !slices.ContainsFunc(p.members, func(m wire.MemberInfo) bool {
 		return m.Replica == replica && m.Role != wire.RoleVoter
 	})
 }
@@ -117,15 +208,15 @@ const (
 // dialStateOf decides whether a dialer is needed. If an endpoint was passed to Dial but belongs to a removed member, it
 // is a last resort. It is only used if no other replica is connected, since its name may refer to a different replica
 // by now.
-func (c *Client) dialStateOf(d *dialer) dialState {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (p *connPool) dialStateOf(d *dialer) dialState {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	switch {
-	case c.epoch == 0, slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Endpoint == d.endpoint }):
+	case p.epoch == 0, slices.ContainsFunc(p.members, func(m wire.MemberInfo) bool { return m.Endpoint == d.endpoint }):
 		return dialNeeded
 	case !d.isSeed:
 		return dialObsolete
-	case d.replica != 0 && !c.isMember(d.replica) && len(c.conns) > 0:
+	case d.replica != 0 && !p.isMember(d.replica) && len(p.conns) > 0:
 		return dialPaused
 	default:
 		return dialNeeded
@@ -133,31 +224,48 @@ func (c *Client) dialStateOf(d *dialer) dialState {
 }
 
 // addDialer connects to an endpoint, unless there is already a dialer. mu must be held.
-func (c *Client) addDialer(endpoint string, given bool) {
-	if c.closed || slices.ContainsFunc(c.dialers, func(d *dialer) bool { return d.endpoint == endpoint }) {
+func (p *connPool) addDialer(endpoint string, given bool) {
+	if p.isClosed() || slices.ContainsFunc(p.dialers, func(d *dialer) bool { return d.endpoint == endpoint }) {
 		return
 	}
-	d := &dialer{client: c, endpoint: endpoint, isSeed: given, wakeup: make(chan struct{}, 1), results: map[string]error{}}
-	c.dialers = append(c.dialers, d)
-	c.wg.Add(1)
+	d := &dialer{pool: p, endpoint: endpoint, isSeed: given, wakeup: make(chan struct{}, 1), results: map[string]error{}}
+	p.dialers = append(p.dialers, d)
+	p.wg.Add(1)
 	go d.dialLoop()
 }
 
-// removeDialer removes a dialer from c.dialers when its dialLoop has returned.
-func (c *Client) removeDialer(d *dialer) {
-	c.mu.Lock()
-	c.dialers = slices.DeleteFunc(c.dialers, func(other *dialer) bool { return other == d })
-	c.mu.Unlock()
+// removeDialer removes a dialer from p.dialers when its dialLoop has returned.
+func (p *connPool) removeDialer(d *dialer) {
+	p.mu.Lock()
+	p.dialers = slices.DeleteFunc(p.dialers, func(other *dialer) bool { return other == d })
+	p.mu.Unlock()
 }
 
 // closeDrainedConns expires the overdue operations on the connections of removed members, and closes the connections
 // that are idle.
-func (c *Client) closeDrainedConns(now time.Time, full bool) {
-	c.mu.Lock()
-	draining := slices.Clone(c.drainingConns)
-	c.mu.Unlock()
+func (p *connPool) closeDrainedConns(now time.Time, full bool) {
+	p.mu.Lock()
+	draining := slices.Clone(p.drainingConns)
+	p.mu.Unlock()
 	for _, cn := range draining {
 		cn.expireOverdue(now, full)
 		cn.closeIfIdle(errNotMember)
 	}
+}
+
+// voters returns the known voters, connected or not.
+func (p *connPool) voters() (voters []ReplicaID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range p.members {
+		if p.members[i].Role == wire.RoleVoter {
+			voters = append(voters, p.members[i].Replica)
+		}
+	}
+	for _, cn := range p.conns {
+		if p.isVoter(cn.hello.Replica) && !slices.Contains(voters, cn.hello.Replica) {
+			voters = append(voters, cn.hello.Replica) // needed if the cluster does not announce its members
+		}
+	}
+	return voters
 }

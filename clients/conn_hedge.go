@@ -134,7 +134,7 @@ func (cn *conn) hasLargeRequest() bool {
 
 // takeHedgeable removes and returns the operations to send to another replica: those that have not been sent yet, and
 // those for which the budget allows a copy. There is at most one such copy of each operation.
-func (cn *conn) takeHedgeable() []*Future {
+func (cn *conn) takeHedgeable(hedger *hedger) []*Future {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	var movable []*Future
@@ -145,7 +145,7 @@ func (cn *conn) takeHedgeable() []*Future {
 		return f.isHedgeable()
 	})
 	for id, f := range cn.inFlight {
-		if f.isHedgeable() && f.isIdempotent() && f.copiesSent.Load() == 1 && cn.client.hedger.trySpend() && f.requeue() {
+		if f.isHedgeable() && f.isIdempotent() && f.copiesSent.Load() == 1 && hedger.trySpend() && f.requeue() {
 			cn.removeInFlight(id, f.Future)
 			cn.hedgedAttempts[id] = f
 			movable = append(movable, f.Future)
@@ -156,31 +156,32 @@ func (cn *conn) takeHedgeable() []*Future {
 
 // hedgeIfLate checks whether the replica of cn is late. If so, it directs new operations and copies of the open ones to
 // the fallback replica.
-func (c *Client) hedgeIfLate(cn *conn, health *connHealth, now time.Time) {
-	timeout := c.hedger.delay(c.policy.HedgeAfter)
+func (p *connPool) hedgeIfLate(cn *conn, hedger *hedger, now time.Time) {
+	health := &cn.health
+	timeout := hedger.delay(p.policy.HedgeAfter)
 	lateness := cn.lateness(now, timeout/2)
 	almostLate, late := lateness >= timeout/2, lateness >= timeout
 	if !almostLate && !health.almostLate {
 		return
 	}
-	c.mu.Lock()
+	p.mu.Lock()
 	if !health.almostLate {
 		// Probe all replicas now: this one may be waiting for a crashed replica, which must not become the fallback.
-		for _, other := range c.conns {
+		for _, other := range p.conns {
 			other.startProbe()
 		}
 	}
 	health.almostLate = almostLate
-	c.selector.setLate(cn.hello.Replica, late)
-	c.reselect(now)
-	other := c.connTo(c.selector.fallback(now))
-	c.mu.Unlock()
+	p.selector.setLate(cn.hello.Replica, late)
+	p.reselect(now)
+	other := p.connTo(p.selector.fallback(now))
+	p.mu.Unlock()
 	if !late || other == nil {
 		return
 	}
-	for _, f := range cn.takeHedgeable() {
+	for _, f := range cn.takeHedgeable(hedger) {
 		if !other.enqueue(f) {
-			c.reroute(f, cn.hello.Replica)
+			f.reroute(cn.hello.Replica)
 		}
 	}
 }

@@ -138,7 +138,7 @@ func (s *selector) setSlowness(replica ReplicaID, slowness time.Duration) {
 	}
 }
 
-// setLate records whether an operation takes much longer than usual at the replica, see Client.hedgeIfLate.
+// setLate records whether an operation takes much longer than usual at the replica, see connPool.hedgeIfLate.
 func (s *selector) setLate(replica ReplicaID, late bool) {
 	if r := s.lookup(replica); r != nil {
 		r.late = late

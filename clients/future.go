@@ -189,7 +189,7 @@ func (f *Future) start() {
 		return
 	}
 	pinned := f.request.Replica != 0 || f.request.Consistency == Stale || !f.request.Snapshot.IsZero()
-	if cn := c.currentConn.Load(); pinned || cn == nil || !cn.enqueue(f) {
+	if pinned || !c.pool.enqueueAtCurrent(f) {
 		c.route(f)
 	}
 }

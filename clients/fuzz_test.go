@@ -20,19 +20,19 @@ func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	c := &Client{
 		options:       options{policy: Policy{}.withDefaults(), probeInterval: probeIntervalDefault},
 		inFlightSlots: make(chan struct{}, futures), timerWake: make(chan struct{}, 1),
-		selector: newSelector(Policy{}), dialers: make([]*dialer, endpointsMax),
-	}
-	for i := range c.dialers {
-		c.dialers[i] = &dialer{client: c, wakeup: make(chan struct{}, 1)}
 	}
 	c.log = slog.New(slog.DiscardHandler)
+	p := newConnPool(context.Background(), &c.options, c.wakeTimerLoop)
+	for range endpointsMax {
+		p.dialers = append(p.dialers, &dialer{pool: p, wakeup: make(chan struct{}, 1)})
+	}
 	cn := &conn{
-		client: c, frameReader: newFrameReader(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
+		pool: p, frameReader: newFrameReader(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
 		wake: make(chan struct{}, 1), done: make(chan struct{}), inFlight: map[uint64]attempt{},
 		probe: probe{state: probeSent, id: 9, startedAt: time.Now()},
 	}
-	c.conns = []*conn{cn}
-	c.selector.add(1)
+	c.pool, p.conns = p, []*conn{cn}
+	p.selector.add(1)
 	var all []*Future
 	for id := range uint64(futures) {
 		future := &Future{
@@ -109,7 +109,7 @@ func FuzzReadResponses(f *testing.F) {
 				t.Errorf("violation of once: operation %d may have been applied, and its error is retryable", i+1)
 			}
 		}
-		if open := len(cn.client.inFlightSlots); open != len(futures)-finished {
+		if open := len(futures[0].client.inFlightSlots); open != len(futures)-finished {
 			t.Errorf("violation of once: %d of %d operations ended, but %d are open", finished, len(futures), open)
 		}
 	})

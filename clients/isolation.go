@@ -1,13 +1,16 @@
 package clients
 
-import "time"
+import (
+	"sync"
+	"time"
+)
 
 // A client is cut off if it reaches no replica that has a quorum (rule L16 of docs/protocol.md).
 
 // watchPatience is how long a watch waits while the client is cut off.
 const watchPatience = 5 * time.Second
 
-// quorumTracker records since when the client is cut off. Client.mu protects it.
+// quorumTracker records since when the client is cut off. connPool.mu protects it.
 type quorumTracker struct {
 	lostAt time.Time // zero while a replica with a quorum responds
 	lost   latch     // opens watchPatience after lostAt, and is replaced when the quorum is back
@@ -29,17 +32,12 @@ func (q *quorumTracker) update(reachable bool, now time.Time) {
 
 // HasQuorum reports whether the client is connected to a voter that responds, and that has not lost its quorum. It
 // sends no request and needs no rights, so it suits a health check. A replica reports a loss after five seconds.
-func (c *Client) HasQuorum() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return !c.closed && c.selector.reachesQuorum(time.Now())
-}
+func (c *Client) HasQuorum() bool { return c.pool.hasQuorum() }
 
-// quorumLost returns a channel that is closed when the client has been cut off for watchPatience.
-func (c *Client) quorumLost() <-chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.quorum.lost.opened
+func (p *connPool) hasQuorum() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.isClosed() && p.selector.reachesQuorum(time.Now())
 }
 
 // isFinalRefusal reports whether an operation must end because an isolated replica has refused it. The operation
@@ -50,7 +48,37 @@ func (c *Client) isFinalRefusal(f *Future, refusal *Error) bool {
 	if refusal.Code != CodeIsolated || f.outcome(stateQueued) != NotApplied {
 		return false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return f.request.Replica != 0 || !c.quorum.lostAt.IsZero() && time.Since(c.quorum.lostAt) >= c.policy.SuspectAfter
+	return f.request.Replica != 0 || c.pool.isCutOffFor(c.policy.SuspectAfter)
+}
+
+func (p *connPool) isCutOffFor(d time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.quorum.lostAt.IsZero() && time.Since(p.quorum.lostAt) >= d
+}
+
+// quorumLost returns a channel that is closed when the client has been cut off for watchPatience.
+func (p *connPool) quorumLost() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.quorum.lost.opened
+}
+
+// latch is a channel that is closed by the first call to open. Further calls do nothing.
+type latch struct {
+	opened chan struct{}
+	once   *sync.Once
+}
+
+func newLatch() latch { return latch{opened: make(chan struct{}), once: new(sync.Once)} }
+
+func (l latch) open() { l.once.Do(func() { close(l.opened) }) }
+
+func (l latch) isOpen() bool {
+	select {
+	case <-l.opened:
+		return true
+	default:
+		return false
+	}
 }

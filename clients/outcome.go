@@ -68,9 +68,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 
 // sessionGoneReason explains why a session does not exist on the cluster.
 func (c *Client) sessionGoneReason(id SessionID) string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !id.InHistory(c.historyID) {
+	if !id.InHistory(c.pool.history()) {
 		return "it belongs to an earlier history of the cluster, which has since been restored from a snapshot or " +
 			"continued by one replica"
 	}
@@ -147,8 +145,7 @@ func (c *Client) mergeResponseToken(token []byte) {
 		return
 	}
 	c.readTokenMu.Lock()
-	cn := c.currentConn.Load()
-	if cn != nil && t.HistoryID == cn.hello.HistoryID && t.HistoryID < c.readToken.token.HistoryID {
+	if c.pool.currentIsIn(t.HistoryID) && t.HistoryID < c.readToken.token.HistoryID {
 		c.readToken = ReadToken{} // the later history has turned out to be that of a removed replica
 	}
 	c.readToken.token.Merge(t)

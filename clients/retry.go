@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
@@ -26,8 +25,8 @@ func (c *Client) enqueueWaiting(f *Future) {
 	switch {
 	case closed:
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
-	case f.isWatchPoll():
-		c.wakeTimerLoop() // the timer loop sleeps longer while only watches are open
+	case f.isWatchPoll() && c.timerIdle.Load() && c.timerIdle.CompareAndSwap(true, false):
+		c.wakeTimerLoop() // it sleeps longer while only watches are open
 	}
 }
 
@@ -37,66 +36,21 @@ func (c *Client) route(f *Future) {
 		c.enqueueWaiting(f)
 		return
 	}
-	c.mu.Lock()
-	if c.closed {
-		c.mu.Unlock()
-		f.fail(CodeClosed, "the client was closed", ErrClosed)
-		return
-	}
-	cn := c.pickConn(f, time.Now())
-	if cn == nil && f.allLackSnapshot {
-		c.mu.Unlock()
+	switch ok, denied := c.pool.enqueue(f); {
+	case ok:
+	case f.allLackSnapshot:
 		c.failSnapshotRead(f)
-		return
-	}
-	if denied := c.forbiddenErr; denied != nil && len(c.conns) == 0 {
-		c.mu.Unlock()
+	case denied != nil:
 		f.fail(CodeForbidden, denied.Detail)
-		return
+	default:
+		c.enqueueWaiting(f)
 	}
-	waits := false
-	if cn == nil || !cn.enqueue(f) {
-		c.waitingOps = append(c.waitingOps, f)
-		waits = f.isWatchPoll()
-	}
-	c.mu.Unlock()
-	if waits && c.timerIdle.Load() { // only wake an idle timer loop: it calls route itself, and would never sleep
-		c.wakeTimerLoop()
-	}
-}
-
-// pickConn returns the connection for an operation, or nil. mu must be held.
-func (c *Client) pickConn(f *Future, now time.Time) *conn {
-	switch {
-	case f.request.Replica != 0:
-		return c.connTo(f.request.Replica)
-	case !f.request.Snapshot.IsZero():
-		return c.connTo(c.selector.bestUntried(f.replicasLackingSnapshot, f.avoidReplica, now))
-	case f.request.Consistency == Stale:
-		if nearest := c.selector.nearest(f.avoidReplica, now); nearest != 0 {
-			return c.connTo(nearest)
-		}
-	case f.avoidReplica != 0:
-		if other := c.selector.alternative(f.avoidReplica, now); other != 0 {
-			return c.connTo(other)
-		}
-	}
-	return c.currentConn.Load()
-}
-
-func (c *Client) connTo(replica ReplicaID) *conn {
-	for _, cn := range c.conns {
-		if cn.hello.Replica == replica {
-			return cn
-		}
-	}
-	return nil
 }
 
 // reroute routes an operation that a connection has returned, to another replica if possible.
-func (c *Client) reroute(f *Future, from ReplicaID) {
+func (f *Future) reroute(from ReplicaID) {
 	f.avoidReplica = from
-	c.route(f)
+	f.client.route(f)
 }
 
 const (
@@ -144,22 +98,14 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 		return
 	}
 	// Only pollOtherReplicas names the replica of a poll, and it continues with the next one.
-	if c.isFinalRefusal(f, err) || f.isWatchPoll() && f.request.Replica != 0 && c.isUnavailable(f.request.Replica) {
+	if c.isFinalRefusal(f, err) || f.isWatchPoll() && f.request.Replica != 0 && c.pool.isUnavailable(f.request.Replica) {
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
 	if (err.Code == CodeUnavailable || err.Code == CodeInternal) && !f.isWatchPoll() {
-		c.penalizeReplica(err.Replica)
+		c.pool.penalize(err.Replica)
 	}
 	c.retry(f, err)
-}
-
-// isUnavailable reports whether a replica is disconnected or silent, or has announced that it refuses requests.
-func (c *Client) isUnavailable(replica ReplicaID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.selector.lookup(replica)
-	return r == nil || c.selector.faultRank(r, time.Now()) > rankPenalized
 }
 
 // classifyError determines the outcome of the request from the outcome of one copy, and decides whether to send another
@@ -221,65 +167,6 @@ func (c *Client) retry(f *Future, refusal *Error) {
 		f.retryAt = f.deadline.Add(pause)
 	}
 	c.enqueueWaiting(f)
-}
-
-const (
-	// throttleBurst is the number of refusals that we always accept within a short time.
-	throttleBurst = 8
-	// throttleRatio is how many requests the replicas may refuse for each one that they serve. With a smaller share,
-	// the client would need longer to notice that an overload has ended.
-	throttleRatio = 0.5
-	// throttleHalfLife is the time after which past responses count half as much.
-	throttleHalfLife = 250 * time.Millisecond
-)
-
-// throttledDetail explains an error of the throttle.
-const throttledDetail = "the replicas refuse most requests of this client, so it did not send this one: send less"
-
-// throttle limits the requests that a client sends to overloaded replicas. Even a refused request costs a replica time.
-// If the replicas refuse more than throttleRatio, the client rejects some requests locally. It sends slightly more
-// requests than the replicas can serve, to notice when the overload is over.
-//
-// This is "client-side throttling" from Site Reliability Engineering, chapter 21.
-type throttle struct {
-	mu            sync.Mutex
-	recentServed  float64 // recently served requests; see throttleHalfLife
-	recentRefused float64 // requests recently refused by a replica or the client
-	decayedAt     time.Time
-}
-
-// shouldReject decides whether to reject a request locally. A rejection counts as a refused request. chance is a random
-// number between 0 and 1.
-func (t *throttle) shouldReject(now time.Time, chance float64) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.decay(now)
-	excess := t.recentRefused - throttleBurst - throttleRatio*t.recentServed
-	if excess <= chance*(t.recentServed+t.recentRefused) {
-		return false
-	}
-	t.recentRefused++
-	return true
-}
-
-// recordResponse counts a request as recently served, or as refused because of overload.
-func (t *throttle) recordResponse(now time.Time, refused bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.decay(now)
-	if refused {
-		t.recentRefused++
-	} else {
-		t.recentServed++
-	}
-}
-
-func (t *throttle) decay(now time.Time) {
-	if times := now.Sub(t.decayedAt) / throttleHalfLife; times > 0 {
-		t.recentServed *= math.Exp2(-float64(times))
-		t.recentRefused *= math.Exp2(-float64(times))
-		t.decayedAt = now
-	}
 }
 
 // sleep waits for d, or until ctx ends.

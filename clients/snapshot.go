@@ -228,7 +228,7 @@ func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int,
 	x := wire.SnapshotExtension{Snapshot: s.id.id, TTLMillis: uint64(ttl.Milliseconds())}
 	payload := wire.AppendSnapshotExtension(nil, x)
 	var futures []*Future
-	for _, replica := range s.client.voters() {
+	for _, replica := range s.client.pool.voters() {
 		request := Request{Payload: payload, ReadOnly: true, Replica: replica}
 		futures = append(futures, s.client.startOperation(ctx, request, wire.RequestExtendSnapshot))
 	}
@@ -240,23 +240,6 @@ func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int,
 		extended++
 	}
 	return extended, failed
-}
-
-// voters returns the known voters, connected or not.
-func (c *Client) voters() (voters []ReplicaID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i := range c.members {
-		if c.members[i].Role == wire.RoleVoter {
-			voters = append(voters, c.members[i].Replica)
-		}
-	}
-	for _, cn := range c.conns {
-		if c.isVoter(cn.hello.Replica) && !slices.Contains(voters, cn.hello.Replica) {
-			voters = append(voters, cn.hello.Replica) // needed if the cluster does not announce its members
-		}
-	}
-	return voters
 }
 
 // snapshotConnectTimeout is how long a read waits for another replica to connect if its snapshot is not available at
@@ -275,20 +258,13 @@ func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 	}
 	f.lastRefusal.Store(refusal)
 	f.replicasLackingSnapshot = append(f.replicasLackingSnapshot, refusal.Replica)
-	now := time.Now()
-	c.mu.Lock()
-	next := c.selector.bestUntried(f.replicasLackingSnapshot, 0, now)
-	allTried := c.epoch > 0 && !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
-		return m.Role == wire.RoleVoter && !slices.Contains(f.replicasLackingSnapshot, m.Replica)
-	})
-	c.mu.Unlock()
-	switch {
-	case next != 0:
+	switch connected, exist := c.pool.untriedVoters(f.replicasLackingSnapshot); {
+	case connected:
 		c.route(f)
-	case allTried:
+	case !exist:
 		c.failSnapshotRead(f)
 	default:
-		f.allLackSnapshot, f.retryAt = true, now.Add(snapshotConnectTimeout)
+		f.allLackSnapshot, f.retryAt = true, time.Now().Add(snapshotConnectTimeout)
 		c.enqueueWaiting(f)
 	}
 }

@@ -277,7 +277,7 @@ func (w *Watch) sendPoll(
 	select {
 	case <-f.Done():
 	case <-ctx.Done():
-	case <-w.client.quorumLost(): // there may be no replica that could refuse the poll
+	case <-w.client.pool.quorumLost(): // there may be no replica that could refuse the poll
 		f.fail(CodeIsolated, "the client reaches no replica that has a quorum")
 	}
 	reply, err := f.Wait()
@@ -303,7 +303,7 @@ func (w *Watch) pollOtherReplicas(
 	ctx context.Context, replica ReplicaID, resync wire.WatchResult,
 ) (wire.WatchResult, error) {
 	for _, info := range w.client.Replicas() {
-		if info.Replica == replica || info.Learner || w.client.isUnavailable(info.Replica) {
+		if info.Replica == replica || info.Learner || w.client.pool.isUnavailable(info.Replica) {
 			continue
 		}
 		result, _, err := w.sendPoll(ctx, info.Replica, time.Millisecond, watchFallbackTimeout)
