@@ -1,8 +1,10 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
@@ -35,16 +37,27 @@ func (a Admin) ConfirmUsers(ctx context.Context) ([]User, error) {
 // about ten seconds after their last renewal, which may be at once. A removal also disconnects the user and revokes all
 // its certificates for good: if the name is added again, it needs a new one.
 func (a Admin) SetUser(ctx context.Context, u User) error {
+	if err := checkUser(&u); err != nil {
+		return invalidError(err)
+	}
 	user := wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
 	_, err := a.changeUsers(ctx, wire.Control{Kind: wire.ControlUser, User: &user})
 	return err
 }
 
+func checkUser(u *User) error {
+	if n := max(len(u.Read), len(u.Write)); n > wire.PrefixesMax {
+		return &wire.LimitError{What: "the user", Size: n, Limit: wire.PrefixesMax, Unit: "prefixes with the same right"}
+	}
+	err := wire.CheckBytes("the name of the user", len(u.Name), wire.NameMax)
+	for _, prefix := range slices.Concat(u.Read, u.Write) {
+		err = cmp.Or(err, wire.CheckBytes("a prefix of the user", len(prefix), wire.KeyMax))
+	}
+	return err
+}
+
 func (a Admin) changeUsers(ctx context.Context, control wire.Control) ([]User, error) {
 	payload := wire.AppendControl(nil, &control)
-	if _, err := wire.DecodeControl(payload); err != nil {
-		return nil, changeRefusedError("too many prefixes, or a name is too long")
-	}
 	reply, err := a.client.startOperation(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
 	if err != nil {
 		return nil, err

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // AddMember approves the replica that waits under a new name (see server.Join), and returns it when it is a learner
@@ -40,6 +42,9 @@ type approval struct {
 }
 
 func (p *approval) run(ctx context.Context) (Member, error) {
+	if err := wire.CheckBytes("the name of the replica", len(p.name), wire.NameMax); err != nil {
+		return Member{}, invalidError(err)
+	}
 	last := "was not found, because the members have not responded"
 	for ; ctx.Err() == nil; sleepBeforeRetry(ctx) {
 		member, missing, err := p.step(ctx)

@@ -40,7 +40,7 @@ func (b *Batch) Do() ([]BatchResult, error) {
 	for i := range b.ops {
 		op := &b.ops[i].op
 		f := &Future{client: b.client, ctx: b.ctx, kind: wire.RequestCommand, batch: b}
-		f.request = Request{Payload: wire.AppendOp(nil, op), ReadOnly: isReadOnly(op)}
+		f.request = requestFor(op, isReadOnly(op))
 		b.futures = append(b.futures, f)
 		f.start()
 	}
@@ -51,7 +51,7 @@ func (b *Batch) Do() ([]BatchResult, error) {
 		reply, err := f.Wait()
 		if err == nil {
 			var result wire.Result
-			if result, err = decodeResult(&reply); err == nil {
+			if result, err = decodeResult(&reply, b.ops[i].op.Kind); err == nil {
 				results[i].Result = publicResult(&result, reply)
 			}
 		}

@@ -30,9 +30,8 @@ const (
 	frameOverheadBytes = 128
 )
 
-// PayloadMax is the largest payload of a request, in bytes. The largest possible payload may be slightly smaller,
-// because the keys of the request count against the same limit.
-const PayloadMax = wire.CommandMax
+// PayloadMax is the largest payload of a request, in bytes.
+const PayloadMax = 4 << 20
 
 // conn is a stream to one replica, with a queue and two goroutines, one for writing and one for reading.
 //

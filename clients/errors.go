@@ -92,6 +92,11 @@ type Error struct {
 	causes []error
 }
 
+// invalidError is the error for a request that was not sent, because its arguments are wrong.
+func invalidError(cause error) *Error {
+	return &Error{Code: CodeInvalid, Outcome: NotApplied, Detail: cause.Error(), causes: []error{cause}}
+}
+
 // These errors can be used with errors.Is. Each of them matches every *Error of its kind.
 var (
 	// ErrOutcomeUnknown means that the operation may have taken effect. Use Client.Outcome to find out.

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,8 @@ type Request struct {
 	// Done, if set, is called once with the result that Wait would return. Since it is called on a goroutine of the
 	// client and delays later responses, it must not block or call Start.
 	Done func(Reply, error)
+
+	tooLarge error // set instead of Payload for an operation that exceeds a limit
 }
 
 // Reply is the response of the state machine.
@@ -198,9 +201,8 @@ func (f *Future) start() {
 // sent yet, the outcome of its errors is NotApplied.
 func (f *Future) admit() *Error {
 	c := f.client
-	if size := len(f.request.Payload); size > PayloadMax {
-		return f.newError(stateQueued, CodeInvalid,
-			fmt.Sprintf("payload of %d bytes: the limit is %d", size, PayloadMax), nil)
+	if err := cmp.Or(f.request.tooLarge, wire.CheckBytes("the request", len(f.request.Payload), PayloadMax)); err != nil {
+		return f.newError(stateQueued, CodeInvalid, err.Error(), []error{err})
 	}
 	now := time.Now()
 	deadline, ok := f.ctx.Deadline()

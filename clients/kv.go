@@ -3,6 +3,7 @@ package clients
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -159,7 +160,7 @@ func (c *Client) applyOp(ctx context.Context, op wire.Op, options ...ReadOption)
 func (c *Client) execute(
 	ctx context.Context, op *wire.Op, readOnly bool, options ...ReadOption,
 ) (wire.Result, Reply, error) {
-	request := Request{Payload: wire.AppendOp(nil, op), ReadOnly: readOnly}
+	request := requestFor(op, readOnly)
 	for _, option := range options {
 		option.applyRead(&request)
 	}
@@ -167,12 +168,20 @@ func (c *Client) execute(
 	if err != nil {
 		return wire.Result{}, Reply{}, err
 	}
-	result, err := decodeResult(&reply)
+	result, err := decodeResult(&reply, op.Kind)
 	return result, reply, err
 }
 
+// requestFor encodes an operation. If it exceeds a limit, the request fails when it is started.
+func requestFor(op *wire.Op, readOnly bool) Request {
+	if err := op.CheckLimits(); err != nil {
+		return Request{ReadOnly: readOnly, tooLarge: err}
+	}
+	return Request{Payload: wire.AppendOp(nil, op), ReadOnly: readOnly}
+}
+
 // decodeResult decodes the response of the key-value machine. It also returns errors that the machine reported.
-func decodeResult(reply *Reply) (wire.Result, error) {
+func decodeResult(reply *Reply, kind wire.OpKind) (wire.Result, error) {
 	result, err := wire.DecodeResult(reply.Result)
 	if err != nil {
 		return wire.Result{}, &Error{
@@ -186,7 +195,7 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 	case wire.OpWrongType:
 		cause = ErrWrongType
 	case wire.OpLimitExceeded:
-		cause = ErrLimit
+		cause = fmt.Errorf("%w: %s", ErrLimit, limitOf(kind))
 	case wire.OpLeaseGone:
 		cause = ErrLeaseGone
 	}
@@ -201,8 +210,24 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 
 // ErrLimit means that nothing was written because a limit would have been exceeded: 256 KiB for the values that one
 // request appends to or sets the TTL of, the number of keys that one condition can count, or the keys of a lease.
-var ErrLimit = errors.New("an append or a change of the TTL would write more than 256 KiB, " +
-	"a condition would have to count too many keys, or a lease already has 512 keys or 64 KiB of key names")
+var ErrLimit = errors.New("a limit would be exceeded")
+
+// limitOf describes the limit because of which a kind of operation fails with ErrLimit.
+func limitOf(kind wire.OpKind) string {
+	lease := fmt.Sprintf("a lease can have %d keys, whose names have %d bytes in total", wire.LeaseKeysMax,
+		wire.LeaseBytesMax)
+	switch kind {
+	case wire.OpAppend:
+		return fmt.Sprintf("after an append, a value can have %d bytes: put the whole value instead", wire.GrowthBytesMax)
+	case wire.OpExpire, wire.OpClaim, wire.OpRelease:
+		return fmt.Sprintf("a value whose TTL or claim changes can have %d bytes: put it again instead", wire.GrowthBytesMax)
+	case wire.OpTxn:
+		return fmt.Sprintf("conditions can count %d keys, or %d if the transaction only reads, and %s",
+			wire.WriteScanKeysMax, wire.ScanKeysMax, lease)
+	default:
+		return lease
+	}
+}
 
 // isReadOnly reports whether an operation does not change anything, so that the client can repeat it.
 func isReadOnly(op *wire.Op) bool { return op.Kind != wire.OpTxn && op.ReadsOnly() }

@@ -80,11 +80,8 @@ type Lease struct {
 // is closed, revoked or lost, or until the client is closed. If the outcome of GrantLease is unknown, there may be a
 // lease that expires after ttl.
 func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
-	if ttl < time.Millisecond || ttl > LeaseTTLMax {
-		return nil, &Error{
-			Code: CodeInvalid, Outcome: NotApplied,
-			Detail: fmt.Sprintf("lease with a TTL of %v: the TTL must be between 1ms and %v", ttl, LeaseTTLMax),
-		}
+	if err := checkTTL("lease", ttl, LeaseTTLMax); err != nil {
+		return nil, err
 	}
 	sent := time.Now()
 	result, err := c.requestLease(ctx, ttl)
@@ -370,4 +367,12 @@ func CompareLease(key string, relation Relation, lease LeaseID) Compare {
 		compare.Value = lease[:]
 	}
 	return Compare{compare}
+}
+
+// checkTTL returns an error unless a lease, session or snapshot may have a TTL.
+func checkTTL(what string, ttl, limit time.Duration) error {
+	if ttl < time.Millisecond || ttl > limit {
+		return invalidError(fmt.Errorf("%s with a TTL of %v: the TTL must be between 1ms and %v", what, ttl, limit))
+	}
+	return nil
 }

@@ -7,20 +7,23 @@ import (
 )
 
 // Pending is a key-value operation in flight. It is safe for concurrent use.
-type Pending struct{ future *Future }
+type Pending struct {
+	future *Future
+	kind   wire.OpKind
+}
 
 // Begin starts an operation and returns without waiting for the result. It only blocks if WithInFlight operations are
 // already in flight, so that a fast caller cannot use up all memory. The options only apply to reads.
 //
 // Operations in flight may take effect in any order.
 func (c *Client) Begin(ctx context.Context, op Op, options ...ReadOption) *Pending {
-	request := Request{Payload: wire.AppendOp(nil, &op.op), ReadOnly: isReadOnly(&op.op)}
+	request := requestFor(&op.op, isReadOnly(&op.op))
 	if request.ReadOnly {
 		for _, option := range options {
 			option.applyRead(&request)
 		}
 	}
-	return &Pending{c.Raw().Start(ctx, request)}
+	return &Pending{c.Raw().Start(ctx, request), op.op.Kind}
 }
 
 // Done returns a channel that is closed when the operation has ended.
@@ -32,7 +35,7 @@ func (p *Pending) Wait() (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	result, err := decodeResult(&reply)
+	result, err := decodeResult(&reply, p.kind)
 	if err != nil {
 		return Result{}, err
 	}

@@ -38,9 +38,14 @@ func (r Raw) Start(ctx context.Context, request Request) *Future {
 	return r.client.startOperation(ctx, request, wire.RequestCommand)
 }
 
-// OpenSession opens a session that expires if KeepSession is not called for ttl. It is not kept alive by this client.
+// OpenSession opens a session that expires if KeepSession is not called for ttl, which is at most a day. It is not
+// kept alive by this client.
 func (r Raw) OpenSession(ctx context.Context, ttl time.Duration) (SessionID, error) {
-	op := wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: uint64(max(ttl.Milliseconds(), 1))}
+	ttl = max(ttl, time.Millisecond)
+	if err := checkTTL("session", ttl, sessionTTLMax); err != nil {
+		return SessionID{}, err
+	}
+	op := wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: uint64(ttl.Milliseconds())}
 	result, err := r.client.createSession(ctx, &op)
 	return result.ID, err
 }

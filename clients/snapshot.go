@@ -65,7 +65,7 @@ type Snapshot struct {
 // It takes as long to create a snapshot as to execute a command that interferes with all writes of its keys, and
 // requires one sync on each replica. Thus, create one per report, not one per read.
 func (c *Client) CreateSnapshot(ctx context.Context, ttl time.Duration) (*Snapshot, error) {
-	if err := checkSnapshotTTL(ttl); err != nil {
+	if err := checkTTL("snapshot", ttl, SnapshotTTLMax); err != nil {
 		return nil, err
 	}
 	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: uint64(ttl.Milliseconds())}
@@ -83,16 +83,6 @@ func (c *Client) CreateSnapshot(ctx context.Context, ttl time.Duration) (*Snapsh
 		}
 	}
 	return c.OpenSnapshot(SnapshotID{id}), nil
-}
-
-func checkSnapshotTTL(ttl time.Duration) error {
-	if ttl < time.Millisecond || ttl > SnapshotTTLMax {
-		return &Error{
-			Code: CodeInvalid, Outcome: NotApplied,
-			Detail: fmt.Sprintf("snapshot with a TTL of %v: the TTL must be between 1ms and %v", ttl, SnapshotTTLMax),
-		}
-	}
-	return nil
 }
 
 // OpenSnapshot returns an existing snapshot, which may have been created by another client. It does not send a request.
@@ -201,7 +191,7 @@ func (s *Snapshot) extendLoop(ctx context.Context) {
 // administrator is also kept for another 1 GiB of new data. If no replica confirms this within 2 s, an error is
 // returned.
 func (s *Snapshot) Extend(ctx context.Context, ttl time.Duration) error {
-	if err := checkSnapshotTTL(ttl); err != nil {
+	if err := checkTTL("snapshot", ttl, SnapshotTTLMax); err != nil {
 		return err
 	}
 	if extended, err := s.extend(ctx, ttl); extended == 0 {

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,10 +139,11 @@ type Watch struct {
 // The context only applies to this call, not to the watch.
 func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (*Watch, error) {
 	if span.End != "" && span.End <= span.From {
-		return nil, &Error{
-			Code: CodeInvalid, Outcome: NotApplied,
-			Detail: fmt.Sprintf("no key is between %q and %q", span.From, span.End),
-		}
+		return nil, invalidError(fmt.Errorf("no key is between %q and %q", span.From, span.End))
+	}
+	if err := cmp.Or(wire.CheckBytes("the key, prefix or start of the watch", len(span.From), wire.KeyMax),
+		wire.CheckBytes("the end of the watch", len(span.End), wire.KeyMax+1)); err != nil {
+		return nil, invalidError(err)
 	}
 	w := &Watch{client: c, span: span}
 	for _, option := range options {

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Transactions and locks are optimistic. We read the keys, execute the operations on copies, and commit the writes if
@@ -142,7 +143,9 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 		}
 		switch done, err := t.commit(); {
 		case errors.Is(err, clients.ErrLimit) && pruned:
-			return nil, errorf(http.StatusRequestEntityTooLarge, "Session holds too many keys: release some, or use another")
+			return nil, errorf(http.StatusRequestEntityTooLarge,
+				"Session holds too many keys, max: %d keys with %d bytes: release some, or use another",
+				wire.LeaseKeysMax, wire.LeaseBytesMax)
 		case errors.Is(err, clients.ErrLimit): // released keys count against the limit until LeaseInfo cleans them up
 			pruned = true
 			for id := range t.growingLeases {
@@ -289,7 +292,8 @@ func (t *transaction) readTrees(ops []kvOp) (trees []treePage, err error) {
 }
 
 var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
-	"Transaction too large: it reads or deletes too many keys; split it")
+	"Transaction too large: its trees can have %d bytes to read, and %d bytes of keys to delete; split it",
+	treeReadBytesMax, treeDeleteBytesMax)
 
 // commit sends the writes on the condition that the keys in readSet are unchanged, and builds the results. It returns
 // false if the transaction must be repeated. It also checks the versions after a failed operation, because the failure

@@ -116,7 +116,7 @@ func (c *conn) checkAnonymous() {
 
 func (c *conn) serve() {
 	c.checkAnonymous()
-	in := bufio.NewReader(c)
+	in, refused := bufio.NewReader(c), false
 	for !c.closing {
 		// Restart the timeout for each command, except inside a large transaction. Such a transaction holds a part of
 		// Server.memory, so all its commands must arrive within one timeout.
@@ -131,7 +131,7 @@ func (c *conn) serve() {
 			c.commandArgCount = 0 // see reserveArgs
 		}
 		if f, ok := errors.AsType[respError](err); ok {
-			c.pendingSteps = append(c.pendingSteps, replyStep(f))
+			c.pendingSteps, refused = append(c.pendingSteps, replyStep(f)), true
 		}
 		if err != nil {
 			break
@@ -143,6 +143,22 @@ func (c *conn) serve() {
 	c.executePending()
 	c.outbox.wait()
 	c.inputMemory.Set(0)
+	if refused {
+		c.discardInput()
+	}
+}
+
+// discardInput reads until the client closes the connection, or for one timeout. A client only reads our error after
+// it has sent its whole command, and would otherwise just see that the connection was reset.
+func (c *conn) discardInput() {
+	half, ok := c.socket.(interface{ CloseWrite() error })
+	if !ok {
+		return
+	}
+	buffer, deadline := make([]byte, 4<<10), time.Now().Add(c.server.options.Timeout)
+	for err := half.CloseWrite(); err == nil; {
+		_, err = c.receive(buffer, deadline)
+	}
 }
 
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a

@@ -33,7 +33,7 @@ func selectDB(r request) reply {
 		return errNotInteger
 	}
 	if db < 0 || db >= databaseCount {
-		return respError("ERR DB index is out of range")
+		return respErrorf("ERR DB index is out of range: there are %d databases", databaseCount)
 	}
 	*r.db = int(db)
 	return statusOK

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 const (
@@ -23,6 +24,9 @@ const (
 func errorReply(err error) respError {
 	if f, ok := errors.AsType[respError](err); ok {
 		return f
+	}
+	if limit, ok := errors.AsType[*wire.LimitError](err); ok {
+		return respErrorf("ERR %v; nothing was written", limit)
 	}
 	switch outcome := clients.OutcomeOf(err); {
 	case outcome == clients.Unknown:

@@ -185,7 +185,7 @@ func (r request) readMatchingKeys() reply {
 		}
 		bytes += sizeOfReply(names)
 	}
-	return respError("ERR too many keys match: use SCAN")
+	return respErrorf("ERR the matching keys exceed %d MiB: use SCAN", budgetBytes>>20)
 }
 
 func dbSize(r request) reply {

@@ -64,7 +64,7 @@ func readCommand(r *bufio.Reader, onArg func()) ([]string, error) {
 	}
 	count, ok := parseInt(line[1:])
 	if !ok || count > argumentsMax {
-		return nil, respError("ERR Protocol error: invalid multibulk length")
+		return nil, respErrorf("ERR Protocol error: invalid multibulk length: a command can have %d arguments", argumentsMax)
 	}
 	args := make([]string, 0, min(max(count, 0), 8))
 	room := commandBytesMax
@@ -85,7 +85,7 @@ func readLine(r *bufio.Reader) (string, error) {
 	for {
 		part, err := r.ReadSlice('\n')
 		if line.Len()+len(part) > lineBytesMax {
-			return "", respError("ERR Protocol error: too big inline request")
+			return "", respErrorf("ERR Protocol error: too big inline request: a line can have %d KiB", lineBytesMax>>10)
 		}
 		line.Write(part)
 		if !errors.Is(err, bufio.ErrBufferFull) {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"strings"
 
@@ -263,9 +264,14 @@ func AppendOp(dst []byte, op *Op) []byte {
 	return e.finish()
 }
 
-// DecodeOp decodes the output of AppendOp. Keys and values are parts of the payload.
+// DecodeOp decodes the output of AppendOp. Keys and values are parts of the payload. If a part is too large, the error
+// is that of Op.CheckLimits.
 func DecodeOp(payload []byte) (Op, error) {
-	return decode("Op", payload, func(d *decoder) Op { return d.decodeOp(true) })
+	op, err := decode("Op", payload, func(d *decoder) Op { return d.decodeOp(true) })
+	if err = cmp.Or(err, op.CheckLimits()); err != nil {
+		return Op{}, err
+	}
+	return op, nil
 }
 
 // IsTxn reports whether an encoded operation is a transaction. It only decodes the kind.
@@ -436,19 +442,19 @@ func (d *decoder) decodeOp(txn bool) Op {
 		op.Compares, op.Then, op.Else = d.decodeCompares(), d.decodeOps("then"), d.decodeOps("else")
 		return op
 	}
-	op.Key = d.bytesNoCopy("key", KeyMax)
+	op.Key = d.bytesNoCopy("key", math.MaxInt)
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
-		op.Value = d.bytesNoCopy("value", ValueMax)
+		op.Value = d.bytesNoCopy("value", math.MaxInt)
 	case OpCompareAndSet:
-		op.Value = d.bytesNoCopy("value", ValueMax)
+		op.Value = d.bytesNoCopy("value", math.MaxInt)
 		op.Compares = []Compare{d.decodeCondition(op.Key, CompareVersion)}
 	case OpIncrement, OpAdd:
 		op.Delta = d.int64("delta")
 	case OpClaim, OpRelease:
 		op.Rank = d.uint("rank", 1, math.MaxUint64)
 	case OpRange, OpDeleteRange:
-		op.End, op.Limit = d.bytesNoCopy("end", KeyMax), d.uint64("limit")
+		op.End, op.Limit = d.bytesNoCopy("end", math.MaxInt), d.uint64("limit")
 		if op.Kind == OpRange {
 			op.Options = RangeOptions(d.uint("options", 0, uint64(RangeCount)))
 		}
@@ -484,8 +490,17 @@ var opFields = [OpLast + 1]int{
 	OpClaim: 3, OpRelease: 3, OpLastVersion: 2,
 }
 
+// txnList reads the length of a list of a transaction. Unlike other limits, it is checked before we allocate memory.
+func (d *decoder) txnList(field string, elementMin int, unit string) int {
+	n := d.array(field, elementMin, math.MaxInt)
+	if n > OpsMax {
+		d.err, n = txnLimitError(n, unit), 0
+	}
+	return n
+}
+
 func (d *decoder) decodeOps(field string) []Op {
-	n := d.array(field, opMinBytes, OpsMax)
+	n := d.txnList(field, opMinBytes, "operations")
 	if n == 0 {
 		return nil
 	}
@@ -497,7 +512,7 @@ func (d *decoder) decodeOps(field string) []Op {
 }
 
 func (d *decoder) decodeCompares() []Compare {
-	n := d.array("compares", compareMinBytes, OpsMax)
+	n := d.txnList("compares", compareMinBytes, "conditions")
 	if n == 0 {
 		return nil
 	}
@@ -510,11 +525,11 @@ func (d *decoder) decodeCompares() []Compare {
 
 func (d *decoder) decodeCompare() Compare {
 	fields := d.array("compare", 1, math.MaxInt)
-	c := d.decodeCondition(d.bytesNoCopy("compare key", KeyMax), CompareLast)
+	c := d.decodeCondition(d.bytesNoCopy("compare key", math.MaxInt), CompareLast)
 	known := compareFields
 	if c.Target == CompareCount {
 		known++
-		c.End = d.bytesNoCopy("compare end", KeyMax)
+		c.End = d.bytesNoCopy("compare end", math.MaxInt)
 	}
 	if d.ok() && fields != known {
 		d.fail("compare", "%d fields instead of %d", fields, known)
@@ -535,7 +550,7 @@ func (d *decoder) decodeCondition(key []byte, last CompareTarget) Compare {
 	case c.Target == CompareNumber:
 		c.Number = d.int64("compare number")
 	default:
-		c.Value = d.bytesNoCopy("compare value", ValueMax)
+		c.Value = d.bytesNoCopy("compare value", math.MaxInt)
 	}
 	return c
 }

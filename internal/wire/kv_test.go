@@ -172,7 +172,7 @@ func TestOpRefused(t *testing.T) {
 		{"compare and set with two", Op{Kind: OpCompareAndSet, Compares: []Compare{compare, compare}}, "lease"},
 		{"comparison of nothing", Op{Kind: OpTxn, Compares: []Compare{{Relation: Equal}}}, "compare target"},
 		{"comparison without relation", Op{Kind: OpTxn, Compares: []Compare{{Target: CompareValue}}}, "relation"},
-		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyMax+1)}}}, "compare key"},
+		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyMax+1), Target: CompareValue, Relation: Equal}}}, "the key"},
 		{"long end", Op{Kind: OpDeleteRange, End: make([]byte, KeyMax+1)}, "end"},
 		{"offset beyond any key", Op{Kind: OpRange, Folders: Folders{"/", KeyMax + 1}}, "offset"},
 		{"unknown option", Op{Kind: OpRange, Options: RangeCount + 1}, "options"},
@@ -181,16 +181,16 @@ func TestOpRefused(t *testing.T) {
 		}, "compare target"},
 		{"count up to a long key", Op{
 			Kind: OpTxn, Compares: []Compare{{Target: CompareCount, Relation: Equal, End: make([]byte, KeyMax+1)}},
-		}, "compare end"},
+		}, "end of the range"},
 		{"lease outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareLease, Relation: Equal}},
 		}, "compare target"},
 		{"append under a lease", Op{Kind: OpAppend, Lease: sampleSessionID(1)}, "4 fields, want 3"},
 		{"nested", Op{Kind: OpTxn, Then: []Op{{Kind: OpTxn}}}, "inside a transaction"},
 		{"nested in else", Op{Kind: OpTxn, Else: []Op{get, {Kind: OpTxn}}}, "inside a transaction"},
-		{"many operations", Op{Kind: OpTxn, Then: repeat(get, OpsMax+1)}, "then"},
-		{"many others", Op{Kind: OpTxn, Else: repeat(get, OpsMax+1)}, "else"},
-		{"many comparisons", Op{Kind: OpTxn, Compares: repeat(compare, OpsMax+1)}, "compares"},
+		{"many operations", Op{Kind: OpTxn, Then: repeat(get, OpsMax+1)}, "operations"},
+		{"many others", Op{Kind: OpTxn, Else: repeat(get, OpsMax+1)}, "operations"},
+		{"many comparisons", Op{Kind: OpTxn, Compares: repeat(compare, OpsMax+1)}, "conditions"},
 	} {
 		got, err := DecodeOp(AppendOp(nil, &c.op))
 		if !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), c.why) {

@@ -1,0 +1,81 @@
+package wire
+
+import "fmt"
+
+// LimitError tells a user which part of a request is too large. It matches ErrMalformed.
+type LimitError struct {
+	What        string // such as "the transaction"
+	Size, Limit int
+	Unit        string // such as "bytes"
+}
+
+func (e *LimitError) Error() string {
+	return fmt.Sprintf("%s has %d %s, and the limit is %d", e.What, e.Size, e.Unit, e.Limit)
+}
+
+// Is implements errors.Is.
+func (e *LimitError) Is(target error) bool { return target == ErrMalformed }
+
+// CheckBytes returns a *LimitError if something has more bytes than its limit.
+func CheckBytes(what string, size, limit int) error {
+	if size > limit {
+		return &LimitError{what, size, limit, "bytes"}
+	}
+	return nil
+}
+
+// CheckLimits returns a *LimitError if a key, a value, a bound of a range or a list of a transaction is too large.
+// Clients call it before they send an operation, and DecodeOp calls it for those that do not.
+func (op *Op) CheckLimits() error {
+	if n := len(op.Compares); n > OpsMax {
+		return txnLimitError(n, "conditions")
+	}
+	if n := max(len(op.Then), len(op.Else)); n > OpsMax {
+		return txnLimitError(n, "operations")
+	}
+	for i := range op.Compares {
+		c := &op.Compares[i]
+		if err := checkKeyAndValue(c.Target == CompareCount, c.Key, c.End, c.Value); err != nil {
+			return err
+		}
+	}
+	for _, branch := range [...][]Op{op.Then, op.Else} {
+		for i := range branch {
+			if err := branch[i].CheckLimits(); err != nil {
+				return err
+			}
+		}
+	}
+	if n := len(op.Folders.Separator); n > KeyMax {
+		return CheckBytes("the separator", n, KeyMax)
+	}
+	if op.Folders.Offset > KeyMax {
+		return CheckBytes("the prefix of the folders", int(op.Folders.Offset), KeyMax)
+	}
+	return checkKeyAndValue(op.Kind.Ranged(), op.Key, op.End, op.Value)
+}
+
+func txnLimitError(n int, unit string) error { return &LimitError{"the transaction", n, OpsMax, unit} }
+
+func checkKeyAndValue(ranged bool, key, end, value []byte) error {
+	switch {
+	case len(key) > KeyMax && ranged:
+		return CheckBytes("the prefix or start of the range "+quoteKey(key), len(key), KeyMax)
+	case len(key) > KeyMax:
+		return CheckBytes("the key "+quoteKey(key), len(key), KeyMax)
+	case len(end) > KeyMax:
+		return CheckBytes("the end of the range "+quoteKey(end), len(end), KeyMax)
+	case len(value) > ValueMax:
+		return CheckBytes("the value for the key "+quoteKey(key), len(value), ValueMax)
+	}
+	return nil
+}
+
+// quoteKey returns enough of a key for a user to find it in a transaction.
+func quoteKey(key []byte) string {
+	const shownBytes = 40
+	if len(key) > shownBytes {
+		return fmt.Sprintf("%q...", key[:shownBytes])
+	}
+	return fmt.Sprintf("%q", key)
+}
