@@ -4,15 +4,6 @@ import (
 	"context"
 	"fmt"
 	"unicode/utf8"
-
-	"github.com/epaxos/epaxos/internal/wire"
-)
-
-const (
-	// LocalPrefixesMax is the maximum number of prefixes with local readers.
-	LocalPrefixesMax = wire.LocalPrefixesMax
-	// LocalPrefixBytesMax is the maximum length of such a prefix.
-	LocalPrefixBytesMax = wire.LocalPrefixBytesMax
 )
 
 // LocalReaders returns the prefixes that have local readers, in ascending order.

@@ -14,9 +14,6 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// endpointsMax limits the endpoints that replicas can announce.
-const endpointsMax = wire.MembersMax
-
 // Client maintains a connection to every replica of a cluster and sends operations to the nearest healthy one. It is
 // safe for concurrent use.
 type Client struct {

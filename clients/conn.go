@@ -18,9 +18,6 @@ import (
 )
 
 const (
-	// writeBytesMax limits one write to the stream. Requests can still be sent to another replica as long as they are in
-	// the queue, and larger writes would not be faster.
-	writeBytesMax = 12 << 10
 	// readBufferBytes is the size of the read buffer.
 	readBufferBytes = 32 << 10
 	// probePaddingBytes is the padding of a probe. A restarted replica answers a packet of an old connection with a QUIC
@@ -29,9 +26,6 @@ const (
 	// frameOverheadBytes is an upper bound for the size of a request's frame without its payload.
 	frameOverheadBytes = 128
 )
-
-// PayloadMax is the largest payload of a request, in bytes.
-const PayloadMax = 4 << 20
 
 // conn is a stream to one replica, with a queue and two goroutines, one for writing and one for reading.
 //

@@ -23,9 +23,6 @@ const (
 	hedgeBurstInitial = 32
 	resultsPerHedge   = 10
 	hedgeBurstMax     = inFlightDefault
-	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
-	// bandwidth.
-	hedgeBytesMax = 64 << 10
 )
 
 // hedger decides when a client sends copies, and how many. It is safe for concurrent use.

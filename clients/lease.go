@@ -32,11 +32,6 @@ func ParseLeaseID(text string) (LeaseID, error) {
 }
 
 const (
-	// LeaseTTLMax is the longest time to live of a lease.
-	LeaseTTLMax = wire.LeaseTTLMillisMax * time.Millisecond
-	// LeaseKeysMax limits the keys of one lease, and LeaseBytesMax the total length of their names.
-	LeaseKeysMax  = wire.LeaseKeysMax
-	LeaseBytesMax = wire.LeaseBytesMax
 
 	// Clocks may run at different rates. Therefore, a lease counts as lost when 1/leaseMarginDivisor of its time to live
 	// is left.

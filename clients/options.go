@@ -12,17 +12,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Defaults and limits of the options.
+// Defaults of the options.
 const (
 	timeoutDefault       = 10 * time.Second
 	dialTimeout          = 10 * time.Second
 	probeIntervalDefault = 500 * time.Millisecond
-	probeIntervalMin     = 10 * time.Millisecond
 	inFlightDefault      = 1024
-	inFlightMax          = 1 << 20
 	sessionTTLDefault    = time.Minute
-	sessionTTLMin        = 100 * time.Millisecond
-	sessionTTLMax        = 24 * time.Hour
 )
 
 // Option configures a Client. Options are passed to Dial.

@@ -38,9 +38,6 @@ func ParseSnapshotID(text string) (SnapshotID, error) {
 	return SnapshotID{id}, nil
 }
 
-// SnapshotTTLMax is the longest time for which a snapshot can be kept.
-const SnapshotTTLMax = wire.SnapshotTTLMillisMax * time.Millisecond
-
 // Snapshot is the state of the cluster at one moment. It contains every write that was acknowledged before the call to
 // Client.CreateSnapshot, and no write that started after the call returned. Reads of a snapshot return the same state
 // at every replica and for every page, and do not wait for other commands. It is safe for concurrent use.

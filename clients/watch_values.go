@@ -35,9 +35,6 @@ func withoutEarlierAdds(events []wire.WatchEvent) []wire.WatchEvent {
 	return kept
 }
 
-// valueReadsMax is the number of keys to be read at the same time.
-const valueReadsMax = 64
-
 // fetchAddedValues reads the values for the next additions. Since the reads are linearizable and these additions are
 // committed, the values always include the additions.
 func (w *Watch) fetchAddedValues(ctx context.Context) error {

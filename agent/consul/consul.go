@@ -32,19 +32,13 @@ import (
 )
 
 const (
-	// valueBytesMax is Consul's limit for a value, and for the body of a transaction.
-	valueBytesMax = 512 << 10
 	// bufferCopies is the number of copies of the data in the agent's memory: one as received, and one converted for the
 	// other side.
 	bufferCopies = 2
 	// fieldOverheadBytes is the memory that we count for a header or query parameter, in addition to its length.
 	fieldOverheadBytes = 48
-	// queryParamsMax limits the parameters of a request, which we parse before we know its user.
-	queryParamsMax = 32
 	// goroutineBytes is the memory that we count for a goroutine that waits for the cluster.
 	goroutineBytes = 8 << 10
-	// transferTimeout limits how long a program may take to send a request or to read a response.
-	transferTimeout = 30 * time.Second
 )
 
 const supportedAPIText = `This is an epaxos agent. It supports the following parts of Consul's API:

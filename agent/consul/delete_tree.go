@@ -11,9 +11,6 @@ import (
 // A lock delay continues if its key is deleted. So the deletion of a tree must leave out the delay markers of sessions
 // that have ended. It does delete those of current holders, whose locks end without a delay.
 
-// rangesPerTxnMax is the cluster's limit for the ranges of a transaction.
-const rangesPerTxnMax = 128
-
 // runningDelays returns those of the pairs that are delay markers of keys without a holder.
 func (r *request) runningDelays(pairs []clients.Pair) (running []clients.Pair, err error) {
 	markers := slices.DeleteFunc(slices.Clone(pairs), func(p clients.Pair) bool {

@@ -22,9 +22,6 @@ const (
 // reservedPrefix is the prefix of the keys that describe sessions. The API does not show them.
 const reservedPrefix = ".consul/"
 
-// keyBytesMax leaves room for the markers in a key of the cluster.
-const keyBytesMax = 4000
-
 // headerMagic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all values without a
 // header.
 const headerMagic = "\xff\xffconsul"

@@ -14,16 +14,6 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/conns"
 )
 
-// net/http parses the headers of a request before we know its user. Short lines take far more memory and time than
-// their bytes suggest. So we limit the lines, and the connections with long headers that no user's memory counts yet.
-const (
-	headerLinesMax = 128
-	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
-	readLinesMax     = 32
-	shortHeaderBytes = 4 << 10
-	longHeadersMax   = 512
-)
-
 var errTooManyHeaders = errors.New("too many lines of headers")
 
 // headerLimitedListener accepts headerLimitedConns, and holds what they share.

@@ -6,9 +6,6 @@ import (
 	"sync"
 )
 
-// indexesPerUserMax limits the entries of one user in indexTable.
-const indexesPerUserMax = 1 << 16
-
 // indexTable issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a
 // higher index whenever we see a different content.
 //

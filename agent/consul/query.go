@@ -14,7 +14,6 @@ import (
 
 const (
 	waitDefault = 5 * time.Minute
-	waitMax     = 10 * time.Minute
 )
 
 // query contains all that the answer to a GET depends on. Requests with equal queries share reads and watches.

@@ -17,10 +17,8 @@ import (
 )
 
 const (
-	snapshotsPerUserMax = 4        // reads of one user that have a snapshot
-	readBytesMax        = 64 << 20 // size of one read
-	pairOverheadBytes   = 256      // bytes that a key with its value adds to that size, besides their lengths
-	nameOverheadBytes   = 16       // the same for a name in a list of keys
+	pairOverheadBytes = 256 // bytes that a key with its value adds to that size, besides their lengths
+	nameOverheadBytes = 16  // the same for a name in a list of keys
 )
 
 // errNeedsSnapshot means that one page is not sufficient to answer a query.

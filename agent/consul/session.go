@@ -17,17 +17,11 @@ import (
 )
 
 const (
-	sessionTTLMin = time.Second
-
 	lockDelayDefault = 15 * time.Second
-	lockDelayMax     = time.Minute
 	// lockDelayMin is the shortest delay that we enforce. Clients turn the delay off by asking for 1 ms.
 	lockDelayMin = 10 * time.Millisecond
 
-	sessionBytesMax = 4 << 10
-	// storedSessionBytesMax leaves room for escaping each byte of a request.
-	storedSessionBytesMax = (escapeBytes + 1) * sessionBytesMax
-	nodeCheckName         = "serfHealth"
+	nodeCheckName = "serfHealth"
 )
 
 var errInvalidSession = errors.New("invalid session")

@@ -10,11 +10,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// readsPerQueryMax limits the reads in flight for one query. Further requests wait, and share the next read. With only
-// one, the second of two requests would always need two round trips. Reads with a snapshot are large, so they do run
-// one at a time.
-const readsPerQueryMax = 4
-
 // readFunc computes the answer to a query, or returns errNeedsSnapshot. It reserves the memory that it needs.
 type readFunc func(context.Context, readKey, *memory.Reservation) (answer, error)
 

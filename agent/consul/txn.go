@@ -22,11 +22,6 @@ import (
 // everything that we have used still has the same version. Otherwise, we start again.
 
 const (
-	// txnOpsMax is Consul's limit.
-	txnOpsMax = 128
-	// Within these limits for all trees of a transaction, one command can read or delete them.
-	treeReadBytesMax   = 768 << 10
-	treeDeleteBytesMax = 120 << 10
 	// retryTimeout is how long we repeat a transaction that loses against other writes.
 	retryTimeout = 10 * time.Second
 )

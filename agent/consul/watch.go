@@ -16,10 +16,6 @@ import (
 )
 
 const (
-	// sharedWatchesMax is below the number of watches that a replica allows for one user by default.
-	sharedWatchesMax = 12_000
-	// watchesPerClient is well below the number of open requests that a replica allows on one connection by default.
-	watchesPerClient = 1500
 	// watchIdleTimeout is how long we keep an unused shared watch. Programs usually send the next query at once.
 	watchIdleTimeout = 15 * time.Second
 )

@@ -13,13 +13,6 @@ import (
 )
 
 const (
-	// txnOpsMax is the cluster's limit for the conditions of a transaction, and for its operations.
-	txnOpsMax = 4096
-	// txnKeyBytesMax is the cluster's limit for the keys of a transaction.
-	txnKeyBytesMax = 512 << 10
-	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
-	// that several steps read together.
-	sharedBytesMax = 8 << 20
 	// jobsPerTimeout divides Options.Timeout into the time that a job may run while other steps wait for it.
 	jobsPerTimeout = 20
 	// discoveriesMax is how often a batch evaluates its steps only to find further keys, before it is split. Otherwise,

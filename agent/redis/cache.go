@@ -3,7 +3,6 @@ package redis
 import "sync"
 
 const (
-	cacheBytesMax           = 32 << 20
 	cacheEntryOverheadBytes = 128 // bytes that we count for each entry
 )
 

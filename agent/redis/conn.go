@@ -13,21 +13,11 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
-// pendingBytesMax limits the commands of a pipeline that we collect before we execute them.
-const pendingBytesMax = 512 << 10
-
 const (
 	stepOverheadBytes = 256 // memory for a parsed command, in addition to its arguments
 	// smallReplyBytes bounds the reply of a command that only changes something, and the description of a command or
 	// a connection.
 	smallReplyBytes = 1 << 10
-)
-
-// These limit all that a client may send before it has logged in, if it needs a secret. So it cannot take the
-// memory of a user, and has few guesses for each connection.
-const (
-	unauthenticatedBytesMax    = 4 << 10
-	unauthenticatedCommandsMax = 32 // a command of two bytes takes far more memory for its step and its reply
 )
 
 const (

@@ -9,12 +9,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// These limit the length of a number. We check them before we copy or parse a value, because a script can repeat this.
-const (
-	intBytesMax   = 64      // as in the cluster
-	floatBytesMax = 5 << 10 // as in Redis
-)
-
 // intOf returns the integer in a key, or 0 if the key does not exist.
 func intOf(result clients.Result) (int64, error) {
 	if len(result.Value) > intBytesMax {

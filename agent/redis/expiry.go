@@ -7,9 +7,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// ttlMax replaces longer times to live. Redis accepts millions of years.
-const ttlMax = 100 * 365 * 24 * time.Hour
-
 // expiry is the end of a key's life. The zero value means that it does not expire.
 type expiry struct {
 	at   time.Time

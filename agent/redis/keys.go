@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	databaseCount     = 16
-	patternBytesMax   = 1024
 	errPatternTooLong = respError("ERR a pattern can have at most 1024 bytes")
 	errPatternTimeout = respError("NOTAPPLIED the patterns took too long to match")
 	// scanCountDefault is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.

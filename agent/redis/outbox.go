@@ -10,10 +10,7 @@ import (
 )
 
 const (
-	unsentBytesMax = 32 << 20 // unsent replies of one connection; beyond that, Write blocks
 	allowanceBytes = memory.AllowanceBytes
-
-	sendTimeout = 30 * time.Second // how long to wait for a client that has stopped reading
 )
 
 // outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading

@@ -12,13 +12,6 @@ const (
 	// The cluster's increments wrap around, but those of Redis fail. A transaction cannot overflow within these bounds.
 	safeNumberMax = 1 << 62
 	safeDeltaMax  = safeNumberMax / (2 * txnOpsMax)
-
-	// The cluster omits values if a result gets too large, and refuses to copy too much for changes of the expiry. So the
-	// remote operations of a transaction divide these bytes between them.
-	returnedBytesMax = 768 << 10
-	copiedBytesMax   = 256 << 10
-	// returnedValueBytesMax limits one of the returned values, because we reserve memory for it in advance.
-	returnedValueBytesMax = 32 << 10
 )
 
 // plan describes the remote keys of a batch.

@@ -10,11 +10,6 @@ import (
 )
 
 const (
-	// A batch takes further jobs from a queue until it has this many keys or steps.
-	mergedKeysMax = 1024
-	// sharedInputBytesMax limits the commands of a job in a queue, because others wait while they are sent.
-	sharedInputBytesMax = 512 << 10
-
 	errQueueTimeout = respError("NOTAPPLIED earlier commands on the same keys took too long; nothing was written")
 )
 

@@ -9,11 +9,7 @@ import (
 )
 
 const (
-	commandBytesMax       = 4 << 20  // size of one command, and of the commands between MULTI and EXEC
-	argumentsMax          = 64 << 10 // arguments of one command
-	argumentOverheadBytes = 32       // memory for an argument, in addition to its length
-	lineBytesMax          = 64 << 10 // length of an inline command
-	inlineArgumentsMax    = 1 << 10  // its arguments, which are all allocated at once
+	argumentOverheadBytes = 32 // memory for an argument, in addition to its length
 )
 
 // A reply is nil, an int64, a string or []byte (both are bulk strings), a []reply, or one of the following types.

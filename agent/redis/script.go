@@ -14,12 +14,8 @@ import (
 )
 
 const (
-	interpretersMax     = 16 // scripts of one user that are compiled or run at the same time
-	replyDepthMax       = 100
-	shortScriptBytesMax = 4 << 10
-	shebangBytesMax     = 1 << 10 // the compiler does not see this line, so its limit does not apply
-	errScriptTimeout    = respError("ERR the script did not finish in time; nothing was written")
-	errNoInterpreter    = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
+	errScriptTimeout = respError("ERR the script did not finish in time; nothing was written")
+	errNoInterpreter = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
 )
 
 func errScriptAborted(cause error) respError {

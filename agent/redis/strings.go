@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	valueBytesMax   = 1 << 20
 	errValueTooLong = respError("ERR string exceeds maximum allowed size (1 MiB)")
 	errBitOffset    = respError("ERR bit offset is not an integer or out of range: a string can have 1 MiB")
 )

@@ -9,8 +9,6 @@ import (
 )
 
 const (
-	// budgetBytes limits what a step can allocate on a view, including the work of its scripts.
-	budgetBytes   = 64 << 20
 	errOverBudget = respError("ERR the command, script or transaction needs too much memory or too many " +
 		"instructions: the limit is 64 MiB, of which an instruction takes 16 bytes; nothing was written")
 	errIncomplete = respError("NOTAPPLIED a key has not been read yet") // no client sees it, because the batch tries again

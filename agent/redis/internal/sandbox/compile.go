@@ -12,15 +12,6 @@ import (
 	"github.com/yuin/gopher-lua/parse"
 )
 
-const (
-	sourceBytesMax = 128 << 10
-	syntaxDepthMax = 500
-	functionsMax   = 256
-	// constantSearchesMax limits the work of the compiler, which cannot be stopped, and may search all constants for each
-	// node of the syntax tree.
-	constantSearchesMax = 20e6
-)
-
 // Rewritten programs call these global functions. Scripts cannot shadow them, because they are not identifiers.
 // Nor does _G have them, see newEnvironment.
 const (

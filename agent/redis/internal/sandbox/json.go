@@ -9,8 +9,6 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-const jsonDepthMax = 1000
-
 // openJSONLibrary defines the functions of lua-cjson, with its default settings.
 func (vm *Interpreter) openJSONLibrary() {
 	null := vm.state.NewUserData()

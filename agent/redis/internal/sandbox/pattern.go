@@ -7,9 +7,6 @@ import (
 )
 
 const (
-	patternBytesMax = 1024 // limits the recursion
-	capturesMax     = 32
-
 	noMatch         = -1
 	captureUnclosed = -1 // the end of a capture before its ")"
 	capturePosition = -2 // the end of the capture "()"

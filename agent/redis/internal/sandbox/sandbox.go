@@ -24,16 +24,12 @@ const TableBytes = 1024
 
 const (
 	instructionBytes = 16
-	elementBytes     = 32  // price of an entry in the array of a table
-	fieldBytes       = 128 // price of an entry in the map of a table
-	valuesMax        = 8000
-	stackValuesMax   = 4 * valuesMax
+	elementBytes     = 32                  // price of an entry in the array of a table
+	fieldBytes       = 128                 // price of an entry in the map of a table
 	stackBytes       = 16 * stackValuesMax // price of a stack, whose growth we cannot see
-	pcallDepthMax    = 32                  // nested calls of pcall
 	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
 	stringCopies     = 4                   // see reserveCopies
 	freeStringBytes  = 64 << 10            // the length of a string whose copies need no reservation
-	stringBytesMax   = 32 << 20            // with its copies, it still fits into the share of a user
 )
 
 // Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.

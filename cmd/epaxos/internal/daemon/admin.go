@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	adminConnectionsMax = 128
-	startingReason      = "the replica reads its directory"
+	startingReason = "the replica reads its directory"
 )
 
 // adminServer serves the health checks of a replica from the start of the process, and its metrics once it is open.

@@ -27,9 +27,6 @@ import (
 	"github.com/epaxos/epaxos/internal/osuser"
 )
 
-// httpConnectionsMax limits the connections to Consul's API.
-const httpConnectionsMax = 16 << 10
-
 // agentFlags are the flags of "epaxos agent".
 type agentFlags struct {
 	connection   cli.ClientFlags

@@ -10,10 +10,6 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-// mappedReserveBytes is the part of the limit that we leave for what Go does not count: the program and the files that
-// Badger is writing. See collectorLimit for an exception.
-const mappedReserveBytes = 64 << 20
-
 // LimitMemory makes Go collect garbage more often if the process comes close to the limit. By default, we use three
 // quarters of the available memory. For the collector, GOMEMLIMIT takes precedence. It returns the limit.
 func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) config.Bytes {

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,9 +16,6 @@ import (
 	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/server"
 )
-
-// drainTimeout is how long we wait for open requests when the replica is being shut down.
-const drainTimeout = 5 * time.Second
 
 func serveCommand(env *cli.Env) *cobra.Command {
 	var file string

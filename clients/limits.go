@@ -1,0 +1,54 @@
+package clients
+
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Limits of the cluster. Those of keys, values and transactions are in wire.Op.CheckLimits.
+const (
+	// PayloadMax is the largest payload of a request, in bytes. Its keys must fit into the same message between replicas.
+	PayloadMax = 4 << 20
+
+	// LeaseTTLMax is the longest time to live of a lease, so that those of crashed programs end at last.
+	LeaseTTLMax = wire.LeaseTTLMillisMax * time.Millisecond
+	// LeaseKeysMax limits the keys of one lease, and LeaseBytesMax the total length of their names. One command deletes
+	// them all.
+	LeaseKeysMax  = wire.LeaseKeysMax
+	LeaseBytesMax = wire.LeaseBytesMax
+
+	// SnapshotTTLMax is the longest time for which a snapshot can be kept. Replicas free no disk space meanwhile.
+	SnapshotTTLMax = wire.SnapshotTTLMillisMax * time.Millisecond
+
+	// LocalPrefixesMax is the maximum number of prefixes with local readers. Each write is compared with all of them.
+	LocalPrefixesMax = wire.LocalPrefixesMax
+	// LocalPrefixBytesMax is the maximum length of such a prefix.
+	LocalPrefixBytesMax = wire.LocalPrefixBytesMax
+)
+
+// Limits of the options.
+const (
+	// probeIntervalMin is the resolution of the timer loop.
+	probeIntervalMin = busyTickInterval
+	// inFlightMax bounds the memory for the operations of one client.
+	inFlightMax = 1 << 20
+	// sessionTTLMin leaves time for a keep-alive to arrive.
+	sessionTTLMin = 100 * time.Millisecond
+	// sessionTTLMax is what replicas grant: a lease is a session.
+	sessionTTLMax = LeaseTTLMax
+)
+
+// Limits of the client itself.
+const (
+	// endpointsMax limits the endpoints that replicas can announce, each of which takes a goroutine.
+	endpointsMax = wire.MembersMax
+	// writeBytesMax limits one write to the stream. Requests can still be sent to another replica as long as they are in
+	// the queue, and larger writes would not be faster.
+	writeBytesMax = 12 << 10
+	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
+	// bandwidth.
+	hedgeBytesMax = 64 << 10
+	// valueReadsMax is the number of keys that a watch reads at the same time, so that it leaves room for other requests.
+	valueReadsMax = 64
+)
