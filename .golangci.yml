@@ -105,8 +105,7 @@ linters:
         # Each library stays behind the packages that wrap it.
         quic:
           files:
-            [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*", "!**/dial/*",
-             "!**/framemeter/*"]
+            [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*", "!**/dial/*"]
           deny: [{pkg: github.com/quic-go/quic-go, desc: "its API changes often: use transport or clients"}]
         msgpack:
           files: [$all, "!$test", "!**/wire/*", "!**/paxos/*"]

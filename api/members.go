@@ -76,8 +76,8 @@ func (m *Members) Remove(id ReplicaID) {
 }
 
 // Revoke revokes the certificates of replicas with a name that have become valid until now, which should be the
-// result of clients.Admin.AgreedTime. It does nothing if a member has this name. If 256 names are revoked already, it forgets
-// the oldest revocation of a name that no member has.
+// result of clients.Admin.AgreedTime. It does nothing if a member has this name. If 256 names are revoked already,
+// it forgets the oldest revocation of a name that no member has.
 func (m *Members) Revoke(name string, now time.Time) {
 	if m.hasName(name) {
 		return

@@ -95,7 +95,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		sessionBytes:    part(64, 0, sessions.Max*sessions.BytesEach),
 		journalBytes:    part(32, 0, cmp.Or(c.JournalBytes, replica.JournalBytes)),
 		versionBytes:    part(32, 0, versionBytesMax),
-		connectionBytes: part(16, 0, transport.DefaultClientsMax*gateway.ConnBytes),
+		connectionBytes: part(16, 0, gateway.DefaultConnsMax*gateway.ConnBytes),
 		windowBytes:     part(64, 0, 256<<20),
 		handshakeBytes:  part(16, 16<<20, transport.DefaultHandshakesMax*transport.HandshakeBytes),
 	}

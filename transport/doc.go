@@ -58,8 +58,9 @@
 //   - Send never blocks. Each class has a limit, which is much lower while the peer is not connected. Beyond that, new
 //     bodies are dropped and counted. An empty queue holds no bodies.
 //   - If Receive blocks, it only delays one peer, by QUIC flow control.
-//   - Before a caller is authenticated, it can only use up a limited number of handshakes (admission.go). A member
-//     can only open a limited number of connections. Every length is checked before memory is allocated.
+//   - Before a caller is authenticated, it can only use up a limited number of handshakes (admission.go), each of
+//     a limited size (guard.go). A member can only open a limited number of connections. Every length is checked before
+//     memory is allocated. limits.go has the figures.
 //
 // # Failure detection
 //

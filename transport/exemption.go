@@ -5,11 +5,9 @@ import (
 	"net/netip"
 
 	"github.com/quic-go/quic-go"
-
-	"github.com/epaxos/epaxos/internal/framemeter"
 )
 
-// exemptExpectedPeers returns a configuration that spares members the tracer and the small receive window of limited.
+// exemptExpectedPeers returns a configuration that spares members the guard and the small receive window of limited.
 // Both take processor time for as long as a connection lasts, and must be chosen before we know the caller.
 //
 // An address proves nothing, so it is only good for one connection after the first dial to it, and for one after each
@@ -37,7 +35,7 @@ func (p *peer) expectConnFrom(addr net.Addr) {
 }
 
 // isExempt reports whether an accepted connection was expected.
-func isExempt(conn *quic.Conn) bool { return framemeter.Of(conn) == nil }
+func isExempt(conn *quic.Conn) bool { return conn.QlogTrace() == nil }
 
 // confirmExemption reports whether an exempt connection comes from a member, and then expects another one.
 func (h *Host) confirmExemption(conn *quic.Conn) bool {

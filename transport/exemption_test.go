@@ -68,5 +68,5 @@ func TestFurtherDialsExemptNobody(t *testing.T) {
 	p.expectedAddr.Store(nil)
 	_, err := p.dialer.dial()
 	require.Error(t, err)
-	require.Nil(t, p.expectedAddr.Load(), "violation of boundedness: each dial adds an unmetered handshake")
+	require.Nil(t, p.expectedAddr.Load(), "violation of boundedness: each dial adds an unguarded handshake")
 }

@@ -50,8 +50,6 @@ func (k frameKind) String() string {
 
 const (
 	frameHeaderBytes = 4 + 1
-	// frameBytesLimit limits Config.FrameBytesMax, so that lengths and offsets fit into an int32.
-	frameBytesLimit = 1 << 30
 	// heartbeatBytes is the size of a heartbeat's body. Below 64 bytes, the packet would be too short to trigger a
 	// stateless reset from a restarted peer.
 	heartbeatBytes = 64

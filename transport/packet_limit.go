@@ -35,10 +35,8 @@ var packetRates = [packetKindCount]packetRate{
 }
 
 const (
-	// overloadDivisor reduces the rates in two cases. While the replica is busy, it reduces those for handshakes: it
-	// admits fewer of them anyway, and refusing the full rate of one address takes about a tenth of a processor. While
-	// the reader of the socket is behind, it reduces all. Otherwise, a reader that is slower than a rate would never
-	// find an empty bucket, and the kernel would drop the packets of everybody.
+	// overloadDivisor reduces the rates while the reader of the socket is behind. Otherwise, a reader that is slower than
+	// a rate would never find an empty bucket, and the kernel would drop the packets of everybody.
 	overloadDivisor = 8
 	// socketBacklogMax is how long the socket may have waiting datagrams without a break before its reader is behind.
 	socketBacklogMax = 10 * time.Millisecond
@@ -48,9 +46,8 @@ const (
 // Initial packet makes quic-go build a connection. Any packet for a full queue or a closed connection makes it allocate
 // a new buffer of 1.5 KiB. It is not safe for concurrent use.
 type packetLimiter struct {
-	seed maphash.Seed
-	// The clocks of the buckets, which are slower during an overload.
-	smallPacketClock, handshakeClock time.Duration
+	seed  maphash.Seed
+	clock time.Duration // of the buckets; it is slower while the reader is behind
 	// The time of the last read, and for how long all reads have been full.
 	readAt, backlog time.Duration
 	drained         bool // the last read was not full
@@ -58,26 +55,21 @@ type packetLimiter struct {
 	sources [4096][packetKindCount]time.Duration
 }
 
-// advance must be called after each read of the socket. now must never decrease. busy is the result of Config.Busy, and
-// drained reports whether the read returned fewer datagrams than it had room for. Outside Linux, it always does.
-func (l *packetLimiter) advance(now time.Duration, busy, drained bool) {
+// advance must be called after each read of the socket. now must never decrease. drained reports whether the read
+// returned fewer datagrams than it had room for. Outside Linux, it always does.
+func (l *packetLimiter) advance(now time.Duration, drained bool) {
 	elapsed := now - l.readAt
 	if l.backlog += elapsed; l.drained {
 		l.backlog = 0
 	}
 	l.readAt, l.drained = now, drained
-	l.smallPacketClock += slowDown(elapsed, l.isBehind())
-	l.handshakeClock += slowDown(elapsed, l.isBehind() || busy)
+	if l.isBehind() {
+		elapsed /= overloadDivisor
+	}
+	l.clock += elapsed
 }
 
 func (l *packetLimiter) isBehind() bool { return l.backlog > socketBacklogMax }
-
-func slowDown(elapsed time.Duration, overloaded bool) time.Duration {
-	if overloaded {
-		return elapsed / overloadDivisor
-	}
-	return elapsed
-}
 
 // allow reports whether a packet is within the rate of its source, and counts it if so.
 func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
@@ -90,16 +82,16 @@ func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
 	case isLarge:
 		return true
 	}
-	source, now := addrPortOf(from).Addr(), l.smallPacketClock
+	source := addrPortOf(from).Addr()
 	if kind != smallPacket { // otherwise, a client could make us drop the votes of a member in its IPv6 network
-		source, now = sourceOf(from), l.handshakeClock
+		source = sourceOf(from)
 	}
 	buckets := &l.sources[maphash.Comparable(l.seed, source.As16())%uint64(len(l.sources))]
 	rate := packetRates[kind]
 	if l.isBehind() {
 		rate.burst = rate.burstWhileBehind
 	}
-	return rate.take(now, &buckets[kind])
+	return rate.take(l.clock, &buckets[kind])
 }
 
 func (r packetRate) take(now time.Duration, fullAt *time.Duration) bool {

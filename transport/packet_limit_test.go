@@ -13,7 +13,7 @@ func TestPacketsOfASourceAreLimited(t *testing.T) {
 	const tries = 50_000
 	l := &packetLimiter{seed: maphash.MakeSeed()}
 	flood := func(now time.Duration, host byte, packet []byte) (allowed int) {
-		l.advance(now, false, true)
+		l.advance(now, true)
 		for port := range tries {
 			if l.allow(&net.UDPAddr{IP: net.IP{10, 0, 0, host}, Port: port}, packet) {
 				allowed++
@@ -38,21 +38,6 @@ func TestPacketsOfASourceAreLimited(t *testing.T) {
 	require.Equal(t, tries, flood(now, 1, large))
 }
 
-func TestBusyReplicaOnlyLowersTheRatesOfHandshakes(t *testing.T) {
-	for first, want := range map[byte]int{longHeaderBit: 4, 0: 125} {
-		l := &packetLimiter{seed: maphash.MakeSeed()}
-		flood := func() (allowed int) {
-			for l.allow(&net.UDPAddr{IP: net.IP{10, 0, 0, 1}}, []byte{first}) {
-				allowed++
-			}
-			return allowed
-		}
-		flood()
-		l.advance(time.Millisecond, true, true)
-		require.Equal(t, want, flood())
-	}
-}
-
 // The test models a socket that receives a million packets per second, and a reader that only needs time for the
 // allowed ones. It can handle half of their rate.
 func TestSlowReaderKeepsUpWithAFlood(t *testing.T) {
@@ -65,7 +50,7 @@ func TestSlowReaderKeepsUpWithAFlood(t *testing.T) {
 			now = max(now, readUntil+arrivalInterval)
 			count := min((now-readUntil)/arrivalInterval, packetsPerRead)
 			readUntil += count * arrivalInterval
-			l.advance(now, false, count < packetsPerRead)
+			l.advance(now, count < packetsPerRead)
 			for range count {
 				if l.allow(from, []byte{first}) {
 					now += cost
@@ -82,10 +67,9 @@ func TestShortBacklogsDoNotLowerTheRates(t *testing.T) {
 	var now time.Duration
 	for i := range 100 {
 		now += socketBacklogMax / readsPerBacklog
-		l.advance(now, false, i%readsPerBacklog == 0)
+		l.advance(now, i%readsPerBacklog == 0)
 	}
-	require.Equal(t, now, l.smallPacketClock)
-	require.Equal(t, now, l.handshakeClock)
+	require.Equal(t, now, l.clock)
 }
 
 func TestIPv6NetworkOnlySharesTheRatesOfHandshakes(t *testing.T) {

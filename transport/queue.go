@@ -44,26 +44,8 @@ const (
 func (c Class) takesTurns() bool { return c == Query || c == Small || c == Large }
 
 const (
-	// These are the limits of the classes that Config.QueueBytes does not apply to. A class accepts bodies until it has
-	// reached its limit, so it can exceed it by one body.
-	controlQueueBytesMax = 1 << 20
-	queryQueueBytes      = 1 << 20
-	barrierQueueBytes    = 64 << 10
-	bulkQueueBytes       = 12 << 20
-	// disconnectedQueueBytesMax is the limit of each class while the peer is not connected. It is never exceeded. It is
-	// enough for the bodies that are queued during a handshake, but so small that old bodies do not keep the link busy
-	// after an outage.
-	disconnectedQueueBytesMax = 128 << 10
-	// The receiver must keep all bodies that are partly taken, so at these sizes no further one begins. Short bodies have
-	// their own limit, so that they never wait for long ones. One user cannot reach either.
-	shortBodyBytesMax  = 512 << 10
-	shortSplitBytesMax = 2 << 20
-	longSplitBytesMax  = 6 << 20
 	// entryOverheadBytes is what each body counts in addition to its length.
 	entryOverheadBytes = 100
-
-	// BarrierBytesMax is the largest body of class Barrier. It is never split, because one lane must wait for all of it.
-	BarrierBytesMax = pieceBytesMin
 )
 
 // entry is a body in a queue.
@@ -83,7 +65,6 @@ func (e *entry) bytes() int64 { return int64(len(e.body) + entryOverheadBytes) }
 type fifo struct {
 	Flow
 	head, tail *entry
-	entryCount int
 	bytes      int64
 	turnBytes  int // what it has had in its turn, including the excess of the previous one
 }
@@ -144,7 +125,6 @@ type queue struct {
 	split      splitUsage
 	taken      laneCounts
 
-	speed     linkSpeed
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
 	busyTime  time.Duration // time with entries since the last call of takeBusyTime
 }
@@ -165,9 +145,8 @@ func (q *queue) push(flow Flow, body []byte, spans ...wire.Span) bool {
 	e.number = q.pushCount
 	if f := q.find(flow); f != nil {
 		f.tail.next, f.tail, f.bytes = e, e, f.bytes+e.bytes()
-		f.entryCount++
 	} else {
-		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, entryCount: 1, bytes: e.bytes()})
+		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, bytes: e.bytes()})
 	}
 	q.classBytes[flow.Class].Add(e.bytes())
 	if q.entryCount++; q.entryCount == 1 {
@@ -252,7 +231,6 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 			q.removeFlow(at)
 		}
 		q.taken[lane]++
-		q.speed.intervalBytes += size
 		pieces, total = append(pieces, p), total+size
 	}
 	if q.entryCount > 0 {
@@ -334,7 +312,6 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 			q.split.add(f, -1)
 		}
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
-		f.entryCount--
 		q.classBytes[f.Class].Add(-e.bytes())
 		if q.entryCount--; q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)
@@ -343,8 +320,7 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 	return p
 }
 
-// takeBusyTime returns for how long the queue has had entries since the last call. It must be called once in each
-// controlInterval.
+// takeBusyTime returns for how long the queue has had entries since the last call.
 func (q *queue) takeBusyTime() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -353,7 +329,6 @@ func (q *queue) takeBusyTime() time.Duration {
 		backlog += now.Sub(q.busySince)
 	}
 	q.busyTime, q.busySince = 0, now
-	q.speed.endInterval(now, backlog)
 	return backlog
 }
 
@@ -361,7 +336,7 @@ func (q *queue) takeBusyTime() time.Duration {
 func (q *queue) connect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.connected, q.taken, q.speed = true, laneCounts{}, linkSpeed{intervalStart: time.Now()}
+	q.connected, q.taken = true, laneCounts{}
 	q.busyTime, q.busySince = 0, time.Now()
 }
 

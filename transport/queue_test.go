@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -221,4 +222,17 @@ func TestPieceSizeFollowsTheRate(t *testing.T) {
 	require.Equal(t, 24_000, pieceBytesFor(600_000, 100*time.Millisecond))
 	require.Equal(t, pieceBytesMax, pieceBytesFor(100_000, 200*time.Microsecond))
 	require.Equal(t, pieceBytesMax, pieceBytesFor(100_000, 0))
+}
+
+func TestBacklogIsAQuarterOfTheQueue(t *testing.T) {
+	const queueBytes = 1 << 20
+	h, q := &Host{}, newQueue(queueBytes)
+	h.peerTable.Store(&peerTable{peers: map[epaxos.ReplicaID]*peer{2: {queue: q}}})
+	q.connect()
+	for _, class := range []Class{Bulk, Small, Large} {
+		require.False(t, h.IsBacklogged(2))
+		q.push(Flow{Class: class}, make([]byte, queueBytes/8))
+	}
+	require.True(t, h.IsBacklogged(2))
+	require.False(t, h.IsBacklogged(3))
 }

@@ -8,8 +8,6 @@ import (
 )
 
 const (
-	// incompleteBodiesMax is far above the number of pieces that the lanes of a correct peer have in flight.
-	incompleteBodiesMax = 1024
 	// fragmentOverheadBytes is what each piece counts in addition to its length.
 	fragmentOverheadBytes = 64
 )

@@ -78,7 +78,7 @@ type Server struct {
 	lastConnID int64
 }
 
-// userState is what the connections of one user share. No user can see, evict or wait for that of another one.
+// userState is what the connections of one user share. No user can see or evict that of another one.
 type userState struct {
 	*agent.User
 	queues           queues

@@ -21,7 +21,7 @@ const (
 	CloseNoCommonFormat  quic.ApplicationErrorCode = 0x103 // the two sides share no format version
 	CloseTooSlow         quic.ApplicationErrorCode = 0x104 // the client does not read its responses
 	CloseStopping        quic.ApplicationErrorCode = 0x105 // the replica is stopping
-	CloseTooManyConns    quic.ApplicationErrorCode = 0x106 // the user has too many connections or unread packets
+	CloseTooManyConns    quic.ApplicationErrorCode = 0x106 // the user has too many connections
 	CloseForbidden       quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
 	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // like CloseForbidden, but the replica may be behind
 	CloseWaiting         quic.ApplicationErrorCode = 0x109 // the replica is not a member yet

@@ -41,10 +41,7 @@ func (c *conn) authorize(deadline time.Time) error {
 // after the call are not sent on these connections. Their clients connect again, and Config.Authorize decides.
 // Disconnect does not block.
 func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
-	g.mu.Lock()
-	conns := g.connList()
-	g.mu.Unlock()
-	for _, c := range conns {
+	for _, c := range g.connList() {
 		if err := check(c.user.name, c.certIssuedAt); err != nil {
 			c.mu.Lock()
 			c.scheduleClose(clientproto.CloseUserUnconfirmed, err)

@@ -16,12 +16,11 @@
 //   - The requests that the proposer has are limited per connection and in total. The gateway rejects further ones as
 //     "overloaded, not applied, retry". A request counts until the proposer has answered it, even if its deadline has
 //     passed or the client has disconnected, because it uses memory for that long.
-//   - Users share connections, receive windows, requests, watches and the memory for them (docs/limits.md). A share
-//     belongs to the user, so it does not help to connect again.
+//   - Users share connections, receive windows, requests, watches and unread responses (rule U7). A share belongs to
+//     the user, so it does not help to connect again. Nothing is taken back from a user.
 //   - If requests arrive faster than the replica can execute them, the gateway rejects those whose responses would
 //     probably be late.
-//   - Responses that a client does not read are limited in size and time. Beyond that, the gateway disconnects the
-//     client.
+//   - A client that does not read is disconnected, see Config.OutboxBytesMax and Config.WriteTimeout.
 //
 // # Goroutines
 //

@@ -16,10 +16,7 @@ func (g *Gateway) OpenRequestsPeak() int {
 }
 
 func (g *Gateway) sumOverConns(value func(*conn) int) (sum int) {
-	g.mu.Lock()
-	conns := g.connList()
-	g.mu.Unlock()
-	for _, c := range conns {
+	for _, c := range g.connList() {
 		c.mu.Lock()
 		sum += value(c)
 		c.mu.Unlock()

@@ -1,8 +1,6 @@
 package gateway_test
 
 import (
-	"crypto/tls"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -84,40 +82,6 @@ func TestConnectionsAreShared(t *testing.T) {
 	})
 }
 
-// A user can pad its valid certificate with others, which crypto/tls keeps.
-func TestConnectionWithLargeCertificatesCountsTwice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4}).asUser("greedy")
-		original := r.userCertificate
-		r.userCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			own, err := original(info)
-			return &tls.Certificate{Certificate: slices.Repeat(own.Certificate, 16), PrivateKey: own.PrivateKey}, err
-		}
-		first := r.handshake()
-		r.wantRefused(clientproto.CloseTooManyConns, `user "greedy" has 2 connections`)
-		<-r.serveErrs
-		first.conn.CloseWithError(0, "")
-		<-r.serveErrs
-		r.userCertificate = original
-		for range 3 {
-			r.handshake()
-		}
-	})
-}
-
-func TestConnectionWithALargeStapleCountsTwice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4}).asUser("greedy")
-		original := r.userCertificate
-		r.userCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			own, err := original(info)
-			return &tls.Certificate{Certificate: own.Certificate, PrivateKey: own.PrivateKey, OCSPStaple: make([]byte, 16<<10)}, err
-		}
-		r.handshake()
-		r.wantRefused(clientproto.CloseTooManyConns, `user "greedy" has 2 connections`)
-	})
-}
-
 func TestIncompleteRequestsCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestBytesMax: 400 << 10}).asUser("greedy")
@@ -135,29 +99,5 @@ func TestIncompleteRequestsCount(t *testing.T) {
 		<-r.serveErrs
 		same.sendRequest(large)
 		same.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-	})
-}
-
-// A user must not get the clients of others disconnected by spreading unread responses over many connections.
-func TestUnreadResponsesCountForTheirUser(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := &manualProposer{}
-		r := newFixture(t, gateway.Config{Proposer: h, UnsentBytesMax: 4 << 20}).asUser("greedy")
-		for range 4 {
-			r.handshake().sendRequest(command(1))
-		}
-		synctest.Wait()
-		answer := okAnswer
-		answer.Result = make([]byte, 900<<10)
-		h.answerAll(answer)
-		modest := r.asUser("modest").handshake()
-		modest.sendRequest(command(1))
-		synctest.Wait()
-		answer.Result = make([]byte, 1<<20)
-		h.answerAll(answer)
-		modest.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-		if err := <-r.serveErrs; err == nil {
-			t.Error("no client was disconnected")
-		}
 	})
 }
