@@ -97,6 +97,9 @@ linters:
             - github.com/epaxos/epaxos/clients
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/internal/
+        server: # it shares package api with the client
+          files: ["${base-path}/server/*.go", "!$test"]
+          deny: [{pkg: github.com/epaxos/epaxos/clients, desc: "use package api"}]
         commands:
           files: ["${base-path}/cmd/**", "!$test"]
           deny:

@@ -38,6 +38,7 @@ type approval struct {
 	replaces bool
 	progress func(string)
 
+	approvedAt   time.Time // when the last step has seen the replica wait
 	refusedSince time.Time // zero unless the last step has seen a refusal that is not temporary
 }
 
@@ -74,6 +75,7 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	}
 	waiting := members.WaitingReplicas(p.admin.fetchStatuses(ctx, members.Voters, len(members.Voters)-members.F))
 	if i := slices.IndexFunc(waiting, func(w WaitingReplica) bool { return w.Name == p.name }); i >= 0 {
+		p.approvedAt = time.Now()
 		missing, err = p.approve(ctx, members, &waiting[i])
 		return member, missing, err
 	}
@@ -89,6 +91,8 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	switch missing = p.admin.notCaughtUpReason(ctx, member.Replica, role); {
 	case missing == notUp && role == RoleVoter:
 		missing = "does not respond, and " + notWaiting
+	case missing == notUp && time.Since(p.approvedAt) < refusalPatience:
+		missing = "is starting"
 	case missing == notUp:
 		missing = "does not respond at " + member.Addr + wrongAddrAdvice
 	case missing == "" && len(named) > 1:

@@ -21,6 +21,10 @@ func clockError(response *wire.ClientResponse, sentAt, receivedAt time.Time) tim
 	return receivedAt.Sub(agreed)
 }
 
+// ClockError returns how far the clock of this process was ahead of the clocks of a majority of the voters at the last
+// probe of a replica. It is 0 unless they differ by more than two seconds.
+func (c *Client) ClockError() time.Duration { return time.Duration(c.pool.clockError.Load()) }
+
 // expiresAt converts a deadline of the cluster in Unix milliseconds to our clock, and 0 to the zero time.
 func (r *Reply) expiresAt(milliseconds uint64) time.Time {
 	if milliseconds == 0 {

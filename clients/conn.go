@@ -293,6 +293,9 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	cn.mu.Lock()
 	if cn.probe.state == probeSent && cn.probe.id == response.ID {
 		rtt := time.Since(cn.probe.startedAt)
+		if response.UnixMillis != 0 {
+			cn.pool.clockError.Store(int64(clockError(response, cn.probe.startedAt, time.Now())))
+		}
 		cn.probe = probe{}
 		cn.mu.Unlock()
 		cn.pool.recordRTT(cn, rtt)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -354,7 +355,13 @@ func (f *Future) outcome(state uint32) Outcome {
 // expire finishes the operation because its context or deadline has ended.
 func (f *Future) expire(cause error) {
 	code, detail := describeContextError(cause)
-	f.fail(code, detail+" before a response arrived", cause)
+	detail += " before a response arrived"
+	if f.client.pool.current.Load() == nil {
+		if err := f.client.pool.dialErrors(); err != nil {
+			detail += ", and no replica is connected: " + strings.ReplaceAll(err.Error(), "\n", "; ")
+		}
+	}
+	f.fail(code, detail, cause)
 }
 
 func describeContextError(cause error) (Code, string) {

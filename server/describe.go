@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/replica"
@@ -71,14 +71,14 @@ func shortenKey(key string) string {
 var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epaxos.LimitInFlight: "limits.in_flight"}
 
 // describeCall describes a write in flight that a client has sent to this replica.
-func (l *loop) describeCall(now time.Duration, c *call, v *viewer) clients.CommandInfo {
+func (l *loop) describeCall(now time.Duration, c *call, v *viewer) api.CommandInfo {
 	p := &c.progress
 	if p.proposedAt == 0 {
-		one := clients.CommandInfo{Requests: 1, Phase: clients.PhaseQueue, Limit: limitNames[l.node.DelayedBy(c.id)]}
+		one := api.CommandInfo{Requests: 1, Phase: api.PhaseQueue, Limit: limitNames[l.node.DelayedBy(c.id)]}
 		l.addLeaderDetails(&one, c, v, p.arrivedAt, now)
 		return one
 	}
-	var one clients.CommandInfo
+	var one api.CommandInfo
 	ends := []time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt}
 	if instance, known := l.node.Progress(p.instance); known {
 		one = l.describeInstance(now, &instance, v)
@@ -92,7 +92,7 @@ func (l *loop) describeCall(now time.Duration, c *call, v *viewer) clients.Comma
 
 // addLeaderDetails adds what only the leader of a command knows. ends contains when it arrived and when each phase
 // ended.
-func (l *loop) addLeaderDetails(one *clients.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
+func (l *loop) addLeaderDetails(one *api.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
 	last := len(ends) - 1
 	one.Leader = l.id
 	one.Keys, one.MoreKeys = v.visibleKeys(c.footprint)
@@ -101,23 +101,23 @@ func (l *loop) addLeaderDetails(one *clients.CommandInfo, c *call, v *viewer, en
 	}
 	l.addTiming(one, ends[0], ends[last])
 	one.StalledMicros = max(0, min(ends[last], l.lastStall.to)-max(ends[0], l.lastStall.from)).Microseconds()
-	one.Phases = map[clients.Phase]int64{}
+	one.Phases = map[api.Phase]int64{}
 	for i := range last {
-		one.Phases[clients.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
+		one.Phases[api.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
 	}
 	if c.progress.delayedBy != 0 {
 		one.Limit = limitNames[c.progress.delayedBy]
 	}
 }
 
-func (s *Server) addTiming(one *clients.CommandInfo, from, to time.Duration) {
+func (s *Server) addTiming(one *api.CommandInfo, from, to time.Duration) {
 	one.Began, one.Micros = s.startedAt.Add(from), (to - from).Microseconds()
 }
 
 // describeInstance describes a command that is not executed.
-func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
-	one := clients.CommandInfo{
-		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes,
+func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewer) api.CommandInfo {
+	one := api.CommandInfo{
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: api.PhaseVotes,
 		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes, AwaitedReader: p.AwaitedReader,
 	}
 	if p.Command != nil {
@@ -125,7 +125,7 @@ func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewe
 		one.Requests = len(p.Command.Requests)
 	}
 	if p.CommittedAt > 0 {
-		one.Phase = clients.PhaseExecution
+		one.Phase = api.PhaseExecution
 	}
 	l.addTiming(&one, p.KnownAt, now)
 	l.addDependencyWaits(&one, p.Delay, v)
@@ -133,9 +133,9 @@ func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewe
 }
 
 // describeFinished describes a write of a client after its response.
-func (l *loop) describeFinished(c *call, a *replica.Answer, ends []time.Duration) clients.CommandInfo {
+func (l *loop) describeFinished(c *call, a *replica.Answer, ends []time.Duration) api.CommandInfo {
 	everything := &viewer{node: l.node, isAdmin: true}
-	one := clients.CommandInfo{
+	one := api.CommandInfo{
 		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
 		AwaitedReader: a.Led.AwaitedReader, ReaderWaitMicros: a.Led.ReaderWait.Microseconds(),
 	}
@@ -151,7 +151,7 @@ func (l *loop) describeFinished(c *call, a *replica.Answer, ends []time.Duration
 }
 
 // addDependencyWaits adds the dependencies that have delayed a command.
-func (l *loop) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
+func (l *loop) addDependencyWaits(one *api.CommandInfo, d *graph.Delay, v *viewer) {
 	if d == nil {
 		return
 	}
@@ -160,7 +160,7 @@ func (l *loop) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v *v
 	}
 	one.MoreWaits = d.WaitCount - len(d.LongestWaits)
 	for _, held := range d.LongestWaits {
-		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
+		w := api.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
 		if p, known := l.node.Progress(held.Instance); known {
 			w.RecoveredBy = p.RecoveredBy
 			if p.Command != nil {
@@ -169,5 +169,5 @@ func (l *loop) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v *v
 		}
 		one.WaitedFor = append(one.WaitedFor, w)
 	}
-	slices.SortStableFunc(one.WaitedFor, func(a, b clients.WaitInfo) int { return cmp.Compare(b.Micros, a.Micros) })
+	slices.SortStableFunc(one.WaitedFor, func(a, b api.WaitInfo) int { return cmp.Compare(b.Micros, a.Micros) })
 }

@@ -13,7 +13,7 @@ type formatLeveler interface{ FormatLevel(payload []byte) uint32 }
 // footprint returns the footprint of a request. It returns an error if the cluster must not execute the request.
 func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 	if len(payload) > PayloadBytesMax {
-		return nil, fmt.Errorf("it has %d bytes, and the limit is %d", len(payload), PayloadBytesMax)
+		return nil, fmt.Errorf("the request has %d bytes, and the limit is %d", len(payload), PayloadBytesMax)
 	}
 	footprint, err := s.machine.Footprint(payload)
 	if err != nil {
@@ -26,11 +26,12 @@ func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 		}
 	}
 	if size := footprint.Size(); size > FootprintBytesMax {
-		return nil, fmt.Errorf("its keys have %d bytes, and the limit is %d: split it", size, FootprintBytesMax)
+		return nil, fmt.Errorf("the keys of the request have %d bytes, and the limit is %d: split it", size,
+			FootprintBytesMax)
 	}
 	if limit := s.config.requestKeysMax(); len(footprint) > limit {
-		return nil, fmt.Errorf("it has %d different keys, ranges and leases, and limits.request_keys is %d: split it",
-			len(footprint), limit)
+		return nil, fmt.Errorf("the request has %d different keys, ranges and leases, and limits.request_keys is %d: "+
+			"split it", len(footprint), limit)
 	}
 	if err := checkAccesses(footprint); err != nil {
 		return nil, err

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/forming"
@@ -19,11 +19,11 @@ import (
 // Survivor is the directory of a replica whose cluster has permanently lost its quorum.
 type Survivor struct {
 	Name        string
-	Role        clients.Role
-	Members     clients.Members // the members known to this replica
-	NewestEpoch uint64          // newest epoch that it has heard of
-	Losses      []Loss          // commands that it knows of but cannot execute alone
-	Users       []clients.User  // who has access, as far as it has executed
+	Role        api.Role
+	Members     api.Members // the members known to this replica
+	NewestEpoch uint64      // newest epoch that it has heard of
+	Losses      []Loss      // commands that it knows of but cannot execute alone
+	Users       []api.User  // who has access, as far as it has executed
 
 	dir          string
 	node         *replica.Survivor
@@ -65,7 +65,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		return nil, errors.Join(fmt.Errorf("replay %s: %w", config.Dir, err), store.Close())
 	}
 	result := &Survivor{
-		Name: s.dir.Record.Name, Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
+		Name: s.dir.Record.Name, Role: api.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
 		NewestEpoch: uint64(survivor.NewestEpoch),
 		dir:         config.Dir, node: survivor, store: store,
 		reserveBytes: cmp.Or(config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
@@ -82,19 +82,19 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 // Force makes the replica the only voter of a new history. This is durable when it returns. The commands in Losses are
 // lost. It writes every key again, and must be repeated if it is interrupted. The other members stop with ErrSuperseded
 // when they reach this one. Until then, a quorum of them continues the old history.
-func (s *Survivor) Force() (clients.Members, error) {
+func (s *Survivor) Force() (api.Members, error) {
 	if last := time.Unix(0, int64(s.node.LastTime)); time.Until(last) > forming.ClockTolerance {
-		return clients.Members{}, fmt.Errorf("nothing was changed: the clock of this machine is behind %s, at which the "+
+		return api.Members{}, fmt.Errorf("nothing was changed: the clock of this machine is behind %s, at which the "+
 			"cluster was running, so versions could repeat: correct the clock", last.Format(time.RFC3339))
 	}
 	usage := s.store.Usage()
 	if needed := usage.HeadroomBytes + s.reserveBytes; usage.FreeBytes < needed {
-		return clients.Members{}, fmt.Errorf("nothing was changed: writing every key again needs %d MiB of free space for "+
+		return api.Members{}, fmt.Errorf("nothing was changed: writing every key again needs %d MiB of free space for "+
 			"%s, which has %d: make room, or move the directory", needed>>20, s.dir, usage.FreeBytes>>20)
 	}
 	history, err := identity.NewHistory(time.Now(), s.Members.HistoryID)
 	if err != nil {
-		return clients.Members{}, err
+		return api.Members{}, err
 	}
 	members, err := s.node.ForceNewEpoch(history)
 	if err == nil {

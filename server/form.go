@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/bootstrap"
@@ -40,8 +40,8 @@ type FormOptions struct {
 type FormResult struct {
 	Existed bool     // whether it had been formed before
 	Names   []string // the replicas that have responded, sorted
-	History clients.HistoryID
-	Users   []clients.User // the users of the backup and the administrator, sorted by name
+	History api.HistoryID
+	Users   []api.User // the users of the backup and the administrator, sorted by name
 }
 
 // ErrIncomplete means that Form has ended before all replicas were members. It can be repeated.
@@ -107,8 +107,8 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 }
 
 // prepareBackup checks a backup, and returns the file for the replicas and the users that have rights in it.
-func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*backup.Prepared, []clients.User, error) {
-	users := []clients.User{{Name: wire.FirstUser, Admin: true}} // unless the backup has a record of this user
+func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*backup.Prepared, []api.User, error) {
+	users := []api.User{{Name: wire.FirstUser, Admin: true}} // unless the backup has a record of this user
 	file, err := backup.Prepare(ctx, o.Backup, o.BackupReader, func(p *wire.SnapshotPart) error {
 		for _, e := range p.Entries {
 			if !forming.IsUserKey(e.Key) {
@@ -122,24 +122,24 @@ func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*back
 				return fmt.Errorf("it revokes this certificate of %s: issue a new one, or name another user in the replicas' "+
 					"--admin-user", u.Name)
 			}
-			users = slices.DeleteFunc(users, func(other clients.User) bool { return other.Name == u.Name })
+			users = slices.DeleteFunc(users, func(other api.User) bool { return other.Name == u.Name })
 			if !u.HasNoRights() {
 				users = append(users, publicUser(&u))
 			}
 		}
 		return nil
 	})
-	if i := slices.IndexFunc(users, func(u clients.User) bool { return u.Name == by.Admin }); i >= 0 {
+	if i := slices.IndexFunc(users, func(u api.User) bool { return u.Name == by.Admin }); i >= 0 {
 		users[i].Admin = true
 	} else {
-		users = append(users, clients.User{Name: by.Admin, Admin: true})
+		users = append(users, api.User{Name: by.Admin, Admin: true})
 	}
-	slices.SortFunc(users, func(a, b clients.User) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(users, func(a, b api.User) int { return cmp.Compare(a.Name, b.Name) })
 	return file, users, err
 }
 
-func publicUser(u *wire.User) clients.User {
-	return clients.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+func publicUser(u *wire.User) api.User {
+	return api.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
 }
 
 // Init creates the directory of a cluster on this machine, like `epaxos init`: an authority, and a member for each

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/forming"
@@ -97,10 +97,10 @@ func (s *Server) healer() *forming.Healer {
 }
 
 // waitingStatuses returns the candidates for Status.Waiting.
-func (s *Server) waitingStatuses() (all []clients.WaitingReplica) {
+func (s *Server) waitingStatuses() (all []api.WaitingReplica) {
 	h := s.healer()
 	for _, c := range h.Candidates {
-		w := clients.WaitingReplica{Name: c.Name, Addr: c.Addr, Incarnation: strconv.FormatUint(c.Incarnation, 16)}
+		w := api.WaitingReplica{Name: c.Name, Addr: c.Addr, Incarnation: strconv.FormatUint(c.Incarnation, 16)}
 		if err := h.Check(&c); err != nil {
 			w.Refusal, w.Temporary = err.Error(), errors.Is(err, forming.ErrTooEarly)
 		}

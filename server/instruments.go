@@ -3,8 +3,9 @@ package server
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -60,7 +61,6 @@ func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func
 	duration, began := s.instruments.latency.histogramFor(r), s.now()
 	return func(reply Reply, err error) {
 		a := answerOf(reply, err)
-		a.Time, _ = s.agreedTime()
 		if duration != nil {
 			duration.Observe((s.now() - began).Seconds())
 		}
@@ -73,7 +73,7 @@ func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func
 }
 
 func (s *Server) countFailure(code wire.Code) {
-	s.instruments.failures.WithLabelValues(clients.Code(code).String()).Inc()
+	s.instruments.failures.WithLabelValues(clientproto.CodeText(code)).Inc()
 }
 
 // latencyHistograms measures how long requests take, from their arrival until the response has been created.
@@ -118,7 +118,7 @@ func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer
 // phaseHistograms measures how long writes spend in each phase.
 type phaseHistograms struct {
 	vec       *prometheus.HistogramVec
-	observers [len(clients.Phases)]prometheus.Observer
+	observers [len(api.Phases)]prometheus.Observer
 }
 
 func newPhaseHistograms() phaseHistograms {
@@ -128,7 +128,7 @@ func newPhaseHistograms() phaseHistograms {
 			"quorum has voted), execution (until the commit is saved and all dependencies are executed) and reply.",
 		Buckets: prometheus.ExponentialBuckets(0.000_1, 2, 17),
 	}, []string{"phase"})}
-	for i, name := range clients.Phases {
+	for i, name := range api.Phases {
 		p.observers[i] = p.vec.WithLabelValues(string(name))
 	}
 	return p

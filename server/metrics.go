@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 )
 
 // Collector returns the metrics of the replica, which can be registered with Prometheus. They are listed in
@@ -75,7 +75,7 @@ func oneIf(condition bool) float64 {
 }
 
 // perPeer returns a metric.read function that emits one value for each peer, labelled with its ID and name.
-func perPeer(value func(*clients.PeerStatus) float64) func(*Status, emitFunc) {
+func perPeer(value func(*api.PeerStatus) float64) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) {
 		for i := range s.Peers {
 			emit(value(&s.Peers[i]), fmt.Sprint(s.Peers[i].Replica), s.Peers[i].Name)
@@ -84,7 +84,7 @@ func perPeer(value func(*clients.PeerStatus) float64) func(*Status, emitFunc) {
 }
 
 // perVoter is like perPeer for the lag of each other voter.
-func perVoter(value func(*clients.LagStatus) float64) func(*Status, emitFunc) {
+func perVoter(value func(*api.LagStatus) float64) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) {
 		for i := range s.Lags {
 			emit(value(&s.Lags[i]), fmt.Sprint(s.Lags[i].Replica), nameOf(&s.Members, s.Lags[i].Replica))
@@ -94,7 +94,7 @@ func perVoter(value func(*clients.LagStatus) float64) func(*Status, emitFunc) {
 
 var metrics = []metric{
 	gauge("role", "1 for the current role of this replica, 0 for the others.", func(s *Status, emit emitFunc) {
-		roles := []clients.Role{clients.RoleJoining, clients.RoleVoter, clients.RoleLearner, clients.RoleRemoved}
+		roles := []api.Role{api.RoleJoining, api.RoleVoter, api.RoleLearner, api.RoleRemoved}
 		for _, role := range roles {
 			emit(oneIf(s.Role == role), string(role))
 		}
@@ -174,21 +174,21 @@ var metrics = []metric{
 		singleValue(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),
 
 	gauge("peer_up", "Whether this replica is connected to the peer and receives its heartbeats.",
-		perPeer(func(p *clients.PeerStatus) float64 { return oneIf(p.Up && !p.Suspected) }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return oneIf(p.Up && !p.Suspected) }), "peer", "name"),
 	gauge("peer_round_trip_seconds", "Smoothed round-trip time to the peer; 0 if it is unknown.",
-		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.RTTMicros) / 1e6 }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return float64(p.RTTMicros) / 1e6 }), "peer", "name"),
 	counter("peer_sent_bytes_total", "Bytes sent to the peer.",
-		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.SentBytes) }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return float64(p.SentBytes) }), "peer", "name"),
 	gauge("peer_connections", "Connections on which this replica sends to the peer; more than one if packets are lost.",
-		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.Connections) }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return float64(p.Connections) }), "peer", "name"),
 	counter("peer_sent_packets_total", "Packets sent on these connections.",
-		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.SentPackets) }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return float64(p.SentPackets) }), "peer", "name"),
 	counter("peer_lost_packets_total", "Packets to the peer that the network has lost.",
-		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.LostPackets) }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return float64(p.LostPackets) }), "peer", "name"),
 	counter("peer_dropped_frames_total", "Frames dropped because the queue to the peer was full or its connections ended.",
-		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.Dropped) }), "peer", "name"),
+		perPeer(func(p *api.PeerStatus) float64 { return float64(p.Dropped) }), "peer", "name"),
 	gauge("peer_behind_commands", "Commands that the peer has not executed durably, as far as this replica knows.",
-		perVoter(func(l *clients.LagStatus) float64 { return float64(l.Instances) }), "peer", "name"),
+		perVoter(func(l *api.LagStatus) float64 { return float64(l.Instances) }), "peer", "name"),
 	gauge("peer_progress_age_seconds", "Time since the peer last made progress.",
-		perVoter(func(l *clients.LagStatus) float64 { return float64(l.ProgressMS) / 1e3 }), "peer", "name"),
+		perVoter(func(l *api.LagStatus) float64 { return float64(l.ProgressMS) / 1e3 }), "peer", "name"),
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -21,11 +21,11 @@ const (
 // slowLog contains the slowest writes of the current period and of the previous one.
 type slowLog struct {
 	periodStart       time.Duration // start of the current period
-	current, previous []clients.CommandInfo
+	current, previous []api.CommandInfo
 }
 
 // add adds a finished write if it is among the slowest ones. Only then does it call describe.
-func (s *slowLog) add(now, took time.Duration, describe func() clients.CommandInfo) {
+func (s *slowLog) add(now, took time.Duration, describe func() api.CommandInfo) {
 	s.rotate(now)
 	place := len(s.current)
 	if place == slowLogMax {
@@ -35,7 +35,7 @@ func (s *slowLog) add(now, took time.Duration, describe func() clients.CommandIn
 		}
 	}
 	one := describe()
-	if i := slices.IndexFunc(s.current, func(c clients.CommandInfo) bool { return c.ID == one.ID }); i >= 0 {
+	if i := slices.IndexFunc(s.current, func(c api.CommandInfo) bool { return c.ID == one.ID }); i >= 0 {
 		place = i // keep only the slowest request of a command
 	}
 	if place == len(s.current) {
@@ -59,17 +59,17 @@ func (s *slowLog) rotate(now time.Duration) {
 	s.periodStart, s.current = now, nil
 }
 
-func bySlowness(a, b clients.CommandInfo) int { return cmp.Compare(b.Micros, a.Micros) }
+func bySlowness(a, b api.CommandInfo) int { return cmp.Compare(b.Micros, a.Micros) }
 
 // SlowWrites returns the slowest writes that this replica has led in the last five to ten minutes, including those in
 // flight.
-func (s *Server) SlowWrites() (all []clients.CommandInfo) {
+func (s *Server) SlowWrites() (all []api.CommandInfo) {
 	s.inbox.runOnLoop(func(l *loop) { all = l.slowWrites() })
 	return all
 }
 
 // InFlight returns the commands on a key that this replica has not executed, slowest first.
-func (s *Server) InFlight(key string) (all []clients.CommandInfo) {
+func (s *Server) InFlight(key string) (all []api.CommandInfo) {
 	s.inbox.runOnLoop(func(l *loop) { all = l.inFlight(&viewer{node: l.node, isAdmin: true}, key) })
 	return all
 }
@@ -77,7 +77,7 @@ func (s *Server) InFlight(key string) (all []clients.CommandInfo) {
 // listCommands responds to a client with the result of SlowWrites or InFlight as JSON, after checking the user's
 // rights.
 func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
-	list := func(l *loop) (all []clients.CommandInfo, err error) {
+	list := func(l *loop) (all []api.CommandInfo, err error) {
 		err = l.node.CheckAdmin(r.User)
 		if r.Kind == wire.RequestSlowLog {
 			if err != nil {
@@ -101,10 +101,10 @@ func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 }
 
 // slowWrites returns the slowest writes of this replica, including those in flight.
-func (l *loop) slowWrites() []clients.CommandInfo {
+func (l *loop) slowWrites() []api.CommandInfo {
 	now, v := l.now(), &viewer{node: l.node, isAdmin: true}
 	l.slowLog.rotate(now)
-	all := append([]clients.CommandInfo{}, l.slowLog.current...)
+	all := append([]api.CommandInfo{}, l.slowLog.current...)
 	all = append(all, l.slowLog.previous...)
 	var open []*call
 	for _, c := range l.calls.open {
@@ -124,10 +124,10 @@ func (l *loop) slowWrites() []clients.CommandInfo {
 }
 
 // inFlight returns the commands on a key that this replica has not executed, slowest first.
-func (l *loop) inFlight(v *viewer, key string) []clients.CommandInfo {
+func (l *loop) inFlight(v *viewer, key string) []api.CommandInfo {
 	access := epaxos.Footprint{{Mode: epaxos.Write, Key: key}} // interferes with everything on this key
 	now := l.now()
-	all := []clients.CommandInfo{}
+	all := []api.CommandInfo{}
 	leads := map[epaxos.InstanceID]*call{}
 	var queued *call // the oldest one
 	behind := 0

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -14,7 +14,7 @@ import (
 )
 
 // Status describes a replica and its peers. It is at most half a second old.
-type Status = clients.Status
+type Status = api.Status
 
 var programVersion = version.String()
 
@@ -30,7 +30,7 @@ func (s *Server) Status() Status {
 		return status
 	}
 	for _, p := range s.host.Peers() {
-		status.Peers = append(status.Peers, clients.PeerStatus{
+		status.Peers = append(status.Peers, api.PeerStatus{
 			Replica: p.Replica, Name: nameOf(&status.Members, p.Replica), Addr: p.Addr, Up: p.Up, Suspected: p.Suspected,
 			RTTMicros: p.RTT.Microseconds(), Dropped: p.FramesDropped, SentBytes: p.BytesSent,
 			Connections: p.Lanes, LossRatio: p.LossRatio, SentPackets: p.PacketsSent, LostPackets: p.PacketsLost,
@@ -47,7 +47,7 @@ func (s *Server) StatusAge() time.Duration {
 	return s.now() - time.Duration(s.status.Load().UptimeMS)*time.Millisecond
 }
 
-func nameOf(members *clients.Members, id epaxos.ReplicaID) string {
+func nameOf(members *api.Members, id epaxos.ReplicaID) string {
 	m, _, _ := members.Find(id)
 	return m.Name
 }
@@ -74,7 +74,7 @@ func (l *loop) publishStatus() {
 	usage := l.store.Usage()
 	membership := n.Members.Membership()
 	status := &Status{
-		Replica: l.id, Role: clients.Role(n.Role.String()), Members: membersStatus(&n.Members),
+		Replica: l.id, Role: api.Role(n.Role.String()), Members: membersStatus(&n.Members),
 		Formats: []uint32{wire.FormatMin, l.config.formatMax()},
 		Cluster: l.credential.Name.Cluster, Version: programVersion, Time: time.Now(),
 		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: l.now().Milliseconds(),
@@ -94,12 +94,12 @@ func (l *loop) publishStatus() {
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
 	for _, lag := range n.Watermarks.Lags {
-		status.Lags = append(status.Lags, clients.LagStatus{
+		status.Lags = append(status.Lags, api.LagStatus{
 			Replica: lag.Replica, Instances: lag.Instances, ProgressMS: lag.Duration.Milliseconds(),
 		})
 	}
 	for _, snapshot := range n.Snapshots {
-		status.Snapshots = append(status.Snapshots, clients.SnapshotStatus{
+		status.Snapshots = append(status.Snapshots, api.SnapshotStatus{
 			ID:     wire.SnapshotID{HistoryID: n.Members.HistoryID, Instance: snapshot.ID}.String(),
 			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
@@ -122,7 +122,7 @@ func (l *loop) publishStatus() {
 }
 
 // logTransfer logs the beginning and the end of a transfer. It omits short ones, such as the rounds of a learner.
-func (s *Server) logTransfer(before, now *clients.TransferStatus) {
+func (s *Server) logTransfer(before, now *api.TransferStatus) {
 	wasRunning, isRunning := before.Progress() != "", now.Progress() != ""
 	same := wasRunning && isRunning && before.Source == now.Source && before.Rounds == now.Rounds
 	switch {
@@ -153,34 +153,34 @@ func (s *Server) StatusNow() Status {
 	return s.Status()
 }
 
-func membersStatus(m *wire.Members) clients.Members {
-	status := clients.Members{
+func membersStatus(m *wire.Members) api.Members {
+	status := api.Members{
 		Epoch: uint64(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica,
 		HistoryID: m.HistoryID, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
 	}
 	for _, l := range m.LocalReads {
-		status.LocalReads = append(status.LocalReads, clients.LocalPrefix{Prefix: l.Prefix, Readers: slices.Clone(l.Readers)})
+		status.LocalReads = append(status.LocalReads, api.LocalPrefix{Prefix: l.Prefix, Readers: slices.Clone(l.Readers)})
 	}
 	for _, r := range m.Revocations {
 		status.Revocations = append(status.Revocations,
-			clients.Revocation{Name: r.Name, NotBefore: time.Unix(int64(r.NotBefore), 0).UTC()})
+			api.Revocation{Name: r.Name, NotBefore: time.Unix(int64(r.NotBefore), 0).UTC()})
 	}
 	return status
 }
 
-func memberStatuses(members []wire.Member) []clients.Member {
-	all := make([]clients.Member, 0, len(members))
+func memberStatuses(members []wire.Member) []api.Member {
+	all := make([]api.Member, 0, len(members))
 	for i := range members {
 		m := &members[i]
-		all = append(all, clients.Member{
+		all = append(all, api.Member{
 			Replica: m.Replica, Name: m.Name, Addr: m.Addr, Incarnation: strconv.FormatUint(m.Incarnation, 16),
 		})
 	}
 	return all
 }
 
-func transferStatus(t *replica.TransferStatus) clients.TransferStatus {
-	return clients.TransferStatus{
+func transferStatus(t *replica.TransferStatus) api.TransferStatus {
+	return api.TransferStatus{
 		Source: t.Source, Full: t.Full, Bytes: t.Bytes, TotalBytes: t.TotalBytes, Keys: t.Keys, Rate: t.BytesPerSecond,
 		Rounds: t.CompletedRounds, Failed: t.LastError,
 		LagGroups: t.LagGroups, LagMS: t.Lag.Milliseconds(), ServedBytes: t.SentBytes,

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -69,7 +69,7 @@ func (s *Server) addComparison(status *Status, c *replica.Comparison) {
 	if c.Snapshot.IsZero() {
 		return
 	}
-	status.Comparison = &clients.ComparisonStatus{
+	status.Comparison = &api.ComparisonStatus{
 		AgeMS: (s.now() - c.ReportedAt).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
 		Equal: c.EqualVoters, Different: c.DifferentVoters, Majority: c.InMajority,
 	}

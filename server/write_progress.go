@@ -3,7 +3,7 @@ package server
 import (
 	"time"
 
-	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -49,5 +49,5 @@ func (l *loop) recordWriteMetrics(c *call, a *replica.Answer, executed time.Dura
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
 	l.busyKeys.add(now, c.footprint)
-	l.slowLog.add(now, now-p.arrivedAt, func() clients.CommandInfo { return l.describeFinished(c, a, ends[:]) })
+	l.slowLog.add(now, now-p.arrivedAt, func() api.CommandInfo { return l.describeFinished(c, a, ends[:]) })
 }

@@ -22,8 +22,8 @@ func ping(r request) reply {
 
 func echo(r request) reply { return r.args[1] }
 
-func serverTime(request) reply {
-	t := time.Now()
+func serverTime(r request) reply {
+	t := time.Now().Add(-r.clockLead())
 	return []reply{strconv.FormatInt(t.Unix(), 10), strconv.Itoa(t.Nanosecond() / 1000)}
 }
 

@@ -63,6 +63,10 @@ var (
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": millis, "exat": unixSeconds, "pxat": unixMillis}
 )
 
+// clockLead returns how far our clock is ahead of the cluster's, or 0. We cannot know which of them a program means by
+// a time of day, so we take the one that is behind: then no key expires early.
+func (r request) clockLead() time.Duration { return max(r.conn.server.clockError(r.conn.user.User), 0) }
+
 // parseExpiry parses argument i as an expiry in the unit u. The number must not be less than minimum.
 func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 	n, ok := parseInt(r.args[i])
@@ -76,6 +80,9 @@ func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 	}
 	at := min(max(base+n*u.millis, 1), nowMillis+ttlMax.Milliseconds())
 	x := expiry{at: time.UnixMilli(at)}
+	if u.absolute {
+		x.at = x.at.Add(r.clockLead())
+	}
 	if !u.absolute && n > 0 {
 		x.ttl = time.Duration(at-nowMillis) * time.Millisecond
 	}
@@ -123,6 +130,7 @@ func persist(r request) step {
 
 func timeToLive(u timeUnit) func(request) step {
 	return func(r request) step {
+		lead := r.clockLead()
 		return singleOpStep(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
 			switch {
 			case !result.Found:
@@ -130,9 +138,9 @@ func timeToLive(u timeUnit) func(request) step {
 			case result.Expires.IsZero():
 				return int64(-1)
 			}
-			n := result.Expires.UnixMilli()
-			if !u.absolute {
-				n = max(n-time.Now().UnixMilli(), 1) // the key exists until the cluster deletes it, whatever our clock says
+			n := result.Expires.Add(-lead).UnixMilli()
+			if !u.absolute { // the key exists until the cluster deletes it, whatever our clock says
+				n = max(result.Expires.UnixMilli()-time.Now().UnixMilli(), 1)
 			}
 			return (n + u.millis/2) / u.millis
 		})

@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
+	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
@@ -34,6 +36,7 @@ func FuzzReadCommand(f *testing.F) {
 		f.Add(seed + "\r\n")
 	}
 	s := NewServer(nil, Options{})
+	s.clockError = func(*agent.User) time.Duration { return 0 }
 	f.Fuzz(func(t *testing.T, input string) {
 		args, err := readCommand(bufio.NewReader(strings.NewReader(input)), func() {})
 		if err != nil || len(args) == 0 {

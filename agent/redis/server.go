@@ -62,7 +62,8 @@ type Server struct {
 	options       Options
 	commands      map[string]*command
 	startedAt     time.Time
-	ctx           context.Context // ends with Close
+	clockError    func(*agent.User) time.Duration // tests replace it
+	ctx           context.Context                 // ends with Close
 	cancel        context.CancelFunc
 	acceptCtx     context.Context // ends with Shutdown or Close
 	stopAccepting context.CancelFunc
@@ -105,7 +106,8 @@ func NewServer(users *agent.Users, options Options) *Server {
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
 		users: users, options: options, commands: commandsByName(), startedAt: time.Now(),
-		memory: memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
+		clockError: func(u *agent.User) time.Duration { return u.Client.ClockError() },
+		memory:     memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
 	s.metrics = metrics.NewProtocol("redis", s.memory)
 	s.ctx, s.cancel = context.WithCancel(context.Background())

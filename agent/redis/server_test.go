@@ -503,6 +503,13 @@ func TestSetWithPastExpiry(t *testing.T) {
 	c.expect("set p v nx pxat 1; set p v get exat 1; exists p", "nil w 0")
 }
 
+func TestFastClockDeletesNoKeyEarly(t *testing.T) {
+	f := startFixture(t)
+	f.clockError = func(*agent.User) time.Duration { return time.Hour }
+	c, at := f.dial(), time.Now().Add(-time.Minute).Unix()
+	c.expect(fmt.Sprintf("set k v; expireat k %d; get k; expiretime k", at), fmt.Sprint("OK 1 v ", at))
+}
+
 func TestAbortedTransactionKeepsScripts(t *testing.T) {
 	c := startFixture(t).dial()
 	digest := c.do("script load return")

@@ -31,6 +31,8 @@ type Config struct {
 	// Congested reports whether requests are waiting because this replica is busy, and not only for replies of other
 	// replicas. Nil means never.
 	Congested func() bool
+	// AgreedTime returns the time by the clocks of a majority of the voters, for each response. Nil means unknown.
+	AgreedTime func() (now time.Time, ok bool)
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
 	// OnAdmitted is called when a connection begins to count for ConnsMax, which lasts until it has ended. It may be nil.
@@ -70,6 +72,9 @@ func (c Config) withDefaults() Config {
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, time.Minute)
 	if c.IsAdmin == nil {
 		c.IsAdmin = func(string) bool { return false }
+	}
+	if c.AgreedTime == nil {
+		c.AgreedTime = func() (time.Time, bool) { return time.Time{}, false }
 	}
 	if c.Congested == nil {
 		c.Congested = func() bool { return false }

@@ -44,7 +44,6 @@ type Answer struct {
 	Detail  string           // an explanation for people; empty for CodeOK
 	Token   []byte           // covers everything that the result may show; must not be modified any more
 	Age     uint64           // maximum age of a stale read in microseconds, see wire.ClientResponse
-	Time    time.Time        // the agreed time; may be zero
 }
 
 // Proposer executes requests. It is implemented by package server.
