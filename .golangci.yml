@@ -29,7 +29,6 @@ linters:
           list-mode: lax
           files:
             - ${base-path}/epaxos/**
-            - ${base-path}/internal/heapblock/**
             - ${base-path}/internal/share/**
             - "!$test"
           deny: &ours
@@ -48,7 +47,6 @@ linters:
           allow:
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/execution
-            - github.com/epaxos/epaxos/internal/heapblock
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/wire
         storage: # it handles bytes, not instances
@@ -72,7 +70,6 @@ linters:
             - github.com/epaxos/epaxos/execution
             - github.com/epaxos/epaxos/internal/admission
             - github.com/epaxos/epaxos/internal/events
-            - github.com/epaxos/epaxos/internal/heapblock
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/watch
             - github.com/epaxos/epaxos/internal/wire

@@ -42,7 +42,7 @@ func newSpaceIndex(columns int) spaceIndex {
 }
 
 // insert adds an access of an instance. An existing entry and its map switch to the strings of this access. Otherwise,
-// a user could keep the first ones and their pages of the heap forever, just by using the key (rule U23).
+// a key that stays in use would keep the memory of a truncated command.
 func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access) {
 	switch {
 	case !access.Range:

@@ -12,7 +12,6 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Rule U23.
 func TestIndexOnlyKeepsTheLatestCopyOfAKey(t *testing.T) {
 	x := New(3)
 	var copies []weak.Pointer[byte]
@@ -52,7 +51,7 @@ func TestSweepDoesNotSearchForUntruncatedRanges(t *testing.T) {
 	require.True(t, x.Truncate(epaxos.Dependencies{0, 1, 1}, 200))
 }
 
-// Rule U23. The ranges of a large footprint are merged, so its inner bounds replace no earlier ones.
+// The ranges of a large footprint are merged, so its inner bounds replace no earlier ones.
 func TestTruncationReleasesTheBoundsOfRepeatedRanges(t *testing.T) {
 	for column := range 2 {
 		x := New(3)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/stretchr/testify/require"
 )
@@ -87,16 +86,4 @@ func TestN8KeyLeavesTheSharedGroup(t *testing.T) {
 	require.True(t, k.updateGroup(0, "admin").isShared)
 	require.True(t, k.updateGroup(0, "app").isShared)
 	require.Equal(t, homeGroup{user: "app"}, k.updateGroup(sharedGroupTTL, "app"))
-}
-
-func TestPackedKeysKeepTheirUsage(t *testing.T) {
-	want := map[string]*keyUsage{"": {user: "a"}, "one": {user: "b"}, "three": {user: "c"}}
-	h := homeSelector{keys: want}
-	h.packKeys()
-	require.Equal(t, want, h.keys)
-	for old := range want {
-		for packed := range h.keys {
-			require.False(t, old != "" && unsafe.StringData(old) == unsafe.StringData(packed), "%q keeps its allocation", old)
-		}
-	}
 }

@@ -125,29 +125,6 @@ func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 	c.awaitReturn()
 }
 
-// Rule U23.
-func TestDefragmentReleasesTheCommandsOfAnOutage(t *testing.T) {
-	c := newRenewingCluster(t, 3)
-	defragment := func() {
-		c.nodes[0].Defragment()
-		c.runFor(2 * time.Second)
-	}
-	c.overwrite(50, 1)
-	defragment()
-	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs(), "no voter is down")
-
-	c.isolate(3)
-	c.overwrite(8, 1)
-	c.runFor(3 * time.Second)
-	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs(), "the earlier call must have no effect")
-	for range 3 {
-		defragment()
-	}
-	require.Less(t, c.nodes[0].Status().RetainedBytes, valueBytes, "violation of boundedness: commands")
-	require.Equal(t, []epaxos.Epoch{2, 2, 1}, c.epochs())
-	c.awaitReturn()
-}
-
 // Small commands that write much, or delete much, use up the disk long before the memory.
 func TestOldStatesCauseARenewal(t *testing.T) {
 	c := newRenewingCluster(t, 3)
@@ -273,28 +250,6 @@ func TestTransferOutlastsRenewals(t *testing.T) {
 	c.overwrite(100, 400)
 	require.Equal(t, epochs, c.epochs(), "the voter does not keep up")
 	require.Less(t, c.awaitReturn(), uint64(2*400*valueBytes), "the transfer has started again")
-}
-
-// Rule U23 can cause renewals during the whole transfer.
-func TestVoterReturnsDespiteLastingFragmentation(t *testing.T) {
-	c := newSlowTransferCluster(t)
-	c.isolate(3)
-	c.overwrite(400, 400)
-	c.drop = nil
-	epochsAfter := func(seconds int) []epaxos.Epoch {
-		for range seconds {
-			c.nodes[0].Defragment()
-			c.nodes[1].Defragment()
-			c.overwrite(2, 2)
-			c.runFor(800 * time.Millisecond)
-		}
-		return c.epochs()
-	}
-	before := c.epochs()[0]
-	epochs := epochsAfter(30)
-	require.Greater(t, epochs[0], before+3)
-	require.Equal(t, epochs[0], epochs[2], "violation of progress: the voter does not catch up")
-	require.Equal(t, epochs, epochsAfter(10), "the renewals do not end")
 }
 
 // The source fails for good while the voter returns. The cluster must continue with the voter.

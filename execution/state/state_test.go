@@ -3,12 +3,9 @@ package state
 import (
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
-	"unsafe"
-	"weak"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -345,10 +342,7 @@ func TestStateAgreesWithAMap(t *testing.T) {
 		var taken []Write
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			key := rapid.SampledFrom([]string{"a", "b", "c", "d", "e"}).Draw(t, "key")
-			switch rapid.IntRange(0, 6).Draw(t, "act") {
-			case 6:
-				s.Defragment()
-				require.Zero(t, s.cacheBytes)
+			switch rapid.IntRange(0, 5).Draw(t, "act") {
 			case 0, 1:
 				value := rapid.StringN(0, 40, -1).Draw(t, "value")
 				s.Put(epaxos.SpaceState, key, []byte(value))
@@ -507,41 +501,4 @@ func TestShrinkingValueGivesNoBytesBack(t *testing.T) {
 	before := s.GrownBytes()
 	s.Put(epaxos.SpaceState, "key", nil)
 	require.Equal(t, before, s.GrownBytes(), "violation of boundedness: the charge has fallen")
-}
-
-func TestDefragmentKeepsTheHoldersOfSessions(t *testing.T) {
-	s, holders := New(newFakeStore()), []string{"first", "", "third"}
-	s.windows = map[epaxos.SessionID]*recordWindow{}
-	for i, holder := range holders {
-		w := &recordWindow{}
-		w.session.Holder, s.windows[epaxos.SessionID{byte(i)}] = holder, w
-	}
-	first := s.windows[epaxos.SessionID{}]
-	s.Defragment()
-	require.NotSame(t, first, s.windows[epaxos.SessionID{}])
-	for i, holder := range holders {
-		packed := s.windows[epaxos.SessionID{byte(i)}].session.Holder
-		require.Equal(t, holder, packed)
-		require.False(t, holder != "" && unsafe.StringData(holder) == unsafe.StringData(packed), "it keeps its allocation")
-	}
-}
-
-func TestSparseBlockOfWindowsIsFreed(t *testing.T) {
-	const count = 1000
-	s, idOf := New(newFakeStore()), func(i int) epaxos.SessionID { return epaxos.SessionID{byte(i), byte(i >> 8), 1} }
-	s.windows = map[epaxos.SessionID]*recordWindow{}
-	for i := range count {
-		s.windows[idOf(i)] = &recordWindow{}
-	}
-	s.Defragment()
-	survivor := weak.Make(s.windows[idOf(count-1)])
-	for i := range count / 2 {
-		s.Delete(epaxos.SpaceSession, idOf(i).Key())
-	}
-	s.ReplaceSparseBlock()
-	runtime.GC()
-	require.Nil(t, survivor.Value(), "violation of boundedness: the block keeps ended sessions")
-	packed := s.windows[idOf(count-1)]
-	s.ReplaceSparseBlock()
-	require.Same(t, packed, s.windows[idOf(count-1)], "the windows move at each call")
 }

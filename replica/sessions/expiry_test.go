@@ -2,10 +2,8 @@ package sessions
 
 import (
 	"encoding/binary"
-	"runtime"
 	"testing"
 	"time"
-	"weak"
 
 	"github.com/stretchr/testify/require"
 
@@ -46,10 +44,6 @@ func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 	}
 	require.Equal(t, want[:perScan], scanAt(2*time.Second))
 	require.Empty(t, scanAt(3*time.Second), "violation of boundedness: the first ones are still in flight")
-	before := tracker.open[want[0]]
-	tracker.Defragment() // the proposals in flight must follow their timers
-	require.NotSame(t, before, tracker.open[want[0]])
-	require.Equal(t, *before, *tracker.open[want[0]])
 	for _, id := range want[:perScan] {
 		tracker.open[id].unschedule()
 	}
@@ -133,42 +127,4 @@ func TestInstalledStateEndsOldTimers(t *testing.T) {
 	tt.scan(1)
 	tt.load()
 	require.Empty(t, tt.scan(2*time.Second))
-}
-
-// Rule U23. The queues share one block, and a proposal may belong to a session that has ended.
-func TestDefragmentKeepsTheTimersOfAllUsers(t *testing.T) {
-	tt := newTrackerTest(t)
-	ended := tt.openLease("a", time.Second)
-	ids := []epaxos.SessionID{tt.openLease("a", time.Hour), tt.openLease("z", 3*time.Second)}
-	tt.scan(1)
-	require.Equal(t, map[string]int{"a": 1}, tt.scan(2*time.Second))
-	tt.open[ended].unschedule()
-	delete(tt.open, ended)
-	tt.Defragment()
-	for _, id := range ids {
-		require.Equal(t, id, tt.open[id].id, "violation of safety: two sessions share a timer")
-	}
-	require.Equal(t, map[string]int{"z": 1}, tt.scan(4*time.Second))
-}
-
-func TestSparseBlockOfSessionsIsFreed(t *testing.T) {
-	tt := newTrackerTest(t)
-	kept := tt.openLease("z", time.Hour)
-	var ending []epaxos.SessionID
-	for range 1000 {
-		ending = append(ending, tt.openLease("a", time.Second))
-	}
-	tt.scan(1)
-	tt.Defragment()
-	survivor := weak.Make(tt.open[kept])
-	require.NotEmpty(t, tt.scan(2*time.Second)) // the proposals refer to the block, too
-	for _, id := range ending {
-		tt.state.Delete(epaxos.SpaceSession, id.Key())
-		require.NoError(t, tt.updateSession(0, id, wire.SessionClose))
-	}
-	tt.ReplaceSparseBlock()
-	tt.scan(3 * time.Second)
-	runtime.GC()
-	require.Nil(t, survivor.Value(), "violation of boundedness: the block keeps ended sessions")
-	require.Equal(t, kept, tt.open[kept].id)
 }

@@ -56,16 +56,11 @@ func (ts *Timers) batchDue(user string, dueBy time.Duration, batchesMax int) (ad
 	return added
 }
 
-// markBatched replaces an unbatched timer by a batched copy, and returns that. The original may be in a block (see
-// Defragment), which a batch must not keep. It only counts as removed from there when the overdue copy ends.
-func (ts *Timers) markBatched(old *timer) *timer {
-	ts.unbatched.remove(old)
-	t := new(*old)
+// markBatched takes a timer out of the unbatched ones.
+func (ts *Timers) markBatched(t *timer) {
+	ts.unbatched.remove(t)
 	t.batched = true
-	ts.keys.replace(old, t)
 	ts.put(t)
-	ts.release(old)
-	return t
 }
 
 // put adds a timer that is new, or that has been removed from ts.unbatched and then changed.

@@ -18,7 +18,7 @@ func newTimerMemory(capacity int) timerMemory {
 
 // count adds a timer (sign 1) or removes it (sign -1).
 func (m timerMemory) count(t *timer, sign int) {
-	bytes := sign * (timerBytes + 2*len(t.Key)) // half of keyArena may be unused
+	bytes := sign * (timerBytes + len(t.Key))
 	if m.all.Add(t.user, bytes); !t.wasLoaded {
 		m.added.Add(t.user, bytes)
 	}

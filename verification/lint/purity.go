@@ -14,7 +14,7 @@ import (
 // apply.
 var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
-	"internal/wire", "internal/watch", "internal/share", "internal/heapblock", "internal/admission", "replica",
+	"internal/wire", "internal/watch", "internal/share", "internal/admission", "replica",
 	"experiments/paxos",
 	"replica/sessions", "replica/snapshots", "replica/ttl",
 }
