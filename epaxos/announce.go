@@ -10,8 +10,6 @@ func (r *Replica) onAnnouncement(from int, m Announcement) bool {
 	if !possible || from != column {
 		return false
 	}
-	r.quiescence.announced[column] = max(r.quiescence.announced[column], m.ID.Slot)
-	r.noteHeavyLoad()
 	r.ready.Announced = append(r.ready.Announced, m)
 	return true
 }

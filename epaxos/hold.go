@@ -94,3 +94,8 @@ func (h *userHold) countAdmitted(c *Command) {
 		h.sparedBytes[r.Account()] += c.Size() + sparedOverheadBytes
 	}
 }
+
+// isKeepAlive reports whether a command is a short operation of a user on its own session.
+func isKeepAlive(c *Command) bool {
+	return c.Requests[0].OnBehalfOf == "" && c.kind() == shortSessionOp
+}

@@ -99,16 +99,6 @@ func TestGrowingChainEnds(t *testing.T) {
 	}
 }
 
-// Rule X17: all users wait for a global command, and that waits for the chain.
-func TestChainEndsSoonerBeforeAGlobalCommand(t *testing.T) {
-	_, unrelated := slowestAnswers(t, 3, 3, func(c *testCluster, i, step int) {
-		if c.keepAliveOfEve(i, sessionOf(1)); i == 0 && step == 1 {
-			c.snapshot(i, time.Minute)
-		}
-	})
-	require.LessOrEqual(t, unrelated, 8, "violation of progress: all users wait for a long chain")
-}
-
 // Rule X17: the window of a hot key ends its chain before the user is paused, even if it fills slowly.
 func TestHotKeyPausesNobody(t *testing.T) {
 	for _, interval := range []int{1, 2, 3} {
@@ -139,4 +129,9 @@ func TestStuckInstancePausesNobody(t *testing.T) {
 		c.mustAnswer(id)
 	}
 	require.NotContains(t, c.answers, waiting)
+}
+
+func (c *testCluster) keepAliveOfEve(i int, lease epaxos.SessionID) epaxos.ProposalID {
+	payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionKeepAlive})
+	return c.propose(i, epaxos.Request{Session: lease, Payload: payload, User: "eve"}, nil)
 }

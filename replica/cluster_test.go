@@ -176,3 +176,10 @@ func (c *testCluster) encodedValue(i int, key string) string {
 	c.runFor(2 * time.Second)
 	return fmt.Sprintf("%q", c.mustAnswer(id).Result)
 }
+
+func (c *testCluster) proposeAtAs(i int, user string, op wire.Op) epaxos.ProposalID {
+	payload := wire.AppendOp(nil, &op)
+	f, err := kv.Machine{}.Footprint(payload)
+	require.NoError(c.t, err)
+	return c.propose(i, epaxos.Request{Payload: payload, User: user}, f)
+}

@@ -51,7 +51,7 @@ func (n *Node) compareStates() error {
 	// Voters with a higher rank are due later. Every voter reports a checksum for each snapshot, which restarts its
 	// period. So as a rule, only the first live voter reaches its due time and proposes.
 	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.ownRank())*period/4
-	if n.now >= due && n.peers.quorumSeenAt == n.now && n.checkAvailable() == nil && !n.delaysGlobalCommand(due) {
+	if n.now >= due && n.peers.quorumSeenAt == n.now && n.checkAvailable() == nil {
 		n.core.Cancel(c.snapshotProposal)
 		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}

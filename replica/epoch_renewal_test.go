@@ -2,14 +2,12 @@ package replica_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -353,56 +351,4 @@ func TestOpenCommandsAloneCauseNoRenewal(t *testing.T) {
 	c.drop = nil
 	c.runFor(5 * time.Second)
 	c.mustAnswer(id)
-}
-
-// Rule L17. Heavy load causes renewals, and continues after them.
-func TestNewEpochKnowsThatTheLoadIsHeavy(t *testing.T) {
-	c := newTestCluster(t, 3)
-	c.put(0, "large", strings.Repeat("v", 600<<10))
-	c.runFor(time.Second)
-	c.reconfigure(0, func(*wire.Members) {})
-	c.runFor(2 * time.Second)
-	require.Equal(t, []epaxos.Epoch{2, 2, 2}, c.epochs())
-
-	quiesced := false
-	c.drop = func(e epaxos.Envelope) bool {
-		quiesced = quiesced || e.Message == epaxos.Quiesce{Epoch: 2, Stage: epaxos.BacklogStage}
-		return false
-	}
-	global := c.snapshot(0, time.Minute)
-	c.runFor(time.Second)
-	c.mustAnswer(global)
-	require.True(t, quiesced, "violation of progress: a global command does not wait for quiescence")
-}
-
-// Rule L17. The third voter never replies, and each epoch ends before the others would stop waiting for it.
-func TestRenewalsDoNotKeepOutAGlobalCommand(t *testing.T) {
-	c := newTestCluster(t, 3)
-	for i := range c.nodes {
-		c.configs[i].RetainBytes = 1 << 20
-		c.configs[i].NewCore = func(m epaxos.Membership) (*epaxos.Replica, error) {
-			limits := epaxos.DefaultLimits()
-			limits.InFlightBytes = 64 << 10
-			return epaxos.New(epaxos.Config{
-				ID: c.configs[i].ID, Membership: m, Index: deps.New(m.N()), Rand: rand.New(rand.NewPCG(1, 1)), Limits: limits,
-				Timing: epaxos.DefaultTiming(),
-			})
-		}
-		c.crash(i)
-	}
-	c.exchangeHellos()
-	c.runFor(time.Second)
-	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
-	writeFor := func(d time.Duration) {
-		for end := c.now + d; c.now < end; c.runFor(50 * time.Millisecond) {
-			for k := range 20 {
-				c.put(k%2, fmt.Sprint(k), strings.Repeat("v", 6<<10))
-			}
-		}
-	}
-	writeFor(time.Second)
-	global := c.snapshot(1, time.Minute)
-	writeFor(6 * time.Second)
-	require.Greater(t, int(c.epochs()[0]), 8)
-	c.mustAnswer(global)
 }

@@ -17,7 +17,7 @@ func newStuckCluster(t *testing.T) (*testCluster, *stuckScanStore) {
 	return newStuckClusterWith(t, nil)
 }
 
-// exemptAll is a throttle that may pause nobody. With it, rule X16 holds back nothing.
+// exemptAll is a throttle that may pause nobody.
 type exemptAll struct{}
 
 func (exemptAll) Charge(string, time.Duration) {}
@@ -93,29 +93,6 @@ func TestLeaseDoesNotWaitForTheScanOfAnotherUser(t *testing.T) {
 	c.proposeAs("eve", scanOfEve)
 	c.runBusyFor(27 * time.Second)
 	require.Equal(t, leasesOfEve, c.nodes[0].Status().Leases, "violation of progress: the lease of bob has not expired")
-}
-
-// Rule X13: the raise of the floor would wait for the scan, and everybody else for the raise.
-func TestRaiseOfTheFloorIsPostponedDuringABacklog(t *testing.T) {
-	c, store := newStuckCluster(t)
-	c.configs[0].TombstonesMax = 10
-	c.start(0)
-	c.runFor(time.Second)
-	store.stuck = true
-	c.proposeAs("eve", scanOfEve)
-	for i := range 20 {
-		key := fmt.Append(nil, "b/", i)
-		c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: key})
-		c.proposeAs("bob", wire.Op{Kind: wire.OpDelete, Key: key})
-	}
-	c.runBusyFor(5 * time.Second)
-	put := c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")})
-	c.runBusyFor(time.Second)
-	require.Contains(t, c.answers, put, "violation of progress")
-	require.Equal(t, 20, c.countTombstones(0))
-	store.stuck = false
-	c.runFor(5 * time.Second)
-	require.Zero(t, c.countTombstones(0))
 }
 
 // Rule U15: the end of a lease is proposed again and again while it waits. This must neither fill the queue nor keep the

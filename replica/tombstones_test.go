@@ -188,67 +188,6 @@ func TestShortKeysDoNotSpeedUpTheCollectionOfLongOnes(t *testing.T) {
 	require.Greater(t, ticks, steps+2, "violation of boundedness: nearly each tick takes a step")
 }
 
-// Rule X13: the raise of the floor would wait for a large write that is not committed yet, and everybody else for the
-// raise. It is postponed until the write is executed, but only for a minute.
-func TestRaiseOfTheFloorIsPostponedForALargeWrite(t *testing.T) {
-	for name, stuck := range map[string]bool{"the write commits": false, "the write is stuck": true} {
-		t.Run(name, func(t *testing.T) {
-			c := newTestCluster(t, 3)
-			c.configs[0].TombstonesMax = 1
-			c.crash(0)
-			c.exchangeHellos()
-			c.runFor(time.Second)
-			raised := false
-			// All replicas learn the commands of replica 2, but cannot commit them.
-			c.drop = func(e epaxos.Envelope) bool {
-				if m, ok := e.Message.(epaxos.PreAccept); ok {
-					raised = raised || isRaiseOfTheFloor(m.Command)
-					return false
-				}
-				return epaxos.InstanceOf(e.Message).Replica == 2
-			}
-			large := c.put(1, "large", strings.Repeat("v", 128<<10))
-			c.put(0, "k", "v")
-			c.runFor(0)
-			c.submit(0, wire.Op{Kind: wire.OpDelete, Key: []byte("k")}, false)
-			c.runFor(30 * time.Second)
-			require.NotContains(t, c.answers, large)
-			require.False(t, raised, "violation of progress: the raise is not postponed")
-			if stuck {
-				c.runFor(35 * time.Second)
-				require.NotContains(t, c.answers, large)
-				require.True(t, raised, "violation of boundedness: the raise is postponed for more than a minute")
-			}
-			c.drop = nil
-			c.runFor(20 * time.Second)
-			c.mustAnswer(large)
-			require.Zero(t, c.countTombstones(0))
-		})
-	}
-}
-
-// The next round must not cancel a raise that waits for quiescence, or the tombstones would never be collected.
-func TestRaiseOfTheFloorOutlastsASlowQuiescence(t *testing.T) {
-	const keys = 2000
-	c, _ := newDeletersCluster(t, "bob")
-	raised := false
-	c.drop = func(e epaxos.Envelope) bool {
-		if m, ok := e.Message.(epaxos.PreAccept); ok {
-			raised = raised || isRaiseOfTheFloor(m.Command)
-		}
-		_, isQuiesce := e.Message.(epaxos.Quiesce)
-		return isQuiesce
-	}
-	for _, kind := range []wire.OpKind{wire.OpPut, wire.OpDelete} {
-		for i := range keys { // long keys, so that a round takes longer than the quiescence
-			c.proposeAs("bob", wire.Op{Kind: kind, Key: fmt.Appendf(nil, "b/%04090d", i)})
-		}
-		c.runFor(0)
-	}
-	c.runFor(20 * time.Second)
-	require.True(t, raised, "violation of boundedness: the floor is never raised")
-}
-
 func isRaiseOfTheFloor(c *epaxos.Command) bool {
 	control, err := wire.DecodeControl(c.Requests[0].Payload)
 	return c.Footprint.IsControl() && err == nil && control.Kind == wire.ControlRaiseFloor

@@ -96,20 +96,6 @@ func TestUsersPayForTheirOwnWrites(t *testing.T) {
 	c.mustAnswer(id)
 }
 
-// Rule U17: a new epoch must not add the queued commands of a held user to the backlog of a link.
-func TestHoldSurvivesARenewal(t *testing.T) {
-	c, _ := newDeletersCluster(t)
-	c.nodes[0].HoldUsers(c.now, []string{"eve"})
-	put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
-	renewal := c.reconfigure(0, func(*wire.Members) {})
-	c.runFor(time.Second)
-	c.mustAnswer(renewal)
-	require.NotContains(t, c.answers, put)
-	c.nodes[0].HoldUsers(c.now, nil)
-	c.runFor(0)
-	c.mustAnswer(put)
-}
-
 // laggingStore is a store whose compactions have fallen behind.
 type laggingStore struct {
 	storage.Store

@@ -148,7 +148,7 @@ func (s *Server) isReady() bool {
 
 // proposeChange proposes a change and waits for its result. If it fails, the next round of heal decides again.
 func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
-	const timeout = 10 * time.Second // longer than a quiescence, or each attempt could begin a new one (rule L17)
+	const timeout = 10 * time.Second
 	done := make(chan struct{})
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: &change.Members})
 	s.submitControl(&call{

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -44,23 +42,6 @@ func (s *graphTest) expectExecuted(want string) {
 	}
 	if got := strings.Join(components, " "); got != want {
 		s.t.Errorf("executed %q, want %q", got, want)
-	}
-}
-
-// Rule X16: a scan also counts while it waits for a dependency, and so does one on behalf of its user.
-func TestScanIsPendingUntilItIsExecuted(t *testing.T) {
-	for _, r := range []epaxos.Request{{User: "eve"}, {OnBehalfOf: "eve"}} {
-		g, put := New(threeVoters()), writeOfUser("eve", "e/a")
-		all := epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: "e/", End: "e0"}}
-		g.Learn(id(1, 1), put)
-		g.Commit(id(2, 1), &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: all}, epaxos.Dependencies{1})
-		require.Nil(t, g.Peek())
-		g.Commit(id(1, 1), put, nil)
-		for range 2 {
-			require.True(t, g.HasPendingScan("eve") && !g.HasPendingScan("bob"))
-			g.Pop()
-		}
-		require.Empty(t, g.pendingScans)
 	}
 }
 
@@ -200,18 +181,6 @@ func TestLargeCommandsScaleWithTheTurn(t *testing.T) {
 	check(4, 512)
 	g.SetTurnWork(1)
 	check(2, 256)
-}
-
-func TestAwaitsLarge(t *testing.T) {
-	g, large := New(threeVoters()), writeCommand(strings.Repeat("k", 128<<10))
-	for slot, decided := range []*epaxos.Command{large, nil} {
-		g.Learn(id(1, slot+1), large)
-		before := g.AwaitsLarge()
-		g.Commit(id(1, slot+1), decided, make(epaxos.Dependencies, 3))
-		if drain(g); !before || g.AwaitsLarge() {
-			t.Errorf("slot %d: %v before the decision, and %v after it", slot+1, before, g.AwaitsLarge())
-		}
-	}
 }
 
 // RestorePrefix must remove the individual marks below the prefix.

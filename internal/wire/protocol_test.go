@@ -207,7 +207,6 @@ var gossipCodec = messageCodec("gossip",
 			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
 			Pressure: rapid.Uint8().Draw(t, "pressure"), SendsState: rapid.Bool().Draw(t, "sends state"),
 			WriteRateMax: rapid.Uint64Max(1<<31-1).Draw(t, "write rate"),
-			LongScans:    rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
 			DiskLevel:    rapid.Uint8().Draw(t, "disk level"),
 		}
 	},
@@ -307,19 +306,14 @@ var announcementCodec = messageCodec("announcement",
 func TestAnnouncement(t *testing.T)       { announcementCodec.test(t) }
 func FuzzDecodeAnnouncement(f *testing.F) { announcementCodec.fuzz(f) }
 
-var quiesceCodec = messageCodec("quiesce",
-	func(t *rapid.T) epaxos.Message {
-		stage := epaxos.QuiesceStage(drawNumber(t, 0, uint64(epaxos.ScanStage)))
-		return epaxos.Quiesce{Epoch: drawEpoch(t), IsReply: rapid.Bool().Draw(t, "reply"), Stage: stage}
-	},
-	messageSample{"reply", epaxos.Quiesce{Epoch: 2, IsReply: true, Stage: epaxos.BacklogStage}},
-)
-
-func TestQuiesce(t *testing.T)       { quiesceCodec.test(t) }
-func FuzzDecodeQuiesce(f *testing.F) { quiesceCodec.fuzz(f) }
-
-func TestQuiesceOfAnOlderReplica(t *testing.T) {
-	_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), 0x93, byte(TypeQuiesce), 2, 0xc3))
-	require.NoError(t, err)
-	require.Equal(t, []epaxos.Message{epaxos.Quiesce{Epoch: 2, IsReply: true, Stage: epaxos.FinalStage}}, got)
+func TestRetiredMessagesAreDropped(t *testing.T) {
+	kept := epaxos.Truncated{ID: instanceID(3, 42)}
+	for _, retired := range []string{
+		"\x94\x23\x02\xc3\x01", // Quiesce
+	} {
+		body := append(AppendFrameHeader(nil, FrameHeader{}), retired...)
+		_, got, err := DecodeFrame(append(AppendMessage(body, kept), retired...))
+		require.NoError(t, err)
+		require.Equal(t, []epaxos.Message{kept}, got)
+	}
 }

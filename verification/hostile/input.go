@@ -179,9 +179,6 @@ func (in *FuzzInput) Message() epaxos.Message {
 		}
 		return epaxos.Truncated{ID: in.ID()}
 	case 14:
-		if kind := in.IntN(8); kind > 5 {
-			return epaxos.Quiesce{Epoch: in.ID().Epoch, IsReply: kind == 7}
-		}
 		return in.gossip()
 	default:
 		return in.grantMessage()

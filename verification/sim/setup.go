@@ -58,7 +58,7 @@ type setup struct {
 	limits  epaxos.Limits
 	timing  epaxos.Timing
 
-	announces bool // whether leaders announce their commands (rule X15), which also causes quiescence (rule L17)
+	announces bool // whether leaders announce their commands (rule X15)
 
 	suspectAfter    time.Duration // time without a message until a replica is suspected
 	isolateAfter    time.Duration // time without a quorum until a replica refuses requests; 0 is never
@@ -148,7 +148,7 @@ func (o *Options) drawSetup() setup {
 	}
 	s.drawLimits(r)
 	if s.announces = o.Seed%3 == 2 && o.protocol == nil; s.announces && o.Seed%7 < 2 && !o.CountingWorkload {
-		s.limits.InFlightBytes = 256 // so that quiescence holds back ordinary commands
+		s.limits.InFlightBytes = 256 // so that this limit holds back ordinary commands
 	}
 	// Half of the runs have no homes, because homes avoid the conflicts that we want to test.
 	if o.Seed%2 == 0 && !o.Contended {

@@ -1,0 +1,58 @@
+package replica_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// Rule H6: the second page of a state comes from a replica that has not executed a command on other keys.
+func TestMovedWatchOnlyWaitsForItsKeys(t *testing.T) {
+	c := newTestCluster(t, 3)
+	nextPage := func(i int, prefix string, token []byte) epaxos.ProposalID {
+		c.lastProposal++
+		require.NoError(t, c.nodes[i].Watch(c.now, replica.Poll{Proposal: c.lastProposal, Request: wire.WatchRequest{
+			From: []byte(prefix + "/"), End: []byte(prefix + "0"), WithState: true, BytesMax: 1, Token: token,
+		}}))
+		c.runFor(100 * time.Millisecond)
+		return c.lastProposal
+	}
+	tokenOf := func(id epaxos.ProposalID) wire.WatchToken {
+		page, err := wire.DecodeWatchResult(c.mustAnswer(id).Result)
+		require.NoError(t, err)
+		token, err := wire.DecodeWatchToken(page.Token)
+		require.NoError(t, err)
+		return token
+	}
+	for _, key := range []string{"b/1", "b/2", "e/1", "e/2"} {
+		c.put(0, key, "x")
+	}
+	c.runFor(time.Second)
+	ofB := tokenOf(nextPage(0, "b", nil))
+	ofB.Delivered.Columns[0].Prefix++ // as if the first replica had executed the scan, and its messages were late
+	moved := nextPage(2, "b", wire.AppendWatchToken(nil, &ofB))
+	require.NotContains(t, c.answers, moved, "violation of watch: an unknown instance may change the keys")
+	c.drop = func(e epaxos.Envelope) bool {
+		_, isCommit := e.Message.(epaxos.Commit)
+		return isCommit && e.To == 3
+	}
+	c.proposeAtAs(0, "", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/x"), End: []byte("e0")})
+	c.runFor(100 * time.Millisecond)
+	require.Contains(t, c.answers, moved, "violation of progress: the watch waits for other keys")
+	next := tokenOf(moved)
+	require.True(t, next.Delivered.Covers(&ofB.Delivered), "violation of watch: the token has shrunk")
+
+	ofE := tokenOf(nextPage(0, "e", nil))
+	column := &ofE.Delivered.Columns[0] // the scan is its last instance, which we put above a gap
+	column.Prefix, column.Above = column.Prefix-2, []wire.InstanceRun{{First: column.Prefix, Last: column.Prefix}}
+	moved = nextPage(2, "e", wire.AppendWatchToken(nil, &ofE))
+	require.NotContains(t, c.answers, moved, "violation of watch: the state lacks a change in the token")
+	c.drop = nil
+	c.runFor(time.Second)
+	c.mustAnswer(moved)
+}
