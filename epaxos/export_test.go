@@ -289,7 +289,6 @@ var IgnoredFields = map[string]string{
 	"Replica.tickedAt":           reasonTime,
 	"Replica.slotsAtLastTick":    reasonTime,
 	"admission.pausedUsers":      reasonTime,
-	"admission.hold":             reasonTime,
 	"Replica.grants":             reasonTime,
 	"instance.knownBy":           reasonTime,
 	"round.readerWait":           reasonTime,

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -352,46 +351,6 @@ func TestL5LargeCommandWithoutAUserIsAdmitted(t *testing.T) {
 	b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("a", 2<<20)})
 	id := b.proposeAs("", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("b", 600<<10)})
 	require.True(t, b.led[id], "violation of progress")
-}
-
-// Rule U17: other users overtake one that is held back.
-func TestHeldUserWaitsAlone(t *testing.T) {
-	b, key := newAdmissionFixture(t), epaxos.Access{Mode: epaxos.Write, Key: "k"}
-	b.replica.HoldUsers(0, []string{"greedy"})
-	held := b.proposeAs("greedy", key)
-	modest := b.proposeAs("modest", key)
-	require.True(t, b.led[modest] && !b.led[held])
-	b.execute()
-	b.replica.HoldUsers(0, nil)
-	b.processReady()
-	require.True(t, b.led[held])
-}
-
-// Rule U17: keep-alives and expiries pass a hold, but cannot fill a link. Neither uses up the rate of the other.
-func TestHoldOnlySparesALowRate(t *testing.T) {
-	const count = 4000
-	b, period := newAdmissionFixture(t), epaxos.DefaultTiming().Resend
-	hold := func(now time.Duration, users ...string) (led int) {
-		b.replica.HoldUsers(now, users)
-		for b.processReady(); len(b.inFlight) > 0; led++ {
-			b.execute()
-		}
-		return led
-	}
-	flood := func(request epaxos.Request) (led int) {
-		for i := range count {
-			b.proposeRequest(request, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(i + count)})
-		}
-		return hold(0, "greedy")
-	}
-	hold(0, "greedy")
-	expiries := flood(epaxos.Request{OnBehalfOf: "greedy", Payload: make([]byte, 70<<10)})
-	require.Equal(t, 3, expiries, "violation of boundedness: a hold must spare 192 KiB of expiries")
-	keepAlives := flood(epaxos.Request{User: "greedy", Session: epaxos.SessionID{1}})
-	require.InDelta(t, 3000, keepAlives, 200, "violation of boundedness: a hold must spare 192 KiB of keep-alives")
-	require.InDelta(t, (expiries+keepAlives)/3, hold(period, "greedy"), 1)
-	hold(period)
-	require.Len(t, b.led, 2*count)
 }
 
 func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {

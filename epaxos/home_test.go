@@ -199,26 +199,6 @@ func TestForwardedRequestsCannotBeCancelled(t *testing.T) {
 	}
 }
 
-// Rule U17: a Forward takes the same flow as a PreAccept, and could fill it.
-func TestRequestsOfAHeldUserAreNotForwarded(t *testing.T) {
-	w := newContendedWAN(t)
-	r := w.replicas[0]
-	isForwarded := func(user string) bool {
-		w.lastRequest++
-		before := r.Stats().Forwarded
-		request := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.lastRequest, User: user}
-		require.NoError(t, r.Propose(w.now, epaxos.ProposalID(w.lastRequest), request, writeFootprint("x")))
-		return r.Stats().Forwarded > before
-	}
-	r.HoldUsers(w.now, []string{"greedy"})
-	require.False(t, isForwarded("greedy"), "violation of boundedness: a held user adds to the backlog of a link")
-	require.True(t, isForwarded("modest"))
-	r.HoldUsers(w.now, nil)
-	require.True(t, isForwarded("greedy"))
-	w.runFor(time.Second)
-	w.checkAnswers()
-}
-
 func TestSenderLeadsIfHomeIsLate(t *testing.T) {
 	for _, silent := range []string{"suspected", "lost"} {
 		w := newContendedWAN(t)

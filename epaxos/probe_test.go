@@ -88,16 +88,12 @@ func TestSlowReplicaIsNotAHome(t *testing.T) {
 			for i, r := range w.replicas {
 				r.ReportStall(w.now, step.stalls[i]*time.Millisecond)
 			}
-			w.replicas[2].SetWriteRateMax(w.now, 1<<20)
 			clear(w.ledByColumn)
 			w.runWriteLoad(100*time.Millisecond, 0, 1, 2, 3, 4)
 		}
 		for i, r := range w.replicas {
 			if slowness := r.Slowness(3); (slowness > 0) != step.slow {
 				t.Errorf("%s: replica %d reports a slowness of %v", step.name, i+1, slowness)
-			}
-			if rate := r.WriteRateMax(w.now); i != 2 && (rate == 0) != step.slow {
-				t.Errorf("%s: replica %d limits writers to %d bytes per second", step.name, i+1, rate)
 			}
 		}
 		if (w.ledByColumn[2] == 0) != step.slow {

@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/sessions"
@@ -271,7 +272,7 @@ func TestDisksOfAQuorumAreNotFilled(t *testing.T) {
 			}
 			require.Equal(t, test.put, c.executeAs("shop", shopPut), "violation of boundedness: a put")
 			require.Equal(t, test.put != nil, c.nodes[0].Status().DiskLow)
-			require.Equal(t, test.put != nil, c.nodes[0].Status().WriteRateMax > 0)
+			require.Equal(t, test.put != nil, c.pressureAt(0, 1) == admission.Disk)
 			require.Equal(t, test.delete, c.executeAs("shop", shopDelete))
 			require.NoError(t, c.executeAs(wire.FirstUser, shopDelete))
 			for _, d := range disks {

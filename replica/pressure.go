@@ -8,25 +8,45 @@ import (
 
 // The pressure of the voters, by which the server limits restricted users (rule U8).
 
-// backlogAgeMin is how long a voter must have commands left after each turn until it is under pressure.
-const backlogAgeMin = 250 * time.Millisecond
+const (
+	// backlogAgeMin is how long a voter must have commands left after each turn until it is under pressure.
+	backlogAgeMin = 250 * time.Millisecond
+	// storePollInterval is the time between two questions to the store, which are too expensive for each tick.
+	storePollInterval = 100 * time.Millisecond
+)
+
+// pressureState holds the causes of pressure that no other part of the node remembers.
+type pressureState struct {
+	backlogSince  time.Duration   // since when each turn has left commands that it could execute, or 0
+	outside       admission.Cause // see SetPressure
+	storeIsBehind bool
+	storePolledAt time.Duration
+}
+
+// reportPressure passes the pressure of this replica to its gossip.
+func (n *Node) reportPressure() {
+	if p := &n.pressure; n.now-p.storePolledAt >= storePollInterval {
+		p.storeIsBehind, p.storePolledAt = n.config.Store.WriteRateMax() > 0, n.now
+	}
+	n.epaxos.SetPressure(uint8(n.ownPressure()))
+}
 
 // SetPressure sets a cause that only the caller can see, or admission.None.
-func (n *Node) SetPressure(cause admission.Cause) { n.outsidePressure = cause }
+func (n *Node) SetPressure(cause admission.Cause) { n.pressure.outside = cause }
 
 // ownPressure returns why this replica is under pressure. A transfer comes first, because the others never ignore it.
 func (n *Node) ownPressure() admission.Cause {
 	switch {
 	case n.stateSender.hasLongTransfer(n.now):
 		return admission.Transfer
-	case n.backlogSince > 0 && n.now-n.backlogSince >= backlogAgeMin:
+	case n.pressure.backlogSince > 0 && n.now-n.pressure.backlogSince >= backlogAgeMin:
 		return admission.Backlog
-	case n.storeWriteRate > 0:
+	case n.pressure.storeIsBehind:
 		return admission.Store
 	case n.quorumDiskLevel() != spaceAmple: // requests that add no data can still leave garbage
 		return admission.Disk
 	default:
-		return n.outsidePressure
+		return n.pressure.outside
 	}
 }
 

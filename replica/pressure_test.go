@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // pressureAt returns the pressure of a voter according to a replica.
@@ -63,4 +64,35 @@ func TestBacklogIsPressure(t *testing.T) {
 	require.Equal(t, admission.Backlog, turnAfter(time.Second))
 	c.runFor(time.Second)
 	require.Equal(t, admission.None, turnAfter(0))
+}
+
+// laggingStore is a store whose compactions are behind.
+type laggingStore struct{ storage.Store }
+
+func (laggingStore) WriteRateMax() int { return 1 }
+
+func TestLaggingStoreIsPressure(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.configs[2].Store = laggingStore{c.stores[2]}
+	c.start(2)
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	require.Equal(t, admission.Store, c.pressureAt(0, 3))
+}
+
+// A receiver that hangs or has a full disk must not limit the writes for long.
+func TestTransferIsPressureUntilItIsStuck(t *testing.T) {
+	c := newSlowTransferCluster(t)
+	c.isolate(3)
+	c.overwrite(400, 400)
+	c.drop = nil
+	sendsState := func() bool {
+		return c.pressureAt(0, 1) == admission.Transfer || c.pressureAt(0, 2) == admission.Transfer
+	}
+	require.False(t, sendsState())
+	c.runFor(4 * time.Second)
+	require.True(t, sendsState())
+	c.isolate(3)
+	c.runFor(10 * time.Second)
+	require.False(t, sendsState(), "violation of progress")
 }

@@ -493,12 +493,3 @@ func TestDeletedKeysCountAsWork(t *testing.T) {
 	}
 	require.EqualValues(t, 2*(scanWork+1000), s.Work())
 }
-
-// Rule U21: a user must not pay for other writes by emptying a value.
-func TestShrinkingValueGivesNoBytesBack(t *testing.T) {
-	s := New(&fakeStore{})
-	s.Put(epaxos.SpaceState, "key", make([]byte, 1000))
-	before := s.GrownBytes()
-	s.Put(epaxos.SpaceState, "key", nil)
-	require.Equal(t, before, s.GrownBytes(), "violation of boundedness: the charge has fallen")
-}

@@ -64,7 +64,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{"unknown field cut", "\x94\x04\x93\x01\x03\x2a\xc0\xc4\x05x", "unknown field"},
 		{"unknown field of a reserved code", "\x94\x04\x93\x01\x03\x2a\xc0\xc1", "unknown field"},
 		{"unknown field too deep", "\x94\x04\x93\x01\x03\x2a\xc0" + strings.Repeat("\x91", 17) + "\xc0", "deeper than 16"},
-		{"gossip of epoch 0", "\x9a\x0e\x00\x90\x90\x90\xc0\x00\xc2\xc2\x90", "Gossip: epoch"},
+		{"gossip of epoch 0", "\x9e\x0e\x00\x90\x90\x90\xc0\x00\xc2\xc2\x90\x00\xa0\x90\x00", "Gossip: epoch"},
 		{"phase 4", "\x98\x07\x93\x01\x03\x2a\xc0\x04\xc0\xc0\xc0\xc0", "RecoverReply: phase"},
 	} {
 		_, messages, err := DecodeFrame(append([]byte{0x92, 0x09, 0x00}, c.message...))
@@ -126,8 +126,8 @@ func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 		return append(body, strings.Repeat(element, n)...)
 	}
 	for _, element := range []string{
-		"\x93\x0d\x90\xc2", "\x9a\x0e\x01\xc0\xc0\xc0\xc0\x00\xc2\xc2\x90", "\x93\x04\x93\x01\x01\x01\xc0",
-		"\x95\x01\x93\x01\x01\x01\x92\x90\x90\xc0\xc0",
+		"\x93\x0d\x90\xc2", "\x9e\x0e\x01\xc0\xc0\xc0\xc0\x00\xc2\xc2\x90\x00\xa0\x90\x00",
+		"\x93\x04\x93\x01\x01\x01\xc0", "\x95\x01\x93\x01\x01\x01\x92\x90\x90\xc0\xc0",
 	} {
 		frameCodec.checkAccepted(t, append([]byte{0x92, 0x09, 0x00}, strings.Repeat(element, bytesMax/len(element))...))
 	}

@@ -205,21 +205,27 @@ var gossipCodec = messageCodec("gossip",
 		return epaxos.Gossip{
 			Epoch:    epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
 			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
-			Pressure: rapid.Uint8().Draw(t, "pressure"), SendsState: rapid.Bool().Draw(t, "sends state"),
-			WriteRateMax: rapid.Uint64Max(1<<31-1).Draw(t, "write rate"),
-			DiskLevel:    rapid.Uint8().Draw(t, "disk level"),
+			Pressure:  rapid.Uint8().Draw(t, "pressure"),
+			DiskLevel: rapid.Uint8().Draw(t, "disk level"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
 		Epoch: 1, Executed: epaxos.Dependencies{40, 300, 7}, HighestSlots: epaxos.Dependencies{44, 310, 7},
 		Stable: epaxos.Dependencies{40, 290, 6},
 	}},
-	messageSample{"write rate", epaxos.Gossip{Epoch: 1, WriteRateMax: 4 << 20}},
 	messageSample{"round trips", epaxos.Gossip{
 		Epoch: 1, Executed: epaxos.Dependencies{40, 300}, HighestSlots: epaxos.Dependencies{44, 310},
 		Stable: epaxos.Dependencies{40, 290}, RoundTrips: []time.Duration{0, 70 * time.Millisecond},
 	}},
 )
+
+func TestGossipOfLevel1(t *testing.T) {
+	// [14 1 nil nil nil nil 0 true true ["eve"] 4194304 "eve" ["bob"] 2]
+	const gossip = "\x9e\x0e\x01\xc0\xc0\xc0\xc0\x00\xc3\xc3\x91\xa3eve\xce\x00\x40\x00\x00\xa3eve\x91\xa3bob\x02"
+	_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), gossip...))
+	require.NoError(t, err)
+	require.Equal(t, []epaxos.Message{epaxos.Gossip{Epoch: 1, Pressure: 1, DiskLevel: 2}}, got)
+}
 
 var truncatedCodec = messageCodec("truncated",
 	func(t *rapid.T) epaxos.Message { return epaxos.Truncated{ID: drawInstance(t)} },
@@ -232,17 +238,6 @@ func TestTruncated(t *testing.T)       { truncatedCodec.test(t) }
 func FuzzDecodeGossip(f *testing.F)    { gossipCodec.fuzz(f) }
 func FuzzDecodeFetch(f *testing.F)     { fetchCodec.fuzz(f) }
 func FuzzDecodeTruncated(f *testing.F) { truncatedCodec.fuzz(f) }
-
-func TestGossipOfAnOlderReplica(t *testing.T) {
-	want := epaxos.Gossip{Epoch: 1, Pressure: 1}
-	for missing := range 5 { // its last fields take one byte each
-		message := AppendMessage(nil, want)
-		message[0] -= byte(missing)
-		_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), message[:len(message)-missing]...))
-		require.NoError(t, err)
-		require.Equal(t, []epaxos.Message{want}, got)
-	}
-}
 
 var forwardCodec = messageCodec("forward",
 	func(t *rapid.T) epaxos.Message {

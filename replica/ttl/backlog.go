@@ -12,12 +12,9 @@ import (
 // takeoverDelay is the delay per rank before a voter proposes to expire a key.
 const takeoverDelay = time.Second
 
-// IsHeldFunc reports whether the replica only proposes the requests on behalf of a user at a low rate (rule U17).
-type IsHeldFunc func(user string) bool
-
 // batchBacklog adds the most overdue timers to batches, for which users take turns. The first voter does so at once.
 // The others only do if nobody expires their most overdue key (rule E4).
-func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle, isHeld IsHeldFunc) {
+func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle) {
 	dueBy := now - time.Duration(rank)*takeoverDelay
 	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
 		return
@@ -33,11 +30,7 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throt
 			return
 		}
 		user := users[next%len(users)]
-		batchesMax := backlogBatchesMax
-		if isHeld(user) {
-			batchesMax = 1 // the ends of its leases, and the deletes that requests need, would wait behind further ones
-		}
-		if added := ts.batchDue(user, dueBy, batchesMax); added > 0 {
+		if added := ts.batchDue(user, dueBy, backlogBatchesMax); added > 0 {
 			left, idleTurns, ts.lastBacklogUser = left-added, 0, user
 		} else {
 			idleTurns++

@@ -39,7 +39,7 @@ func TestLongKeysOfManyUsersExpireOverSeveralTicks(t *testing.T) {
 	}
 	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
 	loadAll(t, ts)
-	ts.batchBacklog(time.Hour, 0, nil, func(string) bool { return false })
+	ts.batchBacklog(time.Hour, 0, nil)
 	require.Len(t, ts.batches, backlogBatchesMax+len(users), "violation of boundedness: the batches of one tick")
 }
 
