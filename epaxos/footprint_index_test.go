@@ -65,13 +65,3 @@ func BenchmarkKeysUnderRanges(b *testing.B) {
 		index.Interferes(&index)
 	}
 }
-
-func TestWidenedFootprintKeepsItsConflicts(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 0))
-	for range 100_000 {
-		f, ranges, other := randomFootprint(random, 4), randomFootprint(random, 16), randomFootprint(random, 4)
-		if wider := f.Widen(ranges); f.Interferes(other) && !wider.Interferes(other) {
-			t.Fatalf("violation of order: %v interferes with %v, but not with %v", other, f, wider)
-		}
-	}
-}

@@ -75,8 +75,6 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		"forgotten in slot 0": epaxos.Truncated{ID: at(1, 1, 0)},
 		"nothing":             nil,
 
-		"Announcement by another": epaxos.Announcement{ID: a, Footprint: command.Footprint},
-
 		"GrantRequest of no local reader": epaxos.GrantRequest{Epoch: 1, BootID: 1},
 		"Grant of another epoch":          epaxos.Grant{Epoch: 2, BootID: 1, Deps: zero},
 		"Grant without a report":          epaxos.Grant{Epoch: 1, BootID: 1},

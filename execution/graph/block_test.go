@@ -57,14 +57,10 @@ func TestBlocksAgreeWithALinearSearch(t *testing.T) {
 			commands := make([]*epaxos.Command, size.slots)
 			for i := range commands {
 				commands[i] = &epaxos.Command{Footprint: sparseFootprint(random, size.keys)}
-				if f := commands[i].Footprint; random.IntN(size.slots) < 3 {
-					g.Announce(id(1, i+1), f.Widen(epaxos.Footprint{{Range: true}}[:random.IntN(2)]))
-				} else {
-					g.Learn(id(1, i+1), commands[i])
-				}
+				g.Learn(id(1, i+1), commands[i])
 			}
 			for _, i := range random.Perm(size.slots) {
-				switch g.Learn(id(1, 1+i*7%size.slots), commands[i*7%size.slots]); random.IntN(3) {
+				switch random.IntN(3) {
 				case 0:
 					g.Commit(id(1, i+1), nil, nil)
 				default:

@@ -14,7 +14,7 @@ type page [pageSlots]*vertex
 
 // column contains the instances of one replica.
 //
-// Invariants: all instances up to knownUpTo are known or announced, all up to orderedUpTo are ordered or executed, and
+// Invariants: all instances up to knownUpTo are known, all up to orderedUpTo are ordered or executed, and
 // all up to executedUpTo are executed. Each of the three is as high as possible. So executedUpTo <= orderedUpTo <=
 // knownUpTo. A page exists only if it contains a known slot above executedUpTo.
 type column struct {
@@ -26,7 +26,6 @@ type column struct {
 	highestExecuted epaxos.Slot         // the highest executed slot, except those restored with a prefix
 	wideVertices    slotList            // unordered vertices that access ranges or everything
 	blocks          map[blockKey]*block // indexes of slots above orderedUpTo; nil if there are none
-	announcedBytes  int                 // memory for the vertices that are only announced
 	gapWaiters      gapHeap             // vertices that wait for unknown slots of this column
 }
 

@@ -4,7 +4,6 @@
 //
 //	g.Learn(id, command)          // for each element of Ready.Learned
 //	g.Commit(id, command, deps)   // for each element of Ready.Committed
-//	g.Announce(id, footprint)     // for each element of Ready.Announced
 //	for v := g.Pop(); v != nil; v = g.Pop() {
 //		// Execute v, see package state.
 //	}
@@ -18,8 +17,7 @@
 //
 // The dependencies of a command are a vector with one slot for each column. The command depends on all instances up to
 // these slots that interfere with it. It has to wait for them, and also for unknown instances, because they may
-// interfere. There is no need to wait for committed no-ops or for instances that do not interfere. An
-// announced instance counts as an undecided one with the announced footprint.
+// interfere. There is no need to wait for committed no-ops or for instances that do not interfere.
 //
 // Commands may depend on each other. Such a cycle is a strongly connected component of the dependency graph. Components
 // are executed in dependency order, and the commands of a component in the order of their instance IDs.

@@ -253,27 +253,3 @@ func (g *Graph) PopComponent() (component []Vertex) {
 	}
 	return component
 }
-
-// A user has two windows of 4,096 commands, and a session and two leases do not count in them (rule U8).
-func TestAnnouncementsOfFullWindowsFit(t *testing.T) {
-	const instances, requestsEach, accessesEach = 1024, 8, 4
-	footprint := slices.Repeat(epaxos.Footprint{{Mode: epaxos.Write, Key: "a key of 20 letters."}}, requestsEach*accessesEach)
-	g := New(threeVoters())
-	for slot := range instances {
-		g.Announce(id(1, slot+1), footprint)
-	}
-	if known := g.columns[0].knownUpTo; known != instances {
-		t.Fatalf("%d instances are announced, want %d", known, instances)
-	}
-}
-
-func TestAnnouncementsAreLimited(t *testing.T) {
-	g, footprint := New(threeVoters()), epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
-	fit := announcedBytesMax / announcedBytes(footprint)
-	for slot := range 2 * fit {
-		g.Announce(id(1, slot+1), footprint)
-	}
-	if known := int(g.columns[0].knownUpTo); known != fit {
-		t.Fatalf("%d instances are announced, want %d", known, fit)
-	}
-}

@@ -249,9 +249,7 @@ func (r *orderChecker) mayDependOn(i, j int) bool {
 	if r.known[j] {
 		return r.inDependencies(i, j)
 	}
-	footprint, announced := r.announced[j]
-	return r.instances[i].deps.Covers(r.column(j), r.instances[j].id.Slot) &&
-		(!announced || footprint.Interferes(r.instances[i].initialCommand.Footprint))
+	return r.instances[i].deps.Covers(r.column(j), r.instances[j].id.Slot)
 }
 
 // orderChecker adds the instances of a decisionSet to a graph in some order. The graph is checked after each step.
@@ -260,7 +258,6 @@ type orderChecker struct {
 	graph     *Graph
 	known     []bool
 	committed []bool
-	announced map[int]epaxos.Footprint
 	indexOf   map[epaxos.InstanceID]int // index of each instance
 	order     []int                     // indexes of instances in execution order, without no-ops
 	marked    []bool                    // whether TakeExecuted has returned each instance
@@ -271,19 +268,11 @@ func newOrderChecker(h *decisionSet) *orderChecker {
 	r := &orderChecker{
 		decisionSet: h, graph: h.newGraph(), indexOf: make(map[epaxos.InstanceID]int),
 		known: make([]bool, n), committed: make([]bool, n), marked: make([]bool, n),
-		announced: map[int]epaxos.Footprint{},
 	}
 	for i := range h.instances {
 		r.indexOf[h.instances[i].id] = i
 	}
 	return r
-}
-
-// announce announces an instance with a footprint that may be wider than its own.
-func (r *orderChecker) announce(from randomSource, i int) {
-	ranges := epaxos.Footprint{{Range: true, Key: "a", End: string(rune('a' + from.pick("widened", 0, 3)))}}
-	r.announced[i] = r.instances[i].initialCommand.Footprint.Widen(ranges)
-	r.graph.Announce(r.instances[i].id, r.announced[i])
 }
 
 func (r *orderChecker) learn(i int) {
@@ -430,17 +419,14 @@ func checkArrivalOrders(t failer, from randomSource, w workload) {
 	executeWithPauses(t, from, h, reach)
 }
 
-// deliverShuffled adds all instances in a random order. Some of them are announced or learned before they are
+// deliverShuffled adds all instances in a random order. Some of them are learned before they are
 // committed, and some are added twice.
 func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]bool) {
 	lazy := from.pick("lazy", 0, 1) == 1
-	for n, event := range permutation(from, 3*len(r.instances)) {
-		switch i := event / 3; event % 3 {
-		case 0:
-			r.announce(from, i)
-		case 1:
+	for n, event := range permutation(from, 2*len(r.instances)) {
+		if i := event / 2; event%2 == 0 {
 			r.learn(i)
-		default:
+		} else {
 			r.commit(i)
 		}
 		if lazy && n%3 != 0 {
@@ -506,9 +492,6 @@ func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bo
 
 // checkMemoryReleased checks that the memory of all executed instances has been released.
 func (r *orderChecker) checkMemoryReleased(t failer) {
-	if slices.ContainsFunc(r.graph.columns, func(c column) bool { return c.announcedBytes != 0 }) {
-		t.Fatalf("an announcement still counts")
-	}
 	if keys := &r.graph.keys; len(keys.unindexed) != 0 || keys.unindexedAccesses != 0 {
 		t.Fatalf("%d vertices with %d accesses are not indexed", len(keys.unindexed), keys.unindexedAccesses)
 	}

@@ -289,22 +289,11 @@ func TestReadReply(t *testing.T)       { readReplyCodec.test(t) }
 func FuzzDecodeReadQuery(f *testing.F) { readQueryCodec.fuzz(f) }
 func FuzzDecodeReadReply(f *testing.F) { readReplyCodec.fuzz(f) }
 
-var announcementCodec = messageCodec("announcement",
-	func(t *rapid.T) epaxos.Message {
-		return epaxos.Announcement{ID: drawInstance(t), Footprint: drawCommand(t).Footprint}
-	},
-	messageSample{"usual", epaxos.Announcement{
-		ID: instanceID(3, 42), Footprint: epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: "a/", End: "a0"}},
-	}},
-)
-
-func TestAnnouncement(t *testing.T)       { announcementCodec.test(t) }
-func FuzzDecodeAnnouncement(f *testing.F) { announcementCodec.fuzz(f) }
-
 func TestRetiredMessagesAreDropped(t *testing.T) {
 	kept := epaxos.Truncated{ID: instanceID(3, 42)}
 	for _, retired := range []string{
 		"\x94\x23\x02\xc3\x01", // Quiesce
+		"\x93\x22\x93\x01\x03\x2a\x91\x94\x02\x00\xc4\x02a/\xc4\x02a0", // Announcement
 	} {
 		body := append(AppendFrameHeader(nil, FrameHeader{}), retired...)
 		_, got, err := DecodeFrame(append(AppendMessage(body, kept), retired...))

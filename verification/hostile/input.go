@@ -174,9 +174,6 @@ func (in *FuzzInput) Message() epaxos.Message {
 		}
 		return epaxos.Pending{IDs: in.IDs()}
 	case 13:
-		if c := in.Command(); c != nil && in.IntN(2) == 1 {
-			return epaxos.Announcement{ID: in.ID(), Footprint: c.Footprint}
-		}
 		return epaxos.Truncated{ID: in.ID()}
 	case 14:
 		return in.gossip()

@@ -58,8 +58,6 @@ type setup struct {
 	limits  epaxos.Limits
 	timing  epaxos.Timing
 
-	announces bool // whether leaders announce their commands (rule X15)
-
 	suspectAfter    time.Duration // time without a message until a replica is suspected
 	isolateAfter    time.Duration // time without a quorum until a replica refuses requests; 0 is never
 	writeBackDelay  time.Duration
@@ -147,7 +145,7 @@ func (o *Options) drawSetup() setup {
 		s.isolateAfter = []time.Duration{0, 0, 2, 5}[o.Seed/3%4] * s.suspectAfter
 	}
 	s.drawLimits(r)
-	if s.announces = o.Seed%3 == 2 && o.protocol == nil; s.announces && o.Seed%7 < 2 && !o.CountingWorkload {
+	if o.protocol == nil && o.Seed%3 == 2 && o.Seed%7 < 2 && !o.CountingWorkload {
 		s.limits.InFlightBytes = 256 // so that this limit holds back ordinary commands
 	}
 	// Half of the runs have no homes, because homes avoid the conflicts that we want to test.
