@@ -19,7 +19,7 @@ const rejoinLagMax = 250 * time.Millisecond
 const rejoinTimeout = 15 * time.Second
 
 // rejoinTracker notes whether a voter has caught up since its start or its last transfer. A later backlog does not
-// count, because users take turns in it (rule X13), and one of them could otherwise make the replica refuse all others.
+// count, because one heavy user could otherwise make the replica refuse all others.
 type rejoinTracker struct {
 	done        bool
 	catchingUp  bool

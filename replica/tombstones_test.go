@@ -11,9 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/graph"
-	"github.com/epaxos/epaxos/execution/kv"
-	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -193,38 +191,6 @@ func isRaiseOfTheFloor(c *epaxos.Command) bool {
 	return c.Footprint.IsControl() && err == nil && control.Kind == wire.ControlRaiseFloor
 }
 
-// Rule X14.
-func TestWritesOvertakeAnInterruptedCollection(t *testing.T) {
-	c := newTestCluster(t, 3)
-	store := &stuckScanStore{Store: c.stores[2], space: epaxos.SpaceTombstones}
-	c.configs[2].Store = store
-	for i := range c.nodes {
-		c.configs[i].TombstonesMax = 2
-		c.start(i)
-	}
-	c.exchangeHellos()
-	c.runFor(time.Second)
-	putAndDelete := func(key string) {
-		op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: []byte(key)}, {Kind: wire.OpDelete, Key: []byte(key)}}}
-		payload := wire.AppendOp(nil, &op)
-		footprint, _ := kv.Machine{}.Footprint(payload)
-		id := c.propose(2, epaxos.Request{Payload: payload, User: wire.FirstUser}, footprint)
-		c.runFor(100 * time.Millisecond)
-		c.mustAnswer(id)
-	}
-	counts := func() []int { return []int{c.countTombstones(0), c.countTombstones(1), c.countTombstones(2)} }
-	store.stuck = true
-	putAndDelete("a")
-	putAndDelete("b")
-	c.runFor(5 * time.Second)
-	require.Equal(t, admission.Backlog, c.pressureAt(2, 3), "the collection is not interrupted")
-	putAndDelete("a")
-	store.stuck = false
-	require.Equal(t, []int{1, 1, 2}, counts())
-	c.runFor(time.Second)
-	require.Equal(t, []int{1, 1, 1}, counts())
-}
-
 // longRestStore ends each partial scan after its first key, at a position that is longer than any key.
 type longRestStore struct{ storage.Store }
 
@@ -290,7 +256,7 @@ type costlyScanStore struct {
 	scans uint64
 }
 
-func (s *costlyScanStore) ScannedEntries() uint64 { return s.scans * graph.TurnWork }
+func (s *costlyScanStore) ScannedEntries() uint64 { return s.scans * state.TurnWork }
 
 func (s *costlyScanStore) ScanHeadsPart(from, _ []byte, _ *int, _ storage.HeadVisitor) (rest []byte, _ error) {
 	if from[0] != byte(epaxos.SpaceTombstones) {

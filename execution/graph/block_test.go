@@ -2,7 +2,6 @@ package graph
 
 import (
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"testing"
 
@@ -34,7 +33,7 @@ func sparseFootprint(random *rand.Rand, keyCount int) (f epaxos.Footprint) {
 // checkQuery compares the candidates for a footprint with a linear search.
 func checkQuery(t *testing.T, c *column, f epaxos.Footprint, after, limit epaxos.Slot) {
 	var got, want []epaxos.Slot
-	q := query{footprint: f, wideOnly: !isWide(f), indexWorkMax: math.MaxUint64}
+	q := query{footprint: f, wideOnly: !isWide(f)}
 	for slot := after + 1; slot <= limit; slot++ {
 		if w := c.vertexAt(slot); w.state < ordered && (w.wide || !q.wideOnly) && w.command.Footprint.Interferes(f) {
 			want = append(want, slot)
@@ -42,6 +41,7 @@ func checkQuery(t *testing.T, c *column, f epaxos.Footprint, after, limit epaxos
 	}
 	for slot := after; slot < limit; {
 		var w *vertex
+		q.indexWork = 0 // so that all blocks get an index
 		if w, slot = c.nextCandidate(&q, slot, limit); w != nil && w.command.Footprint.Interferes(f) {
 			got = append(got, slot)
 		}
@@ -114,13 +114,8 @@ func searchBacklog(t require.TestingT, count int, s backlogShape) (work uint64) 
 		g.Commit(id(1, 2*n), &epaxos.Command{Footprint: later}, epaxos.Dependencies{epaxos.Slot(2*n - 1), 0, 0})
 		g.Commit(id(1, 2*n-1), &epaxos.Command{Footprint: waiting}, epaxos.Dependencies{0, 1, 0})
 	}
-	all := func(searchEntry) bool { return true }
-	for e, ok := g.searchQueue.Pop(all); ok; e, ok = g.searchQueue.Pop(all) {
-		searched, _ := g.orderFrom(e)
-		work += searched
-	}
 	require.Equal(t, count, drain(g))
-	return work
+	return g.searchWork
 }
 
 // At a voter that was behind, the searches took the square of the backlog.

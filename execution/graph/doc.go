@@ -7,11 +7,10 @@
 //	for v := g.Pop(); v != nil; v = g.Pop() {
 //		// Execute v, see package state.
 //	}
-//	// Save the writes together with g.TakeExecuted() and g.RestOfComponents().
+//	// Save the writes together with g.TakeExecuted() and g.RestOfComponent().
 //
 // The caller may pause and save between any two commands, even within a component. A command is marked as executed
-// when Pop returns it, so the marks and the writes always match. A caller that may have to undo a command and try it
-// again executes the result of Peek, and calls Pop afterwards. When it pauses, it calls Yield.
+// when Pop returns it, so the marks and the writes always match.
 //
 // # Execution order
 //
@@ -22,16 +21,12 @@
 // Commands may depend on each other. Such a cycle is a strongly connected component of the dependency graph. Components
 // are executed in dependency order, and the commands of a component in the order of their instance IDs.
 //
-// Ordered components wait in sequences, usually one. Yield orders the commands of other users early, and compares their
-// footprints with those that wait. If they do not interfere, they get their own sequence, and sequences take turns.
-//
 // The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and mode,
 // and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's algorithm
 // without recursion. It traverses a list only once for all vertices of a component. If ten thousand commands on the
 // same key depend on each other, this takes ten thousand steps and not the square of that. A command that accesses
 // ranges or everything is wide. Its edges are found by going through the slots of each column, where an interval tree
-// for each block of slots lets us skip those without a conflict. If that takes long, the search is interrupted, and the
-// next one skips the slots in which it has found no dependency. See Search.
+// for each block of slots lets us skip those without a conflict.
 //
 // If something is missing, all vertices on the stack of the search have to wait for it. This can be an undecided
 // instance, an unknown slot, or a committed vertex that is waiting itself. The search is repeated once it is known or
@@ -45,7 +40,6 @@
 //	    dependencies, and each command only once.
 //	I3  As long as a committed command is pending, Blockers returns at least one instance that it waits for.
 //	I4  Waiting vertices form trees. The root is missing, or is about to be tried again.
-//	I5  Commands in different sequences do not interfere.
 //
 // This package does not use clocks, goroutines, locks or I/O. The caller must fetch or recover the missing instances
 // that Blockers returns.

@@ -101,7 +101,7 @@ func TestMemoryIsReleased(t *testing.T) {
 		t.Fatalf("%d of %d executed", n, length)
 	}
 	c := &s.graph.columns[0]
-	if c.executedUpTo != length || len(c.pages) > 1 || len(s.graph.keys.spaces[0]) != 0 || len(s.graph.sequences) != 0 {
+	if c.executedUpTo != length || len(c.pages) > 1 || len(s.graph.keys.spaces[0]) != 0 || len(s.graph.executionQueue) != 0 {
 		t.Errorf("executed %d, %d pages, %d keys kept", c.executedUpTo, len(c.pages), len(s.graph.keys.spaces[0]))
 	}
 	for slot := 1; slot <= length; slot++ {
@@ -111,76 +111,6 @@ func TestMemoryIsReleased(t *testing.T) {
 	}
 	s.commit(1, 3, epaxos.Dependencies{0, 0, 0}, "k")
 	s.expectExecuted("")
-}
-
-// Rule X13: a short request can do much work once it has been deferred.
-func TestLargeBudgetMakesACommandLarge(t *testing.T) {
-	for budget, want := range map[uint64]bool{0: false, 1<<20 - 1: false, 1 << 20: true} {
-		c := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write}}, Requests: []epaxos.Request{{BudgetBytes: budget}}}
-		if New(threeVoters()).IsLarge(c) != want {
-			t.Errorf("a budget of %d bytes: want large to be %v", budget, want)
-		}
-	}
-}
-
-// Rule X13: a user must not end its pause with its own commands, or with the deletes of its expired keys. Another user
-// must end it, even if it waits for a command that does not fit into the sequence.
-func TestOnlyOtherUsersEndAPause(t *testing.T) {
-	greedy, expiry, modest := epaxos.Request{User: "greedy"}, epaxos.Request{OnBehalfOf: "greedy"}, epaxos.Request{User: "modest"}
-	many := slices.Repeat([]epaxos.Request{greedy}, 2*sequenceRefillMax)
-	for name, test := range map[string]struct {
-		first []epaxos.Request
-		last  []epaxos.Request // they depend on the first ones, but are committed earlier
-		want  bool
-	}{
-		"an expiry":                     {first: []epaxos.Request{greedy, expiry}, want: true},
-		"another user":                  {first: []epaxos.Request{greedy, greedy, modest}},
-		"a full sequence":               {first: many, want: true},
-		"another user behind it":        {first: append(slices.Clone(many), modest)},
-		"its own commands wait":         {first: many, last: []epaxos.Request{greedy, expiry}, want: true},
-		"another user waits":            {first: many, last: []epaxos.Request{modest}},
-		"another user waits indirectly": {first: many, last: []epaxos.Request{greedy, modest}},
-	} {
-		g := New(threeVoters())
-		var commands []*epaxos.Command
-		for i, r := range slices.Concat(test.first, test.last) {
-			c := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}, Requests: []epaxos.Request{r}}
-			commands = append(commands, c)
-			g.Learn(id(1, i+1), c)
-		}
-		commit := func(from, to int) {
-			for i := from; i < to; i++ {
-				g.Commit(id(1, i+1), commands[i], epaxos.Dependencies{epaxos.Slot(i), 0, 0})
-				g.Peek()
-			}
-		}
-		commit(len(test.first), len(commands))
-		commit(0, len(test.first))
-		g.Yield()
-		if g.Peek(); g.DelaysOnly("greedy") != test.want {
-			t.Errorf("violation of progress: %s: want DelaysOnly to be %v", name, test.want)
-		}
-	}
-}
-
-// Rule X13: by default, a write is large from 1,024 accesses or 128 KiB.
-func TestLargeCommandsScaleWithTheTurn(t *testing.T) {
-	g := New(threeVoters())
-	check := func(accessesMin, bytesMin int) {
-		t.Helper()
-		for less, want := range []bool{true, false} {
-			many := &epaxos.Command{Footprint: slices.Repeat(epaxos.Footprint{{Mode: epaxos.Write}}, accessesMin-less)}
-			long := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: strings.Repeat("k", bytesMin-less)}}}
-			if g.IsLarge(many) != want || g.IsLarge(long) != want {
-				t.Errorf("%d accesses or %d bytes: want large to be %v", accessesMin-less, bytesMin-less, want)
-			}
-		}
-	}
-	check(1024, 128<<10)
-	g.SetTurnWork(64)
-	check(4, 512)
-	g.SetTurnWork(1)
-	check(2, 256)
 }
 
 // RestorePrefix must remove the individual marks below the prefix.
@@ -247,7 +177,7 @@ func TestExecutedAboveAFarSlot(t *testing.T) {
 // PopComponent pops all commands up to the end of a component.
 func (g *Graph) PopComponent() (component []Vertex) {
 	for v := g.Pop(); v != nil; v = g.Pop() {
-		if component = append(component, *v); v.endsComponent() {
+		if component = append(component, *v); v.Position == v.ComponentSize-1 {
 			break
 		}
 	}

@@ -13,23 +13,19 @@ import (
 func TestBacklogKeepsNoLargeExecutedCommands(t *testing.T) {
 	const count = 20
 	g := New(threeVoters())
-	for slot := range count {
-		g.Commit(id(1, 1+slot), &epaxos.Command{Requests: []epaxos.Request{{Payload: make([]byte, 64<<10)}}}, nil)
+	for slot := range count { // one component
+		g.Commit(id(1, 1+slot), &epaxos.Command{
+			Requests: []epaxos.Request{{Payload: make([]byte, 64<<10)}}, Footprint: epaxos.Footprint{{Key: "k", Mode: epaxos.Write}},
+		}, epaxos.Dependencies{count})
 	}
-	g.Peek()
-	g.Yield()
-	require.Len(t, g.sequences[0].vertices, count)
+	require.Equal(t, count, g.Peek().ComponentSize)
+	g.searchQueue = nil // its entries leave with the next search
 	for range count / 2 {
 		executed := weak.Make(g.Pop().Command)
 		runtime.GC()
 		require.True(t, executed.Value() == nil, "violation of boundedness: an executed command stays")
 	}
 	runtime.KeepAlive(g)
-}
-
-func TestJoinedSequenceCountsItsExecutedCommands(t *testing.T) {
-	joined := join([]sequence{{vertices: make([]Vertex, 2), executedBytes: 100}}, sequence{vertices: make([]Vertex, 1)})
-	require.Equal(t, 100, joined.executedBytes, "violation of boundedness: the array still keeps these commands")
 }
 
 func TestUnusedKeysKeepNoLongLists(t *testing.T) {

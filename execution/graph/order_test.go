@@ -1,7 +1,6 @@
 package graph
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -20,13 +19,10 @@ var seeds = longtest.SeedFlags()
 type decisionSet struct {
 	membership epaxos.Membership
 	instances  []decision
-	turnWork   uint64
 }
 
 func (h *decisionSet) newGraph() *Graph {
-	g := New(h.membership)
-	g.turnWork = cmp.Or(h.turnWork, g.turnWork)
-	return g
+	return New(h.membership)
 }
 
 type decision struct {
@@ -56,9 +52,8 @@ type workload struct {
 	keyCount   int
 	withRanges bool
 	withNoops  bool
-	slotsMax   int    // maximum number of instances for each replica
-	cycleOneIn int    // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
-	turnWork   uint64 // if set, searches are interrupted after this much work
+	slotsMax   int // maximum number of instances for each replica
+	cycleOneIn int // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
 }
 
 // randomSource generates random choices. It is either rapid, which is able to minimize a failure, or a plain generator
@@ -91,7 +86,7 @@ func permutation(from randomSource, n int) []int {
 }
 
 func (w workload) drawDecisions(from randomSource) *decisionSet {
-	h := &decisionSet{membership: threeVoters(), turnWork: w.turnWork}
+	h := &decisionSet{membership: threeVoters()}
 	for replica := 1; replica <= 3; replica++ {
 		for slot := range from.pick("slots", w.slotsMax/2, w.slotsMax) {
 			h.instances = append(h.instances, decision{
@@ -385,8 +380,8 @@ func TestOrderDoesNotDependOnArrival(t *testing.T) {
 		{keyCount: 3, slotsMax: 6, withNoops: true},
 		{keyCount: 4, slotsMax: 6, withNoops: true, withRanges: true},
 		{keyCount: 2, slotsMax: 12, withNoops: true},
-		{keyCount: 12, slotsMax: 10, withNoops: true, withRanges: true, turnWork: 1},
-		{keyCount: 12, slotsMax: 10, withRanges: true, cycleOneIn: 4, turnWork: 3},
+		{keyCount: 12, slotsMax: 10, withNoops: true, withRanges: true},
+		{keyCount: 12, slotsMax: 10, withRanges: true, cycleOneIn: 4},
 	}
 	for _, w := range workloads {
 		t.Run(fmt.Sprintf("%+v", w), func(t *testing.T) {
@@ -404,7 +399,6 @@ func TestOrderOfLargeComponents(t *testing.T) {
 			if seed%3 > 0 {
 				w.cycleOneIn = 20 * int(seed%3)
 			}
-			w.turnWork = seed % 5
 			checkArrivalOrders(t, from, w)
 		})
 	}
@@ -430,7 +424,7 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 			r.commit(i)
 		}
 		if lazy && n%3 != 0 {
-			r.graph.Search() // it may be interrupted, so that further instances arrive before it continues
+			r.graph.Peek() // further instances arrive while commands are ordered and not executed
 			continue
 		}
 		r.execute(t)
@@ -445,7 +439,7 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 	r.checkMemoryReleased(t)
 }
 
-// executeWithPauses yields and restarts between commands (rules X10 and X13).
+// executeWithPauses pauses and restarts between commands (rule X10).
 func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bool) {
 	r := newOrderChecker(h)
 	var committed []int
@@ -456,12 +450,9 @@ func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bo
 				r.order = append(r.order, r.indexOf[v.ID])
 			}
 		case n < 9:
-			if r.graph.Search() == nil {
-				r.graph.Peek()
-			}
-			r.graph.Yield()
+			r.graph.Peek()
 		default:
-			rest := r.graph.RestOfComponents()
+			rest := r.graph.RestOfComponent()
 			r.graph = h.newGraph()
 			for _, i := range r.order {
 				r.graph.Restore(h.instances[i].id)

@@ -22,7 +22,7 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	before := New(m)
 	commitCycle(before)
 	first := before.Pop().ID
-	rest := before.RestOfComponents()
+	rest := before.RestOfComponent()
 	if before.IsExecuted(rest[0]) || before.ConflictsExecuted(command.Footprint, epaxos.Dependencies{1, 1, 1}) {
 		t.Error("the rest of the component counts as executed")
 	}
@@ -37,4 +37,18 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	if got := []epaxos.InstanceID{after.Pop().ID, after.Pop().ID}; !slices.Equal(got, rest) || after.Pop() != nil {
 		t.Errorf("violation of order: %v after the restart, %v without it", got, rest)
 	}
+}
+
+// Programs of level 1 execute several components in turns, and save the rests of all.
+func TestResumeAcceptsTheRestsOfSeveralComponents(t *testing.T) {
+	g := New(threeVoters())
+	for i, key := range []string{"a", "b"} {
+		command, slot := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: key}}}, epaxos.Slot(1+i)
+		g.Restore(id(1, 1+i))
+		g.Commit(id(2, 1+i), command, epaxos.Dependencies{0, 0, slot})
+		g.Commit(id(3, 1+i), command, epaxos.Dependencies{slot, 0, 0})
+	}
+	require.NoError(t, g.Resume([]epaxos.InstanceID{id(2, 2), id(3, 2), id(2, 1), id(3, 1)}))
+	require.Equal(t, id(2, 1), g.Pop().ID)
+	require.Equal(t, []epaxos.InstanceID{id(3, 1), id(2, 2), id(3, 2)}, g.RestOfComponent())
 }

@@ -12,9 +12,6 @@ func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 		known := s.windows[id]
 		delete(s.windows, id)
 		loaded, err := s.window(id)
-		if known != nil && loaded != nil {
-			loaded.isPrefetched = known.isPrefetched
-		}
 		switch {
 		case err != nil:
 			return err
@@ -30,5 +27,3 @@ func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 var KeysFootprint = keysFootprint
 
 const PackedResultBytesMax = packedResultBytesMax
-
-const SkipsPerAttempt = skipsPerAttempt

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"errors"
 	"slices"
 	"strings"
 
@@ -97,8 +96,7 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 // measurePrefix extends a counter until it is complete, Work reaches a limit, or the scan is interrupted.
 func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
 	p.complete = true
-	skipsLeft := skipsPerAttempt
-	rest, err := s.scanHeadsPart(p.space, p.nextKey, wire.PrefixEnd(p.prefix), &skipsLeft,
+	rest, err := s.scanHeadsPart(p.space, p.nextKey, wire.PrefixEnd(p.prefix), new(skipsPerPart),
 		func(e scanEntry) bool {
 			p.size += storedSize(p.space, e.key, e.valueSize, true)
 			if s.work >= workLimit {
@@ -106,8 +104,8 @@ func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
 			}
 			return p.complete
 		})
-	if errors.Is(err, ErrInterrupted) {
-		p.nextKey, p.complete, err = rest, false, nil
+	if rest != "" {
+		p.nextKey, p.complete = rest, false
 	}
 	return err
 }

@@ -8,7 +8,7 @@ import (
 
 const (
 	// tokenBytesMax limits the size of the tokens that a replica creates. Clients may extend them while a response is
-	// being processed. A gap in the executed instances takes about two bytes (rule X13).
+	// being processed. A gap in the executed instances takes about two bytes.
 	tokenBytesMax = 32 << 10
 	// scanKeysMax limits the number of keys read for a response with current values, because no commands can be executed
 	// in the meantime.

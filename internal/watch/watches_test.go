@@ -342,7 +342,7 @@ func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
 	require.Less(t, allocs, float64(2*segments), "violation of boundedness")
 }
 
-// Rule X13: all commands that one user has in flight at seven leaders may be gaps.
+// All commands that are in flight at seven leaders may be gaps.
 func TestWatchBeginsDespiteTheGapsOfAllLeaders(t *testing.T) {
 	w := newTestWatches(1)
 	for replica := range epaxos.ReplicaID(7) {

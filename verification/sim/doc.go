@@ -31,8 +31,8 @@
 // membership, and inject crashes while replicas begin an epoch or install a state. Most clients use sessions, so they
 // can retry a request at another replica or continue after a restart.
 //
-// In two of five seeds, replicas postpone ordinary writes as if they were large, and their disks interrupt scans, each
-// replica at other points (slow_commands.go). The clients then count as several users, who overtake each other.
+// In two of five seeds, turns are short and disks stop the scans of the service early, each replica at other points
+// (slow_commands.go).
 //
 // At most f voters of an epoch can be lost for good. After a run, a disk from its middle begins new histories
 // (disaster.go).

@@ -11,52 +11,48 @@ import (
 // Report contains the statistics of one or more runs. We use them to check that the simulator still reaches all kinds
 // of situations.
 type Report struct {
-	Fingerprint         uint64 // fingerprint of all events
-	Seeds               int
-	MeaningfulRuns      int // runs with enough responses and faults, see IsMeaningful
-	Answered            int
-	UnknownOutcomes     int // requests without a response because of a crash
-	RefusedRequests     int
-	SessionReads        int
-	StaleReads          int
-	LocalReads          int
-	MultiKeyReads       int // linearizable reads of several keys that have needed no command
-	ForwardedLists      int
-	SessionRequests     int // answered requests of sessions
-	DuplicateResponses  int // responses to copies of requests that were already done
-	SettledAsApplied    int // abandoned requests that were applied
-	NotApplied          int // requests that were never applied
-	ClientRestarts      int
-	Snapshots           int
-	Increments          IncrementOutcomes
-	Watches             int
-	WatchReconnects     int
-	WatchResyncs        int
-	WatchEvents         int // events received by watchers
-	Crashes             int
-	LostReplicas        int // replicas that never returned
-	LostFrames          int
-	EpochsEnded         int // epochs that a Reconfigure has ended
-	StatesInstalled     int // states that replicas have installed from others
-	ChangesInstalled    int // those of voters that only needed the changes
-	UnknownPeerHellos   int // hellos between replicas that do not know each other
-	AbortedRequests     int // requests that an epoch has left unfinished, or that an isolated replica has given up
-	DiskSpaceAborts     int // waiting requests that were refused because a disk is nearly full
-	IsolationAborts     int // waiting requests that an isolated replica has refused
-	RetiredReplicas     int // removed replicas that have stopped
-	RefusedChanges      int // refused Reconfigures
-	ExpiredKeys         int
-	LeasedKeysDeleted   int                 // keys that were deleted with their leases
-	DeniedRequests      int                 // requests that were denied for lack of rights
-	DeferredRequests    int                 // attempts of requests that needed a larger budget
-	InterruptedScans    int                 // scans of commands, watches and the service that have stopped early
-	InterruptedCommands int                 // attempts of commands that were undone for this reason
-	PostponedCommands   int                 // returns to a large command that was postponed or interrupted
-	SlowCommands        int                 // slow or interrupted commands for which a replica may delay their user
-	OvertakingCommands  int                 // commands that have overtaken a postponed or interrupted one
-	FloorsRaised        int                 // collections of deleted keys, counted on one replica
-	GroupsTruncated     int                 // deleted groups of logs
-	Faults              [faultKindCount]int // faults that had an effect, by kind
+	Fingerprint        uint64 // fingerprint of all events
+	Seeds              int
+	MeaningfulRuns     int // runs with enough responses and faults, see IsMeaningful
+	Answered           int
+	UnknownOutcomes    int // requests without a response because of a crash
+	RefusedRequests    int
+	SessionReads       int
+	StaleReads         int
+	LocalReads         int
+	MultiKeyReads      int // linearizable reads of several keys that have needed no command
+	ForwardedLists     int
+	SessionRequests    int // answered requests of sessions
+	DuplicateResponses int // responses to copies of requests that were already done
+	SettledAsApplied   int // abandoned requests that were applied
+	NotApplied         int // requests that were never applied
+	ClientRestarts     int
+	Snapshots          int
+	Increments         IncrementOutcomes
+	Watches            int
+	WatchReconnects    int
+	WatchResyncs       int
+	WatchEvents        int // events received by watchers
+	Crashes            int
+	LostReplicas       int // replicas that never returned
+	LostFrames         int
+	EpochsEnded        int // epochs that a Reconfigure has ended
+	StatesInstalled    int // states that replicas have installed from others
+	ChangesInstalled   int // those of voters that only needed the changes
+	UnknownPeerHellos  int // hellos between replicas that do not know each other
+	AbortedRequests    int // requests that an epoch has left unfinished, or that an isolated replica has given up
+	DiskSpaceAborts    int // waiting requests that were refused because a disk is nearly full
+	IsolationAborts    int // waiting requests that an isolated replica has refused
+	RetiredReplicas    int // removed replicas that have stopped
+	RefusedChanges     int // refused Reconfigures
+	ExpiredKeys        int
+	LeasedKeysDeleted  int                 // keys that were deleted with their leases
+	DeniedRequests     int                 // requests that were denied for lack of rights
+	DeferredRequests   int                 // attempts of requests that needed a larger budget
+	InterruptedScans   int                 // scans of watches and the service that have stopped early
+	FloorsRaised       int                 // collections of deleted keys, counted on one replica
+	GroupsTruncated    int                 // deleted groups of logs
+	Faults             [faultKindCount]int // faults that had an effect, by kind
 	// Finished is set if all requests have finished after the last fault, and all checks have passed.
 	Finished      bool
 	Stats         epaxos.Stats
@@ -112,10 +108,6 @@ func (r *Report) Add(o Report) {
 	r.DeniedRequests += o.DeniedRequests
 	r.DeferredRequests += o.DeferredRequests
 	r.InterruptedScans += o.InterruptedScans
-	r.InterruptedCommands += o.InterruptedCommands
-	r.PostponedCommands += o.PostponedCommands
-	r.SlowCommands += o.SlowCommands
-	r.OvertakingCommands += o.OvertakingCommands
 	r.FloorsRaised += o.FloorsRaised
 	r.GroupsTruncated += o.GroupsTruncated
 	r.EpochsEnded += o.EpochsEnded
@@ -167,8 +159,7 @@ func (r Report) String() string {
 		"local %d, of several keys %d, lists at a home %d, waits for readers %d; increments %d; "+
 		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; denied %d, released %d; "+
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
-		"forwarded %d, late %d, deferred %d; scans interrupted %d, commands interrupted %d, postponed %d, "+
-		"overtaking %d; "+
+		"forwarded %d, late %d, deferred %d; scans interrupted %d; "+
 		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
 		"states installed %d, as changes %d, unknown peers %d, aborted %d, by isolation %d, for disk space %d, "+
 		"changes refused %d, retired %d; faults",
@@ -179,7 +170,7 @@ func (r Report) String() string {
 		r.Watches, r.WatchReconnects, r.WatchResyncs, r.WatchEvents, r.DeniedRequests, r.LeasedKeysDeleted,
 		s.FastCommits, s.SlowCommits, s.Recoveries, s.Validations, s.RecoveryWaits, s.NoOps, s.Reproposed, s.Fetched,
 		s.Forwarded, s.ForwardTimeouts,
-		r.DeferredRequests, r.InterruptedScans, r.InterruptedCommands, r.PostponedCommands, r.OvertakingCommands,
+		r.DeferredRequests, r.InterruptedScans,
 		r.Crashes, r.LostReplicas, r.LostFrames,
 		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.ChangesInstalled,
 		r.UnknownPeerHellos, r.AbortedRequests, r.IsolationAborts, r.DiskSpaceAborts, r.RefusedChanges, r.RetiredReplicas)

@@ -78,7 +78,7 @@ type setup struct {
 	localReads             []wire.LocalPrefix // those of epoch 1
 	turnWork               uint64             // limits the work of one turn; 0 is the default
 	reserveBytes           uint64             // not 0 if disks are sometimes nearly full
-	withSlowCommands       bool               // whether scans are interrupted, and ordinary writes count as large
+	withSlowCommands       bool               // whether turns are short and scans stop early
 	speeds                 []hostSpeed        // by host; may replace turnWork
 	saveBytes              int                // unsaved writes at which a replica saves, even within a component
 	recordedResultBytesMax int                // recorded results of a user; 0 is the default

@@ -71,9 +71,8 @@ func TestSeeds(t *testing.T) {
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
-	if min(s.total.InterruptedCommands, s.total.PostponedCommands, s.total.OvertakingCommands,
-		s.total.SlowCommands) == 0 && s.total.Seeds >= 200 {
-		t.Error("no command was interrupted, postponed, overtaken or slow")
+	if s.total.InterruptedScans == 0 && s.total.Seeds >= 200 {
+		t.Error("no scan was interrupted")
 	}
 	if s.total.IsolationAborts == 0 && s.total.Seeds >= 200 {
 		t.Error("no isolated replica has refused a request")
