@@ -42,7 +42,7 @@ func TestS9ReadsDoNotWaitForTheSkippedSlot(t *testing.T) {
 	footprint := epaxos.Footprint{{Key: "x", Mode: epaxos.Read}}
 	for i := range 2 {
 		c.reads = nil
-		c.replicas[i].Read(c.now, 100, "", footprint)
+		c.replicas[i].Read(c.now, 100, footprint)
 		c.processReady(i)
 		if len(c.reads) != 1 || !c.graphs[i].ConflictsExecuted(footprint, c.reads[0].Deps) {
 			t.Errorf("a read at r%d waits for %v", i+1, c.reads)

@@ -92,7 +92,7 @@ func (g *grantCluster) checkTurn(i int, ready epaxos.Ready) {
 func (g *grantCluster) read(i int) epaxos.ProposalID {
 	g.lastRead++
 	g.openReads[g.lastRead] = len(g.commands)
-	g.replicas[i].Read(g.clock(i), g.lastRead, "", readOfX)
+	g.replicas[i].Read(g.clock(i), g.lastRead, readOfX)
 	g.turn(i)
 	return g.lastRead
 }

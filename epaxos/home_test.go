@@ -216,22 +216,6 @@ func TestSenderLeadsIfHomeIsLate(t *testing.T) {
 	}
 }
 
-// Rule N4: the progress of another user does not show that the home has received a request.
-func TestOtherUsersDoNotProlongTheWaitForAHome(t *testing.T) {
-	w := newContendedWAN(t)
-	w.shouldDrop = func(e epaxos.Envelope) bool {
-		m, ok := e.Message.(epaxos.Forward)
-		return ok && m.Command.Requests[0].User == "bob"
-	}
-	lost := epaxos.Request{Session: epaxos.SessionID{2}, Number: 1, User: "bob"}
-	require.NoError(t, w.replicas[0].Propose(w.now, 1<<20, lost, writeFootprint("x")))
-	for range 10 {
-		w.write(0)
-		w.runFor(epaxos.DefaultTiming().Resend / 5)
-	}
-	require.EqualValues(t, 1, w.replicas[0].Stats().ForwardTimeouts, "violation of progress: bob still waits")
-}
-
 // Nothing that was forwarded takes effect after the end of the epoch, because only the sender proposes it again. So the
 // sender may report that it was aborted.
 func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
@@ -299,58 +283,25 @@ func TestRequestsAreForwardedOnce(t *testing.T) {
 func TestForwardedRequestsAreLimitedInBytes(t *testing.T) {
 	r, payload := newContendedWAN(t).replicas[1], make([]byte, 32<<10)
 	number := uint64(0)
-	forward := func(user string) (queued int) {
+	forward := func() (queued int) {
 		number++
 		command := &epaxos.Command{
-			Requests:  []epaxos.Request{{Session: epaxos.SessionID{2}, Number: number, User: user, Payload: payload}},
+			Requests:  []epaxos.Request{{Session: epaxos.SessionID{2}, Number: number, Payload: payload}},
 			Footprint: writeFootprint("x"),
 		}
 		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
 		return r.Stats().Queued
 	}
 	queued := 0
-	for range 1000 {
-		queued = forward("greedy")
+	for range 3000 {
+		queued = forward()
 	}
 	if queued*len(payload) > 5*epaxos.DefaultLimits().InFlightBytes {
 		t.Errorf("violation of boundedness: %d forwarded requests wait", queued)
 	}
-	for range epaxos.DefaultLimits().InFlightPerKey {
-		forward("modest")
-	}
-	if forward("modest") != queued+1 {
-		t.Error("violation of progress: the request of another user is dropped")
-	}
 }
 
-// Rule N7: neither the small copies of one user nor its own requests at the home keep out the requests of another.
-func TestQueueForCopiesIsShared(t *testing.T) {
-	r, half, number := newContendedWAN(t).replicas[1], epaxos.DefaultLimits().Queue/2, uint64(0)
-	forward := func(user string, count int) (queued int) {
-		before := r.Stats().Queued
-		for range count {
-			number++
-			r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: &epaxos.Command{
-				Requests:  []epaxos.Request{{Session: epaxos.SessionID{2}, Number: number, User: user}},
-				Footprint: writeFootprint("x"),
-			}}})
-		}
-		return r.Stats().Queued - before
-	}
-	copies := forward("greedy", half)
-	for i := range epaxos.ProposalID(half * 3 / 4) {
-		require.NoError(t, r.Propose(0, 1<<20+i, epaxos.Request{User: "greedy"}, writeFootprint("x")))
-	}
-	forward("modest", epaxos.DefaultLimits().InFlightPerKey)
-	modest := forward("modest", half/8)
-	require.Equal(t, half/8, modest, "violation of progress: the requests of another user are dropped")
-	for _, user := range []string{"a", "b", "c"} {
-		copies += forward(user, half)
-	}
-	require.LessOrEqual(t, copies+modest, half, "violation of boundedness: copies take the places of clients")
-}
-
-// Rule N7: no client holds a share for a copy, so it must also count when it returns to the queue.
+// Rule N7: copies may fill half of the queue, and also count when they return to it.
 func TestCopiesCountAfterANoOp(t *testing.T) {
 	limits := epaxos.DefaultLimits()
 	limits.Queue = 16
@@ -361,21 +312,21 @@ func TestCopiesCountAfterANoOp(t *testing.T) {
 	require.NoError(t, err)
 	deliver := func(m epaxos.Message) { r.Step(0, epaxos.Envelope{From: 2, To: 1, Message: m}) }
 	number := uint64(0)
-	forward := func(user string, count int) (queued int) {
+	forward := func(count int) (queued int) {
 		before := r.Stats().Queued
 		for range count {
 			number++
 			deliver(epaxos.Forward{Epoch: 1, Command: &epaxos.Command{
-				Requests:  []epaxos.Request{{Session: epaxos.SessionID{1}, Number: number, User: user}},
+				Requests:  []epaxos.Request{{Session: epaxos.SessionID{1}, Number: number}},
 				Footprint: writeFootprint("x"),
 			}})
 		}
 		return r.Stats().Queued - before
 	}
-	const copiesPerInstance, share = 4, 6
+	const copiesPerInstance, share = 4, 8
 	var noOps []epaxos.Commit
 	for range 2 {
-		forward("greedy", copiesPerInstance)
+		forward(copiesPerInstance)
 		noOps = append(noOps, epaxos.Commit{
 			ID: r.Ready().Proposed[0].ID, Ballot: epaxos.Ballot{Number: 1, Replica: 2},
 			Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: make(epaxos.Dependencies, 3),
@@ -383,13 +334,12 @@ func TestCopiesCountAfterANoOp(t *testing.T) {
 	}
 	r.HoldProposals(0, true)
 	deliver(noOps[0])
-	require.Equal(t, share-copiesPerInstance, forward("greedy", share), "violation of boundedness: they do not count")
+	require.Equal(t, share-copiesPerInstance, forward(share), "violation of boundedness: they do not count")
 	deliver(noOps[1])
-	require.Zero(t, forward("greedy", 1), "violation of boundedness: the share grows")
-	require.Equal(t, 1, forward("modest", 1), "violation of progress: the excess keeps out another user")
+	require.Zero(t, forward(1), "violation of boundedness: the share grows")
 	r.HoldProposals(0, false)
 	r.HoldProposals(0, true)
-	require.Equal(t, share, forward("greedy", limits.Queue), "the share is not released")
+	require.Equal(t, share, forward(limits.Queue), "the share is not released")
 }
 
 // Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.

@@ -62,7 +62,7 @@ func (r *readChecker) startRead() {
 	}
 	r.lastProposal++
 	r.open[r.lastProposal] = attempt
-	s.replica.Read(r.cluster.now, r.lastProposal, "", attempt.footprint)
+	s.replica.Read(r.cluster.now, r.lastProposal, attempt.footprint)
 	r.cluster.turn(at)
 }
 

@@ -79,16 +79,6 @@ func TestL5ReadsOfDifferentKeysAreNotPacked(t *testing.T) {
 	require.Len(t, b.inFlight, 2, "violation of boundedness: the reads form a multi-read outside its window")
 }
 
-func TestUsersAreNotPackedTogether(t *testing.T) {
-	c := newClusterWithReader(t)
-	for i, user := range []string{"a", "b", "a"} {
-		request, key := epaxos.Request{User: user}, fmt.Sprint("k", i)
-		require.NoError(t, c.replicas[0].Propose(c.now, epaxos.ProposalID(i+1), request, writeFootprint(key)))
-	}
-	c.turn(0)
-	require.EqualValues(t, 2, c.replicas[0].HighestSlots()[0])
-}
-
 // The snapshot of a user without prefixes has a single access. The service would also execute a put that shares its
 // command, or the state machine would execute the snapshot (found by seed 32331171).
 func TestL9ControlCommandsAreNotPacked(t *testing.T) {

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -15,7 +13,7 @@ import (
 func TestResendsAreRateLimited(t *testing.T) {
 	l, footprint := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
 	l.propose(1, footprint)
-	l.Read(0, 2, "", epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}})
+	l.Read(0, 2, epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}})
 	l.deliver(3, epaxos.PreAccept{ // no Commit follows, so the instance must be recovered
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 1},
 		Command: &epaxos.Command{Requests: []epaxos.Request{{Payload: []byte("3")}}, Footprint: footprint},
@@ -43,22 +41,4 @@ func TestResendsAreRateLimited(t *testing.T) {
 			t.Errorf("violation of boundedness: %s was sent %d times in %d periods", kind, times, periods)
 		}
 	}
-}
-
-// Rule U16: a read must not wait for the query of another user, not even if it is repeated.
-func TestUsersDoNotShareQueries(t *testing.T) {
-	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
-	for i, user := range []string{"a", "b", "a"} {
-		l.Read(0, epaxos.ProposalID(i+1), user, epaxos.Footprint{{Mode: epaxos.Read, Key: user}})
-	}
-	l.turn()
-	l.Tick(epaxos.DefaultTiming().Resend)
-	l.turn()
-	var queries []string
-	for _, e := range l.sent {
-		if q, ok := e.Message.(epaxos.ReadQuery); ok && e.To == 2 {
-			queries = append(queries, fmt.Sprint(q.User, len(q.Footprint)))
-		}
-	}
-	require.Equal(t, []string{"a2", "b1", "a2", "b1"}, queries)
 }

@@ -80,22 +80,6 @@ func newClusterWithStuckWrite(t *testing.T) *testCluster {
 	return c
 }
 
-func TestStuckListsDoNotDelayOtherUsers(t *testing.T) {
-	c := newClusterWithStuckWrite(t)
-	var last epaxos.ProposalID
-	for range epaxos.DefaultLimits().InFlightPerKey + 1 {
-		last = c.mustStartList("", "a")
-		c.runFor(0)
-	}
-	require.False(t, c.nodes[0].CancelRead(last-1), "a command in flight still costs its user")
-	require.True(t, c.nodes[0].CancelRead(last), "the last list waits for its window")
-	c.put(0, "b1", "v")
-	c.turn(0)
-	list := c.mustStartList("other", "b")
-	c.runFor(0)
-	require.NotZero(t, c.mustAnswer(list).Led.ID, "the list must have been a command")
-}
-
 func TestStuckListDoesNotDelayWritesOfAnotherRange(t *testing.T) {
 	c := newClusterWithStuckWrite(t)
 	c.put(0, "b1", "v")

@@ -26,7 +26,7 @@ func flowOf(message epaxos.Message) transport.Flow {
 	case epaxos.StateChunk:
 		return transport.Flow{Class: transport.Bulk}
 	case epaxos.ReadQuery:
-		return transport.Flow{Class: transport.Query, User: m.User}
+		return transport.Flow{Class: transport.Query}
 	case epaxos.Probe:
 		if m.Ordered {
 			return transport.Flow{Class: transport.Barrier}

@@ -44,18 +44,13 @@ func TestUsersDoNotShareFrames(t *testing.T) {
 	r := &frameRecorder{t: t}
 	f.begin(r, wire.FrameHeader{Group: 9})
 	for _, user := range []string{"a", "b", "a"} {
-		for _, m := range []epaxos.Message{
-			epaxos.ReadQuery{Epoch: 1, Number: 1, User: user},
-			epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: []epaxos.Request{{OnBehalfOf: user}}}},
-		} {
-			require.Equal(t, user, flowOf(m).User)
-			f.add(2, flowOf(m), m)
-		}
+		m := epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: []epaxos.Request{{User: user}}}}
+		require.Equal(t, user, flowOf(m).User)
+		f.add(2, flowOf(m), m)
 	}
 	f.flush()
 	require.Equal(t, []string{
-		describeFrame(2, transport.Query, 2), describeFrame(2, transport.Small, 2),
-		describeFrame(2, transport.Query, 1), describeFrame(2, transport.Small, 1),
+		describeFrame(2, transport.Small, 2), describeFrame(2, transport.Small, 1),
 	}, r.frames)
 }
 

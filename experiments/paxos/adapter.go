@@ -96,7 +96,7 @@ func (a *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Requ
 
 // Read determines the point up to which we must execute before a read can be served. If the core has no read index, it
 // uses a command without effect. Since Read is not allowed to fail, this command waits if the queue is full.
-func (a *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ string, _ epaxos.Footprint) {
+func (a *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
 	a.hasProposed = true // queries contain the start number, too
 	if a.core.Read(now, id) {
 		return
