@@ -77,25 +77,6 @@ func (c *testCluster) fillTimers(user, prefix string) int {
 	return 0
 }
 
-func TestTimersAreShared(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 2000})
-	for _, user := range []string{"first", "second", "third"} {
-		c.setUser(wire.User{Name: user, Write: []string{user}})
-		require.NotZero(t, c.fillTimers(user, user), "violation of progress: the %s user is locked out", user)
-	}
-}
-
-// Rule U15: a restart neither renews a share, nor takes that of another user.
-func TestTimersKeepTheirUserAfterARestart(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 8000})
-	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
-	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
-	c.fillTimers("eve", "e/old")
-	c.reloadTimers()
-	require.Equal(t, 1, c.fillTimers("eve", "e/new"), "violation of boundedness: eve has a second share")
-	require.Greater(t, c.fillTimers("bob", "b/"), 5)
-}
-
 func (c *testCluster) reloadTimers() {
 	c.runFor(5 * time.Second)
 	c.crash(0)
@@ -103,44 +84,11 @@ func (c *testCluster) reloadTimers() {
 	c.runFor(2 * time.Second)
 }
 
-func TestTimersOfTheWrongUserAreLimited(t *testing.T) {
+func TestTimersAreLimitedAfterARestart(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 8000})
-	c.setUser(wire.User{Name: "eve", Write: []string{""}})
-	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
-	c.fillTimers("eve", "b/eve")
+	require.Greater(t, c.fillTimers(wire.FirstUser, "old"), 50)
 	c.reloadTimers()
-	require.NotZero(t, c.fillTimers("bob", "b/"), "violation of progress: bob is locked out")
-	for i := range 3 {
-		c.fillTimers("eve", fmt.Sprint("b/", i, "/"))
-		c.reloadTimers()
-	}
-	require.Zero(t, c.fillTimers("eve", "b/last"), "violation of boundedness: each restart adds a share")
-	require.Zero(t, c.fillTimers("bob", "b/last"), "violation of boundedness: each restart adds a 64th")
-	require.Zero(t, c.fillTimers(wire.FirstUser, "b/last"), "violation of boundedness: an administrator has no limit")
-}
-
-func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
-	c := newTestCluster(t, 1)
-	grant := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
-	const many = 600
-	c.setUser(wire.User{Name: "greedy", Read: []string{""}})
-	other := sessionOf(many + 1)
-	c.propose(0, epaxos.Request{Session: other, Payload: grant, User: wire.FirstUser}, nil)
-	for i := range epaxos.ProposalID(many) {
-		c.propose(0, epaxos.Request{Session: sessionOf(i + 1), Payload: grant, User: "greedy"}, nil)
-	}
-	for c.runFor(0); c.nodes[0].Status().Leases > many; {
-		c.runFor(10 * time.Millisecond)
-	}
-	for c.nodes[0].Busy() {
-		c.turn(0)
-	}
-	if _, found, _ := c.nodes[0].State().Session(other); found || c.nodes[0].Status().Leases == 0 {
-		t.Errorf("%d leases are left after the first step; that of the other user: %v", c.nodes[0].Status().Leases, found)
-	}
-	if c.runFor(time.Second); c.nodes[0].Status().Leases > 0 {
-		t.Error("violation of progress: leases are left")
-	}
+	require.Zero(t, c.fillTimers(wire.FirstUser, "new"), "violation of boundedness")
 }
 
 func TestUsersCannotPinUnlimitedData(t *testing.T) {

@@ -183,3 +183,7 @@ func (c *testCluster) proposeAtAs(i int, user string, op wire.Op) epaxos.Proposa
 	require.NoError(c.t, err)
 	return c.propose(i, epaxos.Request{Payload: payload, User: user}, f)
 }
+
+func (c *testCluster) proposeAs(user string, op wire.Op) epaxos.ProposalID {
+	return c.proposeAtAs(0, user, op)
+}

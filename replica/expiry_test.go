@@ -219,33 +219,6 @@ func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
 	require.Greater(t, c.nodes[2].Status().ExpiringKeys, 20*wire.TimersMax)
 }
 
-// Rule E8: after a start, a range waits for its own timers, and not for those of the prefixes before it.
-func TestRangeDoesNotWaitForTheTimersOfOtherUsers(t *testing.T) {
-	const keysOfOthers = 16 << 10
-	c := newExpiryCluster(t, ttl.Config{})
-	c.setUser(wire.User{Name: "bob", Write: []string{"z/"}})
-	c.putExpiring(keysOfOthers, time.Hour)
-	c.execute(0, withTTL(wire.OpPut, "z/kept", time.Hour))
-	c.execute(0, withTTL(wire.OpPut, "z/overdue", 3*time.Second))
-	c.runFor(time.Second)
-	c.now += 3 * time.Second
-	c.crash(2)
-	c.exchangeHellos()
-	list := c.submitOp(2, wire.Op{Kind: wire.OpRange, Key: []byte("z/"), End: []byte("z0")}, wire.Linearizable)
-	for end := c.now + 5*time.Second; c.answers[list].Proposal == 0 && c.now < end; c.now += 10 * time.Millisecond {
-		c.nodes[2].Tick(c.now) // the others do not tick, and leave the delete to it
-		for range 10 {
-			for i := range c.nodes {
-				c.turn(i)
-			}
-		}
-	}
-	require.Less(t, c.nodes[2].Status().ExpiringKeys, keysOfOthers, "violation of progress")
-	require.Len(t, c.awaitResult(list).Pairs, 1, "violation of linearizability")
-	c.runFor(time.Second)
-	require.Equal(t, keysOfOthers+1, c.nodes[2].Status().ExpiringKeys)
-}
-
 // Rule U2.
 func TestForbiddenReadDeletesNoOverdueKey(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
@@ -335,22 +308,22 @@ func newTimedCluster(t *testing.T, overdueKeys ...string) *testCluster {
 	return c
 }
 
-// submitPuts submits puts that take the turns of a user, and returns the last one.
-func (c *testCluster) submitPuts(user, key string, count int) (last epaxos.ProposalID) {
+// submitPuts submits puts, and returns the last one.
+func (c *testCluster) submitPuts(key string, count int) (last epaxos.ProposalID) {
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key)})
 	footprint, err := kv.Machine{}.Footprint(payload)
 	require.NoError(c.t, err)
 	for range count {
-		last = c.propose(0, epaxos.Request{Payload: payload, OnBehalfOf: user}, footprint)
+		last = c.propose(0, epaxos.Request{Payload: payload}, footprint)
 	}
 	return last
 }
 
 // One delete can release thousands of requests.
-func TestUsersTakeTurnsAfterWaitingForAnOverdueKey(t *testing.T) {
+func TestRequestsThatWaitForAnOverdueKeyTakeSeveralTurns(t *testing.T) {
 	const count = 100
 	c := newTimedCluster(t, "k")
-	n, greedy, modest := c.nodes[0], c.submitPuts("greedy", "k", count-1), c.submitPuts("modest", "k", 1)
+	n, last := c.nodes[0], c.submitPuts("k", count)
 	require.Equal(t, count, n.Queued())
 	for n.Queued() == count {
 		c.turn(1)
@@ -358,10 +331,8 @@ func TestUsersTakeTurnsAfterWaitingForAnOverdueKey(t *testing.T) {
 	}
 	require.Greater(t, n.Queued(), count-epaxos.DefaultLimits().InFlightPerKey,
 		"violation of boundedness: the turn is too long")
-	require.False(t, n.Cancel(modest), "violation of progress: a request waits for those of another user")
 	c.runFor(0)
-	c.mustAnswer(greedy)
-	c.mustAnswer(modest)
+	c.mustAnswer(last)
 }
 
 // After each tick, the waiting requests need another check, which can take several turns.
@@ -369,12 +340,12 @@ func TestRequestPassesThoseThatKeepWaitingForAnOverdueKey(t *testing.T) {
 	for _, ticks := range []bool{false, true} {
 		c := newTimedCluster(t, "stuck", "k")
 		n := c.nodes[0]
-		c.submitPuts("other", "k", 1)
+		c.submitPuts("k", 1)
 		c.turn(0)
 		c.turn(0)
 		c.turn(1) // votes for the delete of k; no later one gets a vote
-		c.submitPuts("eve", "stuck", 50)
-		c.submitPuts("eve", "k", 1)
+		c.submitPuts("stuck", 50)
+		c.submitPuts("k", 1)
 		for i := 0; i < 20 && n.Busy(); i++ {
 			if c.turn(0); ticks {
 				n.Tick(c.now)

@@ -66,6 +66,21 @@ func TestBacklogIsPressure(t *testing.T) {
 	require.Equal(t, admission.None, turnAfter(0))
 }
 
+// Rule U8: a short request can rewrite a large value. Each replica charges its user, whichever has led it.
+func TestUserPaysForTheBytesThatItWrites(t *testing.T) {
+	const units = 40
+	c, charged := newTestCluster(t, 3), map[string]time.Duration{}
+	c.configs[2].Charge = func(user string, took time.Duration) { charged[user] += took }
+	c.start(2)
+	c.exchangeHellos()
+	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
+	c.put(0, "e/large", string(make([]byte, units*admission.BytesPerUnit)))
+	c.runFor(time.Second)
+	c.proposeAs("eve", wire.Op{Kind: wire.OpAppend, Key: []byte("e/large"), Value: []byte("x")})
+	c.runFor(time.Second)
+	require.InDelta(t, units+1, float64(charged["eve"])/float64(admission.Unit), 1)
+}
+
 // laggingStore is a store whose compactions are behind.
 type laggingStore struct{ storage.Store }
 

@@ -96,3 +96,5 @@ func TestRejoinEndsDespiteABacklog(t *testing.T) {
 	c.runFor(10 * time.Second)
 	require.NoError(t, c.nodes[0].Refusal(), "violation of progress")
 }
+
+var scanOfEve = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/"), End: []byte("e0")}

@@ -43,7 +43,7 @@ func flowOf(message epaxos.Message) transport.Flow {
 	}
 	flow := transport.Flow{Class: transport.Small}
 	if len(command.Requests) > 0 {
-		flow.User = command.Requests[0].Originator() // with a further flow for its expiries, it could fill the queue
+		flow.User = command.Requests[0].User
 	}
 	if command.Size() > smallCommandBytesMax {
 		flow.Class = transport.Large

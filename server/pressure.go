@@ -53,9 +53,3 @@ func (l *loop) ownPressure() admission.Cause {
 		return admission.None
 	}
 }
-
-// charger lets the node charge users, and pause nobody.
-type charger struct{ *admission.Allowance }
-
-func (charger) Paused(string) bool   { return false }
-func (charger) MayPause(string) bool { return false }

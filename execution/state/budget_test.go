@@ -129,7 +129,7 @@ func TestRequestOverBudgetIsUndone(t *testing.T) {
 	observe := func(txn ...wire.Op) (seen []any) {
 		b := newBudgetTest(t)
 		b.RecordChanges()
-		b.OnTimer(func(_ string, timer wire.Timer) { seen = append(seen, timer) })
+		b.OnTimer(func(timer wire.Timer) { seen = append(seen, timer) })
 		b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionCheckpoint}) // caches the lease
 		b.do(0, 0, put("taken"))
 		b.TakeWrites()

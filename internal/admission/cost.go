@@ -1,6 +1,10 @@
 package admission
 
-import "github.com/epaxos/epaxos/epaxos"
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
 
 // Size describes a request.
 type Size struct {
@@ -37,4 +41,10 @@ func (s Size) Cost() int {
 		return max(cost, globalCost)
 	}
 	return cost
+}
+
+// WriteTime estimates the time for saving writes: a unit for each, and for each BytesPerUnit. A short request can rewrite
+// a large value, so its user pays this besides the Cost.
+func WriteTime(count, bytes int) time.Duration {
+	return time.Duration(count)*Unit + time.Duration(bytes)*Unit/BytesPerUnit
 }

@@ -2,17 +2,6 @@ package share
 
 import "time"
 
-// Throttle learns how much time each user takes, and pauses those who make the replica slow (rule U14).
-type Throttle interface {
-	// Charge records time that was spent for a user.
-	Charge(user string, took time.Duration)
-	// Paused reports whether the work of a user must wait.
-	Paused(user string) bool
-	// MayPause reports whether a user can be paused at all. This is false for administrators and the service, and if
-	// a pause would protect neither another user nor the memory.
-	MayPause(user string) bool
-}
-
 // Budget divides the work of one turn between users whose requests wait in one queue. A user may spend as much as is
 // left of two budgets, and at least a sixteenth of one. So nobody waits behind the backlog of another user, and a
 // turn takes less than two budgets and these sixteenths. Backlogs that follow each other get one budget, a half, a
@@ -24,7 +13,7 @@ type Budget struct {
 	// the whole budget. This catches the work that the caller's estimates miss.
 	Stopwatch func() time.Duration
 	Time      time.Duration
-	Throttle  Throttle // receives the measured times; may be nil
+	Charge    func(user string, took time.Duration) // receives the measured times; may be nil
 
 	totalSpent float64
 	spent      map[string]float64
@@ -33,9 +22,6 @@ type Budget struct {
 
 // Allows reports whether another request of a user may be served in this turn.
 func (b *Budget) Allows(user string) bool { return b.spent[user] < max(2-b.totalSpent, 1./16) }
-
-// Paused reports whether the throttle has paused a user.
-func (b *Budget) Paused(user string) bool { return b.Throttle != nil && b.Throttle.Paused(user) }
 
 // Begin starts the stopwatch for the next call to Spend. It must be called if there is a stopwatch.
 func (b *Budget) Begin() {
@@ -48,8 +34,8 @@ func (b *Budget) Begin() {
 func (b *Budget) Spend(user string, fraction float64) {
 	if b.Stopwatch != nil {
 		took := b.Stopwatch() - b.beganAt
-		if fraction = max(fraction, float64(took)/float64(b.Time)); b.Throttle != nil {
-			b.Throttle.Charge(user, took)
+		if fraction = max(fraction, float64(took)/float64(b.Time)); b.Charge != nil {
+			b.Charge(user, took)
 		}
 	}
 	if b.spent == nil {

@@ -35,14 +35,6 @@ func (q *Queue[T]) Push(user string, item T) {
 	}
 }
 
-// PushFront is like Push, but the item becomes the oldest one of its user. It takes time in proportion to their number.
-func (q *Queue[T]) PushFront(user string, item T) {
-	q.Push(user, item)
-	items := q.byUser[user].items
-	copy(items[1:], items)
-	items[0] = item
-}
-
 // Pop removes the oldest item of the next user. It skips the users whose oldest item is not ready. ok is false if no
 // user has such an item.
 func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
@@ -62,23 +54,6 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 		return item, true
 	}
 	return item, false
-}
-
-// Heads is an iterator over the oldest item of each user. The function ready of Pop may use it.
-func (q *Queue[T]) Heads(yield func(T) bool) {
-	for _, f := range q.order {
-		if !yield(f.items[0]) {
-			return
-		}
-	}
-}
-
-// Items returns the items of a user, oldest first. They must not be changed, and are valid until the queue changes.
-func (q *Queue[T]) Items(user string) []T {
-	if f := q.byUser[user]; f != nil {
-		return f.items
-	}
-	return nil
 }
 
 // DeleteFunc removes the items for which del returns true. del must not use the queue.

@@ -56,12 +56,11 @@ type Watches struct {
 	openMax int
 
 	open         map[epaxos.ProposalID]*poll
-	waiting      pollIndex          // polls that wait for a change
-	runnable     []*poll            // Serve checks them again, because there may be changes
-	stalledPolls []*poll            // polls that wait until other commands are executed
-	pausedPolls  map[string][]*poll // polls that wait until the pause of their user ends, and take no time meanwhile
-	comparisons  int                // of changes with waiting polls, since the last call to Serve
-	progress     uint64             // grows whenever something is executed or an epoch begins
+	waiting      pollIndex // polls that wait for a change
+	runnable     []*poll   // Serve checks them again, because there may be changes
+	stalledPolls []*poll   // polls that wait until other commands are executed
+	comparisons  int       // of changes with waiting polls, since the last call to Serve
+	progress     uint64    // grows whenever something is executed or an epoch begins
 }
 
 // poll is an open poll.
@@ -91,7 +90,7 @@ const (
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
 		journal: newJournal(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, pausedPolls: map[string][]*poll{}, progress: 1,
+		open: map[epaxos.ProposalID]*poll{}, progress: 1,
 	}
 }
 
@@ -187,7 +186,6 @@ const (
 // time for searching the journal. The caller must call Serve again while HasWork returns true.
 func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, error) {
 	w.comparisons = 0
-	w.resumePolls(&budget)
 	if len(w.runnable)+len(w.stalledPolls) == 0 {
 		return nil, nil
 	}
@@ -200,10 +198,6 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 	w.runnable, w.stalledPolls = w.runnable[:0], w.stalledPolls[:0]
 	for _, p := range due {
 		if w.open[p.ID] != p {
-			continue
-		}
-		if budget.Paused(p.User) {
-			w.pausedPolls[p.User] = append(w.pausedPolls[p.User], p)
 			continue
 		}
 		allowed := budget.Allows(p.User)
@@ -240,22 +234,6 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 		budget.Spend(p.User, work)
 	}
 	return responses, nil
-}
-
-// resumePolls lets Serve check the polls of the users whose pause has ended.
-func (w *Watches) resumePolls(budget *share.Budget) {
-	var users []string
-	//lint:ordered the results are sorted below
-	for user := range w.pausedPolls {
-		if !budget.Paused(user) {
-			users = append(users, user)
-		}
-	}
-	slices.Sort(users)
-	for _, user := range users {
-		w.runnable = append(w.runnable, w.pausedPolls[user]...)
-		delete(w.pausedPolls, user)
-	}
 }
 
 // wait adds a poll to the index, where it stays until one of its keys changes.
@@ -301,7 +279,6 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
-	clear(w.pausedPolls)
 	w.waiting, w.runnable, w.stalledPolls = pollIndex{}, nil, nil
 	return ids
 }

@@ -252,56 +252,6 @@ func TestTimeOfStalledPollsCounts(t *testing.T) {
 	require.False(t, w.HasWork(), "stalled polls are checked again although nothing was executed")
 }
 
-// pausedUser is a throttle that pauses one user.
-type pausedUser string
-
-func (pausedUser) Charge(string, time.Duration) {}
-func (pausedUser) MayPause(string) bool         { return true }
-func (p pausedUser) Paused(user string) bool    { return user == string(p) }
-
-func TestPollsOfPausedUsersWait(t *testing.T) {
-	w := newTestWatches(2)
-	for id, user := range []string{"greedy", "modest"} {
-		require.NoError(t, w.Open(Poll{ID: epaxos.ProposalID(id), User: user}))
-	}
-	for _, want := range []struct {
-		paused pausedUser
-		served epaxos.ProposalID
-	}{{"greedy", 1}, {"nobody", 0}} {
-		responses, err := w.Serve(emptyState{}, share.Budget{Throttle: want.paused})
-		require.NoError(t, err)
-		require.Len(t, responses, 1)
-		require.Equal(t, want.served, responses[0].ID)
-		require.False(t, w.HasWork(), "the event loop would spin during the pause")
-	}
-}
-
-// countingThrottle counts the calls of Paused.
-type countingThrottle struct {
-	pausedUser
-	count int
-}
-
-func (c *countingThrottle) Paused(user string) bool {
-	c.count++
-	return c.pausedUser.Paused(user)
-}
-
-func TestPausedPollsAreNotCheckedInEachTurn(t *testing.T) {
-	const polls, turns = 100, 50
-	w, throttle := newTestWatches(polls), &countingThrottle{pausedUser: "greedy"}
-	for id := range epaxos.ProposalID(polls) {
-		require.NoError(t, w.Open(Poll{ID: id, User: "greedy"}))
-	}
-	for range turns {
-		_, err := w.Serve(emptyState{}, share.Budget{Throttle: throttle})
-		require.NoError(t, err)
-	}
-	require.LessOrEqual(t, throttle.count, polls+turns, "violation of boundedness: paused polls take time")
-	require.Nil(t, w.Expire(7))
-	require.Len(t, serve(t, w), polls-1)
-}
-
 func TestEndedPollsAreNotKept(t *testing.T) {
 	w := newTestWatches(1)
 	w.Executed(1, 1, putOf("k", 1))

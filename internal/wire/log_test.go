@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"math"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -99,4 +100,17 @@ func TestGroupRecords(t *testing.T) {
 func TestGroupWithoutRestDecodes(t *testing.T) {
 	_, err := DecodeGroup([]byte("\x97\x90\x90\x90\xc0\xc0\x00\xc0"))
 	require.NoError(t, err)
+}
+
+// Logs and messages of level 1 name the user for whom the service acts.
+func TestRequestOnBehalfOfAUser(t *testing.T) {
+	want := epaxos.Forward{Epoch: 1, Command: &epaxos.Command{
+		Requests: []epaxos.Request{{Payload: []byte("x"), UnixMillis: 77}}, Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}},
+	}}
+	message := string(AppendMessage(nil, want))
+	old := strings.NewReplacer("\x91\x97", "\x91\x98", "\x00\x00\x4d", "\x00\x00\x4d\xa3eve").Replace(message)
+	require.Len(t, old, len(message)+4)
+	_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), old...))
+	require.NoError(t, err)
+	require.Equal(t, []epaxos.Message{want}, got)
 }

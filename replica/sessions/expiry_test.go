@@ -9,7 +9,6 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
-	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
@@ -35,7 +34,7 @@ func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 	}
 	scanAt := func(now time.Duration) (proposed []epaxos.SessionID) {
 		require.NotPanics(t, func() {
-			require.NoError(t, tracker.ProposeExpiry(now, 0, share.Budget{}, func(_ string, id epaxos.SessionID, _ wire.SessionOp) bool {
+			require.NoError(t, tracker.ProposeExpiry(now, 0, func(id epaxos.SessionID, _ wire.SessionOp) bool {
 				proposed = append(proposed, id)
 				return true
 			}))
@@ -77,28 +76,13 @@ func (tt trackerTest) openLease(user string, ttl time.Duration) (id epaxos.Sessi
 	return id
 }
 
-// scan counts the proposed ends by user. Each takes 50 µs.
-func (tt trackerTest) scan(now time.Duration) map[string]int {
-	counts, clock := map[string]int{}, time.Hour
-	budget := share.Budget{Stopwatch: func() time.Duration { return clock }, Time: 10 * time.Millisecond}
-	require.NoError(tt.t, tt.ProposeExpiry(now, 0, budget, func(user string, _ epaxos.SessionID, _ wire.SessionOp) bool {
-		counts[user]++
-		clock += 50 * time.Microsecond
+// scan returns the sessions whose end is proposed.
+func (tt trackerTest) scan(now time.Duration) (proposed []epaxos.SessionID) {
+	require.NoError(tt.t, tt.ProposeExpiry(now, 0, func(id epaxos.SessionID, _ wire.SessionOp) bool {
+		proposed = append(proposed, id)
 		return true
 	}))
-	return counts
-}
-
-func TestUsersTakeTurnsAtExpiry(t *testing.T) {
-	tt := newTrackerTest(t)
-	for range 500 {
-		tt.openLease("a", time.Second)
-		tt.openLease("z", time.Second)
-	}
-	tt.scan(1)
-	counts := tt.scan(2 * time.Second)
-	require.InDelta(t, 133, counts["a"], 2)
-	require.InDelta(t, 133, counts["z"], 2)
+	return proposed
 }
 
 func TestRevokedLeaseEndsSoon(t *testing.T) {

@@ -1,7 +1,6 @@
 package ttl
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -32,18 +31,14 @@ func TestLoadedRangesHaveAllTheirTimers(t *testing.T) {
 			}
 			return string(key)
 		}
-		var keys, prefixes []string
+		var keys []string
 		for range 20_000 {
 			keys = append(keys, randomKey(1+random.IntN(10)))
 		}
-		for range 1 << seed {
-			prefixes = append(prefixes, randomKey(random.IntN(5)))
-		}
 		slices.Sort(keys)
 		keys = slices.Compact(keys)
-		users := []wire.User{{Name: "u", Write: prefixes[:seed]}, {Name: "v", Write: prefixes[seed:]}}
-		ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
-		for ticks := 0; !ts.loaded(); ticks++ {
+		ts := NewTimers(Config{}, stateWithTimers(keys), nil)
+		for ticks := 0; !ts.isLoaded; ticks++ {
 			require.Less(t, ticks, 20, "violation of progress")
 			require.NoError(t, ts.load(0))
 			for range 100 {
@@ -59,33 +54,4 @@ func TestLoadedRangesHaveAllTheirTimers(t *testing.T) {
 		}
 		require.Equal(t, len(keys), ts.Len())
 	}
-}
-
-func TestManyPrefixesWithFewTimersLoadAtOnce(t *testing.T) {
-	var prefixes []string
-	for i := range 2000 {
-		prefixes = append(prefixes, fmt.Sprint(i, "/"))
-	}
-	ts := NewTimers(Config{}, stateWithTimers(prefixes), []wire.User{{Name: "u", Write: prefixes}}, nil)
-	require.NoError(t, ts.load(0))
-	require.True(t, ts.loaded(), "violation of progress")
-}
-
-func TestMorePrefixesGetNoMoreTurns(t *testing.T) {
-	var keys, prefixes []string
-	for i := range wire.PrefixesMax {
-		prefixes = append(prefixes, fmt.Sprint(i, "/"))
-	}
-	users := []wire.User{{Name: "greedy", Write: prefixes}, {Name: "modest", Write: []string{"m/"}}}
-	for i := range timersLoadedPerTick / 8 {
-		for _, prefix := range slices.Concat(prefixes, users[1].Write) {
-			keys = append(keys, fmt.Sprint(prefix, i))
-		}
-	}
-	ts := NewTimers(Config{}, stateWithTimers(keys), users, nil)
-	for ticks := 0; ts.root.find("m/99") == nil; ticks++ { // the last key
-		require.Less(t, ticks, len(keys), "violation of progress: a timer is never loaded")
-		require.NoError(t, ts.load(0))
-	}
-	require.Less(t, ts.Len(), len(keys)/4, "violation of progress: a user waits for each prefix of another one")
 }

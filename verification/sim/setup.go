@@ -28,7 +28,7 @@ const (
 	streamTenants
 	streamLocalReads
 	streamSlowCommands
-	streamThrottle
+	streamStopwatch
 	streamChunkReads
 	streamDiskSpace
 )
