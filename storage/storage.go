@@ -22,6 +22,9 @@ type Store interface {
 	Checksum() uint64
 	// StateBytes returns the size of the keys and values of the saved state.
 	StateBytes() uint64
+	// CompactionsLag reports whether the background work of the store is behind. The caller should then write less, or
+	// Save may block for long.
+	CompactionsLag() bool
 	// WriteRateMax returns how many bytes per second each writer may add while the background work of the store
 	// is behind. It returns 0 if there is no limit. Save may block for long if callers ignore it.
 	WriteRateMax() int

@@ -44,9 +44,9 @@ func TestSlowCompactionRevivesNoKey(t *testing.T) {
 	for i := range stores {
 		blocked := make(chan struct{})
 		o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
-		o.Busy = sync.OnceValue(func() bool { close(blocked); <-resumed; return false })
 		must(t, Create(o))
 		s := mustOpen(t, o)
+		s.compactionGuard.awaitSpace = sync.OnceFunc(func() { close(blocked); <-resumed })
 		must(t, s.Save(storage.Batch{Writes: []storage.Write{{Key: key, Value: []byte("value")}}}))
 		fillLevelZero(t, s, 5)
 		<-blocked

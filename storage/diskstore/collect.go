@@ -93,7 +93,7 @@ func (s *Store) collectBudget(batch *storage.Batch) collectStep {
 	switch {
 	case batch.CollectEagerly:
 		least = int(s.opts.MemTableBytes)
-	case len(batch.Writes) == 0 && (s.opts.Busy == nil || !s.opts.Busy()):
+	case len(batch.Writes) == 0:
 		least = int(s.opts.MemTableBytes / 2)
 	}
 	step := collectStep{bytes: least, work: least}

@@ -38,6 +38,7 @@ const (
 type compactionGuard struct {
 	*badgerLogger
 	manifestPath string
+	awaitSpace   func() // returns when the disk has room for a table
 
 	unverified atomic.Bool       // whether a compaction is running whose commit we have not seen
 	finished   compactionCounter // compactions whose inputs we no longer keep
@@ -92,6 +93,7 @@ func (g *compactionGuard) Debugf(format string, args ...any) {
 	case strings.HasPrefix(format, tableBuiltFormat):
 		compactor, _ := args[0].(int)
 		keys, _ := args[1].(uint64)
+		g.awaitSpace()
 		g.admit(compactor, keys)
 	case format == compactionDoneFormat:
 		compactor, _ := args[0].(int)

@@ -52,7 +52,7 @@ func (c *lastLevelCursor) noteWritten(bytes int) {
 func (s *Store) collectLastLevel(number uint64) error {
 	c, memTableBytes := &s.lastLevel, s.opts.MemTableBytes
 	if c.dueBytes < rewriteFactor*memTableBytes ||
-		c.writtenBytes < memTablesPerStepMax*memTableBytes && s.WriteRateMax() > 0 {
+		c.writtenBytes < memTablesPerStepMax*memTableBytes && s.CompactionsLag() {
 		return nil
 	}
 	c.writtenBytes = 0

@@ -53,9 +53,6 @@ type Options struct {
 	SaveBytesMax int
 	// Logger receives the messages of Badger; nil discards them.
 	Logger *slog.Logger
-	// Busy reports whether the caller is short of processor time. Compactions and the collection of values then
-	// slow down, unless they fall behind. It is also called by other goroutines, and may be nil.
-	Busy func() bool
 
 	stepHook func() error // called before each transaction of Save and Stage, for tests
 }

@@ -275,14 +275,11 @@ func (s *Store) openBadger() error {
 	var ctx context.Context
 	ctx, s.stopSupervisor = context.WithCancel(context.Background())
 	err := catchPanic("open the database", func() error {
-		pacer := newCompactionPacer(s.compactionGuard)
-		pacer.busy, pacer.syncDir = s.opts.Busy, func() error { return syncDir(s.opts.Dir) }
-		pacer.awaitSpace = s.awaitSpaceForTable
-		db, err := openManaged(badgerOptions(s.opts, pacer), s.badgerLogger)
+		s.compactionGuard.awaitSpace = s.awaitSpaceForTable
+		db, err := openManaged(badgerOptions(s.opts, s.compactionGuard), s.badgerLogger)
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
 			s.compactionGuard.setDB(db)
-			pacer.db.Store(db)
 			err = startSupervisor(ctx, db)
 		}
 		return err

@@ -159,25 +159,6 @@ func TestGarbageBetweenLongKeysIsLimited(t *testing.T) {
 	}
 }
 
-// Many batches have no writes although the caller is not idle.
-func TestCollectionSlowsDownForABusyCaller(t *testing.T) {
-	batchesToCollect := func(busy bool) (count int) {
-		b := testStore(t, 0)
-		b.opts.Busy = func() bool { return busy }
-		var deletes storage.Batch
-		for i := range 40 {
-			mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte{byte(i)}, Value: make([]byte, 1<<20)}}})
-			deletes.Writes = append(deletes.Writes, storage.Write{Key: []byte{byte(i)}, Delete: true})
-		}
-		for mustSave(t, b, deletes); b.mayCollectValues(false); count++ {
-			require.Less(t, count, 1000, "violation of progress: the garbage stays")
-			mustSave(t, b, storage.Batch{KeepFrom: b.LastGroup()})
-		}
-		return count
-	}
-	require.Greater(t, batchesToCollect(true), batchesToCollect(false)*3/2)
-}
-
 // Garbage with long keys takes long to examine, so its writers must pay more than its bytes.
 func TestCollectionKeepsUpWithLongKeys(t *testing.T) {
 	b := testStore(t, 0)

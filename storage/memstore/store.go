@@ -229,6 +229,9 @@ func (s *Store) Checksum() (checksum uint64) {
 // StateBytes implements storage.Store.
 func (s *Store) StateBytes() uint64 { return s.stateBytes }
 
+// CompactionsLag implements storage.Store.
+func (s *Store) CompactionsLag() bool { return false }
+
 // WriteRateMax implements storage.Store. There is no limit.
 func (s *Store) WriteRateMax() int { return 0 }
 
