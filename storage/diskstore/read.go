@@ -2,7 +2,6 @@ package diskstore
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -106,16 +105,12 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 	defer it.Close()
 	group := s.lastGroup.Load()
 	scan := scanner{
-		it: it, version: newestVersion, prefix: prefix, knownGaps: cmp.Or(s.ownGaps, s.gaps.atGroup(group)),
-		group: group, values: valueReader{log: s.values.log}, skipsLeft: skipsLeft, waitTimer: &s.waitTimer,
-		foundGaps: gapList{bytesMax: ownGapsBytesMax},
+		it: it, version: newestVersion, prefix: prefix, knownRuns: s.deletedRuns.at(group),
+		values: valueReader{log: s.values.log}, skipsLeft: skipsLeft, waitTimer: &s.waitTimer,
 	}
 	err = scan.visitRange(from, to, visit)
 	scan.countWait()
-	if len(scan.foundGaps.gaps) > 0 && s.lastGroup.Load() == group { // visit may have saved
-		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps.gaps, ownGapsBytesMax)
-	}
-	s.gaps.addFound(group, scan.foundGaps.gaps, scan.entryCount)
+	s.deletedRuns.add(group, scan.foundRuns)
 	s.scannedEntries += uint64(scan.entryCount)
 	return scan.rest, err
 }

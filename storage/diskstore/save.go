@@ -41,9 +41,8 @@ func (s *Store) Save(batch storage.Batch) error {
 	if err != nil {
 		return s.fail(fmt.Errorf("storage: save group %d: %w", number, err))
 	}
-	s.gaps.applyBatch(number, &batch)
+	s.deletedRuns.applyBatch(number, &batch)
 	if changes {
-		s.ownGaps = nil
 		s.setEager(batch.CollectEagerly)
 		before := s.tableBytes()
 		err := s.applyBatch(number, &batch, c)

@@ -12,31 +12,17 @@ import (
 
 // snapshot reads the versions up to that of a pinned group.
 type snapshot struct {
-	store      *Store
-	group      uint64
-	generation byte // generation of the state keys at this group
-	// gaps is nil until the first scan, or hundreds of reads that wait could each keep another set in memory.
-	gaps         *gapSet
-	preparedGaps gapList // the cache may have dropped them by then
-	txn          *badger.Txn
+	store       *Store
+	group       uint64
+	generation  byte    // generation of the state keys at this group
+	deletedRuns runList // those that the store knew when the snapshot was opened, and those that it has found since
+	txn         *badger.Txn
 	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
 	yield func() error
 }
 
 var _ storage.YieldingSnapshot = (*snapshot)(nil)
-
-// PrepareScan implements state.ScanPreparer. It keeps the first gaps in the range.
-func (snap *snapshot) PrepareScan(from, to string) {
-	l := &snap.preparedGaps
-	snap.store.gaps.atGroup(snap.group).visitWithin(from, to, func(g gap) bool {
-		fits := l.bytes+g.bytes() <= l.bytesMax
-		if fits {
-			l.add(g)
-		}
-		return fits
-	})
-}
 
 // SetYield implements storage.YieldingSnapshot.
 func (snap *snapshot) SetYield(yield func() error) { snap.yield = yield }
@@ -51,7 +37,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 		return nil, err
 	}
 	p := &snapshot{
-		store: s, group: group, preparedGaps: gapList{bytesMax: preparedGapsBytesMax},
+		store: s, group: group, deletedRuns: s.deletedRuns.at(group),
 		txn: s.db.NewTransactionAt(lastVersion(group), false), yield: func() error { runtime.Gosched(); return nil },
 	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
@@ -111,13 +97,9 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 	if err != nil {
 		return err
 	}
-	if snap.gaps == nil {
-		snap.gaps = snap.firstGaps()
-	}
 	scan := scanner{
-		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,
-		group: snap.group, values: valueReader{log: s.values.log}, yield: snap.yield,
-		foundGaps: gapList{bytesMax: snapshotGapsBytesMax},
+		it: it, version: lastVersion(snap.group), prefix: prefix, knownRuns: snap.deletedRuns,
+		values: valueReader{log: s.values.log}, yield: snap.yield,
 	}
 	defer func() { scan.it.Close() }()
 	scan.reopen = func() error {
@@ -143,24 +125,12 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
-	// A transaction can scan the same range many times.
-	snap.gaps = snap.gaps.addAll(scan.foundGaps.gaps, snapshotGapsBytesMax)
-	s.gaps.addFound(snap.group, scan.foundGaps.best(sharedGapsMax), scan.entryCount)
+	snap.deletedRuns = snap.deletedRuns.union(scan.foundRuns) // a transaction can scan the same range many times
+	s.deletedRuns.add(snap.group, scan.foundRuns)
 	if errors.Is(err, storage.ErrDamaged) {
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
 	}
 	return err
-}
-
-// firstGaps returns the gaps for the first scan: those in the cache, and the prepared ones that it has dropped.
-func (snap *snapshot) firstGaps() *gapSet {
-	gaps := snap.store.gaps.atGroup(snap.group)
-	for _, g := range snap.preparedGaps.gaps {
-		if cached := floor(gaps, g.from); cached == nil || !cached.reaches(g.to) {
-			gaps = gaps.add(g)
-		}
-	}
-	return gaps
 }
 
 // Close implements storage.Snapshot.

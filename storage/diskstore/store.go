@@ -62,14 +62,11 @@ type Store struct {
 	firstGroup       atomic.Uint64 // copy of meta.firstGroup, for any goroutine
 	stopErr          error         // why nothing more is saved or read; only the goroutine that saves touches it
 	retention        retention.Tracker
-	gaps             gapCache
-	// ownGaps replaces gaps for ScanHeads from when it has found one until the state changes; otherwise it is nil. It has
-	// more room, so a command reads each run of deleted keys once, even if gaps does not keep it.
-	ownGaps        *gapSet
-	scannedEntries uint64
-	waitTimer      diskWaitTimer
-	lookupWaits    uint64
-	readers        readerGate // admits the goroutines that do not save
+	deletedRuns      runCache
+	scannedEntries   uint64
+	waitTimer        diskWaitTimer
+	lookupWaits      uint64
+	readers          readerGate // admits the goroutines that do not save
 
 	freeBytes func() (uint64, error) // tests replace it to simulate a full disk
 	buffer    []byte                 // keys and values of one Save
@@ -184,7 +181,7 @@ func (s *Store) start() error {
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}
-	s.gaps.lastWriteGroup, s.gaps.putsSinceGroup = s.lastGroup.Load(), s.lastGroup.Load()
+	s.deletedRuns.reset(s.lastGroup.Load())
 	s.discardVersionsBefore(s.retention.Floor()) // before this, compaction discards nothing
 	return s.mark.set(s.lastGroup.Load())        // a crash may have come between the group and the mark
 }

@@ -19,7 +19,7 @@ func fakeWaitTimer(readTime time.Duration, blocks int64) diskWaitTimer {
 }
 
 func TestScanStopsAfterWaitsForTheDisk(t *testing.T) {
-	s, skipsLeft, visited := storeWithGaps(t, 100, 0), int(10*waitMin/timePerEntry), 0
+	s, skipsLeft, visited := storeWithRuns(t, 100, 0), int(10*waitMin/timePerEntry), 0
 	s.waitTimer = fakeWaitTimer(waitMin, 1)
 	rest, err := s.ScanHeadsPart(nil, nil, &skipsLeft, func(_, _ []byte, _ int, _ func() ([]byte, error)) error {
 		visited++

@@ -1,0 +1,182 @@
+package diskstore
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+const (
+	runListBytesMax    = 256 << 10
+	deletedRunBytes    = 40
+	recentPutsBytesMax = 1 << 20
+	recentPutBytes     = 32
+	entriesPerSeek     = 32
+	keyBytesPerEntry   = 128
+	entriesPerYield    = 256
+	entriesPerIterator = 64 * entriesPerYield
+	seekVersionsMin    = 8
+)
+
+// runEntriesMin is the number of skipped entries from which a scan remembers a deleted run. Tests lower it.
+var runEntriesMin = entriesPerSeek
+
+// scanner visits the keys of a state. It seeks past the deleted runs that it knows, and finds new ones.
+//
+// Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one.
+// Since Badger reads two keys ahead, it would even do so within known runs and beyond the end of the range. For the
+// same reasons, it must also return the versions that are newer than the state.
+type scanner struct {
+	it        iterator
+	version   uint64 // the newest version that belongs to the state
+	prefix    []byte // common prefix of the state keys
+	values    valueReader
+	knownRuns runList
+	yield     func() error   // see storage.YieldingSnapshot; may be nil
+	skipsLeft *int           // see Store.ScanHeadsPart; may be nil
+	waitTimer *diskWaitTimer // only used with skipsLeft
+	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
+	// flush, so each slow scan would otherwise hold its own.
+	reopen func() error
+
+	rest             []byte // where the scan has stopped for lack of skipsLeft, or nil
+	yieldErr         error  // the first error of yield
+	position         []byte // all keys before it are done
+	entryCount       int    // all entries that the scan has read, and entriesPerSeek for each seek
+	entryCountAtOpen int    // entryCount at the last call of reopen
+
+	runFrom        []byte // no key exists in [runFrom, position)
+	runEntries     int    // the entries that this run would have saved: deleted keys, other versions and seeks
+	runSeeks       int    // the seeks since runFrom
+	foundRuns      runList
+	foundRunsBytes int
+}
+
+// visitRange visits the keys in [from, to), ascending.
+func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
+	s.position, s.runFrom = slices.Clone(from), slices.Clone(from)
+	defer s.endRun() // also after an error, so that the next scan gets further
+	for {
+		if i, found := find(s.knownRuns, s.position); found {
+			s.position = append(s.position[:0], s.knownRuns[i].to...)
+		}
+		if to != nil && bytes.Compare(s.position, to) >= 0 {
+			return nil
+		}
+		if s.isReopenDue() {
+			if err := s.reopen(); err != nil {
+				return err
+			}
+			s.entryCountAtOpen = s.entryCount
+		}
+		s.countEntries(entriesPerSeek)
+		needsSeek, err := s.visitUntilSeek(from, to, visit)
+		if err != nil || !needsSeek {
+			return err
+		}
+		// One seek is the price of a known run. More are needed if puts have split it, and were deleted again.
+		if s.runSeeks++; s.runSeeks > 1 {
+			s.runEntries += entriesPerSeek
+		}
+	}
+}
+
+// visitUntilSeek visits keys until it is faster to seek or time to reopen, and reports whether that is why it stopped.
+func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
+	versions, start := 0, slices.Concat(s.prefix, s.position)
+	var storedKey, storedValue []byte
+	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
+	seekIf := func(isFaster bool) error {
+		if needsSeek = isFaster; needsSeek {
+			return errStop
+		}
+		return nil
+	}
+	err = walkItems(s.it, start, func(item *badger.Item, stored []byte) error {
+		key := item.Key()[len(s.prefix):]
+		entries, isDeleted := 1+len(key)/keyBytesPerEntry, item.IsDeletedOrExpired()
+		if isDeleted {
+			entries += len(stored) / fillerBytesPerEntry
+		}
+		s.countEntries(entries)
+		s.countWait()
+		switch {
+		case bytes.Compare(key, s.position) < 0: // an old version
+			s.runEntries += entries
+			versions++
+			return seekIf(versions >= seekVersionsMin)
+		case to != nil && bytes.Compare(key, to) >= 0:
+			return errStop
+		case s.yieldErr != nil:
+			return s.yieldErr
+		case s.skipsLeft != nil && *s.skipsLeft < 0 && bytes.Compare(key, from) > 0:
+			s.rest = slices.Clone(key)
+			return errStop
+		case s.isReopenDue() && bytes.Compare(item.Key(), start) > 0: // seeking start again could loop forever
+			s.position = append(s.position[:0], key...)
+			return seekIf(true)
+		}
+		versions = 0
+		if isNewer := item.Version() > s.version; isNewer || isDeleted {
+			if s.position = append(s.position[:0], key...); !isNewer { // after a newer version, that of the state may follow
+				s.position = append(s.position, 0)
+			}
+			s.runEntries += entries
+			_, isKnown := find(s.knownRuns, s.position) // do not seek earlier, because a run between two puts may be empty
+			return seekIf(isKnown)
+		}
+		s.endRun()
+		s.position = append(append(s.position[:0], key...), 0)
+		s.runFrom = append(s.runFrom[:0], s.position...)
+		s.addSkipsLeft(entries)
+		storedKey, storedValue = item.Key(), stored
+		head, size, err := s.values.valuePrefix(storedKey, stored, storage.HeadBytes)
+		if err != nil {
+			return err
+		}
+		return visit(key, head, size, load)
+	})
+	return needsSeek, err
+}
+
+func (s *scanner) isReopenDue() bool {
+	return s.reopen != nil && s.entryCount-s.entryCountAtOpen >= entriesPerIterator
+}
+
+func (s *scanner) addSkipsLeft(n int) {
+	if s.skipsLeft != nil {
+		*s.skipsLeft += n
+	}
+}
+
+// countWait counts a wait for the disk since its last call as skipped entries.
+func (s *scanner) countWait() {
+	if s.skipsLeft != nil {
+		*s.skipsLeft -= s.waitTimer.lap()
+	}
+}
+
+// countEntries counts entries as read, and yields regularly.
+func (s *scanner) countEntries(n int) {
+	s.addSkipsLeft(-n)
+	if s.entryCount += n; s.yield != nil && s.entryCount%entriesPerYield < n {
+		s.yieldErr = cmp.Or(s.yieldErr, s.yield())
+	}
+}
+
+// endRun adds the run before the position to foundRuns, if it is worth a seek.
+func (s *scanner) endRun() {
+	if s.runEntries >= runEntriesMin && bytes.Compare(s.runFrom, s.position) < 0 {
+		run := deletedRun{string(s.runFrom), string(s.position), s.runEntries}
+		s.foundRuns = append(s.foundRuns, run)
+		if s.foundRunsBytes += run.bytes(); s.foundRunsBytes > runListBytesMax {
+			s.foundRuns = s.foundRuns.trim()
+			s.foundRunsBytes = s.foundRuns.bytes()
+		}
+	}
+	s.runEntries, s.runSeeks = 0, 0
+}
