@@ -60,7 +60,7 @@ func (c *keyCache) get(storedKey []byte) (stored []byte, cached bool) {
 func (c *keyCache) put(storedKey, stored []byte) {
 	slot, tag := c.findSlot(storedKey)
 	size := uint64(cacheHeaderBytes + len(stored))
-	if size > cacheChunkBytes { // only an old format has such values in Badger
+	if size > cacheChunkBytes {
 		*slot = cacheSlot{}
 		return
 	}

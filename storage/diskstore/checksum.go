@@ -107,16 +107,16 @@ func (c checksums) append(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, c.state), c.held)
 }
 
-// parseGroupRecord splits a record of the log. A record of format 1 has no checksums.
-func parseGroupRecord(tag uint64, body []byte) (group []byte, c *checksums, err error) {
+// parseGroupRecord splits a record of the log.
+func parseGroupRecord(tag uint64, body []byte) (group []byte, c checksums, err error) {
 	if tag&tagHasChecksums == 0 {
-		return body, nil, nil
+		return nil, c, fmt.Errorf("%w: the log has a record of format 1", storage.ErrFormat)
 	}
 	end := len(body) - checksumsBytes
 	if end < 0 {
-		return nil, nil, fmt.Errorf("%w: a record of the log is cut short", storage.ErrDamaged)
+		return nil, c, fmt.Errorf("%w: a record of the log is cut short", storage.ErrDamaged)
 	}
-	return body[:end], &checksums{binary.BigEndian.Uint64(body[end:]), binary.BigEndian.Uint64(body[end+8:])}, nil
+	return body[:end], checksums{binary.BigEndian.Uint64(body[end:]), binary.BigEndian.Uint64(body[end+8:])}, nil
 }
 
 // Checksum implements storage.Store.
@@ -144,7 +144,7 @@ func (s *Store) verifyChecksums() (err error) {
 	return translateLogError(s.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
 		_, saved, err := parseGroupRecord(tag, body)
 		switch {
-		case saved == nil:
+		case err != nil:
 			return err
 		case s.meta.heldGroup > 0 && found.held != saved.held:
 			return checksumError(s.meta.heldGroup, found.held, saved.held)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
-	"github.com/epaxos/epaxos/storage/segment"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -83,25 +82,22 @@ func TestChecksumFindsChangedState(t *testing.T) {
 	}
 }
 
-func TestOpenFormat1(t *testing.T) {
-	b := testStore(t, 1)
-	o, want := b.opts, b.Checksum()
-	must(t, b.Close(), os.RemoveAll(b.logOptions().Dir))
-	log, err := segment.Create(b.logOptions())
-	must(t, err)
-	_, err = log.Append(1, []byte("old"))
-	must(t, err, log.Close(), writeFileDurably(o.Dir, identityFileName, encodeIdentity(o.Identity, true, 1)))
-
-	b = mustOpen(t, o)
-	must(t, b.Save(storage.Batch{Group: []byte("new")}), b.Close())
-	b = mustOpen(t, o)
-	groups := ""
-	must(t, b.Groups(func(_ uint64, group []byte) error { groups += string(group); return nil }))
-	if groups != "oldnew" || b.Checksum() != want {
-		t.Errorf("got groups %q and checksum %x, want oldnew and %x", groups, b.Checksum(), want)
-	}
-	identity, err := os.ReadFile(filepath.Join(o.Dir, identityFileName))
-	if !bytes.Equal(identity, encodeIdentity(o.Identity, true, formatVersion)) {
-		t.Errorf("the format was not raised: %q, %v", identity, err)
+func TestOldFormatsAreRaisedOrRefused(t *testing.T) {
+	s := testStore(t, 1)
+	o := s.opts
+	must(t, s.Close())
+	for format, want := range []error{storage.ErrFormat, storage.ErrFormat, storage.ErrFormat, nil, nil} {
+		before := encodeIdentity(o.Identity, true, uint32(format))
+		writeTestFile(t, filepath.Join(o.Dir, identityFileName), before)
+		s, err := Open(o)
+		require.ErrorIs(t, err, want)
+		after := before
+		if err == nil {
+			must(t, s.Close())
+			after = encodeIdentity(o.Identity, true, formatVersion)
+		}
+		identity, err := os.ReadFile(filepath.Join(o.Dir, identityFileName))
+		must(t, err)
+		require.Equal(t, string(after), string(identity))
 	}
 }

@@ -8,14 +8,12 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// formatVersion is the format of the files that this package writes. It must be increased with each change that an
-// older program would misread. Format 2 adds checksums to the records of the log. Format 3 adds the kept group to the
-// meta record, and staged deletions. Format 4 adds padding to the values of long keys. Format 5 writes the headers in
-// both logs with the secret of the directory.
-const formatVersion = 5
-
 const (
-	formatVersionMin = 1 // the oldest format that this package reads
+	// formatVersion is the format of the files that this package writes. It must be increased with each change that an
+	// older program would misread. Format 4 has added the padding of long keys, and format 5 the secret in the headers of
+	// both logs.
+	formatVersion    = 5
+	formatVersionMin = 3 // the oldest format that this package reads
 	metaVersion      = 3 // the format in which the meta record last changed
 )
 
@@ -26,8 +24,7 @@ const (
 	prefixAttempt = 'l'
 
 	stateHeaderBytes = 4 + 1
-	metaBytesFormat1 = 1 + 1 + 6*8 + 16 + 4 + 8 + 4
-	metaBytes        = metaBytesFormat1 + 8
+	metaBytes        = 1 + 1 + 6*8 + 16 + 4 + 8 + 8 + 4
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -136,15 +133,11 @@ func (m meta) encode() []byte {
 }
 
 func parseMeta(b []byte) (m meta, err error) {
-	size := metaBytes
-	switch {
-	case len(b) == 0 || b[0] == metaVersion:
-	case b[0] == 1:
-		size = metaBytesFormat1
-	default:
+	if len(b) > 0 && b[0] != metaVersion {
 		return m, fmt.Errorf("%w: the database has format %d, this program reads %d", storage.ErrFormat, b[0], metaVersion)
 	}
-	if len(b) != size || binary.BigEndian.Uint32(b[size-4:]) != crc32.Checksum(b[:size-4], castagnoli) {
+	const end = metaBytes - 4
+	if len(b) != metaBytes || binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return m, fmt.Errorf("%w: the meta record does not fit its checksum", storage.ErrDamaged)
 	}
 	m.generation = b[1]
@@ -157,8 +150,6 @@ func parseMeta(b []byte) (m meta, err error) {
 	copy(m.identity.Cluster[:], b)
 	m.identity.Replica = binary.BigEndian.Uint32(b[16:])
 	m.identity.Incarnation = binary.BigEndian.Uint64(b[20:])
-	if size == metaBytes {
-		m.keptGroup = binary.BigEndian.Uint64(b[28:])
-	}
+	m.keptGroup = binary.BigEndian.Uint64(b[28:])
 	return m, nil
 }

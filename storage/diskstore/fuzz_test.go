@@ -35,8 +35,8 @@ func FuzzIdentity(f *testing.F) {
 		f.Add(whole, false)
 		f.Add(whole[:bytes.LastIndex(whole, []byte("checksum"))], true)
 	}
-	f.Add([]byte("epaxos-storage 2\nwhat a later version writes\n"), true)
-	f.Add([]byte("epaxos-storage 1\ncluster 00\nreplica -1\nincarnation 99999999999999999999\nstate ?\n"), true)
+	f.Add([]byte("epaxos-storage 6\nwhat a later version writes\n"), true)
+	f.Add([]byte("epaxos-storage 5\ncluster 00\nreplica -1\nincarnation 99999999999999999999\nstate ?\n"), true)
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal {
 			b = fmt.Appendf(bytes.Clone(b), "checksum %08x\n", crc32.Checksum(b, castagnoli))
@@ -61,14 +61,13 @@ func identityEncodings(id Identity, started hasStarted) (all [][]byte) {
 	return all
 }
 
-// FuzzMeta checks that a meta record is only accepted if it is encoded exactly as we write it, or did in format 1.
+// FuzzMeta checks that a meta record is only accepted if it is encoded exactly as we write it.
 func FuzzMeta(f *testing.F) {
 	whole := newMeta(goldenIdentity).encode()
 	f.Add(whole, false)
 	f.Add(whole, true)
 	f.Add(whole[:metaBytes-1], true)
 	f.Add([]byte{2}, false)
-	f.Add(encodeMetaFormat1(newMeta(goldenIdentity)), false)
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal && len(b) >= 4 {
 			b = bytes.Clone(b)
@@ -77,17 +76,10 @@ func FuzzMeta(f *testing.F) {
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(b), func() { _, _ = parseMeta(b) })
 		m, err := parseMeta(b)
 		wantDamageOrNil(t, err)
-		if err == nil && !bytes.Equal(m.encode(), b) && (m.keptGroup != 0 || !bytes.Equal(encodeMetaFormat1(m), b)) {
+		if err == nil && !bytes.Equal(m.encode(), b) {
 			t.Errorf("violation of integrity: %x was read as %+v", b, m)
 		}
 	})
-}
-
-// encodeMetaFormat1 encodes a meta record without its kept group.
-func encodeMetaFormat1(m meta) []byte {
-	b := m.encode()[:metaBytesFormat1-4]
-	b[0] = 1
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // FuzzMark checks that the newer one of the valid slots is used, and that one valid slot is sufficient.

@@ -3,7 +3,6 @@ package diskstore
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -31,7 +30,7 @@ func TestGoldenBytes(t *testing.T) {
 	for name, test := range map[string]struct{ got, want string }{
 		"state key":   {fmt.Sprintf("%x", key), "73016b6579"},
 		"state value": {fmt.Sprintf("%08x", stateEntryCRC(key, []byte("value"))), "85e05eb4"},
-		"meta":        {fmt.Sprintf("%x", newMeta(goldenIdentity).encode()), "03" + metaFormat1[2:len(metaFormat1)-8] + "0000000000000000ad68c09f"},
+		"meta":        {fmt.Sprintf("%x", newMeta(goldenIdentity).encode()), goldenMeta},
 		"attempt":     {fmt.Sprintf("%x", commitAttempt{258, 3, true}.encode()), "000000000000010200030177cb8531"},
 		"staged key":  {fmt.Sprintf("%x", golden.key()), "6e0000000000000102"},
 		"staged":      {fmt.Sprintf("%x", golden.encode()), "ecb344f301026e6f7465"},
@@ -44,15 +43,10 @@ func TestGoldenBytes(t *testing.T) {
 	}
 }
 
-const metaFormat1 = "0101000000000000000100000000000000000000000000000000000000000000000100000000000000000000000000000000" +
-	"000102030405060708090a0b0c0d0e0f0000000300000000000000072e01c6c6"
+const goldenMeta = "0301000000000000000100000000000000000000000000000000000000000000000100000000000000000000000000000000" +
+	"000102030405060708090a0b0c0d0e0f0000000300000000000000070000000000000000ad68c09f"
 
 func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
-	old, err := hex.DecodeString(metaFormat1)
-	require.NoError(t, err)
-	if got, err := parseMeta(old); err != nil || got != newMeta(goldenIdentity) {
-		t.Errorf("meta of format 1: got %+v, %v", got, err)
-	}
 	m := meta{generation: 2, firstGroup: 77, appliedGroup: 79, heldGroup: 78, keptGroup: 70, values: valuesMeta{5, 6, 7}, identity: goldenIdentity}
 	if got, err := parseMeta(m.encode()); err != nil || got != m {
 		t.Errorf("meta: got %+v, %v, want %+v", got, err, m)
@@ -62,7 +56,7 @@ func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
 		t.Errorf("attempt: got %+v, %v, want %+v", got, err, a)
 	}
 	for _, started := range []hasStarted{false, true} {
-		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, started, 1))
+		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, started, formatVersion))
 		if err != nil || id != goldenIdentity || gotRan != started {
 			t.Errorf("identity: got %v, %v, %v", id, gotRan, err)
 		}
@@ -85,7 +79,7 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 			_, err := parseStaged(stagedNote.key(), b)
 			return err
 		}},
-		"identity": {encodeIdentity(goldenIdentity, true, 1), func(b []byte) error {
+		"identity": {encodeIdentity(goldenIdentity, true, formatVersion), func(b []byte) error {
 			_, _, err := parseIdentity(b)
 			return err
 		}},

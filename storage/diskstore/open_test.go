@@ -113,7 +113,7 @@ func TestOpenRefusesOtherFormat(t *testing.T) {
 		t.Fatalf("the identity no longer begins with its format:\n%s", content)
 	}
 	require.NoError(t, os.WriteFile(path, newer, 0o600))
-	wantError(t, openError(t, testOptions(dir)), storage.ErrFormat, "format 9", "reads 1")
+	wantError(t, openError(t, testOptions(dir)), storage.ErrFormat, "format 9", "reads 3")
 }
 
 func TestOneProcessAtATime(t *testing.T) {

@@ -168,7 +168,7 @@ type logTag struct {
 	changesState bool
 }
 
-// tagHasChecksums is set in the tag of a record that ends with checksums.
+// tagHasChecksums is set in each tag, because each record ends with checksums.
 const tagHasChecksums = 1 << 63
 
 func (t logTag) encode() uint64 {

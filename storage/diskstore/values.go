@@ -46,7 +46,7 @@ type valuePointer struct {
 
 const pointerBytes = 8 + 8 + 4 + 4
 
-// encode returns the pointer, followed by the head of its value. Format 1 has no head.
+// encode returns the pointer, followed by the head of its value.
 func (p valuePointer) encode(value []byte) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, pointerBytes+storage.HeadBytes), p.location.Segment)
 	b = binary.BigEndian.AppendUint64(b, uint64(p.location.Offset))
