@@ -114,7 +114,7 @@ linters:
           files: [$all, "!$test", "!**/transport/*"]
           deny: [{pkg: github.com/klauspost/compress, desc: "only the transport compresses, and limits the inflation"}]
         badger:
-          files: [$all, "!$test", "!**/diskstore/*"]
+          files: [$all, "!$test", "!**/diskstore/internal/engine/*"]
           deny: [{pkg: github.com/dgraph-io/badger, desc: "use storage.Store"}]
         viper:
           files: [$all, "!$test", "!**/config/*"]

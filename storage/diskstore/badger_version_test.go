@@ -1,17 +1,19 @@
 package diskstore
 
 import (
-	"os"
 	"runtime/debug"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 func TestOtherBadgerIsRefused(t *testing.T) {
-	defer func() { readBuildInfo = debug.ReadBuildInfo }()
+	const badgerModule, badgerVersion = "github.com/dgraph-io/badger/v4", "v4.9.6"
+	defer func() { engine.ReadBuildInfo = debug.ReadBuildInfo }()
 	use := func(version string, replace *debug.Module) {
-		readBuildInfo = func() (*debug.BuildInfo, bool) {
+		engine.ReadBuildInfo = func() (*debug.BuildInfo, bool) {
 			return &debug.BuildInfo{Deps: []*debug.Module{{Path: "other"}, {Path: badgerModule, Version: version, Replace: replace}}}, true
 		}
 	}
@@ -28,13 +30,7 @@ func TestOtherBadgerIsRefused(t *testing.T) {
 		_, err := Open(o)
 		require.ErrorContains(t, err, "version of Badger")
 		_, _, err = Lock(o.Dir)
-		require.ErrorIs(t, err, errBadgerVersion)
-		require.ErrorIs(t, Create(Options{Dir: t.TempDir()}), errBadgerVersion)
+		require.ErrorContains(t, err, "version of Badger")
+		require.ErrorContains(t, Create(Options{Dir: t.TempDir()}), "version of Badger")
 	}
-}
-
-func TestBadgerVersionIsThatOfTheTests(t *testing.T) {
-	mod, err := os.ReadFile("../../go.mod")
-	require.NoError(t, err)
-	require.Contains(t, string(mod), badgerModule+" "+badgerVersion+"\n")
 }

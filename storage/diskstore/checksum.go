@@ -1,14 +1,12 @@
 package diskstore
 
 import (
-	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"runtime"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // summary is the checksum and the sizes of one key, or their sums over several keys. The summary of a missing key is
@@ -20,9 +18,6 @@ type summary struct {
 	tableBytes    uint64 // approximate space in Badger's tables
 	deletionBytes uint64 // the same for its deletion
 }
-
-// tableEntryBytes is about what Badger adds to a key in a table: its version, two headers, an offset and a filter.
-const tableEntryBytes = 20
 
 func (s summary) plus(o summary) summary {
 	return summary{
@@ -40,8 +35,7 @@ func (s summary) minus(o summary) summary {
 
 // summarize returns the summary of a value, or of the value that a pointer refers to.
 func summarize(storedKey, value []byte, isPointer bool) summary {
-	storedBytes := stateHeaderBytes + len(value) + paddingBytes(storedKey[2:], value)
-	tableBytes := uint64(tableEntryBytes + len(storedKey) + storedBytes)
+	tableBytes := uint64(tableEntryBytes + storedBytes(storedKey[2:], value))
 	deletionBytes := uint64(tableEntryBytes + len(storedKey) + paddingBytes(storedKey[2:], nil))
 	if !isPointer {
 		return summary{
@@ -69,87 +63,96 @@ func summarizeStored(storedKey, stored []byte) (summary, error) {
 	return summarize(storedKey, value, isPointer), nil
 }
 
-// summaryOf returns the summary of a key of the state.
-func (s *Store) summaryOf(storedKey []byte) (summary, error) {
-	stored, found, err := s.loadStored(storedKey)
-	if !found {
-		return summary{}, err
-	}
-	return summarizeStored(storedKey, stored)
-}
-
-// summaryAfterWrites returns the summary of a state after writes to distinct keys.
-func (s *Store) summaryAfterWrites(total summary, generation byte, writes []storedWrite) (summary, error) {
-	var key []byte
-	for i := range writes {
-		w := &writes[i]
-		key = appendStateKey(key[:0], generation, w.Key)
-		old, err := s.summaryOf(key)
+// summaryAfterEntries returns the summary of the state after entries with distinct keys.
+func (s *Store) summaryAfterEntries(entries []storage.Write) (summary, error) {
+	total := s.state
+	for _, e := range entries {
+		var old, next summary
+		stored, found, err := s.loadStored(e.Key)
+		if found && err == nil {
+			old, err = summarizeStored(e.Key, stored)
+		}
+		if !e.Delete && err == nil {
+			next, err = summarizeStored(e.Key, e.Value)
+		}
 		if err != nil {
 			return total, err
 		}
-		if total = total.minus(old); !w.Delete {
-			total = total.plus(summarize(key, w.Value, w.kind == kindPointer))
+		total = total.minus(old).plus(next)
+	}
+	return total, nil
+}
+
+// summaryAfter returns the summary of the state after a batch, without changing anything. It does not count the space
+// that batch.Writes need in the value log.
+func (s *Store) summaryAfter(batch *storage.Batch) (total summary, err error) {
+	total, generation := s.state, s.meta.generation
+	if batch.Adopt {
+		return s.stagedState.total, nil
+	}
+	var storedKey []byte
+	replace := func(key []byte, next summary) error {
+		storedKey = appendStateKey(storedKey[:0], generation, key)
+		stored, found, err := s.db.Get(engine.Newest, storedKey)
+		var old summary
+		if found {
+			old, err = summarizeStored(storedKey, stored)
+		}
+		total = total.minus(old).plus(next)
+		return err
+	}
+	if batch.Merge {
+		err = s.visitStaged(func(stagedKey, stored []byte) error {
+			next, err := summarizeStored(stagedKey, stored)
+			if err != nil {
+				return err
+			}
+			if kindOf(stored) == kindDeletion {
+				next = summary{}
+			}
+			return replace(stagedKey[2:], next)
+		})
+		return total, err
+	}
+	for _, w := range lastWritePerKey(batch.Writes) {
+		var next summary
+		if !w.Delete {
+			next = summarize(appendStateKey(nil, generation, w.Key), w.Value, false)
+		}
+		if err := replace(w.Key, next); err != nil {
+			return total, err
 		}
 	}
 	return total, nil
 }
 
-// checksums follow each group in its record of the log. They describe the store after this group.
-type checksums struct {
-	state uint64
-	held  uint64 // checksum of the held state, if there is one
-}
-
-const checksumsBytes = 8 + 8
-
-func (c checksums) append(b []byte) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, c.state), c.held)
-}
-
-// parseGroupRecord splits a record of the log.
-func parseGroupRecord(tag uint64, body []byte) (group []byte, c checksums, err error) {
-	if tag&tagHasChecksums == 0 {
-		return nil, c, fmt.Errorf("%w: the log has a record of format 1", storage.ErrFormat)
-	}
-	end := len(body) - checksumsBytes
-	if end < 0 {
-		return nil, c, fmt.Errorf("%w: a record of the log is cut short", storage.ErrDamaged)
-	}
-	return body[:end], checksums{binary.BigEndian.Uint64(body[end:]), binary.BigEndian.Uint64(body[end+8:])}, nil
-}
-
 // Checksum implements storage.Store.
-func (s *Store) Checksum() uint64 { return s.checksums.state }
+func (s *Store) Checksum() uint64 { return s.state.checksum }
 
 // StateBytes implements storage.Store.
-func (s *Store) StateBytes() uint64 { return s.stateBytes }
+func (s *Store) StateBytes() uint64 { return s.state.bytes }
 
 // verifyChecksums computes the checksums from the data, and compares them with those of the newest group.
 func (s *Store) verifyChecksums() (err error) {
-	last, found := s.lastGroup.Load(), &s.checksums
-	total, err := s.computeSummary(last)
-	if err != nil {
+	last := s.lastGroup.Load()
+	if s.state, err = s.computeSummary(last); err != nil {
 		return err
 	}
-	found.state, s.stateBytes, s.stateTableBytes = total.checksum, total.bytes, total.tableBytes
-	s.deletionBytes = total.deletionBytes
-	s.retention.RestoreChecksum(found.state)
+	s.retention.RestoreChecksum(s.state.checksum)
 	if s.meta.heldGroup > 0 {
-		if total, err = s.computeSummary(s.meta.heldGroup); err != nil {
+		if s.held, err = s.computeSummary(s.meta.heldGroup); err != nil {
 			return err
 		}
-		found.held, s.heldBytes = total.checksum, total.bytes
 	}
 	return translateLogError(s.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
 		_, saved, err := parseGroupRecord(tag, body)
 		switch {
 		case err != nil:
 			return err
-		case s.meta.heldGroup > 0 && found.held != saved.held:
-			return checksumError(s.meta.heldGroup, found.held, saved.held)
-		case found.state != saved.state:
-			return checksumError(last, found.state, saved.state)
+		case s.meta.heldGroup > 0 && s.held.checksum != saved.held:
+			return checksumError(s.meta.heldGroup, s.held.checksum, saved.held)
+		case s.state.checksum != saved.state:
+			return checksumError(last, s.state.checksum, saved.state)
 		}
 		return nil
 	}))
@@ -160,9 +163,6 @@ func checksumError(group, found, saved uint64) error {
 		storage.ErrDamaged, group, found, saved)
 }
 
-// keysPerYield is the number of keys after which computeSummary lets other goroutines run.
-const keysPerYield = 256
-
 // computeSummary reads all keys of the state at a group. It does not read the value log.
 func (s *Store) computeSummary(group uint64) (total summary, err error) {
 	it, prefix, err := s.newStateIterator(lastVersion(group), 0, group, false)
@@ -171,10 +171,10 @@ func (s *Store) computeSummary(group uint64) (total summary, err error) {
 	}
 	defer it.Close()
 	keys := 0
-	err = walkItems(it, prefix, func(item *badger.Item, stored []byte) error {
-		entry, err := summarizeStored(item.Key(), stored)
+	err = it.Walk(prefix, func(e *storage.Write) error {
+		entry, err := summarizeStored(e.Key, e.Value)
 		total = total.plus(entry)
-		if keys++; err != nil || keys%keysPerYield != 0 {
+		if keys++; err != nil || keys%entriesPerYield != 0 {
 			return err
 		}
 		runtime.Gosched()

@@ -30,7 +30,7 @@ func mustOpen(t *testing.T, o Options) *Store {
 func TestChecksumDependsOnlyOnTheState(t *testing.T) {
 	b, m := testStore(t, 0), memstore.New(memstore.Options{})
 	b.cache = newKeyCache(0)
-	sizes := []int{0, 1, largeValueBytesMin - 1, largeValueBytesMin, len(zeros) + 1}
+	sizes := []int{0, 1, largeValueBytesMin - 1, largeValueBytesMin, 256<<10 + 1}
 	for round := range 10 {
 		var writes []storage.Write
 		for i := range 6 {
@@ -67,10 +67,7 @@ func TestChecksumFindsChangedState(t *testing.T) {
 			mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte("a"), Value: []byte("old")}, {Key: []byte("b")}}, Hold: storage.HoldThis})
 			mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte("a")}, {Key: []byte("b"), Delete: true}}})
 			mustSave(t, b, storage.Batch{})
-			writes := []storedWrite{{Write: test.write}}
-			must(t, b.transactAt(lastVersion(test.group), writes, func(w *txnWriter) error {
-				return w.writeAll(b.meta.generation, writes)
-			}))
+			must(t, b.commitWrites(lastVersion(test.group), b.meta.generation, []storage.Write{test.write}))
 			if _, _, err := b.Scrub(storage.ScrubPosition{}, 1<<30); test.group != b.Held() && !errors.Is(err, storage.ErrDamaged) {
 				t.Errorf("violation of integrity: Scrub returns %v, want ErrDamaged", err)
 			}

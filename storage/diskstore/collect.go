@@ -16,14 +16,6 @@ type collectedPrefix struct {
 	copiedBytes int64 // valueLog.copiedBytes when the prefix was complete
 }
 
-// collectWorkMin is the least collectWork for each change of the state if there is too much garbage.
-const collectWorkMin = 256 << 10
-
-// waitingCopySegments roughly limits the copies whose originals cannot be deleted, because an old state needs them.
-// At the limit, collectValues pauses, since further copies would take space and count as changes since that state. The
-// garbage between them must not count. Otherwise, overlapping pins would make the collection slower than the writes.
-const waitingCopySegments = 8
-
 // prefixesToDelete returns how many collected prefixes the save of a batch may delete. They are few, so that it rarely
 // waits for the removal of files. A save adds at most one.
 func prefixesToDelete(batch *storage.Batch) int {
@@ -31,6 +23,18 @@ func prefixesToDelete(batch *storage.Batch) int {
 		return 8
 	}
 	return 2
+}
+
+// firstValueRecordAfter returns the oldest record of the value log that any state needs after a batch.
+func (s *Store) firstValueRecordAfter(batch *storage.Batch) uint64 {
+	first := s.meta.values.firstRecord
+	for i, p := range s.values.collectedPrefixes {
+		if i == prefixesToDelete(batch) || !s.retention.FloorReached(p.sinceGroup) {
+			break
+		}
+		first = p.firstKept
+	}
+	return first
 }
 
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
@@ -141,7 +145,7 @@ func (s *Store) findLiveValues(step *collectStep) (next segment.ScrubCursor, liv
 
 // mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.
 func (s *Store) mayCollectValues(eager bool) bool {
-	live := s.meta.values.liveBytes + s.stagedState.total.valueLogBytes
+	live := s.state.valueLogBytes + s.stagedState.total.valueLogBytes
 	tolerated := live
 	if eager {
 		tolerated = live / 8
@@ -152,16 +156,4 @@ func (s *Store) mayCollectValues(eager bool) bool {
 		return false
 	}
 	return uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
-}
-
-// commitWrites appends large values to the value log, and commits the writes in as many transactions as they need. It
-// does not update any summary.
-func (s *Store) commitWrites(version uint64, generation byte, writes []storage.Write) error {
-	rest, err := s.saveValues(generation, writes)
-	for len(rest) > 0 && err == nil {
-		part := rest[:countFitting(rest, s.BatchBytesMax()/2)]
-		rest = rest[len(part):]
-		err = s.transactAt(version, part, func(w *txnWriter) error { return w.writeAll(generation, part) })
-	}
-	return err
 }

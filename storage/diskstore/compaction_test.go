@@ -9,10 +9,13 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/dgraph-io/badger/v4/table"
+
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -25,19 +28,19 @@ func compact(t *testing.T, b *Store) *Store {
 	b, err := Open(b.opts)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = b.Close() })
-	require.NoError(t, b.db.Flatten(1))
+	require.NoError(t, b.badger().Flatten(1))
 	return b
 }
 
 // countVersions counts the versions of all keys of the state, including deletions.
 func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 	t.Helper()
-	it, err := b.newIterator(newestVersion, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
+	it, err := b.db.NewIterator(engine.Selection{Prefix: []byte{prefixState}, Version: engine.Newest, AllVersions: true})
 	require.NoError(t, err)
 	defer it.Close()
-	err = walkItems(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
+	err = it.Walk([]byte{prefixState}, func(e *storage.Write) error {
 		versions++
-		if item.IsDeletedOrExpired() {
+		if e.Delete {
 			deletions++
 		}
 		return nil
@@ -100,7 +103,7 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 	var newest map[string]string
 	for round := range 12 {
 		newest, _ = turn(fmt.Sprint("later", round), storage.HoldKeep, func(i int) bool { return i%3 == 0 })
-		require.NoError(t, b.db.Flatten(1))
+		require.NoError(t, b.badger().Flatten(1))
 		if round == 8 {
 			wantChanges(t, b, 0, at, held) // after compactions in this run; later ones follow
 		}
@@ -137,7 +140,7 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 	var want map[string]string
 	var pinned uint64
 	compacted := func() bool {
-		return slices.ContainsFunc(b.db.Levels(), func(l badger.LevelInfo) bool { return l.Level > 0 && l.NumTables > 0 })
+		return slices.ContainsFunc(b.badger().Levels(), func(l badger.LevelInfo) bool { return l.Level > 0 && l.NumTables > 0 })
 	}
 	for round := 0; round < 30 || !compacted(); round++ {
 		state := map[string]string{}
@@ -158,7 +161,7 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 		}
 	}
 	for range 2 {
-		require.NoError(t, b.db.Flatten(1))
+		require.NoError(t, b.badger().Flatten(1))
 		wantChanges(t, b, 0, pinned, want)
 	}
 	since := map[string]string{}
@@ -272,7 +275,7 @@ func TestFlushedLogIsNotReplayed(t *testing.T) {
 	b := testStore(t, 0)
 	o := b.opts
 	mustSave(t, b, workloadBatch(1))
-	old, err := os.ReadFile(b.wal.file.Name())
+	old, err := os.ReadFile(filepath.Join(o.Dir, "00001.mem"))
 	must(t, err, b.Save(workloadBatch(2)), b.Close()) // deletes a key of group 1
 	compactClosed(t, o)
 	must(t, os.WriteFile(filepath.Join(o.Dir, "00001.mem"), old, 0o600))
@@ -282,7 +285,7 @@ func TestFlushedLogIsNotReplayed(t *testing.T) {
 // The same must hold for a log that ends with the first part of the newest group.
 func TestFlushedLogOfALargeGroupIsNotReplayed(t *testing.T) {
 	b := testStore(t, 1)
-	reader, err := b.newIterator(newestVersion, badger.IteratorOptions{})
+	reader, err := b.db.NewIterator(engine.Selection{Version: engine.Newest})
 	must(t, err)
 	var writes []storage.Write
 	for i := range 2000 {
@@ -300,23 +303,60 @@ func TestFlushedLogOfALargeGroupIsNotReplayed(t *testing.T) {
 	must(t, b.Close())
 }
 
-func TestFindFlushedLogs(t *testing.T) {
-	earlier, staged := versionOf(4, 0), lastVersion(4)
-	attempt, undo, retry := versionOf(5, 0), versionOf(5, 1), versionOf(5, 2)
-	for name, test := range map[string]struct {
-		logs    [][]uint64
-		flushed uint64
-		want    []int
-	}{
-		"no table":                    {[][]uint64{{earlier}}, 0, nil},
-		"parts of a large group":      {[][]uint64{{earlier, attempt}, {attempt}}, attempt, []int{0}},
-		"parts of a staged state":     {[][]uint64{{earlier, staged}, {staged}}, staged, []int{0}},
-		"staged before a group":       {[][]uint64{{staged}, {}, {staged, attempt}}, attempt, []int{0, 2}},
-		"staged after an undo":        {[][]uint64{{undo, staged}, {staged}}, attempt, nil},
-		"staged after a flushed undo": {[][]uint64{{staged}, {staged, retry}}, undo, nil},
-		"an attempt that is undone":   {[][]uint64{{staged}, {staged, attempt}, {attempt}}, undo, []int{1, 2}},
-		"an undo before a retry":      {[][]uint64{{undo}, {staged}, {retry}}, retry, []int{0, 1}},
-	} {
-		require.Equal(t, test.want, findFlushedLogs(test.logs, test.flushed), "violation of durability: %s", name)
+// Otherwise, a start removes a log that was not flushed, or replays one that was.
+func TestOnlyStagingFollowsAnUndo(t *testing.T) {
+	earlier, staged, attempt, undo, retry := versionOf(4, 0), lastVersion(4), versionOf(5, 0), versionOf(5, 1), versionOf(5, 2)
+	versions := []uint64{earlier, staged, attempt, undo, retry, lastVersion(5)}
+	for i, version := range versions {
+		for _, higher := range versions[i+1:] {
+			require.Equal(t, version == staged && higher == undo, mayFollow(version, higher), "violation of durability")
+		}
 	}
+}
+
+func TestFailedCompactionLosesNothing(t *testing.T) {
+	o := storeWithTwoLevels(t)
+	b := mustOpen(t, o)
+	defer b.Abandon()
+	last := b.LastGroup()
+	past, err := b.At(last)
+	must(t, err, b.Stage([]storage.Write{{Key: []byte("staged")}}, nil))
+	_, _, err = b.Get([]byte("cached"))
+	next := slices.Max(b.db.TableIDs()) + 1
+	must(t, err, os.WriteFile(table.NewFilename(next, o.Dir), nil, 0o600), b.badger().Flatten(1))
+
+	visit := func(_, _ []byte) error { return nil }
+	_, _, get := b.Get([]byte("large"))
+	if _, _, err := b.Get([]byte("cached")); err == nil {
+		t.Error("violation of durability: a cached key hides that a compaction has lost a table")
+	}
+	_, _, pastGet := past.Get([]byte("large"))
+	_, _, pointer := b.pointerOf([]byte("any"))
+	for name, err := range map[string]error{
+		"Get": get, "Snapshot.Get": pastGet, "pointerOf": pointer,
+		"Scan": b.Scan(nil, nil, visit), "Snapshot.Scan": past.Scan(nil, nil, visit), "ScanStaged": b.ScanStaged(nil, visit),
+		"Changes": b.Changes(0, last, nil, func(storage.Write) error { return nil }), "Save": b.Save(storage.Batch{}),
+	} {
+		if err == nil {
+			t.Errorf("violation of durability: %s succeeds after a compaction has lost a table", name)
+		}
+	}
+	o = copyStore(t, o)
+	for range 2 {
+		must(t, checkRestart(o, last))
+	}
+}
+
+// Badger keeps running after the Close of a failed store. If Open replaced its manifest, its next flush would be lost.
+func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
+	o := storeWithTwoLevels(t)
+	b := mustOpen(t, o)
+	must(t, b.badger().Flatten(1), b.Save(workloadBatch(preparedGroupCount+1)))
+	_ = b.fail(ErrStopped)
+	must(t, b.Close())
+	if _, err := Open(o); err == nil {
+		t.Fatal("the directory is open twice")
+	}
+	b.Abandon()
+	must(t, checkRestart(o, preparedGroupCount+1))
 }

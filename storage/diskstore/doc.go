@@ -4,10 +4,10 @@
 //
 // The log and the state are stored separately. The log is written with every turn and deleted soon afterwards, so it
 // is stored in preallocated files of our own (package segment), which can be made durable with a single fdatasync.
-// The state is stored in a Badger database, because it changes only a few times per second. Its large values are
-// stored in a second log, the value log, and Badger just has pointers to them. The data directory contains:
+// The state is stored in a Badger database (package engine), because it changes only a few times per second. Its large
+// values are stored in a second log, the value log, and Badger just has pointers to them. The data directory contains:
 //
-//	log/       the groups, each with the checksum of the state after it; see checksum.go
+//	log/       the groups, each with the checksum of the state after it; see log.go
 //	values/    the value log; see values.go and collect.go
 //	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
 //	           the Badger database
@@ -23,24 +23,20 @@
 //	                   changed the state, and the groups whose states are held and kept
 //	s generation key   the state: CRC-32C of all that is stored for this key, 0 and the value, or 1 and a pointer to it;
 //	                   2 marks a staged deletion; with 128 more, padding follows, see paddingBytes; an expired entry
-//	                   is a deletion with padding, or a filler, see last_level.go
+//	                   is a deletion with padding, or a filler, see engine.DB.Fillers
 //	n sequence         what is staged: in which generation, and a note
 //	l                  a change that needs several transactions; see large.go
+//	r, t               only deletions, see engine.DB.SpanningDeletions
 //
 // # Crashes
 //
-// Save first appends large values to the value log and the group to the log, and then commits the changes of the state.
-// If the process is killed in between, Open removes the group. Thus, a batch is saved either completely or not at all.
-// No other replica can be aware of this group, because Save has not returned yet. The values are left as garbage.
-//
-// After a crash, all groups that Save has acknowledged are there, and at most one more.
+// After a crash, all groups that Save has acknowledged are there, and at most one more. A batch is saved either
+// completely or not at all. save.go describes how.
 //
 // # Versions
 //
 // We choose the versions of Badger's keys, so that they contain the number of the group. To see the state at a group, a
-// reader can use the version of this group, provided that compaction keeps the values that newer versions replaced. A
-// key must never be written twice in the same version with different values, because Badger may compact its youngest
-// tables in any order.
+// reader can use the version of this group, provided that compaction keeps the values that newer versions replaced.
 //
 // # Damage
 //

@@ -2,6 +2,9 @@ package diskstore
 
 import (
 	"errors"
+	"reflect"
+
+	badger "github.com/dgraph-io/badger/v4"
 
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -25,8 +28,18 @@ func (s *Store) StopAfter(transactions int) { StopAfter(&s.opts, transactions) }
 
 // Abandon ends the goroutines of a stopped store. It may still write to the directory, so the test must use a copy.
 func (s *Store) Abandon() {
+	_ = s.badger().Close()
 	_ = s.db.Close()
-	s.stopSupervisor()
+}
+
+// badger returns the database inside of the engine.
+func (s *Store) badger() *badger.DB {
+	return *privateField[*badger.DB](reflect.ValueOf(s.db).Elem(), "badger")
+}
+
+func privateField[T any](of reflect.Value, name string) *T {
+	field := of.FieldByName(name)
+	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Interface().(*T)
 }
 
 // Dir returns the data directory.
@@ -39,4 +52,4 @@ func (s *Store) ShortenScrubRetries() { s.scrubRetries = 2 }
 var Seeds = longtest.SeedFlags()
 
 // HasTables reports whether Badger has flushed a memory table, which it does in the background.
-func (s *Store) HasTables() bool { return len(s.db.Tables()) > 0 }
+func (s *Store) HasTables() bool { return len(s.db.TableIDs()) > 0 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"github.com/epaxos/epaxos/storage"
 )
@@ -47,6 +48,27 @@ func stateEntryCRC(storedKey, value []byte) uint32 {
 	return crc32.Update(crc32.Checksum(storedKey, castagnoli), castagnoli, value)
 }
 
+// storedBytes returns the size of a key and its value or pointer as they are stored.
+func storedBytes(key, value []byte) int {
+	return 2 + len(key) + stateHeaderBytes + len(value) + paddingBytes(key, value)
+}
+
+// appendStateValue appends what is stored for a key: a checksum, a kind, the value or pointer, and any padding.
+func appendStateValue(b, storedKey []byte, kind byte, value []byte) []byte {
+	start, padding := len(b), paddingBytes(storedKey[2:], value)
+	if padding > 0 {
+		kind |= flagPadded
+	}
+	b = append(append(append(b, 0, 0, 0, 0, kind), value...), paddingZeros[:padding]...)
+	binary.BigEndian.PutUint32(b[start:], stateEntryCRC(storedKey, b[start+4:]))
+	return b
+}
+
+// deletionOf returns the entry that deletes a key of the state.
+func deletionOf(storedKey []byte) storage.Write {
+	return storage.Write{Key: storedKey, Value: slices.Clip(paddingZeros[:paddingBytes(storedKey[2:], nil)]), Delete: true}
+}
+
 // parseStateValue verifies the checksum of what is stored in Badger for a key: the value, or a pointer to it. The
 // checksum includes the key, so that we notice if the value belongs to a different one.
 func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, err error) {
@@ -85,6 +107,9 @@ const (
 	paddingDivisor    = 8
 )
 
+// paddingZeros is the longest padding. Nobody may write to it.
+var paddingZeros [storage.KeyBytesMax / paddingDivisor]byte
+
 // paddingBytes returns how many zeros follow a value in Badger. Badger stores a common prefix once in each block, and
 // limits its tables and levels by their size on disk. But a compaction compares, hashes and copies each whole key.
 // Without padding, a level of 64 MiB could have 5 GB of keys, and a table would take seconds to build.
@@ -116,6 +141,8 @@ type valuesMeta struct {
 func newMeta(id Identity) meta {
 	return meta{generation: 1, firstGroup: 1, values: valuesMeta{firstRecord: 1}, identity: id}
 }
+
+func (m meta) entry() storage.Write { return storage.Write{Key: []byte{prefixMeta}, Value: m.encode()} }
 
 func (m meta) encode() []byte {
 	b := make([]byte, 0, metaBytes)

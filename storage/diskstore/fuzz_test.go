@@ -6,12 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
-
-	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/segment"
@@ -133,50 +129,6 @@ func FuzzState(f *testing.F) {
 		if seal && len(stored) > 4 && stored[4] == kindValue && (err != nil || !bytes.Equal(value, stored[stateHeaderBytes:])) {
 			t.Errorf("violation of durability: %q became %q, %v", stored, value, err)
 		}
-	})
-}
-
-// newTable returns a table of Badger from a store.
-func newTable(f *testing.F) []byte {
-	f.Helper()
-	o := Options{Dir: filepath.Join(f.TempDir(), "data"), Identity: goldenIdentity, MemTableBytes: memTableBytesMin}
-	require.NoError(f, Create(o))
-	b, err := Open(o)
-	require.NoError(f, err)
-	err = b.Save(storage.Batch{Group: []byte("group"), Writes: []storage.Write{{Key: []byte("key"), Value: []byte("value")}}})
-	require.NoError(f, errors.Join(err, b.Close()))
-	tables, err := filepath.Glob(filepath.Join(o.Dir, "*.sst"))
-	if err != nil || len(tables) == 0 {
-		f.Fatalf("no table was flushed: %v", err)
-	}
-	data, err := os.ReadFile(tables[0])
-	require.NoError(f, err)
-	return data
-}
-
-// FuzzVerifyTable checks that an invalid index with a valid checksum is detected before Badger reads it.
-func FuzzVerifyTable(f *testing.F) {
-	data := newTable(f)
-	if err := verifyTableData(data); err != nil {
-		f.Fatalf("a sound table is refused: %v", err)
-	}
-	rest, _, _ := cutLastField(data)
-	blocks, index, _ := cutLastField(rest)
-	f.Add(blocks, index, true)
-	f.Add(blocks, index, false)
-	f.Add(blocks[:len(blocks)/2], index, true)
-	f.Add([]byte{}, []byte{}, true)
-	f.Fuzz(func(t *testing.T, blocks, index []byte, seal bool) {
-		table := append(bytes.Clone(blocks), index...)
-		if seal {
-			table = binary.BigEndian.AppendUint32(table, uint32(len(index)))
-			var sum []byte
-			if s := crc32.Checksum(index, castagnoli); s != 0 {
-				sum = binary.AppendUvarint([]byte{2 << 3}, uint64(s))
-			}
-			table = binary.BigEndian.AppendUint32(append(table, sum...), uint32(len(sum)))
-		}
-		hostile.CheckAllocations(t, hostile.AllocFactor, len(table), func() { wantDamageOrNil(t, verifyTableData(table)) })
 	})
 }
 

@@ -4,17 +4,9 @@ import (
 	"bytes"
 	"slices"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
-
-// sweepKeysMax is the maximum number of old keys that each Save deletes. This doesn't take long, and a million keys are
-// gone after four thousand groups.
-const sweepKeysMax = 256
-
-// sweepEntriesMax limits the entries that it reads for this, including deleted keys and old versions.
-const sweepEntriesMax = 16 * sweepKeysMax
 
 // staleGenerations contains the generations that are no longer used. A generation is a byte in each stored key, which
 // keeps the current state apart from a staged or replaced one. A stale one can belong to a state that was replaced or
@@ -37,33 +29,33 @@ func (g *staleGenerations) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// sweepResult describes the stale keys that a transaction deletes. Pass it to applySweep when the transaction commits.
-type sweepResult struct {
+// sweep is one step of deleting a stale generation. Pass it to applySweep when its deletions are committed.
+type sweep struct {
 	generation byte
-	keyCount   int
+	deletions  []storage.Write
 	nextKey    []byte
 	done       bool // whether no keys of the generation remain
 }
 
-func (g *staleGenerations) applySweep(s sweepResult) {
+func (g *staleGenerations) applySweep(s sweep) {
 	if g.nextKey = s.nextKey; s.done {
 		g.generations[s.generation] = false
 	}
 }
 
-// sweepStaleKeys deletes up to sweepKeysMax keys of a stale generation in txn, and adds at most spare bytes to txn.
-func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, err error) {
+// nextSweep returns the deletions of up to sweepKeysMax stale keys, which take at most spare bytes in a transaction.
+func (s *Store) nextSweep(spare int) (result sweep, err error) {
 	generation, found := s.staleGenerations.first()
-	result = sweepResult{generation: generation, nextKey: s.staleGenerations.nextKey}
+	result = sweep{generation: generation, nextKey: s.staleGenerations.nextKey}
 	if !found {
-		return sweepResult{}, nil
+		return sweep{}, nil
 	}
 	prefix := appendStateKey(nil, generation, nil)
 	from := result.nextKey
 	if !bytes.HasPrefix(from, prefix) {
 		from = prefix // nextKey is nil or belongs to another generation
 	}
-	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
 	if err != nil {
 		return result, err
 	}
@@ -71,21 +63,19 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 	result.done = true
 	var last []byte // the last key whose newest version we have handled
 	entryCount := 0
-	err = walkItems(it, from, func(item *badger.Item, _ []byte) error {
-		key := item.Key()
-		isLive := !bytes.Equal(key, last) && !item.IsDeletedOrExpired()
+	err = it.Walk(from, func(e *storage.Write) error {
+		isLive := !bytes.Equal(e.Key, last) && !e.Delete
 		if isLive {
-			spare -= storage.WriteBytesOverhead + len(key) + paddingBytes(key[2:], nil)
+			spare -= deletionOf(e.Key).Bytes()
 		}
-		if entryCount++; spare < 0 || result.keyCount == sweepKeysMax || entryCount > sweepEntriesMax {
+		if entryCount++; spare < 0 || len(result.deletions) == sweepKeysMax || entryCount > sweepEntriesMax {
 			result.done = false
-			return errStop
+			return engine.ErrStop
 		}
-		if last = append(last[:0], key...); !isLive {
-			return nil
+		if last = append(last[:0], e.Key...); isLive {
+			result.deletions = append(result.deletions, deletionOf(bytes.Clone(e.Key)))
 		}
-		result.keyCount++
-		return deleteStateKey(txn, bytes.Clone(key))
+		return nil
 	})
 	switch {
 	case result.done:
@@ -110,7 +100,7 @@ func (s *Store) findStaleGenerations() error {
 			if generation < 255 {
 				from = appendStateKey(nil, generation+1, nil)
 			}
-			return errStop
+			return engine.ErrStop
 		})
 		if err != nil {
 			return err
@@ -132,14 +122,14 @@ func (s *Store) emptyGeneration() (byte, error) {
 		next++
 	}
 	for s.staleGenerations.generations[next] {
-		err := s.transact(nil, func(w *txnWriter) error {
-			swept, err := s.sweepStaleKeys(w.txn, s.BatchBytesMax()/2)
-			s.staleGenerations.applySweep(swept)
-			return err
-		})
+		swept, err := s.nextSweep(s.BatchBytesMax() / 2)
+		if err == nil {
+			err = s.commitAll(s.stagingVersion(), swept.deletions)
+		}
 		if err != nil {
 			return 0, err
 		}
+		s.staleGenerations.applySweep(swept)
 	}
 	return next, nil
 }

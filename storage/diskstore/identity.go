@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
 const (
@@ -53,7 +53,7 @@ func Create(o Options) error {
 	if err := writeIdentity(o.Dir, o.Identity, false); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(filepath.Clean(o.Dir)))
+	return files.SyncDir(filepath.Dir(filepath.Clean(o.Dir)))
 }
 
 func checkEmpty(dir string) error {
@@ -127,7 +127,7 @@ func missingIdentityError(dir string) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	for _, own := range []string{markFileName, noteFileName, retiredFileName, badger.ManifestFilename} {
+	for _, own := range []string{markFileName, noteFileName, retiredFileName, engine.ManifestFileName} {
 		if slices.Contains(names, own) {
 			return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, own, identityFileName)
 		}
@@ -140,7 +140,7 @@ func missingIdentityError(dir string) error {
 }
 
 func writeIdentity(dir string, id Identity, started hasStarted) error {
-	if err := writeFileDurably(dir, identityFileName, encodeIdentity(id, started, formatVersion)); err != nil {
+	if err := files.WriteDurably(dir, identityFileName, encodeIdentity(id, started, formatVersion)); err != nil {
 		return fmt.Errorf("storage: write the identity of %s: %w", dir, err)
 	}
 	return nil
@@ -156,4 +156,18 @@ func upgradeIdentity(dir string, id Identity) error {
 		return nil
 	}
 	return writeIdentity(dir, id, true)
+}
+
+// AssignReplica durably sets the replica ID of a directory that was created with the ID 0. It does nothing if the
+// directory has this ID already, and returns ErrForeign if it has another one. The caller must hold the lock.
+func AssignReplica(dir string, replica uint32) error {
+	id, started, err := readIdentity(dir)
+	switch {
+	case err != nil || id.Replica == replica:
+		return err
+	case id.Replica != 0 || bool(started):
+		return fmt.Errorf("%w: %s belongs to %v, not to replica %d", storage.ErrForeign, dir, id, replica)
+	}
+	id.Replica = replica
+	return writeIdentity(dir, id, false)
 }

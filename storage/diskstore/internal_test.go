@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 var goldenIdentity = Identity{
@@ -167,7 +167,7 @@ func TestMarkIsSyncedPeriodically(t *testing.T) {
 
 func testStore(t *testing.T, groups int) *Store {
 	t.Helper()
-	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: engine.MemTableBytesMin}
 	require.NoError(t, Create(o))
 	b, err := Open(o)
 	require.NoError(t, err)
@@ -182,7 +182,7 @@ func testStore(t *testing.T, groups int) *Store {
 // overwrite changes the data in Badger without using the store.
 func overwrite(t *testing.T, b *Store, change func(txn *badger.Txn) error) {
 	t.Helper()
-	txn := b.db.NewTransactionAt(newestVersion, true)
+	txn := b.badger().NewTransactionAt(engine.Newest, true)
 	defer txn.Discard()
 	require.NoError(t, errors.Join(change(txn), txn.CommitAt(versionOf(b.lastGroup.Load()+1, 1000), nil)))
 	b.cache.clear()
@@ -237,9 +237,7 @@ func TestMarkAheadOfTheLog(t *testing.T) {
 func TestFailureIsFinal(t *testing.T) {
 	for name, breakIt := range map[string]func(b *Store){
 		"the mark cannot be moved": func(b *Store) { _ = b.mark.file.Close() },
-		"badger reports a failure": func(b *Store) { b.badgerLogger.Errorf("Error while curlf sync: %v", os.ErrInvalid) },
-		"a compaction failed":      func(b *Store) { b.badgerLogger.Warningf("While running doCompact: %v", os.ErrInvalid) },
-		"the commit failed":        func(b *Store) { _ = b.db.Close() },
+		"the commit failed":        func(b *Store) { _ = b.badger().Close() },
 		"free space is unknown":    func(b *Store) { b.freeBytes = func() (uint64, error) { return 0, os.ErrInvalid } },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -260,7 +258,7 @@ func TestFailureIsFinal(t *testing.T) {
 					t.Errorf("%s goes on: %v", action, err)
 				}
 			}
-			_ = b.db.Close() // Close leaves it alone, and the test has no process to end
+			_ = b.badger().Close() // Close leaves it alone, and the test has no process to end
 		})
 	}
 }
@@ -293,56 +291,6 @@ func TestNoSpaceIsNotFinal(t *testing.T) {
 	}
 }
 
-// A warning without an error must not be treated as a failure. Otherwise, a busy store could be stopped without a
-// reason.
-func TestWarningsAreOnlyLogged(t *testing.T) {
-	var out bytes.Buffer
-	l := newBadgerLogger(slog.New(slog.NewTextHandler(&out, nil)))
-	l.Warningf("cache might be too small: %s\n", "metrics")
-	l.Infof("not shown")
-	if l.err() != nil {
-		t.Errorf("a mere warning failed the store: %v", l.err())
-	}
-	text := out.String()
-	if !strings.Contains(text, "cache might be too small: metrics") || strings.Contains(text, "not shown") {
-		t.Errorf("logged %q", text)
-	}
-}
-
-// A panic of Badger must be reported as damage. A panic of the caller's function must be passed on.
-func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
-	if err := catchPanic("read", func() error { panic("index out of range") }); !errors.Is(err, storage.ErrDamaged) ||
-		!strings.Contains(err.Error(), "index out of range") {
-		t.Errorf("got %v", err)
-	}
-	b := testStore(t, 1)
-	defer func() {
-		if r := recover(); r != "the caller's own" {
-			t.Errorf("recovered %v", r)
-		}
-	}()
-	_ = b.Groups(func(uint64, []byte) error { panic("the caller's own") })
-}
-
-// TestNewestBadgerLogIsSynced checks that we sync the log that Badger is writing to, even after it has created a new
-// one.
-func TestNewestBadgerLogIsSynced(t *testing.T) {
-	b := testStore(t, 0)
-	first := b.wal.fileNumber
-	var writes []storage.Write
-	for i := range byte(25) { // larger values would bypass the log of Badger
-		writes = append(writes, storage.Write{Key: []byte{i}, Value: make([]byte, largeValueBytesMin-1)})
-	}
-	for b.wal.fileNumber < first+3 {
-		require.NoError(t, b.Save(storage.Batch{Group: []byte("group"), Writes: writes}))
-		logs, err := listMemTableLogs(b.opts.Dir)
-		require.NoError(t, err)
-		if newest := logs[len(logs)-1]; filepath.Base(b.wal.file.Name()) != newest {
-			t.Fatalf("synced %s instead of %s", b.wal.file.Name(), newest)
-		}
-	}
-}
-
 // ErrNoSpace promises that nothing has changed, so the caller tries again. If the disk fills up in the middle of a
 // merge, the store stops, and the caller must stop as well.
 func TestStoppedStoreDoesNotReportNoSpace(t *testing.T) {
@@ -359,17 +307,5 @@ func TestStoppedStoreDoesNotReportNoSpace(t *testing.T) {
 		require.ErrorContains(t, err, syscall.ENOSPC.Error())
 		require.NotErrorIs(t, err, storage.ErrNoSpace)
 	}
-	_ = s.db.Close()
-}
-
-// A new descriptor would miss an error that the sync of a compaction has already reported.
-func TestNewLogIsSyncedThroughAnEarlierDescriptor(t *testing.T) {
-	w := walSyncer{dir: t.TempDir()}
-	require.NoError(t, w.open())
-	defer w.close()
-	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "00001"+memtableSuffix), nil, 0o600))
-	require.NoError(t, w.sync())
-	require.NoError(t, w.dirFile.Close()) // it stands for an error that only this descriptor reports
-	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "00002"+memtableSuffix), nil, 0o600))
-	require.Error(t, w.sync(), "violation of durability: the name of a log may be lost")
+	s.Abandon()
 }

@@ -3,12 +3,10 @@ package diskstore
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // If the changes of a group don't fit into one transaction of Badger, they are committed in several transactions with
@@ -30,7 +28,21 @@ func isUndoVersion(version uint64) bool {
 	return version%2 == 1 && version != lastVersion(version>>stepBits)
 }
 
+// mayFollow is engine.Options.MayFollow. Versions ascend, with one exception: after an undo, Stage writes in the last
+// version of the previous group.
+//
+// A start may still replay a flushed log of the newest version. This revives no key of the state. It can revive an old
+// stagedRecord, which a newer one hides, or a key of a dropped transfer, which the checksum of the transfer that reuses
+// its generation reveals.
+func mayFollow(version, higher uint64) bool {
+	return isUndoVersion(higher) && version == lastVersion(higher>>stepBits-1)
+}
+
 const attemptBytes = 8 + 2 + 1 + 4
+
+func (a commitAttempt) entries() []storage.Write {
+	return []storage.Write{{Key: []byte{prefixAttempt}, Value: a.encode()}}
+}
 
 func (a commitAttempt) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, a.group)
@@ -54,75 +66,29 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 	return commitAttempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
 }
 
-// applyLarge commits the first parts of writes that do not fit into one transaction. It returns the rest, which the
-// caller must commit with the meta record.
-func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
-	limit := s.BatchBytesMax() - storage.BatchBytesOverhead
-	if txnBytes(writes) <= limit {
-		return writes, nil
+// commitLarge commits the first parts of entries that exceed bytesMax. It returns the rest, which the caller must
+// commit with the meta record.
+func (s *Store) commitLarge(number uint64, entries []storage.Write, bytesMax int) (rest []storage.Write, err error) {
+	if txnBytes(entries) <= bytesMax {
+		return entries, nil
 	}
-	rest = writes
 	version, err := s.beginLarge(number)
-	for err == nil {
-		n := countFitting(rest, limit)
-		if n == len(rest) {
-			return rest, nil
-		}
-		part := rest[:n]
-		rest = rest[n:]
-		err = s.transactAt(version, part, func(w *txnWriter) error { return w.writeAll(generation, part) })
+	if err != nil {
+		return nil, err
 	}
-	return nil, err
+	return s.commitAllButLast(version, entries, bytesMax)
 }
 
 // beginLarge records that the changes of a group need several transactions, and returns their version.
 func (s *Store) beginLarge(number uint64) (version uint64, err error) {
 	s.attempt = commitAttempt{group: number, step: s.attempt.step} // clears undone, which an earlier attempt may have set
 	version = versionOf(number, s.attempt.step)
-	return version, s.transactAt(version, nil, func(w *txnWriter) error {
-		return w.txn.Set([]byte{prefixAttempt}, s.attempt.encode())
-	})
-}
-
-// lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger
-// could apply the writes in any order.
-func lastWritePerKey(writes []storage.Write) []storage.Write {
-	sorted := true // strictly ascending keys have no duplicates
-	for i := 1; i < len(writes) && sorted; i++ {
-		sorted = bytes.Compare(writes[i-1].Key, writes[i].Key) < 0
-	}
-	if sorted {
-		return writes
-	}
-	last := make(map[string]int, len(writes))
-	for i := range writes {
-		last[string(writes[i].Key)] = i
-	}
-	if len(last) == len(writes) {
-		return writes
-	}
-	kept := make([]storage.Write, 0, len(last))
-	for i := range writes {
-		if last[string(writes[i].Key)] == i {
-			kept = append(kept, writes[i])
-		}
-	}
-	return kept
-}
-
-// countFitting returns the number of writes that fit into this size. It is at least one.
-func countFitting(writes []storedWrite, bytesMax int) (n int) {
-	for size := 0; n < len(writes); n++ {
-		if size += writes[n].Bytes(); size > bytesMax && n > 0 {
-			break
-		}
-	}
-	return n
+	return version, s.commit(version, s.attempt.entries())
 }
 
 // undoLarge undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
 func (s *Store) undoLarge() error {
-	value, found, err := s.readNewest([]byte{prefixAttempt})
+	value, found, err := s.db.Get(engine.Newest, []byte{prefixAttempt})
 	if err != nil || !found {
 		return err
 	}
@@ -137,8 +103,7 @@ func (s *Store) undoLarge() error {
 			return fmt.Errorf("undo an interrupted change of group %d: %w", a.group, err)
 		}
 		a.undone = true
-		err := s.transactAt(version+1, nil, func(w *txnWriter) error { return w.txn.Set([]byte{prefixAttempt}, a.encode()) })
-		if err != nil {
+		if err := s.commit(version+1, a.entries()); err != nil {
 			return err
 		}
 	}
@@ -150,49 +115,32 @@ func (s *Store) undoLarge() error {
 // undoVersion sets all keys of the state that were written in this version back to their previous values, using the
 // next version.
 func (s *Store) undoVersion(version uint64) error {
-	before := s.db.NewTransactionAt(version-1, false)
-	defer before.Discard()
-	it, err := s.newIterator(newestVersion, badger.IteratorOptions{
-		Prefix: []byte{prefixState}, AllVersions: true, SinceTs: version - 1,
-	})
+	prefix := []byte{prefixState}
+	it, err := s.db.NewIterator(
+		engine.Selection{Prefix: prefix, Version: engine.Newest, Since: version - 1, AllVersions: true})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	var keys []badger.Entry // without a value if the key is to be deleted
+	var previous []storage.Write
 	size := 0
-	flush := func() error {
-		err := s.transactAt(version+1, nil, func(w *txnWriter) error {
-			for i := range keys {
-				var err error
-				if keys[i].Value == nil {
-					err = w.txn.Delete(keys[i].Key)
-				} else {
-					err = w.txn.SetEntry(&keys[i])
-				}
-				if err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		keys, size = nil, 0
-		return err
-	}
-	err = walkItems(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
-		if item.Version() != version {
+	err = it.Walk(prefix, func(e *storage.Write) error {
+		if it.Version() != version {
 			return nil
 		}
-		key := item.KeyCopy(nil)
-		value, _, err := s.readKey(before, key)
+		value, found, err := s.db.Get(version-1, e.Key)
 		if err != nil {
 			return err
 		}
-		keys = append(keys, badger.Entry{Key: key, Value: value})
-		if size += storage.WriteBytesOverhead + len(key) + len(value); size > s.BatchBytesMax()/2 {
-			return flush()
+		entry := storage.Write{Key: bytes.Clone(e.Key), Value: value, Delete: !found}
+		if previous, size = append(previous, entry), size+entry.Bytes(); size > s.BatchBytesMax()/2 {
+			err = s.commit(version+1, previous)
+			previous, size = nil, 0
 		}
-		return nil
+		return err
 	})
-	return errors.Join(err, flush())
+	if err != nil {
+		return err
+	}
+	return s.commit(version+1, previous)
 }

@@ -14,9 +14,6 @@ import (
 
 const (
 	markFileName = "mark"
-	// markSyncEvery is the maximum number of groups that can be missing from the mark after a power failure. If it were
-	// synced with each group, Save would take twice as long.
-	markSyncEvery = 1024
 
 	markSlotBytes   = 8 + 8 + 4
 	markSlotSpacing = 4096 // the slots are on different pages, so an interrupted write damages only one of them

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
 // The note is a small file with a checksum, which can be used before the store exists.
@@ -18,55 +19,13 @@ const (
 	noteBytesMax = 1 << 20
 )
 
-// Lock locks a directory that Create has initialized, without opening its store, and returns its identity. It fails
-// like Open if the directory is empty, retired or in use.
-func Lock(dir string) (io.Closer, Identity, error) {
-	if _, err := checkedIdentity(dir); err != nil { // do not create the lock in any other directory
-		return nil, Identity{}, err
-	}
-	lock, err := lockDir(dir)
-	if err != nil {
-		return nil, Identity{}, err
-	}
-	id, err := checkedIdentity(dir)
-	if err != nil {
-		return nil, Identity{}, errors.Join(err, lock.Close())
-	}
-	return lock, id, nil
-}
-
-// checkedIdentity returns the identity of a directory that is not retired.
-func checkedIdentity(dir string) (id Identity, err error) {
-	if err = checkNotRetired(dir); err == nil {
-		id, err = ReadIdentity(dir)
-	}
-	if err != nil {
-		return id, fmt.Errorf("open %s: %w", dir, err)
-	}
-	return id, nil
-}
-
-// AssignReplica durably sets the replica ID of a directory that was created with the ID 0. It does nothing if the
-// directory has this ID already, and returns ErrForeign if it has another one. The caller must hold the lock.
-func AssignReplica(dir string, replica uint32) error {
-	id, started, err := readIdentity(dir)
-	switch {
-	case err != nil || id.Replica == replica:
-		return err
-	case id.Replica != 0 || bool(started):
-		return fmt.Errorf("%w: %s belongs to %v, not to replica %d", storage.ErrForeign, dir, id, replica)
-	}
-	id.Replica = replica
-	return writeIdentity(dir, id, false)
-}
-
 // WriteNote replaces the note of a directory, atomically and durably. The caller must hold the lock, or an open store.
 func WriteNote(dir string, note []byte) error {
 	if len(note) > noteBytesMax {
 		return fmt.Errorf("storage: a note of %d bytes: the limit is %d", len(note), noteBytesMax)
 	}
 	content := append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(note, castagnoli)), note...)
-	if err := writeFileDurably(dir, noteFileName, content); err != nil {
+	if err := files.WriteDurably(dir, noteFileName, content); err != nil {
 		return fmt.Errorf("storage: write the note of %s: %w", dir, err)
 	}
 	return nil

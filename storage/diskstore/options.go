@@ -1,26 +1,17 @@
 package diskstore
 
 import (
+	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
-
-	badger "github.com/dgraph-io/badger/v4"
-	"github.com/dgraph-io/badger/v4/options"
+	"path/filepath"
 
 	"github.com/epaxos/epaxos/storage"
-)
-
-const (
-	// FreeReserveBytesDefault is sufficient for the logs, flushes and tables that may still be written when Save
-	// returns ErrNoSpace.
-	FreeReserveBytesDefault = 256 << 20
-
-	largeTablesMemoryMin = 1 << 30
-
-	memTableBytesMin = 1 << 20
-	memTableBytesMax = 64 << 20 // with larger tables, parts of a large group would need more space than Batch.Bytes says
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
+	"github.com/epaxos/epaxos/storage/segment"
 )
 
 // Identity identifies the owner of a data directory. If the directory of a replica is lost, a new Incarnation is
@@ -54,7 +45,7 @@ type Options struct {
 	// Logger receives the messages of Badger; nil discards them.
 	Logger *slog.Logger
 
-	stepHook func() error // called before each transaction of Save and Stage, for tests
+	stepHook func() error // called before each durable step, so that tests can crash there; may be nil
 }
 
 func (o Options) withDefaults() (Options, error) {
@@ -64,9 +55,9 @@ func (o Options) withDefaults() (Options, error) {
 	if o.MemTableBytes == 0 {
 		o.MemTableBytes = storage.MemTableBytesDefault
 	}
-	if o.MemTableBytes < memTableBytesMin || o.MemTableBytes > memTableBytesMax {
+	if o.MemTableBytes < engine.MemTableBytesMin || o.MemTableBytes > engine.MemTableBytesMax {
 		return o, fmt.Errorf("storage: the size of memory tables is %d bytes, but must be between %d and %d",
-			o.MemTableBytes, memTableBytesMin, memTableBytesMax)
+			o.MemTableBytes, engine.MemTableBytesMin, engine.MemTableBytesMax)
 	}
 	if o.SaveBytesMax == 0 {
 		o.SaveBytesMax = storage.SaveBytesMax
@@ -84,43 +75,28 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// valueBytesMax returns the size above which Badger would store a value in its own value log. This must be avoided,
-// because Badger just logs an error if it fails to sync its value log.
-func valueBytesMax(memTableBytes int64) int {
-	return int(min(1<<20, memTableBytes*15/100)) - 1
+func (s *Store) logOptions() segment.Options {
+	o := &s.opts
+	id := binary.BigEndian.AppendUint32(bytes.Clone(o.Identity.Cluster[:]), o.Identity.Replica)
+	return segment.Options{
+		Dir: filepath.Join(o.Dir, logDirName), SegmentBytes: o.MemTableBytes / 2,
+		Identity: binary.BigEndian.AppendUint64(id, o.Identity.Incarnation), Secret: s.Secret("log headers"),
+	}
 }
 
-// memTableCount is the number of full memory tables that may wait for their flush.
-const memTableCount = 3
+func (s *Store) valueOptions() segment.Options {
+	o, l := &s.opts, s.logOptions()
+	l.Dir, l.Identity = filepath.Join(o.Dir, valuesDirName), append(l.Identity, valuesDirName...)
+	l.SegmentBytes, l.Sparse = 2*o.MemTableBytes, true
+	return l
+}
 
-func badgerOptions(o Options, log badger.Logger) badger.Options {
-	b := badger.DefaultOptions(o.Dir)
-	b.Logger = log
-	b.SyncWrites = false // walSyncer syncs the commits instead
-	b.MemTableSize = o.MemTableBytes
-	b.NumMemtables = memTableCount
-	// Use fewer compactions. With only two tables in level 0 and a base level of 10 MiB, values of 16 KiB would cause
-	// twice as many disk writes.
-	b.NumLevelZeroTables = 5
-	b.NumLevelZeroTablesStall = 15
-	b.BaseLevelSize = 8 * o.MemTableBytes
-	// Badger builds ten or more tables at a time, each in a buffer of twice its size, which doubles with each level.
-	// Small tables have a price, too: each is an open file, and takes time at the beginning of every scan.
-	if o.MemoryBytes > 0 && o.MemoryBytes < largeTablesMemoryMin {
-		b.TableSizeMultiplier = 1
+// engineOptions returns the options of the database.
+func (s *Store) engineOptions(started hasStarted) engine.Options {
+	o := &s.opts
+	return engine.Options{
+		Dir: o.Dir, IsNew: !bool(started), MemTableBytes: o.MemTableBytes, MemoryBytes: o.MemoryBytes,
+		FreeReserveBytes: o.FreeReserveBytes, Logger: o.Logger, MayFollow: mayFollow,
+		IsStopping: func() bool { return s.readers.err() != nil },
 	}
-	b.NumCompactors = 2
-	b.NumGoroutines = 1
-	b.ValueThreshold = int64(valueBytesMax(o.MemTableBytes)) + 1
-	b.ValueLogFileSize = max(1<<20, o.MemTableBytes)
-	b.DetectConflicts = false
-	b.MetricsEnabled = false
-	// A block must have room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
-	// each key in the index. A flush then grows its buffer to 60 MiB.
-	b.BlockSize = 32 << 10
-	// Without compression, blocks can be read from the mapped file, and there is no need for a cache.
-	b.Compression = options.None
-	b.BlockCacheSize = 0
-	b.IndexCacheSize = 0
-	return b
 }

@@ -27,11 +27,7 @@ func TestCommonPrefixesTakeSpaceInTables(t *testing.T) {
 		s, err := Open(s.opts)
 		require.NoError(t, err)
 		defer s.Close()
-		var size uint32
-		for _, table := range s.db.Tables() {
-			size += table.OnDiskSize
-		}
-		require.Greater(t, int(size), keyCount*keyBytes/10, "violation of boundedness: a level can hold too many keys")
+		require.Greater(t, int(s.db.FileBytes()), keyCount*keyBytes/10, "violation of boundedness: a level can hold too many keys")
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -47,7 +48,7 @@ func manifestOf(t *testing.T, dir string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join(dir, badger.ManifestFilename))
 	require.NoError(t, err)
-	names, err := listMemTableLogs(dir)
+	names, err := filepath.Glob(filepath.Join(dir, "*.mem"))
 	require.NoError(t, err)
 	return append(content, strings.Join(names, " ")...)
 }
@@ -61,7 +62,7 @@ func (d diskImage) write(t *testing.T) (dir string) {
 		require.NoError(t, err)
 		err = file.Truncate(int64(len(content)))
 		for at := 0; at < len(content) && err == nil; at += 4096 {
-			if page := content[at:min(at+4096, len(content))]; !onlyZeros(page) {
+			if page := content[at:min(at+4096, len(content))]; bytes.Count(page, []byte{0}) < len(page) {
 				_, err = file.WriteAt(page, int64(at))
 			}
 		}
@@ -78,7 +79,7 @@ func (d diskImage) simulatePowerLoss(r *rand.Rand, opened, after diskImage) disk
 	keep := r.Float64()
 	synced := r.IntN(4) == 0 // the mark moves only then
 	for _, name := range slices.Sorted(maps.Keys(after)) {
-		mapped := strings.HasSuffix(name, memtableSuffix) || strings.HasSuffix(name, ".vlog")
+		mapped := strings.HasSuffix(name, ".mem") || strings.HasSuffix(name, ".vlog")
 		if !mapped && name != markFileName && filepath.Dir(name) == "." {
 			continue // synced by itself
 		}
@@ -288,7 +289,7 @@ func TestPowerFailures(t *testing.T) {
 }
 
 func testPowerFailures(t *testing.T, r *rand.Rand) {
-	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: engine.MemTableBytesMin}
 	require.NoError(t, Create(o))
 	m := storeModel{firstGroup: 1, state: map[string]string{}}
 	next := m

@@ -2,46 +2,18 @@ package diskstore
 
 import (
 	"bytes"
-	"errors"
-	"fmt"
-
-	badger "github.com/dgraph-io/badger/v4"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
-
-// readNewest returns a copy of the value of a key in Badger.
-func (s *Store) readNewest(key []byte) (value []byte, found bool, err error) {
-	return s.readKey(s.readTxn, key)
-}
-
-func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
-	err = catchPanic("read", func() error {
-		item, err := txn.Get(key)
-		if err != nil {
-			return err
-		}
-		value, err = item.ValueCopy(nil)
-		return err
-	})
-	if err := s.compactionGuard.checkNoTableLost(); err != nil {
-		return nil, false, err
-	}
-	if errors.Is(err, badger.ErrKeyNotFound) {
-		return nil, false, nil
-	}
-	if err != nil {
-		return nil, false, fmt.Errorf("storage: read key %q: %w", key, err)
-	}
-	return value, true, nil
-}
 
 // loadStored returns what Badger stores for a key of the state. It is only valid until the next read or write.
 func (s *Store) loadStored(storedKey []byte) (stored []byte, found bool, err error) {
 	if stored, cached := s.cache.get(storedKey); cached {
-		return stored, len(stored) > 0, s.compactionGuard.err()
+		return stored, len(stored) > 0, s.db.Err()
 	}
-	if stored, found, err = s.readNewest(storedKey); err == nil && found == (len(stored) > 0) { // else it is damaged
+	stored, found, err = s.db.Get(engine.Newest, storedKey)
+	if err == nil && found == (len(stored) > 0) { // else it is damaged
 		s.cache.put(storedKey, stored)
 	}
 	return stored, found, err
@@ -98,14 +70,14 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 	}
 	s.waitTimer.start()
 	prefix := appendStateKey(nil, s.meta.generation, nil)
-	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
 	if err != nil {
 		return nil, err
 	}
 	defer it.Close()
 	group := s.lastGroup.Load()
 	scan := scanner{
-		it: it, version: newestVersion, prefix: prefix, knownRuns: s.deletedRuns.at(group),
+		it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
 		values: valueReader{log: s.values.log}, skipsLeft: skipsLeft, waitTimer: &s.waitTimer,
 	}
 	err = scan.visitRange(from, to, visit)
@@ -119,66 +91,14 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 // counts as several.
 func (s *Store) ScannedEntries() uint64 { return s.scannedEntries }
 
-// errStop ends an iteration early, without an error.
-var errStop = errors.New("stop")
-
 // iterate visits the newest keys and values with a prefix, beginning with first.
 func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
-	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix})
+	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	return walkItems(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
-}
-
-// walkItems visits items with their values, beginning with first. It recovers from panics of Badger, which mean that
-// the data is damaged, but not from a panic of visit.
-func walkItems(it iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
-	advance := func() error { it.Seek(first); return nil }
-	next := func() error { it.Next(); return nil }
-	for {
-		if err := catchPanic("iterate", advance); err != nil {
-			return err
-		}
-		var item *badger.Item
-		var value []byte
-		err := catchPanic("iterate", func() error {
-			if !it.Valid() {
-				return nil
-			}
-			item = it.Item()
-			return item.Value(func(v []byte) error { value = v; return nil })
-		})
-		if err != nil {
-			return fmt.Errorf("storage: read the key after %q: %w", item.Key(), err)
-		}
-		if item == nil {
-			return nil
-		}
-		if err := visit(item, value); err != nil {
-			if errors.Is(err, errStop) {
-				return nil
-			}
-			return err
-		}
-		advance = next
-	}
-}
-
-// Groups implements storage.Store. If all groups can be read without an error, this proves that no group is missing,
-// changed or from a different log.
-func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
-	if err := s.checkRunning(); err != nil {
-		return err
-	}
-	return translateLogError(s.log.ReadTagged(s.meta.firstGroup, func(number, tag uint64, body []byte) error {
-		group, _, err := parseGroupRecord(tag, body)
-		if err != nil {
-			return err
-		}
-		return visit(number, group)
-	}))
+	return it.Walk(first, func(e *storage.Write) error { return visit(e.Key, e.Value) })
 }
 
 // loadValues returns a HeadVisitor that passes whole values to visit.

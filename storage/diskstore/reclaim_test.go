@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // fillAndDelete writes 24 MB in values of this size, and deletes all but every 50th. It returns what remains.
@@ -60,11 +61,7 @@ func reclaimAll(t *testing.T, s *Store) {
 }
 
 func sizeOfData(s *Store) int64 {
-	bytes := s.values.log.Bytes()
-	for _, table := range s.db.Tables() {
-		bytes += int64(table.OnDiskSize)
-	}
-	return bytes
+	return s.values.log.Bytes() + int64(s.db.FileBytes())
 }
 
 func TestIdleStoreFreesDeletedData(t *testing.T) {
@@ -124,25 +121,10 @@ func TestIdleStoreStopsFlatteningIfTheEstimateIsTooLow(t *testing.T) {
 		}
 		mustSave(t, s, batch)
 	}
-	s.stateTableBytes = 0
+	s.state.tableBytes = 0
 	s.flattener.quietPeriod = 0
 	s.Reclaim(0) // ends the period with the writes
 	reclaimAll(t, s)
-}
-
-// TestFlattenCanBeCancelled fails if Badger changes the message on which the cancellation depends.
-func TestFlattenCanBeCancelled(t *testing.T) {
-	o := storeWithTwoLevels(t)
-	s, err := Open(o)
-	require.NoError(t, err)
-	defer s.Close()
-	for _, cancelled := range []bool{true, false} {
-		s.badgerLogger.flattenCancelled.Store(cancelled)
-		run := &flattenRun{done: make(chan struct{})}
-		go s.flattener.flatten(s.db, run)
-		<-run.done
-		require.Equal(t, !cancelled, run.finished)
-	}
 }
 
 // storeWithLargeValues returns a store whose values are all in the value log. Their keys take 6 MB in Badger.
@@ -171,21 +153,21 @@ func TestStartDoesNotFlattenWithoutDeletions(t *testing.T) {
 	require.Zero(t, s.flattener.roundsLeft)
 }
 
-// The padding makes one compaction rewrite all tables. If they don't fit, Badger kills the process.
-func TestNoPaddingWithoutSpaceForAllTables(t *testing.T) {
+// The span makes one compaction rewrite all tables. If they don't fit, Badger kills the process.
+func TestNoSpanWithoutSpaceForAllTables(t *testing.T) {
 	s := storeWithLargeValues(t)
 	s.freeBytes = func() (uint64, error) { return 3 << 20, nil }
-	s.flattener.roundsLeft, s.flattener.needsPadding = 1, true
+	s.flattener.roundsLeft, s.flattener.needsSpan = 1, true
 	mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
-	require.Less(t, s.committedVersion.Load(), lastVersion(s.LastGroup()), "the padding was written")
-	require.False(t, s.flattener.padded, "the round would count, although it frees nothing")
+	require.Less(t, s.db.MaxVersion(), lastVersion(s.LastGroup()), "the span was written")
+	require.False(t, s.flattener.hasSpan, "the round would count, although it frees nothing")
 }
 
 func TestSaveWaitsForTheSpaceOfDroppedGroups(t *testing.T) {
 	s := testStore(t, 0)
 	const groups = 40
 	for range groups {
-		mustSave(t, s, storage.Batch{Group: make([]byte, memTableBytesMin/3)})
+		mustSave(t, s, storage.Batch{Group: make([]byte, engine.MemTableBytesMin/3)})
 	}
 	mustSave(t, s, storage.Batch{Group: []byte("drops"), DropGroups: groups})
 	s.freeBytes = func() (uint64, error) { // the disk is full until the last of them is gone
@@ -198,13 +180,13 @@ func TestSaveWaitsForTheSpaceOfDroppedGroups(t *testing.T) {
 }
 
 // A run would rewrite the old versions, too, and could fill a disk that only has room for the state.
-func TestFlatteningWaitsForStatesThatAreKeptAfterThePadding(t *testing.T) {
+func TestFlatteningWaitsForStatesThatAreKeptAfterTheSpan(t *testing.T) {
 	s := testStore(t, 0)
 	keys := saveRandom(t, s, 2000, 20, 1980)
 	reclaimAll(t, s)
 	f := &s.flattener
-	f.roundsLeft, f.dueGroup, f.padded = flattenRounds, s.LastGroup(), false
-	for !f.padded {
+	f.roundsLeft, f.dueGroup, f.hasSpan = flattenRounds, s.LastGroup(), false
+	for !f.hasSpan {
 		s.Reclaim(s.LastGroup())
 		mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup() + 1})
 	}
@@ -243,11 +225,11 @@ func TestLargeValuesDoNotCountAsKeptVersions(t *testing.T) {
 }
 
 func TestRunEndsWithTheQuietPeriods(t *testing.T) {
-	f := flattener{log: &badgerLogger{}, memTableBytes: 1 << 20, run: &flattenRun{done: make(chan struct{})}}
+	f := flattener{memTableBytes: 1 << 20, run: &flattenRun{done: make(chan struct{})}}
 	for _, f.eager = range []bool{true, false} {
 		f.noteWritten(1 << 19)
 		f.isQuiet(time.Now())
-		require.Equal(t, !f.eager, f.log.flattenCancelled.Load(), "violation of progress: eager: %v", f.eager)
+		require.Equal(t, !f.eager, f.run.cancelled.Load(), "violation of progress: eager: %v", f.eager)
 	}
 }
 

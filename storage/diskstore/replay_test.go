@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // TestCrashesWithFlushedLogs crashes a store while iterators keep the logs of flushed memory tables. A start must
@@ -55,17 +56,17 @@ func runUntilCrash(t *testing.T, r *rand.Rand, o Options, m storeModel) (diskIma
 	require.NoError(t, err, "violation of durability")
 	defer b.release()
 	defer b.Abandon()
-	require.NoError(t, errors.Join(b.db.Flatten(1), m.check(b)), "violation of durability")
+	require.NoError(t, errors.Join(b.badger().Flatten(1), m.check(b)), "violation of durability")
 	m.staged, err = stagedKeys(b) // some of an interrupted staging may be there
 	must(t, err)
 	var readers []*badger.Iterator
 	interrupts := r.IntN(2) == 0
 	b.opts.stepHook = func() error {
 		if r.IntN(2) == 0 {
-			readers = append(readers, b.readTxn.NewIterator(badger.IteratorOptions{}))
+			readers = append(readers, b.badger().NewTransactionAt(engine.Newest, false).NewIterator(badger.IteratorOptions{}))
 		}
 		if r.IntN(3) == 0 {
-			endMemTable(b.db)
+			endMemTable(b.badger())
 		}
 		if interrupts && r.IntN(4) == 0 {
 			return ErrStopped
@@ -80,7 +81,7 @@ func runUntilCrash(t *testing.T, r *rand.Rand, o Options, m storeModel) (diskIma
 		}
 	}
 	time.Sleep(3 * time.Millisecond) // most flushes end meanwhile
-	must(t, b.db.Flatten(1))
+	must(t, b.badger().Flatten(1))
 	image = readDisk(t, o.Dir)
 	for _, reader := range readers {
 		reader.Close()

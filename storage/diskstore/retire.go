@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
 // The name and the magic belong to the disk format. With others, a directory that is already retired would start again.
@@ -31,7 +32,7 @@ func Retire(dir, reason string) error {
 	reason = reason[:min(len(reason), retiredBytesMax/8)]
 	b := fmt.Appendf(nil, "%sreason %q\n", retiredMagic, reason)
 	b = fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, castagnoli))
-	if err := writeFileDurably(dir, retiredFileName, b); err != nil {
+	if err := files.WriteDurably(dir, retiredFileName, b); err != nil {
 		return fmt.Errorf("storage: retire %s: %w; do not start this replica again", dir, err)
 	}
 	return nil

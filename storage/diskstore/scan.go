@@ -5,21 +5,8 @@ import (
 	"cmp"
 	"slices"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
-)
-
-const (
-	runListBytesMax    = 256 << 10
-	deletedRunBytes    = 40
-	recentPutsBytesMax = 1 << 20
-	recentPutBytes     = 32
-	entriesPerSeek     = 32
-	keyBytesPerEntry   = 128
-	entriesPerYield    = 256
-	entriesPerIterator = 64 * entriesPerYield
-	seekVersionsMin    = 8
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // runEntriesMin is the number of skipped entries from which a scan remembers a deleted run. Tests lower it.
@@ -31,7 +18,7 @@ var runEntriesMin = entriesPerSeek
 // Since Badger reads two keys ahead, it would even do so within known runs and beyond the end of the range. For the
 // same reasons, it must also return the versions that are newer than the state.
 type scanner struct {
-	it        iterator
+	it        *engine.Iterator
 	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
@@ -92,15 +79,15 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	seekIf := func(isFaster bool) error {
 		if needsSeek = isFaster; needsSeek {
-			return errStop
+			return engine.ErrStop
 		}
 		return nil
 	}
-	err = walkItems(s.it, start, func(item *badger.Item, stored []byte) error {
-		key := item.Key()[len(s.prefix):]
-		entries, isDeleted := 1+len(key)/keyBytesPerEntry, item.IsDeletedOrExpired()
-		if isDeleted {
-			entries += len(stored) / fillerBytesPerEntry
+	err = s.it.Walk(start, func(e *storage.Write) error {
+		key := e.Key[len(s.prefix):]
+		entries := 1 + len(key)/keyBytesPerEntry
+		if e.Delete {
+			entries += len(e.Value) / fillerBytesPerEntry
 		}
 		s.countEntries(entries)
 		s.countWait()
@@ -110,18 +97,18 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			versions++
 			return seekIf(versions >= seekVersionsMin)
 		case to != nil && bytes.Compare(key, to) >= 0:
-			return errStop
+			return engine.ErrStop
 		case s.yieldErr != nil:
 			return s.yieldErr
 		case s.skipsLeft != nil && *s.skipsLeft < 0 && bytes.Compare(key, from) > 0:
 			s.rest = slices.Clone(key)
-			return errStop
-		case s.isReopenDue() && bytes.Compare(item.Key(), start) > 0: // seeking start again could loop forever
+			return engine.ErrStop
+		case s.isReopenDue() && bytes.Compare(e.Key, start) > 0: // seeking start again could loop forever
 			s.position = append(s.position[:0], key...)
 			return seekIf(true)
 		}
 		versions = 0
-		if isNewer := item.Version() > s.version; isNewer || isDeleted {
+		if isNewer := s.it.Version() > s.version; isNewer || e.Delete {
 			if s.position = append(s.position[:0], key...); !isNewer { // after a newer version, that of the state may follow
 				s.position = append(s.position, 0)
 			}
@@ -133,8 +120,8 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 		s.position = append(append(s.position[:0], key...), 0)
 		s.runFrom = append(s.runFrom[:0], s.position...)
 		s.addSkipsLeft(entries)
-		storedKey, storedValue = item.Key(), stored
-		head, size, err := s.values.valuePrefix(storedKey, stored, storage.HeadBytes)
+		storedKey, storedValue = e.Key, e.Value
+		head, size, err := s.values.valuePrefix(storedKey, storedValue, storage.HeadBytes)
 		if err != nil {
 			return err
 		}

@@ -1,7 +1,6 @@
 package diskstore
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -9,9 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
-
-	badger "github.com/dgraph-io/badger/v4"
-	"github.com/dgraph-io/badger/v4/table"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/segment"
@@ -82,23 +78,18 @@ type scrubber struct {
 }
 
 func (s *scrubber) checkFiles() error {
-	for _, check := range []func() error{
-		s.checkIdentity, s.checkMark, s.checkKeyRegistry, s.checkManifest, s.checkMemTableLogs,
-	} {
+	for _, check := range []func() error{s.checkIdentity, s.checkMark, s.checkDatabase} {
 		if err := s.retryOnDamage(check); err != nil {
 			return err
 		}
 	}
 	s.cursor.stage = scrubTables
 	s.cursor.end = scrubEnd{
-		tableID: slices.Max(append(s.tableIDs(), 0)), group: s.store.log.Last(), valueRecord: s.store.values.log.Last(),
+		tableID: slices.Max(append(s.store.db.TableIDs(), 0)),
+		group:   s.store.log.Last(), valueRecord: s.store.values.log.Last(),
 	}
 	return nil
 }
-
-// scrubRetriesDefault is how often a check is repeated if it finds damage. The pauses are 1 ms, 2 ms and so on. They
-// add up to a second, because Badger may be slow on a busy machine.
-const scrubRetriesDefault = 10
 
 // retryOnDamage repeats a check that has found damage, because a file may look damaged while it is being written,
 // replaced or deleted.
@@ -144,64 +135,15 @@ func (s *scrubber) checkMark() error {
 	return err
 }
 
-func (s *scrubber) checkKeyRegistry() error {
-	now, err := os.ReadFile(filepath.Join(s.store.opts.Dir, badger.KeyRegistryFileName))
-	if errors.Is(err, os.ErrNotExist) || err == nil && !bytes.Equal(now, s.store.keyRegistry) {
-		err = fmt.Errorf("%w: file %s has changed", storage.ErrDamaged, badger.KeyRegistryFileName)
-	}
-	return err
-}
-
-// checkManifest checks that all tables in use are contained in the manifest on disk. A table is always added to the
-// manifest before it is used. To ignore tables that are being added or deleted, we only look at those that are in use
-// both before and after the manifest is read.
-func (s *scrubber) checkManifest() error {
-	before := s.tableIDs()
-	m, err := readManifest(s.store.opts, s.store.badgerLogger)
-	if err != nil {
-		return err
-	}
-	after := s.tableIDs()
-	for _, id := range before {
-		if _, named := m.Tables[id]; !named && slices.Contains(after, id) {
-			return fmt.Errorf("%w: the manifest has lost table %d", storage.ErrDamaged, id)
-		}
-	}
-	return nil
-}
-
-func (s *scrubber) tableIDs() (ids []uint64) {
-	for _, t := range s.store.db.Tables() {
-		ids = append(ids, t.ID)
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// checkMemTableLogs checks the logs of the memory tables. Their content is still in memory, but it is needed after a
-// restart.
-func (s *scrubber) checkMemTableLogs() error {
-	last := s.store.committedVersion.Load()
-	if err := verifyBadgerLogHeaders(s.store.opts.Dir); err != nil {
-		return err
-	}
-	v, err := verifyMemTableLogs(s.store.opts.Dir)
-	s.bytesLeft -= v.bytes
-	switch {
-	case err != nil:
-	case v.fileCount == 0:
-		err = fmt.Errorf("%w: the log of the memory table is missing", storage.ErrDamaged)
-	case v.tornLog != "":
-		err = fmt.Errorf("%w: log %s ends at a record that does not fit its checksum", storage.ErrDamaged, v.tornLog)
-	case v.lastVersion > 0 && v.lastVersion < last:
-		err = fmt.Errorf("%w: the newest log has lost its end", storage.ErrDamaged)
-	}
+func (s *scrubber) checkDatabase() error {
+	bytes, err := s.store.db.VerifyFiles()
+	s.bytesLeft -= bytes
 	return err
 }
 
 // checkNextTable verifies the next table, if there is one.
 func (s *scrubber) checkNextTable() error {
-	ids := s.tableIDs()
+	ids := s.store.db.TableIDs()
 	at, found := slices.BinarySearch(ids, s.cursor.lastTableID)
 	if found {
 		at++
@@ -210,21 +152,12 @@ func (s *scrubber) checkNextTable() error {
 		s.cursor.stage = scrubGroups
 		return nil
 	}
-	id := ids[at]
-	s.cursor.lastTableID = id
-	path := table.NewFilename(id, s.store.opts.Dir)
-	err := s.retryOnDamage(func() error {
-		if !slices.Contains(s.tableIDs(), id) {
-			return nil // compaction has replaced the table
-		}
-		data, err := verifyTable(path)
-		s.bytesLeft -= len(data)
+	s.cursor.lastTableID = ids[at]
+	return s.retryOnDamage(func() error {
+		bytes, err := s.store.db.VerifyTable(ids[at])
+		s.bytesLeft -= bytes
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("table %s: %w", filepath.Base(path), err)
-	}
-	return nil
 }
 
 // checkLog verifies the next part of one of the logs. The stage ends after record last.

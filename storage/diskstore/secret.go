@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
 // The secret file contains random bytes and their checksum. It is written before the identity and never changes, so
@@ -26,7 +27,7 @@ func createSecret(dir string) error {
 	secret := make([]byte, secretBytes)
 	rand.Read(secret)
 	content := binary.BigEndian.AppendUint32(secret, crc32.Checksum(secret, castagnoli))
-	if err := writeFileDurably(dir, secretFileName, content); err != nil {
+	if err := files.WriteDurably(dir, secretFileName, content); err != nil {
 		return fmt.Errorf("storage: write the secret of %s: %w", dir, err)
 	}
 	return nil

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"runtime"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // snapshot reads the versions up to that of a pinned group.
@@ -16,7 +15,6 @@ type snapshot struct {
 	group       uint64
 	generation  byte    // generation of the state keys at this group
 	deletedRuns runList // those that the store knew when the snapshot was opened, and those that it has found since
-	txn         *badger.Txn
 	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
 	yield func() error
@@ -38,7 +36,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	}
 	p := &snapshot{
 		store: s, group: group, deletedRuns: s.deletedRuns.at(group),
-		txn: s.db.NewTransactionAt(lastVersion(group), false), yield: func() error { runtime.Gosched(); return nil },
+		yield: func() error { runtime.Gosched(); return nil },
 	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
 		p.generation = generation
@@ -69,7 +67,7 @@ func (snap *snapshot) getValuePrefix(key []byte, n int) (value []byte, size int,
 	}
 	defer s.readers.leave()
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), snap.generation, key)
-	stored, found, err := s.readKey(snap.txn, storedKey)
+	stored, found, err := s.db.Get(lastVersion(snap.group), storedKey)
 	if err == nil && found {
 		reader := valueReader{log: s.values.log}
 		value, size, err = reader.valuePrefix(storedKey, stored, n)
@@ -93,7 +91,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	defer s.readers.leave()
-	it, prefix, err := s.newStateIterator(newestVersion, 0, snap.group, true) // see scanner
+	it, prefix, err := s.newStateIterator(engine.Newest, 0, snap.group, true) // see scanner
 	if err != nil {
 		return err
 	}
@@ -106,7 +104,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
 			return err
 		}
-		next, _, err := s.newStateIterator(newestVersion, 0, snap.group, true)
+		next, _, err := s.newStateIterator(engine.Newest, 0, snap.group, true)
 		if err == nil {
 			scan.it.Close()
 			scan.it = next
@@ -135,7 +133,6 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 
 // Close implements storage.Snapshot.
 func (snap *snapshot) Close() {
-	snap.txn.Discard()
 	if snap.store.readers.enter() == nil { // if the store is closed, there is nothing to discard
 		defer snap.store.readers.leave()
 		snap.store.Unpin(snap.group)

@@ -42,7 +42,7 @@ func TestLongScanReleasesFlushedMemoryTables(t *testing.T) {
 	past, err := s.At(s.LastGroup())
 	require.NoError(t, err)
 	defer past.Close()
-	logs, err := filepath.Glob(filepath.Join(s.db.Opts().Dir, "*.mem"))
+	logs, err := filepath.Glob(filepath.Join(s.opts.Dir, "*.mem"))
 	require.NoError(t, err)
 	isFreed := func() bool { // Badger deletes the log of a memory table with its last reference
 		_, err := os.Stat(logs[len(logs)-1])

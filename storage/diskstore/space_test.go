@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/dgraph-io/badger/v4/table"
@@ -50,38 +49,6 @@ func TestHeadroomCoversDeletingEverything(t *testing.T) {
 		require.Less(t, sizeOfData(s)-before, int64(headroom))
 		require.NotEqual(t, headroom, s.Usage().HeadroomBytes)
 	}
-}
-
-func TestCompactionWritesNothingToAFullDisk(t *testing.T) {
-	o := storeWithTwoLevels(t)
-	s := mustOpen(t, o)
-	last := s.LastGroup()
-	s.opts.FreeReserveBytes = 1 << 60
-	s.flattener.run = &flattenRun{done: make(chan struct{})}
-	go func(run *flattenRun) { _ = s.db.Flatten(1); close(run.done) }(s.flattener.run)
-	s.readers.close(storage.ErrClosed)
-	select {
-	case <-s.flattener.run.done:
-		t.Fatal("violation of boundedness: the compaction has written its tables")
-	case <-s.badgerLogger.failed:
-	}
-	require.ErrorContains(t, s.badgerLogger.err(), "too full")
-	s.Abandon()
-	must(t, checkRestart(copyStore(t, o), last))
-}
-
-func TestCompactionWaitsForSpace(t *testing.T) {
-	open := testStore(t, 0)
-	synctest.Test(t, func(t *testing.T) {
-		s := &Store{opts: open.opts, lock: open.lock, badgerLogger: newBadgerLogger(open.opts.Logger)}
-		began := time.Now()
-		s.awaitSpaceForTable()
-		require.Zero(t, time.Since(began))
-		s.opts.FreeReserveBytes = 1 << 60
-		time.AfterFunc(time.Minute, func() { s.readers.close(storage.ErrClosed) })
-		s.awaitSpaceForTable()
-		require.GreaterOrEqual(t, time.Since(began), time.Minute)
-	})
 }
 
 func TestStartOnAFullDiskFreesUncommittedTables(t *testing.T) {
@@ -204,7 +171,7 @@ func TestCopyAndFlatteningDoNotClaimTheSameSpace(t *testing.T) {
 	close(run.done)
 	require.ErrorIs(t, mergeErr, storage.ErrNoSpace, "violation of boundedness: the merge takes the space of the run")
 	require.ErrorIs(t, stageErr, storage.ErrNoSpace, "violation of boundedness: the copy takes the space of the run")
-	require.True(t, s.badgerLogger.flattenCancelled.Load(), "violation of boundedness: the run continues")
+	require.True(t, run.cancelled.Load(), "violation of boundedness: the run continues")
 	require.NoError(t, s.Stage(nil, nil))
 	require.False(t, s.flattener.isQuiet(time.Now()), "violation of boundedness: the next run may begin")
 }

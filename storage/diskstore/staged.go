@@ -9,9 +9,8 @@ import (
 	"hash/crc32"
 	"sync"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // stagedRecord describes the staged state. Each change writes a record with the next sequence number, and the one
@@ -32,6 +31,11 @@ const (
 // deactivated returns the record to be written after the staged state has been adopted or dropped.
 func (r stagedRecord) deactivated() stagedRecord {
 	return stagedRecord{seq: r.seq + 1, generation: r.generation}
+}
+
+// replaceWith returns the entries that replace this record with the next one.
+func (r stagedRecord) replaceWith(next stagedRecord) []storage.Write {
+	return []storage.Write{{Key: r.key(), Delete: true}, {Key: next.key(), Value: next.encode()}}
 }
 
 func (r stagedRecord) key() []byte {
@@ -74,11 +78,13 @@ type stagedState struct {
 }
 
 // add accounts for a new staged key.
-func (s *stagedState) add(storedKey []byte, entry summary) {
+func (s *stagedState) add(storedKey, stored []byte) error {
+	entry, err := summarizeStored(storedKey, stored)
 	s.total = s.total.plus(entry)
 	if bytes.Compare(storedKey, s.highestKey) > 0 {
 		s.highestKey = append(s.highestKey[:0], storedKey...)
 	}
+	return err
 }
 
 func (s *stagedState) set(r stagedRecord) {
@@ -110,12 +116,13 @@ func (s *Store) loadStaged() error {
 	if !r.active {
 		return nil
 	}
-	prefix := appendStateKey(nil, r.generation, nil)
-	return s.iterate(prefix, prefix, func(key, stored []byte) error {
-		entry, err := summarizeStored(key, stored)
-		s.stagedState.add(key, entry)
-		return err
-	})
+	return s.visitStaged(s.stagedState.add)
+}
+
+// visitStaged visits the staged keys as they are stored.
+func (s *Store) visitStaged(visit func(storedKey, stored []byte) error) error {
+	prefix := appendStateKey(nil, s.stagedState.record.generation, nil)
+	return s.iterate(prefix, prefix, visit)
 }
 
 // Stage implements storage.Staging. If several transactions are required, the last one writes the note.
@@ -131,7 +138,7 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	}
 	size := len(note) + storage.Batch{Writes: writes}.Bytes()
 	s.flattener.noteWritten(size)
-	if err := s.requireSpaceAbove(s.reserveForTransfers(), size); err != nil {
+	if err := s.requireSpace(s.reserveForTransfers(), size); err != nil {
 		return err
 	}
 	err := s.stage(writes, note)
@@ -152,39 +159,31 @@ func (s *Store) stage(writes []storage.Write, note []byte) error {
 		r.active, r.generation = true, generation
 	}
 	r.note = append([]byte{}, note...)
-	rest, err := s.stageValues(r.generation, writes)
-	if err != nil {
-		return err
+	entries, err := s.encodeStaged(r.generation, writes)
+	if err == nil {
+		entries, err = s.commitAllButLast(s.stagingVersion(), entries, s.BatchBytesMax()/2)
 	}
-	for {
-		n := countFitting(rest, s.BatchBytesMax()/2)
-		part := rest[:n]
-		last := n == len(rest)
-		err := s.transact(part, func(w *txnWriter) error {
-			err := w.writeAll(r.generation, part)
-			if err != nil || !last {
-				return err
-			}
-			return s.writeStagedRecord(w.txn, r)
-		})
-		if err != nil {
-			return err
-		}
-		if rest = rest[n:]; last {
-			s.stagedState.set(r)
-			return nil
-		}
+	if err == nil {
+		err = s.commit(s.stagingVersion(), append(entries, s.stagedState.record.replaceWith(r)...))
 	}
+	if err == nil {
+		s.stagedState.set(r)
+	}
+	return err
 }
 
-// stageValues saves the large values, and returns the writes whose keys are not staged yet. A key must neither count
-// twice in the checksum, nor be written twice in the same version with different pointers.
-func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWrite, error) {
+// stagingVersion returns the version for commits that belong to no group. It is the highest one of the newest group, so
+// that they are part of the state if a later group adopts them.
+func (s *Store) stagingVersion() uint64 { return lastVersion(s.lastGroup.Load()) }
+
+// encodeStaged is encodeWrites for the writes whose keys are not staged yet, and adds them to the summary. A key must
+// neither count twice in the checksum, nor be written twice in the same version with different pointers.
+func (s *Store) encodeStaged(generation byte, writes []storage.Write) ([]storage.Write, error) {
 	var key []byte
 	fresh := make([]storage.Write, 0, len(writes))
 	for _, w := range lastWritePerKey(writes) {
 		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.stagedState.highestKey) <= 0 {
-			_, found, err := s.readNewest(key)
+			_, found, err := s.db.Get(engine.Newest, key)
 			if err != nil {
 				return nil, err
 			}
@@ -194,23 +193,11 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 		}
 		fresh = append(fresh, w)
 	}
-	all, err := s.saveValues(generation, fresh)
-	for i := range all {
-		key = appendStateKey(key[:0], generation, all[i].Key)
-		if all[i].Delete { // store it as a value, because a compaction could drop a deletion of Badger
-			all[i] = storedWrite{Write: storage.Write{Key: all[i].Key}, kind: kindDeletion}
-		}
-		s.stagedState.add(key, summarize(key, all[i].Value, all[i].kind == kindPointer))
+	entries, err := s.encodeWrites(generation, fresh, true)
+	for i := 0; i < len(entries) && err == nil; i++ {
+		err = s.stagedState.add(entries[i].Key, entries[i].Value)
 	}
-	return all, err
-}
-
-// writeStagedRecord replaces the current stagedRecord with r in a transaction.
-func (s *Store) writeStagedRecord(txn *badger.Txn, r stagedRecord) error {
-	if err := txn.Delete(s.stagedState.record.key()); err != nil {
-		return err
-	}
-	return txn.Set(r.key(), r.encode())
+	return entries, err
 }
 
 // Staged implements storage.Staging.
@@ -238,24 +225,19 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	defer s.Unpin(pinned)
 	reader := valueReader{log: s.values.log}
 	prefix := appendStateKey(nil, r.generation, nil)
-	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix})
-	if err != nil {
-		return err
-	}
-	defer it.Close()
 	first := bytes.Clone(prefix)
 	if after != nil {
 		first = append(append(first, after...), 0) // the next possible key
 	}
-	err = walkItems(it, first, func(item *badger.Item, stored []byte) error {
+	err := s.iterate(prefix, first, func(key, stored []byte) error {
 		if err := s.readers.err(); err != nil {
 			return err
 		}
-		value, err := reader.value(item.Key(), stored)
+		value, err := reader.value(key, stored)
 		if err != nil {
 			return err
 		}
-		return visit(item.Key()[len(prefix):], value)
+		return visit(key[len(prefix):], value)
 	})
 	if errors.Is(err, storage.ErrDamaged) { // no real damage if an adoption has ended the pin and freed the values
 		return cmp.Or(s.retention.CheckAvailable(pinned), err)
@@ -272,11 +254,10 @@ func (s *Store) DropStaged() error {
 	if !old.active {
 		return nil
 	}
-	if err := s.requireSpace(storage.Batch{}.Bytes()); err != nil {
+	if err := s.requireSpace(s.opts.FreeReserveBytes, storage.Batch{}.Bytes()); err != nil {
 		return err
 	}
-	err := s.transact(nil, func(w *txnWriter) error { return s.writeStagedRecord(w.txn, old.deactivated()) })
-	if err != nil {
+	if err := s.commit(s.stagingVersion(), old.replaceWith(old.deactivated())); err != nil {
 		return s.fail(fmt.Errorf("storage: drop the staged state: %w", err))
 	}
 	s.stagedState.set(old.deactivated())

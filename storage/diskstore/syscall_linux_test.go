@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -56,14 +57,8 @@ var scenarios = map[string]func(b *Store) error{
 	},
 	"flush": (*Store).Close,
 	"compact": func(b *Store) error {
-		done := make(chan error, 1)
-		go func() { done <- b.db.Flatten(1) }()
-		select {
-		case err := <-done:
-			return err
-		case <-b.badgerLogger.failed:
-			return b.badgerLogger.err()
-		}
+		b.db.Flatten(func() bool { return false })
+		return b.db.Err()
 	},
 	"scrub": func(b *Store) (err error) {
 		b.scrubRetries = 0 // an injected failure may persist, so retries only cost time
@@ -90,7 +85,7 @@ func TestTracedProcess(t *testing.T) {
 		awaitTracer()
 	}
 	b, err := Open(Options{
-		Dir: os.Getenv(tracedDirEnv), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin,
+		Dir: os.Getenv(tracedDirEnv), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: engine.MemTableBytesMin,
 	})
 	if scenario != "open" {
 		must(t, err)

@@ -1,15 +1,17 @@
 package diskstore
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/epaxos/epaxos/storage"
 )
-
-// usageMaxAge is how long a measured disk usage is reused.
-const usageMaxAge = time.Second
 
 type usageCache struct {
 	measureDisk func() (uint64, error) // tests replace it to simulate a slow disk
@@ -42,9 +44,7 @@ func (s *Store) Usage() storage.Usage {
 			}()
 		}
 		u.measuredAt = now
-		if free, err := s.freeBytes(); err == nil {
-			u.freeBytes.Store(free)
-		}
+		_ = s.measureFreeBytes()
 	}
 	return storage.Usage{
 		DiskBytes: u.diskBytes.Load(), FreeBytes: u.freeBytes.Load(),
@@ -53,25 +53,28 @@ func (s *Store) Usage() storage.Usage {
 	}
 }
 
-// updateHeadroom computes storage.Usage.HeadroomBytes (docs/decisions/0071).
-func (s *Store) updateHeadroom() {
-	// One table can overlap all others, and a compaction keeps its inputs until it has written all outputs.
-	var compaction uint64
-	for _, level := range s.db.Levels() {
-		compaction += uint64(level.Size)
-	}
-	fullCopy := s.stateTableBytes + s.meta.values.liveBytes
-	s.usage.compactionBytes.Store(compaction)
-	s.usage.headroomBytes.Store(compaction + fullCopy + 2*s.deletionBytes) // the caller adds a tombstone for each key
-}
-
 func (u *usageCache) updateDiskBytes() {
 	if size, err := u.measureDisk(); err == nil {
 		u.diskBytes.Store(size)
 	}
 }
 
-// bytesAboveReserve returns the space that was left for saves at the last one. It may be negative.
-func (s *Store) bytesAboveReserve() int64 {
-	return int64(s.usage.freeBytes.Load() - s.opts.FreeReserveBytes)
+// allocatedBytes returns the allocated size of the files in some directories. It may be much smaller than their length,
+// because the files of Badger are sparse.
+func allocatedBytes(dirs ...string) (uint64, error) {
+	var total uint64
+	for _, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			return 0, fmt.Errorf("storage: list the data directory: %w", err)
+		}
+		for _, e := range entries {
+			var st unix.Stat_t
+			// A compaction may have deleted the file since ReadDir.
+			if unix.Lstat(filepath.Join(dir, e.Name()), &st) == nil {
+				total += uint64(st.Blocks) * 512
+			}
+		}
+	}
+	return total, nil
 }

@@ -19,3 +19,15 @@ func TestUsageIsMeasuredInTheBackground(t *testing.T) {
 	sizes <- 7
 	require.Eventually(t, func() bool { return b.Usage().DiskBytes == 7 }, time.Minute, time.Millisecond)
 }
+
+// requireReturn fails the test if f hangs.
+func requireReturn(t *testing.T, message string, f func()) {
+	t.Helper()
+	returned := make(chan struct{})
+	go func() { f(); close(returned) }()
+	select {
+	case <-returned:
+	case <-time.After(30 * time.Second):
+		t.Fatal("violation of progress:", message)
+	}
+}

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
@@ -60,13 +60,6 @@ func parsePointer(b []byte) valuePointer {
 	return valuePointer{pos, binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint32(b[20:])}
 }
 
-func (s *Store) valueOptions() segment.Options {
-	o, l := &s.opts, s.logOptions()
-	l.Dir, l.Identity = filepath.Join(o.Dir, valuesDirName), append(l.Identity, valuesDirName...)
-	l.SegmentBytes, l.Sparse = 2*o.MemTableBytes, true
-	return l
-}
-
 // openValues opens the value log of a replica that has started before.
 func (s *Store) openValues() (err error) {
 	v := &s.values
@@ -85,7 +78,7 @@ func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + le
 
 // pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
 func (s *Store) pointerOf(storedKey []byte) (p valuePointer, found bool, err error) {
-	stored, found, err := s.readNewest(storedKey)
+	stored, found, err := s.db.Get(engine.Newest, storedKey)
 	if !found {
 		return p, false, err
 	}
@@ -103,49 +96,30 @@ const (
 	entryHeaderBytes  = 2 + 4
 )
 
-// storedWrite is a write as it is passed to Badger.
-type storedWrite struct {
-	storage.Write
-	kind byte // what Value is
-}
-
-// Bytes returns the space that the write takes in a transaction.
-func (w *storedWrite) Bytes() int { return w.Write.Bytes() + paddingBytes(w.Key, w.Value) }
-
-// txnBytes returns the space that is required for these writes in a transaction.
-func txnBytes(writes []storedWrite) (bytes int) {
+// saveValues makes the large values of some writes durable, and replaces them with pointers.
+func (s *Store) saveValues(generation byte, writes []storage.Write) error {
+	var large []*storage.Write
 	for i := range writes {
-		bytes += writes[i].Bytes()
-	}
-	return bytes
-}
-
-// saveValues makes the large values durable. It returns the writes with pointers instead of these values. If the
-// disk is full, nothing has been changed.
-func (s *Store) saveValues(generation byte, writes []storage.Write) (all []storedWrite, err error) {
-	var large []*storedWrite
-	all = make([]storedWrite, len(writes))
-	for i := range writes {
-		if all[i].Write = writes[i]; isLargeValue(&writes[i]) {
-			large = append(large, &all[i])
+		if isLargeValue(&writes[i]) {
+			large = append(large, &writes[i])
 		}
 	}
 	for len(large) > 0 {
 		if err := s.runStepHook(); err != nil {
-			return nil, err
+			return err
 		}
 		n, err := s.values.append(generation, large)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		large = large[n:]
 	}
-	return all, nil
+	return nil
 }
 
 // append saves as many values from the start of large as fit into one record, and replaces them with pointers. It
 // returns their number, which is at least 1 unless it fails.
-func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err error) {
+func (v *valueLog) append(generation byte, large []*storage.Write) (n int, err error) {
 	header := make([]byte, recordHeaderBytes)
 	parts := [][]byte{nil} // the header, and the values
 	pointers := make([]valuePointer, 0, len(large))
@@ -173,7 +147,7 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 	for i, w := range large[:n] {
 		pointers[i].location = pos
 		pos.Offset += int64(len(w.Value))
-		w.Value, w.kind = pointers[i].encode(w.Value), kindPointer
+		w.Value = pointers[i].encode(w.Value)
 	}
 	return n, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 	"github.com/epaxos/epaxos/storage/segment"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -36,7 +37,7 @@ func checkLiveBytes(b *Store) error {
 // not become much larger than required.
 func TestValueLogStaysSmall(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 9))
-	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: engine.MemTableBytesMin}
 	require.NoError(t, Create(o))
 	m := storeModel{firstGroup: 1, state: map[string]string{}}
 	for round := range longtest.Pick(4, 12) {

@@ -8,9 +8,12 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/dgraph-io/badger/v4/options"
+
 	badger "github.com/dgraph-io/badger/v4"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // preparedGroupCount is the number of groups that storeWithTwoLevels saves.
@@ -37,9 +40,11 @@ func workloadBatch(number uint64) storage.Batch {
 // compactClosed moves all tables of a closed store to the last level, and drops old versions and deletions.
 func compactClosed(t *testing.T, o Options) {
 	t.Helper()
-	db, err := badger.OpenManaged(badgerOptions(o, nil).WithCompactL0OnClose(true))
+	db, err := badger.OpenManaged(badger.DefaultOptions(o.Dir).WithLogger(nil).WithCompactL0OnClose(true).
+		WithMemTableSize(o.MemTableBytes).WithValueThreshold(100_000).WithValueLogFileSize(o.MemTableBytes).
+		WithCompression(options.None).WithBlockCacheSize(0))
 	must(t, err)
-	db.SetDiscardTs(newestVersion)
+	db.SetDiscardTs(engine.Newest)
 	must(t, db.Close())
 }
 

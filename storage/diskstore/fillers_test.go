@@ -2,11 +2,13 @@ package diskstore
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // queueWriter keeps putting new keys and deleting the previous ones, so the state stays small.
@@ -46,23 +48,41 @@ func storeWithGarbage(t *testing.T, memTables int) (*queueWriter, map[string]str
 		lasting[key] = fmt.Sprint(i)
 		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte(key), Value: []byte(lasting[key])}}})
 	}
-	require.NoError(t, s.db.Flatten(1))
-	require.Nil(t, s.lastLevel.after, "fillers cannot free what is pinned")
+	require.NoError(t, s.badger().Flatten(1))
 	return q, lasting
+}
+
+// countFillers returns the number of fillers in the version of the newest group.
+func countFillers(t *testing.T, s *Store) (count int) {
+	it, err := s.db.NewIterator(engine.Selection{Version: engine.Newest, Since: lastVersion(s.LastGroup()) - 1, AllVersions: true})
+	require.NoError(t, err)
+	defer it.Close()
+	require.NoError(t, it.Walk(nil, func(e *storage.Write) error {
+		if e.Delete && len(e.Value) > 0 {
+			count++
+		}
+		return nil
+	}))
+	return count
+}
+
+// filler returns what the engine writes after a key of the state.
+func filler(s *Store, after string, valueBytes int) storage.Write {
+	key := appendStateKey(nil, s.meta.generation, fmt.Appendf(nil, "%s\x00%d", after, rand.Uint64()))
+	return storage.Write{Key: key, Value: make([]byte, valueBytes), Delete: true}
 }
 
 func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
 	q, want := storeWithGarbage(t, 80)
 	s := q.store
-	for range 2 { // other writes can free the garbage by chance
-		before := s.lastLevel.after
-		q.write(t, (memTablesPerStepMax+1)*s.opts.MemTableBytes)
-		require.NotEqual(t, before, s.lastLevel.after, "violation of boundedness: no table got fillers")
+	for written := int64(0); countFillers(t, s) == 0; written += queueLength * queueValueBytes { // other writes can free the garbage by chance
+		require.Less(t, written, 5*s.opts.MemTableBytes, "violation of boundedness: no table got fillers")
+		q.write(t, 1)
 	}
 	garbageEnd := appendStateKey(nil, s.meta.generation, q.key(q.first))
 	garbageBytes := func() (total int64) {
-		for _, table := range s.db.Tables() {
-			if table.Level > 0 && table.Left[0] == prefixState && string(firstKey(table)) < string(garbageEnd) {
+		for _, table := range s.badger().Tables() {
+			if table.Level > 0 && table.Left[0] == prefixState && string(table.Left) < string(garbageEnd) {
 				total += int64(table.UncompressedSize)
 			}
 		}
@@ -88,41 +108,8 @@ func TestMergesCauseFillers(t *testing.T) {
 	}
 	require.NoError(t, s.Stage(writes, []byte("note")))
 	mustSave(t, s, storage.Batch{Merge: true})
-	require.NotNil(t, s.lastLevel.after, "violation of boundedness: no table got fillers")
+	require.Positive(t, countFillers(t, s), "violation of boundedness: no table got fillers")
 	compact(t, s)
-}
-
-// Otherwise, the fillers after a large state transfer make Badger block writes.
-func TestLargeChangeCausesOneRoundOfFillers(t *testing.T) {
-	q, _ := storeWithGarbage(t, 40)
-	s := q.store
-	_, oldBytes := s.oldTables()
-	s.lastLevel.noteWritten(1 << 40)
-	require.NoError(t, s.collectLastLevel(s.LastGroup()))
-	require.NotNil(t, s.lastLevel.after)
-	require.Less(t, s.lastLevel.dueBytes, oldBytes)
-}
-
-func TestFillersWaitForCompactions(t *testing.T) {
-	q, _ := storeWithGarbage(t, 40)
-	s := q.store
-	s.compactionGuard.admit(-1, 0) // this keeps out all other compactions
-	defer func() {
-		g := s.compactionGuard
-		g.unverified.Store(false)
-		g.finish(-1)
-	}()
-	for s.db.Levels()[0].NumTables < 7 {
-		s.lastLevel = lastLevelCursor{}
-		q.write(t, s.opts.MemTableBytes/4)
-	}
-	s.lastLevel = lastLevelCursor{dueBytes: 1 << 40}
-	require.NoError(t, s.collectLastLevel(s.LastGroup()))
-	require.Nil(t, s.lastLevel.after, "violation of progress: fillers can make Badger block writes")
-	s.lastLevel.noteWritten(memTablesPerStepMax * int(s.opts.MemTableBytes))
-	require.NoError(t, s.collectLastLevel(s.LastGroup()))
-	require.NotNil(t, s.lastLevel.after, "violation of boundedness: a busy store never writes fillers")
-	require.Zero(t, s.lastLevel.writtenBytes)
 }
 
 func TestLiveDataGetsNoFillers(t *testing.T) {
@@ -133,24 +120,22 @@ func TestLiveDataGetsNoFillers(t *testing.T) {
 			batch.Writes = append(batch.Writes, storage.Write{Key: ascendingKey(100*n + i), Value: make([]byte, 1000)})
 		}
 		if mustSave(t, s, batch); n == 300 {
-			require.NoError(t, s.db.Flatten(1))
+			require.NoError(t, s.badger().Flatten(1))
 		}
+		require.Zero(t, countFillers(t, s))
 	}
-	require.Nil(t, s.lastLevel.after)
 }
 
 // A filler is the deletion of a key that never existed, for the readers of each state and after a restart.
 func TestFillersChangeNoState(t *testing.T) {
 	s := testStore(t, 1)
-	long := make([]byte, storage.KeyBytesMax)
-	since := mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: long, Value: []byte("v")}}, Hold: storage.HoldThis})
+	since := mustSave(t, s, storage.Batch{Hold: storage.HoldThis})
 	at := mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("l"), Value: []byte("v")}}})
-	state, changes := map[string]string{string(long): "v", "k": "v", "l": "v"}, map[string]string{"l": "v"}
+	state, changes := map[string]string{"k": "v", "l": "v"}, map[string]string{"l": "v"}
 	for key := range state {
-		filler := newFiller(appendStateKey(nil, s.meta.generation, []byte(key)), []byte("padding"))
-		require.LessOrEqual(t, len(filler.Key[2:]), storage.KeyBytesMax, "another replica could not stage its deletion")
-		changes[string(filler.Key[2:])] = "deleted"
-		require.NoError(t, s.commitFillers(at, filler))
+		entry := filler(s, key, 10)
+		changes[string(entry.Key[2:])] = "deleted"
+		require.NoError(t, s.commit(lastVersion(at), []storage.Write{entry}))
 	}
 	for range 2 {
 		wantChanges(t, s, 0, at, state)
@@ -199,9 +184,8 @@ func TestScansCountFillersByTheirSize(t *testing.T) {
 	older.(storage.YieldingSnapshot).SetYield(func() error { yields++; return nil })
 	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("k"), Value: []byte("w")}}})
 	const entriesPerFiller = 16
-	after, value := appendStateKey(nil, s.meta.generation, []byte("a")), make([]byte, entriesPerFiller*fillerBytesPerEntry)
 	for range entriesPerYield / entriesPerFiller {
-		require.NoError(t, s.commitFillers(s.LastGroup(), newFiller(after, value)))
+		must(t, s.commit(s.stagingVersion(), []storage.Write{filler(s, "a", entriesPerFiller*fillerBytesPerEntry)}))
 	}
 	skip := func(_, _ []byte) error { return nil }
 	must(t, s.Scan(nil, nil, skip), older.Scan(nil, nil, skip))

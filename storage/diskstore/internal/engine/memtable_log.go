@@ -1,4 +1,4 @@
-package diskstore
+package engine
 
 import (
 	"bytes"
@@ -15,11 +15,12 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
 // Badger assumes that the log of a memory table ends at the first record with a wrong checksum. In the newest log,
-// missing records can be detected using the meta record. All older logs were synced before the newest one was
+// only the caller can detect that records are missing. All older logs were synced before the newest one was
 // created, so it must be possible to read every record in them.
 
 // verifyMemTableLogs verifies the logs of the memory tables. Before a start, this must be done before Badger truncates
@@ -53,7 +54,8 @@ func verifyMemTableLogs(dir string) (v verifiedLogs, err error) {
 // removeFlushedLogs removes the logs that Badger must not replay. flushed is the highest version in the tables. An open
 // iterator keeps the log of a memory table after its flush. After a crash, Badger would flush it again, above later
 // tables, and a key would return once its deletion is compacted away.
-func removeFlushedLogs(dir string, flushed uint64) error {
+func removeFlushedLogs(o Options, flushed uint64) error {
+	dir := o.Dir
 	names, err := listMemTableLogs(dir)
 	if err != nil {
 		return err
@@ -66,7 +68,7 @@ func removeFlushedLogs(dir string, flushed uint64) error {
 		}
 		logs[i] = scanMemTableLog(data).versions
 	}
-	for _, i := range findFlushedLogs(logs, flushed) {
+	for _, i := range findFlushedLogs(logs, flushed, o.MayFollow) {
 		// A killed process may not have synced the record of its last flush.
 		if err = syncFile(dir, badger.ManifestFilename); err == nil {
 			err = os.Remove(filepath.Join(dir, names[i]))
@@ -79,19 +81,17 @@ func removeFlushedLogs(dir string, flushed uint64) error {
 }
 
 // findFlushedLogs returns the indexes of the logs with a transaction from before the version flushed. Badger flushes
-// whole logs in their order, so these are in the tables. Replaying the others revives no key of the state, because no
-// later group is flushed. It can revive an old stagedRecord, which a newer one hides, or a key of a dropped transfer,
-// which the checksum of the transfer that reuses its generation reveals.
+// whole logs in their order, so these are in the tables. The others are replayed, even if they are flushed, which
+// is harmless unless a key was both written and deleted in that last version.
 //
-// Versions ascend, with one exception: after an undo, Stage writes in the last version of the previous group. If the
-// undo is not flushed, we meet it in a log first. Otherwise, that lower version proves nothing.
-func findFlushedLogs(logs [][]uint64, flushed uint64) (indexes []int) {
+// A lower version proves nothing if it may have followed the flushed one, or if it follows an unflushed one in a log.
+func findFlushedLogs(logs [][]uint64, flushed uint64, mayFollow func(version, higher uint64) bool) (indexes []int) {
 	for i, versions := range logs {
 		for _, version := range versions {
 			if version >= flushed {
 				return slices.Compact(indexes)
 			}
-			if !isUndoVersion(flushed) || version != lastVersion(flushed>>stepBits-1) {
+			if !mayFollow(version, flushed) {
 				indexes = append(indexes, i)
 			}
 		}
@@ -153,7 +153,7 @@ func syncMemTableLogs(dir string) error {
 	if err != nil {
 		return fmt.Errorf("storage: sync the logs: %w", err)
 	}
-	return syncDir(dir)
+	return files.SyncDir(dir)
 }
 
 func syncFile(dir, name string) error {

@@ -1,9 +1,7 @@
-package diskstore
+package engine
 
 import (
-	"fmt"
 	"os"
-	"os/exec"
 	"reflect"
 	"sync"
 	"testing"
@@ -21,70 +19,52 @@ import (
 // mergeAge is the age from which Badger merges tables within level 0.
 const mergeAge = 10 * time.Second
 
-// fillLevelZero writes until level 0 has at least this many tables.
-func fillLevelZero(t *testing.T, s *Store, tables int) {
-	for s.db.Levels()[0].NumTables < tables {
-		var batch storage.Batch
-		for i := range 100 {
-			batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Append(nil, i), Value: make([]byte, 1000)})
-		}
-		must(t, s.Save(batch))
-	}
-}
-
 // A merge within level 0 drops a deletion while a slow compaction still holds the key. It only happens if the second of
-// Badger's two compactors runs that compaction, so we try several stores.
+// Badger's two compactors runs that compaction, so we try several databases.
 func TestSlowCompactionRevivesNoKey(t *testing.T) {
 	longtest.Only(t, "waits until tables are old")
 	t.Parallel()
 	key, resumed := []byte("deleted"), make(chan struct{})
 	resume := sync.OnceFunc(func() { close(resumed) })
 	defer resume()
-	stores := make([]*Store, 10)
-	for i := range stores {
-		blocked := make(chan struct{})
-		o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
-		must(t, Create(o))
-		s := mustOpen(t, o)
-		s.compactionGuard.awaitSpace = sync.OnceFunc(func() { close(blocked); <-resumed })
-		must(t, s.Save(storage.Batch{Writes: []storage.Write{{Key: key, Value: []byte("value")}}}))
-		fillLevelZero(t, s, 5)
+	dbs := make([]*DB, 10)
+	for i := range dbs {
+		db, blocked := newDB(t), make(chan struct{})
+		db.guard.awaitSpace = sync.OnceFunc(func() { close(blocked); <-resumed })
+		db.DiscardBefore(Newest)
+		fill := func(tables int) { // with tables that overlap, so that one compaction takes all
+			for db.badger.Levels()[0].NumTables < tables {
+				commit(t, db, storage.Write{Key: []byte("a"), Value: make([]byte, 100_000)})
+			}
+		}
+		commit(t, db, storage.Write{Key: key, Value: []byte("value")})
+		fill(5)
 		<-blocked
-		must(t, s.Save(storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}}))
-		fillLevelZero(t, s, 10)
-		stores[i] = s
+		commit(t, db, storage.Write{Key: key, Delete: true})
+		fill(10)
+		dbs[i] = db
 	}
 	time.Sleep(mergeAge + time.Second)
 	resume()
-	for _, s := range stores {
+	for _, db := range dbs {
 		poll.Until(t, "the end of the compactions", func() (int, bool) {
-			tables := s.db.Levels()[0].NumTables
+			tables := db.badger.Levels()[0].NumTables
 			return tables, tables < 5
 		})
-		s.cache.clear()
-		_, found, err := s.Get(key)
+		_, found, err := db.Get(Newest, key)
 		must(t, err)
 		assert.False(t, found, "violation of durability: a deleted key is back")
 	}
 }
 
-func TestBadgerRevivesDeletedKeys(t *testing.T) {
-	longtest.Only(t, "builds a program")
-	t.Parallel()
-	out, err := exec.Command("go", "run", "./testdata/badgermerge").Output()
-	must(t, err)
-	if string(out) != "before: Key not found, after: <nil>\n" {
-		t.Errorf("the program prints %q: see whether Badger still has the faults of decision 0066", out)
-	}
-}
-
 // Badger starts its compactors before we can reach its tables.
 func TestOpenTouchesLevelZero(t *testing.T) {
-	s := testStore(t, 1)
-	must(t, s.Close())
-	path, old := table.NewFilename(1, s.opts.Dir), time.Unix(1e9, 0)
+	db := newDB(t)
+	commitNewKeys(t, db)
+	db = reopen(t, db)
+	path, old := table.NewFilename(1, db.opts.Dir), time.Unix(1e9, 0)
 	must(t, os.Chtimes(path, old, old))
-	mustOpen(t, s.opts)
+	reopen(t, db)
 	info, err := os.Stat(path)
 	must(t, err)
 	assert.True(t, info.ModTime().After(old), "violation of durability: Badger may merge an old table")
@@ -104,9 +84,9 @@ func TestOtherFieldsOfBadgerAreRefused(t *testing.T) {
 
 // Badger itself only releases buffers after two seconds without a new table.
 func TestIdleBuffersAreReleased(t *testing.T) {
-	s := testStore(t, 0)
-	pool := *privateField[*z.AllocatorPool](reflect.ValueOf(s.db).Elem(), "allocPool")
-	b, err := findInternals(s.db)
+	db := newDB(t)
+	pool := *privateField[*z.AllocatorPool](reflect.ValueOf(db.badger).Elem(), "allocPool")
+	b, err := findInternals(db.badger)
 	must(t, err)
 	for range cap(b.idleBuffers) {
 		pool.Return(z.NewAllocator(1, ""))

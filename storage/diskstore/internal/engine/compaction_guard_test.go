@@ -1,62 +1,14 @@
-package diskstore
+package engine
 
 import (
-	"errors"
 	"log/slog"
 	"os"
-	"os/exec"
 	"slices"
 	"testing"
 	"testing/synctest"
 
 	"github.com/dgraph-io/badger/v4/pb"
-	"github.com/dgraph-io/badger/v4/table"
-
-	"github.com/epaxos/epaxos/storage"
-	"github.com/epaxos/epaxos/verification/longtest"
 )
-
-func TestBadgerLosesFailedCompaction(t *testing.T) {
-	longtest.Only(t, "builds a program")
-	out, err := exec.Command("go", "run", "./testdata/badgerbug").Output()
-	must(t, err)
-	if string(out) != "compaction: <nil>, get: Key not found\n" {
-		t.Errorf("the program prints %q: if Badger has fixed the bug, delete compaction_guard.go", out)
-	}
-}
-
-func TestFailedCompactionLosesNothing(t *testing.T) {
-	o := storeWithTwoLevels(t)
-	b := mustOpen(t, o)
-	defer b.Abandon()
-	last := b.LastGroup()
-	past, err := b.At(last)
-	must(t, err, b.Stage([]storage.Write{{Key: []byte("staged")}}, nil))
-	_, _, err = b.Get([]byte("cached"))
-	next := slices.Max((&scrubber{store: b}).tableIDs()) + 1
-	must(t, err, os.WriteFile(table.NewFilename(next, o.Dir), nil, 0o600), b.db.Flatten(1))
-
-	visit := func(_, _ []byte) error { return nil }
-	_, _, get := b.Get([]byte("large"))
-	if _, _, err := b.Get([]byte("cached")); err == nil {
-		t.Error("violation of durability: a cached key hides that a compaction has lost a table")
-	}
-	_, _, pastGet := past.Get([]byte("large"))
-	_, _, pointer := b.pointerOf([]byte("any"))
-	for name, err := range map[string]error{
-		"Get": get, "Snapshot.Get": pastGet, "pointerOf": pointer,
-		"Scan": b.Scan(nil, nil, visit), "Snapshot.Scan": past.Scan(nil, nil, visit), "ScanStaged": b.ScanStaged(nil, visit),
-		"Changes": b.Changes(0, last, nil, func(storage.Write) error { return nil }), "Save": b.Save(storage.Batch{}),
-	} {
-		if err == nil {
-			t.Errorf("violation of durability: %s succeeds after a compaction has lost a table", name)
-		}
-	}
-	o = copyStore(t, o)
-	for range 2 {
-		must(t, checkRestart(o, last))
-	}
-}
 
 // manifestChanges returns a record that creates the tables with positive IDs, and deletes those with negative ones.
 func manifestChanges(ids ...int) (r manifestRecord) {
@@ -73,7 +25,7 @@ func manifestChanges(ids ...int) (r manifestRecord) {
 // testGuard returns a guard for tables 1 and 2, and a function that appends to the manifest or replaces it.
 func testGuard(t *testing.T) (g *compactionGuard, commit func(r manifestRecord, replace bool)) {
 	dir := t.TempDir()
-	g = newCompactionGuard(dir, newBadgerLogger(slog.New(slog.DiscardHandler)))
+	g = newCompactionGuard(dir, newBadgerLogger(slog.New(slog.DiscardHandler)), nil)
 	commit = func(r manifestRecord, replace bool) {
 		if replace {
 			must(t, writeManifest(dir, make([]byte, manifestHeaderBytes), []manifestRecord{r}))
@@ -134,24 +86,4 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 		}
 		must(t, g.checkNoTableLost())
 	})
-}
-
-// Badger keeps running after the Close of a failed store. If Open replaced its manifest, its next flush would be lost.
-func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
-	o := storeWithTwoLevels(t)
-	b := mustOpen(t, o)
-	must(t, b.db.Flatten(1), b.Save(workloadBatch(preparedGroupCount+1)))
-	_ = b.fail(ErrStopped)
-	must(t, b.Close())
-	if _, err := Open(o); err == nil {
-		t.Fatal("the directory is open twice")
-	}
-	b.Abandon()
-	must(t, checkRestart(o, preparedGroupCount+1))
-}
-
-func TestOutdatedBaseLevelIsNoFailure(t *testing.T) {
-	log := newBadgerLogger(slog.New(slog.DiscardHandler))
-	log.Warningf("While running doCompact: %v", errors.New("there is a non-empty level 4 above base level 5"))
-	must(t, log.err())
 }

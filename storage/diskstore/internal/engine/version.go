@@ -1,4 +1,4 @@
-package diskstore
+package engine
 
 import (
 	"errors"
@@ -16,13 +16,13 @@ const (
 var errBadgerVersion = errors.New("storage: this version of Badger is not supported: build the program with " +
 	badgerModule + " " + badgerVersion + " and ristretto v2.2.0")
 
-// readBuildInfo is replaced by tests.
-var readBuildInfo = debug.ReadBuildInfo
+// ReadBuildInfo is replaced by tests.
+var ReadBuildInfo = debug.ReadBuildInfo
 
-// checkBadgerVersion returns errBadgerVersion if the program lists another Badger among its modules. Test binaries and
+// CheckVersion returns an error if the program lists another Badger among its modules. Test binaries and
 // those of other build tools list none.
-func checkBadgerVersion() error {
-	info, ok := readBuildInfo()
+func CheckVersion() error {
+	info, ok := ReadBuildInfo()
 	if !ok {
 		return nil
 	}

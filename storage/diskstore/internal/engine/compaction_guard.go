@@ -1,12 +1,9 @@
-package diskstore
+package engine
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,17 +12,13 @@ import (
 	"sync/atomic"
 
 	badger "github.com/dgraph-io/badger/v4"
-	"github.com/dgraph-io/badger/v4/pb"
-	"github.com/dgraph-io/badger/v4/table"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/epaxos/epaxos/storage"
 )
 
 // This file works around one bug of Badger 4.9.6: if it cannot write a table of a compaction, it drops the error and
 // commits the compaction without that table (docs/decisions/0039). TestBadgerLosesFailedCompaction fails when the bug
-// is gone. Then delete this file, its tests and the calls of its functions. iterator.Close then needs another way to
-// learn that its tables were replaced.
+// is gone. Then delete this file, except for the calls of awaitSpace and finished.increment in the logger.
 
 // Badger logs these messages synchronously. The first argument of both is the ID of the compactor.
 const (
@@ -33,7 +26,7 @@ const (
 	compactionDoneFormat = "[Compactor: %d] Compaction for level: %d DONE" // logged after the new tables are visible
 )
 
-// compactionGuard is a logger for Badger that admits one compaction at a time, and makes the store fail unless the
+// compactionGuard is a logger for Badger that admits one compaction at a time, and makes the database fail unless the
 // compaction commits every table that it has built.
 type compactionGuard struct {
 	*badgerLogger
@@ -61,8 +54,8 @@ type compaction struct {
 	tables         tableSet    // the tables that exist after the records read so far
 }
 
-func newCompactionGuard(dir string, log *badgerLogger) *compactionGuard {
-	g := &compactionGuard{badgerLogger: log, manifestPath: filepath.Join(dir, badger.ManifestFilename)}
+func newCompactionGuard(dir string, log *badgerLogger, awaitSpace func()) *compactionGuard {
+	g := &compactionGuard{badgerLogger: log, manifestPath: filepath.Join(dir, ManifestFileName), awaitSpace: awaitSpace}
 	g.ended.L = &g.mu
 	return g
 }
@@ -129,7 +122,7 @@ func (g *compactionGuard) begin(compactor int) (err error) {
 	}
 	c.tables.apply(records...)
 	if g.db != nil {
-		c.inputs = g.db.NewTransactionAt(newestVersion, false).NewIterator(badger.IteratorOptions{})
+		c.inputs = g.db.NewTransactionAt(Newest, false).NewIterator(badger.IteratorOptions{})
 	}
 	g.running = c
 	g.unverified.Store(true)
@@ -159,7 +152,7 @@ func (g *compactionGuard) finish(compactor int) {
 	g.ended.Broadcast()
 }
 
-// verifyCommit looks for the commit of the running compaction in the manifest. It makes the store fail if the commit
+// verifyCommit looks for the commit of the running compaction in the manifest. It makes the database fail if the commit
 // lacks a table, and clears unverified if it is complete. mu must be held.
 func (g *compactionGuard) verifyCommit() {
 	if !g.unverified.Load() || g.err() != nil {
@@ -245,91 +238,4 @@ func undoCompaction(o Options, log *badgerLogger) error {
 		break
 	}
 	return nil
-}
-
-// A manifest consists of a header and records. A record begins with its length and its CRC-32C, 4 bytes each.
-const (
-	manifestHeaderBytes       = 8
-	manifestRecordHeaderBytes = 8
-)
-
-// manifestRecord contains the changes of one flush or compaction.
-type manifestRecord []*pb.ManifestChange
-
-func isDeletion(c *pb.ManifestChange) bool { return c.Op == pb.ManifestChange_DELETE }
-
-func (r manifestRecord) isCompaction() bool { return slices.ContainsFunc(r, isDeletion) }
-
-// verifyInputs returns ErrDamaged unless all tables that the record deletes are intact.
-func (r manifestRecord) verifyInputs(dir string) error {
-	for _, c := range r {
-		if isDeletion(c) {
-			if _, err := verifyTable(table.NewFilename(c.Id, dir)); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// tableSet maps the IDs of tables to the changes that created them.
-type tableSet map[uint64]*pb.ManifestChange
-
-// apply applies records, and returns how many of their tables are new.
-func (s tableSet) apply(records ...manifestRecord) (created int) {
-	for _, c := range slices.Concat(records...) {
-		if isDeletion(c) {
-			delete(s, c.Id)
-		} else if s[c.Id] == nil {
-			s[c.Id] = c
-			created++
-		}
-	}
-	return created
-}
-
-// readManifestRecords reads a manifest file. It returns ErrDamaged if the file has no valid record.
-func readManifestRecords(path string) (header []byte, records []manifestRecord, err error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return nil, nil, err
-	}
-	if records, _ = parseManifestRecords(data[min(len(data), manifestHeaderBytes):]); len(records) == 0 {
-		return nil, nil, fmt.Errorf("%w: the manifest is empty", storage.ErrDamaged)
-	}
-	return data[:manifestHeaderBytes], records, nil
-}
-
-// parseManifestRecords decodes records up to the first incomplete or damaged one, with which rest begins.
-func parseManifestRecords(data []byte) (records []manifestRecord, rest []byte) {
-	for len(data) >= manifestRecordHeaderBytes {
-		end := manifestRecordHeaderBytes + uint64(binary.BigEndian.Uint32(data))
-		if end > uint64(len(data)) {
-			break
-		}
-		var set pb.ManifestChangeSet
-		body := data[manifestRecordHeaderBytes:end]
-		if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(data[4:]) || proto.Unmarshal(body, &set) != nil {
-			break
-		}
-		records, data = append(records, set.Changes), data[end:]
-	}
-	return records, data
-}
-
-func (r manifestRecord) encode() ([]byte, error) {
-	body, err := proto.Marshal(&pb.ManifestChangeSet{Changes: r})
-	b := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
-	return append(binary.BigEndian.AppendUint32(b, crc32.Checksum(body, castagnoli)), body...), err
-}
-
-// writeManifest replaces the manifest with a single record that has the effect of all given records.
-func writeManifest(dir string, header []byte, records []manifestRecord) error {
-	tables := tableSet{}
-	tables.apply(records...)
-	record, err := manifestRecord(slices.Collect(maps.Values(tables))).encode()
-	if err != nil {
-		return err
-	}
-	return writeFileDurably(dir, badger.ManifestFilename, slices.Concat(header, record))
 }

@@ -1,4 +1,4 @@
-package diskstore
+package engine
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ type badgerLogger struct {
 	failure atomic.Pointer[string]
 	failed  chan struct{} // closed with the first failure
 
-	flattenCancelled atomic.Bool // see exitIfFlattenCancelled
+	isFlattenCancelled atomic.Pointer[func() bool] // nil unless Flatten is running
 }
 
 func newBadgerLogger(log *slog.Logger) *badgerLogger {

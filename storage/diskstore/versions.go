@@ -5,9 +5,8 @@ import (
 	"cmp"
 	"errors"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // Changes implements storage.Versions. Since it reads the versions up to that of the group, it doesn't block Save.
@@ -31,18 +30,18 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 	}
 	var newest []byte // the last visited key; its older versions follow
 	reader := valueReader{log: s.values.log}
-	err = walkItems(it, first, func(item *badger.Item, stored []byte) error {
+	err = it.Walk(first, func(e *storage.Write) error {
 		if err := s.readers.err(); err != nil {
 			return err
 		}
-		if since > 0 && bytes.Equal(item.Key(), newest) {
+		if since > 0 && bytes.Equal(e.Key, newest) {
 			return nil
 		}
-		newest = append(newest[:0], item.Key()...)
-		w := storage.Write{Key: item.Key()[len(prefix):], Delete: item.IsDeletedOrExpired()}
+		newest = append(newest[:0], e.Key...)
+		w := storage.Write{Key: e.Key[len(prefix):], Delete: e.Delete}
 		if !w.Delete {
 			var err error
-			if w.Value, err = reader.value(item.Key(), stored); err != nil {
+			if w.Value, err = reader.value(e.Key, e.Value); err != nil {
 				return err
 			}
 		}
@@ -58,14 +57,16 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 // only has the writes after that group. While it creates the iterator, no old state can be discarded. After that, the
 // open iterator keeps Badger from deleting the tables that it needs. Unless all is set, it skips deleted keys and old
 // versions. It reads up to version, which must not be below the last one of group at.
-func (s *Store) newStateIterator(version, since, at uint64, all bool) (it iterator, prefix []byte, err error) {
+func (s *Store) newStateIterator(
+	version, since, at uint64, all bool,
+) (it *engine.Iterator, prefix []byte, err error) {
 	err = s.retention.WhileAvailable(since, at, func(generation byte) (err error) {
 		prefix = appendStateKey(nil, generation, nil)
-		o := badger.IteratorOptions{Prefix: prefix, AllVersions: all}
+		selection := engine.Selection{Prefix: prefix, Version: version, AllVersions: all}
 		if since > 0 {
-			o.SinceTs = lastVersion(since)
+			selection.Since = lastVersion(since)
 		}
-		it, err = s.newIterator(version, o)
+		it, err = s.db.NewIterator(selection)
 		return err
 	})
 	return it, prefix, err
@@ -81,13 +82,13 @@ func (s *Store) Unpin(group uint64) { s.discardVersionsBefore(s.retention.Unpin(
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
 // HeldChecksum implements storage.Versions.
-func (s *Store) HeldChecksum() uint64 { return s.checksums.held }
+func (s *Store) HeldChecksum() uint64 { return s.held.checksum }
 
 // HeldBytes implements storage.Versions.
-func (s *Store) HeldBytes() uint64 { return s.heldBytes }
+func (s *Store) HeldBytes() uint64 { return s.held.bytes }
 
 // Kept implements storage.Versions.
 func (s *Store) Kept() (group uint64) { return s.retention.Kept() }
 
 // discardVersionsBefore allows compaction to delete versions that were replaced before this group.
-func (s *Store) discardVersionsBefore(floor uint64) { s.db.SetDiscardTs(lastVersion(floor)) }
+func (s *Store) discardVersionsBefore(floor uint64) { s.db.DiscardBefore(lastVersion(floor)) }

@@ -1,4 +1,4 @@
-package diskstore
+package engine
 
 import (
 	"errors"
@@ -14,20 +14,11 @@ import (
 // walSyncer makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log,
 // which we don't use, and it does not sync its directory after creating a log.
 type walSyncer struct {
-	dir        string
+	// dir stays open, because compactions sync the directory too. Linux reports an error to each descriptor that was
+	// open when it happened, but to a later one only if nobody has seen it.
+	dir        *os.File
 	fileNumber int      // number of the log that Badger writes to
 	file       *os.File // the log with that number
-	// dirFile stays open, because compactions sync the directory too. Linux reports an error to each descriptor that was
-	// open when it happened, but to a later one only if nobody has seen it.
-	dirFile *os.File
-}
-
-// open must be called before Badger opens the directory.
-func (w *walSyncer) open() (err error) {
-	if w.dirFile, err = os.Open(w.dir); err != nil {
-		return fmt.Errorf("storage: open the directory of the database: %w", err)
-	}
-	return nil
 }
 
 // sync makes a commit durable and must be called after each of them. If a memory table is full, Badger creates the log
@@ -35,7 +26,7 @@ func (w *walSyncer) open() (err error) {
 func (w *walSyncer) sync() error {
 	next := w.fileNumber + 1
 	if w.file == nil {
-		names, err := listMemTableLogs(w.dir)
+		names, err := listMemTableLogs(w.dir.Name())
 		if err != nil {
 			return err
 		}
@@ -43,16 +34,16 @@ func (w *walSyncer) sync() error {
 			next, _ = strconv.Atoi(strings.TrimSuffix(name, memtableSuffix)) // the last one is the newest
 		}
 	}
-	file, err := os.OpenFile(filepath.Join(w.dir, fmt.Sprintf("%05d%s", next, memtableSuffix)), os.O_RDWR, 0)
+	file, err := os.OpenFile(filepath.Join(w.dir.Name(), fmt.Sprintf("%05d%s", next, memtableSuffix)), os.O_RDWR, 0)
 	switch {
 	case err == nil:
-		if err := closeIfOpen(&w.file); err != nil {
+		if err := w.close(); err != nil {
 			return errors.Join(fmt.Errorf("storage: close a log of the database: %w", err), file.Close())
 		}
 		w.fileNumber, w.file = next, file
 		go useSmallPages(file)
-		if err := w.dirFile.Sync(); err != nil { // otherwise, a power failure could lose the new file
-			return fmt.Errorf("storage: sync the directory %s: %w", w.dir, err)
+		if err := w.dir.Sync(); err != nil { // otherwise, a power failure could lose the new file
+			return fmt.Errorf("storage: sync the directory %s: %w", w.dir.Name(), err)
 		}
 	case w.file == nil || !errors.Is(err, os.ErrNotExist):
 		return fmt.Errorf("storage: open the log of the database: %w", err)
@@ -63,14 +54,11 @@ func (w *walSyncer) sync() error {
 	return nil
 }
 
-func (w *walSyncer) close() error { return errors.Join(closeIfOpen(&w.file), closeIfOpen(&w.dirFile)) }
-
-// closeIfOpen closes a file unless it is nil, and sets it to nil.
-func closeIfOpen(file **os.File) error {
-	if *file == nil {
+// close closes the log, if one is open.
+func (w *walSyncer) close() error {
+	file := w.file
+	if w.file = nil; file == nil {
 		return nil
 	}
-	err := (*file).Close()
-	*file = nil
-	return err
+	return file.Close()
 }

@@ -1,4 +1,4 @@
-package diskstore
+package engine
 
 import (
 	"context"
@@ -19,16 +19,12 @@ import (
 //     older than ten seconds, so we let none get that old.
 //   - It must not keep eight unused buffers for tables, each of which grows to the size for a flush.
 
-const (
-	supervisorInterval = 100 * time.Millisecond // too short for Badger to flush four tables
-	idleBuffersMax     = 2                      // one for flushes, and one for compactions
-)
-
-// startSupervisor starts a goroutine that postdates level 0 and releases idle buffers, until ctx ends.
-func startSupervisor(ctx context.Context, db *badger.DB) error {
+// startSupervisor starts a goroutine that postdates level 0 and releases idle buffers. stop is never nil.
+func startSupervisor(db *badger.DB) (stop func(), err error) {
+	ctx, stop := context.WithCancel(context.Background())
 	b, err := findInternals(db)
 	if err != nil {
-		return err
+		return stop, err
 	}
 	go func() {
 		for ticks := time.Tick(supervisorInterval); ; {
@@ -41,7 +37,7 @@ func startSupervisor(ctx context.Context, db *badger.DB) error {
 			}
 		}
 	}()
-	return nil
+	return stop, nil
 }
 
 // badgerInternals points to private fields of an open database.

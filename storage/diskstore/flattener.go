@@ -1,0 +1,128 @@
+package diskstore
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
+)
+
+// flattener decides when all levels of Badger are merged: after most of their data was deleted, in a quiet period.
+type flattener struct {
+	memTableBytes int64
+	quietPeriod   time.Duration
+	eager         bool // Batch.CollectEagerly of the last change
+
+	peakBytes     int64  // the largest size of the state in Badger since a run has last become due or ended
+	roundsLeft    int    // each round writes a span (see writeSpanIfNeeded), and then runs Flatten
+	dueGroup      uint64 // the next span or run waits until no state before this group is readable
+	bytesSinceDue int64  // written to Badger or deleted there after dueGroup
+	needsSpan     bool
+	hasSpan       bool
+
+	periodStart     time.Time
+	writtenBytes    int64 // bytes saved or staged since periodStart
+	unmeasuredBytes int64 // bytes written to Badger since findReplacedTables has last looked
+
+	run *flattenRun // nil if none is under way
+}
+
+// flattenRun is a call of engine.DB.Flatten.
+type flattenRun struct {
+	bytesMax  uint64 // the space that it may need; later deletes do not reduce its output
+	dueGroup  uint64
+	finished  bool // whether Flatten has completed; valid after done is closed
+	done      chan struct{}
+	cancelled atomic.Bool
+}
+
+// withGarbage returns the size that tables with this much live data may have before a run is due.
+func (f *flattener) withGarbage(liveBytes int64) int64 {
+	if f.eager { // new data is refused, so no later writes free the garbage
+		return liveBytes + liveBytes/8
+	}
+	return 2 * liveBytes
+}
+
+// noteSaved records a change of the state that has written badgerBytes to Badger. before and after are the sizes of the
+// keys and values there.
+func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64) {
+	f.peakBytes = max(f.peakBytes, before, after)
+	if badgerBytes > 0 { // otherwise, before includes garbage
+		f.bytesSinceDue += int64(badgerBytes) + max(before-after, 0)
+	}
+	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
+		f.roundsLeft, f.dueGroup, f.bytesSinceDue, f.hasSpan = flattenRounds, group, 0, false
+		f.peakBytes = after // otherwise, each further delete would postpone the run
+	}
+}
+
+// noteLoad records a saved batch, of which badgerBytes went to Badger. While new data is refused, nothing else counts:
+// the log and large values make no collection in Badger advance, so they would keep the disk full.
+func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
+	if f.eager {
+		f.noteWritten(badgerBytes)
+	} else {
+		f.noteWritten(batchBytes)
+	}
+}
+
+// noteWritten cancels the run if there are many new writes, because it would keep rewriting the last level.
+func (f *flattener) noteWritten(bytes int) {
+	if f.writtenBytes += int64(bytes); f.writtenBytes > f.memTableBytes && f.run != nil {
+		f.run.cancelled.Store(true)
+	}
+}
+
+// isRunning reports whether a run has begun and not ended. A cancelled one first finishes its compaction.
+func (f *flattener) isRunning() bool {
+	if f.run == nil {
+		return false
+	}
+	select {
+	case <-f.run.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// isQuiet reports whether a period with few writes has just ended, and no run is under way.
+func (f *flattener) isQuiet(now time.Time) bool {
+	if now.Sub(f.periodStart) < f.quietPeriod {
+		return false
+	}
+	// While new data is refused, keep-alives and claims must not prevent a run. More writes advance collectLastLevel.
+	quiet := f.writtenBytes < f.memTableBytes/8 || f.eager && f.writtenBytes < f.memTableBytes
+	f.periodStart, f.writtenBytes = now, 0
+	if f.isRunning() {
+		if !quiet { // Flatten begins again with each new table, so it might never end
+			f.run.cancelled.Store(true)
+		}
+		return false
+	}
+	if f.run != nil {
+		if f.run.finished && f.run.dueGroup == f.dueGroup {
+			f.peakBytes, f.roundsLeft, f.hasSpan = 0, f.roundsLeft-1, false
+		}
+		f.run = nil
+	}
+	return quiet
+}
+
+func (f *flattener) start(db *engine.DB, bytesMax uint64) {
+	run := &flattenRun{dueGroup: f.dueGroup, bytesMax: bytesMax, done: make(chan struct{})}
+	f.run = run
+	go func() {
+		defer close(run.done)
+		run.finished = db.Flatten(run.cancelled.Load)
+	}()
+}
+
+// stop cancels the current run, and waits until it has ended.
+func (f *flattener) stop() {
+	if f.run != nil {
+		f.run.cancelled.Store(true)
+		<-f.run.done
+	}
+}

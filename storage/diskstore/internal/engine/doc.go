@@ -1,0 +1,27 @@
+// Package engine wraps Badger, the database that holds the state. It stores opaque keys and values in versions that the
+// caller chooses. No other package imports Badger.
+//
+// Each workaround has a file of its own. The tests in defects_test.go show the defects with nothing but Badger, so they
+// fail when a workaround can go.
+//
+//	what Badger 4.9.6 does                                                   workaround
+//	commits a compaction although it could not write one of its tables       compaction_guard.go
+//	drops deletions that are still needed when it merges within level 0      internals.go
+//	replays the log of a memory table that it has already flushed            memtable_log.go
+//	ends a log at a damaged record, although later logs follow               memtable_log.go
+//	takes a damaged block for the end of its table                           table.go
+//	ignores a damaged end of the manifest, and deletes its tables            manifest.go
+//	refuses an empty log, and exits if a log exceeds the memory table        repair.go
+//	deletes replaced tables in the goroutine that closes an iterator         iterator.go
+//	never rewrites a table of the last level unless a write overlaps it      fillers.go, flatten.go
+//
+// These have no such test, because they need a failing or full disk, or are missing options:
+//
+//	only logs a failed sync or flush, and retries a flush forever            logger.go, open.go
+//	does not sync the directory after it has created a log                   wal.go
+//	dies of SIGBUS on a full disk                                            compaction_space.go
+//	cannot cancel Flatten                                                    flatten.go
+//	keeps eight idle buffers for tables                                      internals.go
+//
+// Some workarounds depend on Badger's log messages and private fields, so version.go refuses any other version.
+package engine

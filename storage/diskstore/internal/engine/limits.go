@@ -1,0 +1,67 @@
+package engine
+
+import "time"
+
+// Memory tables and level 0.
+const (
+	// MemTableBytesMin and MemTableBytesMax limit Options.MemTableBytes. A transaction may take 15 % of a memory table,
+	// and must have room for the longest key. Above the maximum, the parts of a large batch would need more space than
+	// storage.Batch.Bytes says.
+	MemTableBytesMin = 1 << 20
+	MemTableBytesMax = 64 << 20
+	// MemTableCount is the number of full memory tables that may wait for their flush.
+	MemTableCount = 3
+
+	// levelZeroCompactTables is the number of tables in level 0 from which Badger compacts it. With two tables and a base
+	// level of 10 MiB, values of 16 KiB would cause twice as many disk writes.
+	levelZeroCompactTables = 5
+	// levelZeroLagTables is where CompactionsLag begins. One table more than the above is normal during a compaction.
+	levelZeroLagTables = 7
+	// levelZeroStallTables is where Badger blocks all writes. Level 0 cannot shrink while a compaction rewrites another
+	// level, so writers must be slowed down long before.
+	levelZeroStallTables = 15
+
+	_ = uint(levelZeroLagTables - levelZeroCompactTables - 2)
+	_ = uint(levelZeroStallTables - 2*levelZeroLagTables)
+)
+
+// Tables.
+const (
+	// baseLevelMemTables is the size of the level into which level 0 is compacted, in memory tables.
+	baseLevelMemTables = 8
+	// blockBytes has room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
+	// each key in the index. A flush then grows its buffer to 60 MiB.
+	blockBytes = 32 << 10
+	// largeTablesMemoryMin is the memory from which the size of tables doubles with each level. Badger builds ten or more
+	// at a time, each in a buffer of twice its size. But each small one is an open file, and slows down every scan.
+	largeTablesMemoryMin = 1 << 30
+	// idleBuffersMax is the number of unused buffers for tables: one for flushes, and one for compactions.
+	idleBuffersMax = 2
+	// spanKeyBytes is close to the size of the longest key that Badger accepts, so that few keys fill a memory table.
+	spanKeyBytes = 60_000
+)
+
+// Fillers.
+const (
+	// tableBytesPerFillerByte decides how much of the last level the compaction of a table with fillers rewrites.
+	tableBytesPerFillerByte = 16
+	// rewriteFactor is how many bytes of old tables get fillers for each written byte. At least half of them are
+	// replaced data, so it is freed faster than it is written.
+	rewriteFactor = 3
+	// memTablesPerStepMax is how much is written between two steps while compactions lag.
+	memTablesPerStepMax = 4
+	// fillersPerMemTable is the number of fillers that fit into a memory table, and the limit for one step.
+	fillersPerMemTable = 128
+
+	_ = uint(tableBytesPerFillerByte - rewriteFactor*memTablesPerStepMax) // even the rarer steps keep up
+)
+
+// Times.
+const (
+	// supervisorInterval is too short for Badger to flush four tables.
+	supervisorInterval = 100 * time.Millisecond
+	// spacePollInterval is how soon a waiting compaction notices that there is space again.
+	spacePollInterval = 100 * time.Millisecond
+	// openCleanupTimeout is how long Badger may take to return from an open after it has reported a failure.
+	openCleanupTimeout = 5 * time.Second
+)

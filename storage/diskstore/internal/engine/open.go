@@ -1,0 +1,109 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// Open checks, repairs and opens a database. It reads every table, so it takes time in proportion to their size. It
+// returns storage.ErrDamaged if data has been lost or changed, and storage.ErrNoSpace if the reserve is not free.
+func Open(o Options) (_ *DB, err error) {
+	db := &DB{opts: o, log: newBadgerLogger(o.Logger)}
+	if db.dir, err = os.Open(o.Dir); err != nil {
+		return nil, fmt.Errorf("storage: open the directory of the database: %w", err)
+	}
+	db.wal.dir = db.dir
+	db.guard = newCompactionGuard(o.Dir, db.log, db.awaitSpaceForTable)
+	if err = db.repair(); err == nil {
+		err = db.openBadger()
+	}
+	switch {
+	case err == nil:
+		return db, nil
+	case db.badger != nil:
+		return nil, errors.Join(err, db.Close())
+	default:
+		return nil, errors.Join(err, db.Release())
+	}
+}
+
+func (db *DB) openBadger() error {
+	opened, err := openManaged(badgerOptions(db.opts, db.guard), db.log)
+	if err == nil { // a database that is returned with an error cannot be closed
+		db.badger = opened
+		db.guard.setDB(opened)
+		db.stopSupervisor, err = startSupervisor(opened)
+	}
+	switch err = cmp.Or(err, db.log.err()); {
+	case err == nil:
+	case errors.Is(err, storage.ErrDamaged), errors.Is(err, errBadgerVersion):
+		return err
+	case errors.Is(err, errOpenStuck), isSystemError(err),
+		strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
+		return fmt.Errorf("storage: open the database: %w; it may be healthy, remove the cause and start again", err)
+	default:
+		return fmt.Errorf("%w: the database cannot be opened: %w", storage.ErrDamaged, err)
+	}
+	if db.keyRegistry, err = os.ReadFile(filepath.Join(db.opts.Dir, badger.KeyRegistryFileName)); err != nil {
+		return fmt.Errorf("storage: read the key registry: %w", err)
+	}
+	return nil
+}
+
+var errOpenStuck = errors.New("it does not stop, and stays locked until this process ends")
+
+// openManaged is badger.OpenManaged, but does not hang. Before Badger returns an error, it waits for its flushes, which
+// it retries forever, and for its compactions, which the compactionGuard blocks.
+func openManaged(o badger.Options, log *badgerLogger) (*badger.DB, error) {
+	var db *badger.DB
+	opened := make(chan error, 1)
+	go func() {
+		opened <- catchPanic("open the database", func() (err error) {
+			db, err = badger.OpenManaged(o)
+			return err
+		})
+	}()
+	select {
+	case err := <-opened:
+		return db, err
+	case <-log.failed:
+	}
+	select {
+	case err := <-opened:
+		return db, err
+	case <-time.After(openCleanupTimeout):
+		return nil, fmt.Errorf("%w; %w", log.err(), errOpenStuck)
+	}
+}
+
+// Close flushes the memory tables and closes the database. All iterators must be closed, and Flatten must have
+// returned. Close returns as soon as Badger reports a failure, because a failed flush would be retried forever.
+func (db *DB) Close() error {
+	db.closingIterators.Wait()
+	defer db.stopSupervisor() // after a failure, the guard admits no compaction
+	db.guard.setDB(nil)
+	closed := make(chan error, 1)
+	go func() { closed <- catchPanic("close the database", db.badger.Close) }()
+	var err error
+	select {
+	case err = <-closed:
+	case <-db.log.failed:
+	}
+	return errors.Join(err, db.log.err(), db.Release())
+}
+
+// Release replaces Close after a failure, when nothing may be written any more. Badger keeps its memory and its lock
+// until the process ends.
+func (db *DB) Release() error {
+	db.closingIterators.Wait() // they delete tables, which the next start could otherwise use again
+	return errors.Join(db.wal.close(), db.dir.Close())
+}
