@@ -6,36 +6,6 @@ import (
 	"slices"
 )
 
-const (
-	// KeyBytesMax is the maximum size of a key of the applied state.
-	KeyBytesMax = 32 << 10
-	// ValueBytesMax is the maximum size of a value of the applied state.
-	ValueBytesMax = 2 << 20
-	// WriteBytesOverhead is added to the size of a batch for each write.
-	WriteBytesOverhead = 128
-
-	// BatchBytesOverhead is the size of an empty batch.
-	BatchBytesOverhead = 256
-)
-
-// SaveBytesMax is the maximum of Batch.Bytes, unless a lower limit is set in the options. A store needs this much
-// memory to save the batch.
-const SaveBytesMax = 1 << 30
-
-// MemTableBytesDefault is the default size of Badger's memory tables. Larger ones take more memory, and smaller ones
-// cause more compactions.
-const MemTableBytesDefault = 8 << 20
-
-// BatchBytesMax returns the maximum of Batch.Bytes that can be saved in a single transaction of Badger, given the
-// size of its memory tables; 0 means the default. Larger batches are possible, but take some seconds per gigabyte,
-// and nothing else can be saved in the meantime.
-func BatchBytesMax(memTableBytes int64) int {
-	if memTableBytes == 0 {
-		memTableBytes = MemTableBytesDefault
-	}
-	return int(memTableBytes * 15 / 100)
-}
-
 // Bytes returns the size to be compared with BatchBytesMax or SaveBytesMax. It includes some overhead, so that a batch
 // within these limits does not exceed those of Badger.
 func (b Batch) Bytes() int {

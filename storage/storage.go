@@ -193,12 +193,6 @@ var (
 	ErrClosed    = errors.New("storage: store is closed")
 )
 
-// HeadBytes is the length of the beginning of a large value that a store keeps next to its key.
-const HeadBytes = 64
-
-// LargeValueBytesMin is the size from which a value is large.
-const LargeValueBytesMin = 2 << 10
-
 // HeadReader reads the beginnings of values, at a cost that does not depend on their size. A head is the whole value,
 // or at least its first HeadBytes bytes. size is the length of the whole value.
 type HeadReader interface {

@@ -139,10 +139,6 @@ func (l *Log) rotate(size int64) error {
 	return nil
 }
 
-// unusedSegmentsMax is the number of old segments to be kept for reuse. If several segments are dropped at once, as
-// many new ones are needed soon.
-const unusedSegmentsMax = 4
-
 // discardSegments passes segments to the remover, but keeps some of them for reuse.
 func (l *Log) discardSegments(segments []segment) {
 	limit := unusedSegmentsMax

@@ -120,9 +120,6 @@ func (l *Log) Reserve(length int64) error {
 	}
 }
 
-// bodyBufferBytes is the size up to which copying a part of a body is cheaper than another system call.
-const bodyBufferBytes = 64 << 10
-
 func (l *Log) writeBody(body [][]byte) error {
 	l.bodyWriter.Reset(io.NewOffsetWriter(l.file, l.end.offset+headerBytes))
 	for _, part := range body {
@@ -133,9 +130,6 @@ func (l *Log) writeBody(body [][]byte) error {
 	}
 	return l.bodyWriter.Flush() // also returns any earlier error
 }
-
-// pageBytes is the smallest size of a page. The kernel only interrupts the write of a killed process between pages.
-const pageBytes = 4 << 10
 
 // completeRecord writes the beginning of a record, and makes the record durable. The header must be written last, so
 // that a crash of the process does not leave a partial record. If the record is within one page, head may be all of it.

@@ -5,10 +5,6 @@ import (
 	"os"
 )
 
-// idleFilesMax is the number of files that stay open between calls of ReadAt. Opening a file takes several times as
-// long as reading a page from it.
-const idleFilesMax = 64
-
 // idleFile is an open segment that nobody is reading. The zero value has no file.
 type idleFile struct {
 	sequence uint64

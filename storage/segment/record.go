@@ -17,10 +17,6 @@ import (
 const (
 	headerBytes = 40
 	alignment   = 8
-	bufferBytes = 64 << 10
-
-	// MaxBodyBytes limits the body of one record.
-	MaxBodyBytes = 1 << 30
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

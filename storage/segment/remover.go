@@ -6,9 +6,6 @@ import (
 	"sync"
 )
 
-// queuedRemovalsMax limits the files that wait for their removal, so that a slow disk cannot fall behind for good.
-const queuedRemovalsMax = 256
-
 // fileRemover deletes files in the background. Each can take tens of milliseconds, and one Drop can release many.
 type fileRemover struct {
 	removeFile func(path string) error // tests replace it
