@@ -349,6 +349,7 @@ func TestFailedCompactionLosesNothing(t *testing.T) {
 
 // Badger keeps running after the Close of a failed store. If Open replaced its manifest, its next flush would be lost.
 func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
+	t.Parallel() // it waits for the lock
 	o := storeWithTwoLevels(t)
 	b := mustOpen(t, o)
 	must(t, b.badger().Flatten(1), b.Save(workloadBatch(preparedGroupCount+1)))

@@ -14,9 +14,6 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// In the tests of this package, scans remember every deleted run.
-func init() { runEntriesMin = 0 }
-
 // A run must never contain an existing key, regardless of the state in which it was found.
 func TestDeletedRunsHoldNoKey(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

@@ -3,6 +3,7 @@ package diskstore
 import (
 	"errors"
 	"reflect"
+	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -53,3 +54,12 @@ var Seeds = longtest.SeedFlags()
 
 // HasTables reports whether Badger has flushed a memory table, which it does in the background.
 func (s *Store) HasTables() bool { return len(s.db.TableIDs()) > 0 }
+
+// In the tests of this package, scans remember every deleted run.
+func init() { runEntriesMin = 0 }
+
+// RememberOnlyLongRuns undoes that for a benchmark.
+func RememberOnlyLongRuns(b *testing.B) {
+	runEntriesMin = entriesPerSeek
+	b.Cleanup(func() { runEntriesMin = 0 })
+}

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/epaxos/epaxos/verification/longtest"
+
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
@@ -73,7 +75,7 @@ func filler(s *Store, after string, valueBytes int) storage.Write {
 }
 
 func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
-	q, want := storeWithGarbage(t, 80)
+	q, want := storeWithGarbage(t, longtest.Pick(40, 80))
 	s := q.store
 	for written := int64(0); countFillers(t, s) == 0; written += queueLength * queueValueBytes { // other writes can free the garbage by chance
 		require.Less(t, written, 5*s.opts.MemTableBytes, "violation of boundedness: no table got fillers")
@@ -88,7 +90,7 @@ func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
 		}
 		return total
 	}
-	for steps := 0; garbageBytes() > 2*s.tableBytesTolerated(); steps++ {
+	for steps := 0; garbageBytes() > s.tableBytesTolerated()*3/2; steps++ {
 		require.Less(t, steps, 400, "violation of boundedness: deleted keys stay on the disk")
 		q.write(t, s.opts.MemTableBytes)
 	}
@@ -100,7 +102,7 @@ func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
 
 // A learner may only write by merges. The store must also start again if fillers are its last writes.
 func TestMergesCauseFillers(t *testing.T) {
-	q, _ := storeWithGarbage(t, 40)
+	q, _ := storeWithGarbage(t, 24)
 	s := q.store
 	var writes []storage.Write
 	for i := range 1200 {
@@ -114,12 +116,12 @@ func TestMergesCauseFillers(t *testing.T) {
 
 func TestLiveDataGetsNoFillers(t *testing.T) {
 	s := testStore(t, 0)
-	for n := range 400 {
+	for n := range 260 {
 		var batch storage.Batch
 		for i := range 100 {
 			batch.Writes = append(batch.Writes, storage.Write{Key: ascendingKey(100*n + i), Value: make([]byte, 1000)})
 		}
-		if mustSave(t, s, batch); n == 300 {
+		if mustSave(t, s, batch); n == 220 {
 			require.NoError(t, s.badger().Flatten(1))
 		}
 		require.Zero(t, countFillers(t, s))

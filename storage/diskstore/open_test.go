@@ -117,6 +117,7 @@ func TestOpenRefusesOtherFormat(t *testing.T) {
 }
 
 func TestOneProcessAtATime(t *testing.T) {
+	t.Parallel() // it waits for the lock
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, testOptions(dir))
 	if err := openError(t, testOptions(dir)); !strings.Contains(err.Error(), "another process uses "+dir) {

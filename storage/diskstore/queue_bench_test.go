@@ -14,6 +14,7 @@ import (
 // BenchmarkQueue measures one step of a queue: put ten items, find the first ten by a scan from its start, and delete
 // them. The queues begin with 200,000 deleted items in all, which a pin keeps from being compacted.
 func BenchmarkQueue(b *testing.B) {
+	diskstore.RememberOnlyLongRuns(b)
 	ascending := func(n uint64) uint64 { return n }
 	for _, c := range []struct {
 		name       string

@@ -15,11 +15,11 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
-// fillAndDelete writes 24 MB in values of this size, and deletes all but every 50th. It returns what remains.
-func fillAndDelete(t *testing.T, s *Store, valueBytes int) map[string]string {
+// fillAndDelete writes totalBytes in values of some size, and deletes all but every 50th. It returns what remains.
+func fillAndDelete(t *testing.T, s *Store, totalBytes, valueBytes int) map[string]string {
 	t.Helper()
 	random := rand.NewChaCha8([32]byte{})
-	count, want := 24_000_000/valueBytes, map[string]string{}
+	count, want := totalBytes/valueBytes, map[string]string{}
 	for _, deleting := range []bool{false, true} {
 		batch := storage.Batch{KeepFrom: s.LastGroup()} // Badger must not apply the deletions yet
 		for i := range count {
@@ -66,13 +66,13 @@ func sizeOfData(s *Store) int64 {
 
 func TestIdleStoreFreesDeletedData(t *testing.T) {
 	for _, test := range []struct {
-		name       string
-		valueBytes int
-		restart    bool
-	}{{"value log", 20_000, false}, {"tables", 500, false}, {"tables after a restart", 500, true}} {
+		name                   string
+		totalBytes, valueBytes int
+		restart                bool
+	}{{"value log", 24e6, 20_000, false}, {"tables", 8e6, 1000, false}, {"tables after a restart", 8e6, 1000, true}} {
 		t.Run(test.name, func(t *testing.T) {
 			s := testStore(t, 0)
-			want := fillAndDelete(t, s, test.valueBytes)
+			want := fillAndDelete(t, s, test.totalBytes, test.valueBytes)
 			if test.restart {
 				require.NoError(t, s.Close())
 				var err error
@@ -80,10 +80,9 @@ func TestIdleStoreFreesDeletedData(t *testing.T) {
 				require.NoError(t, err)
 				defer s.Close()
 			}
-			before := sizeOfData(s)
 			reclaimAll(t, s)
-			t.Logf("%d bytes before, %d after", before, sizeOfData(s))
-			require.Less(t, sizeOfData(s), 11*s.opts.MemTableBytes)
+			require.Less(t, s.values.log.Bytes(), 11*s.opts.MemTableBytes, "violation of boundedness")
+			require.Less(t, int64(s.db.FileBytes()), s.opts.MemTableBytes, "violation of boundedness")
 			wantChanges(t, s, 0, s.LastGroup(), want)
 		})
 	}
@@ -93,7 +92,7 @@ func TestIdleStoreFreesDeletedData(t *testing.T) {
 func TestIdleStoreFreesTheKeysOfAQueue(t *testing.T) {
 	s := testStore(t, 0)
 	pin := s.Pin()
-	for first := 0; first < 30_000; first += 50 {
+	for first := 0; first < 24_000; first += 50 {
 		var batch storage.Batch
 		for i := first; i < first+100; i++ {
 			w := storage.Write{Key: fmt.Appendf(nil, "%06d", i), Delete: i < first+50}

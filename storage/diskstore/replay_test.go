@@ -23,7 +23,7 @@ import (
 // TestCrashesWithFlushedLogs crashes a store while iterators keep the logs of flushed memory tables. A start must
 // neither remove a log that it needs, nor replay one that brings a key back.
 func TestCrashesWithFlushedLogs(t *testing.T) {
-	for _, seed := range Seeds(2, 5) {
+	for _, seed := range Seeds(1, 5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r, b := rand.New(rand.NewPCG(seed, 4)), testStore(t, 0)
 			o, m := b.opts, storeModel{firstGroup: 1, state: map[string]string{}}

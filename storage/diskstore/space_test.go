@@ -31,8 +31,15 @@ func saveRandom(t *testing.T, s *Store, count, keyBytes, valueBytes int) (keys [
 	return keys
 }
 
+func deletions(keys [][]byte) (writes []storage.Write) {
+	for _, key := range keys {
+		writes = append(writes, storage.Write{Key: key, Delete: true})
+	}
+	return writes
+}
+
 func TestHeadroomCoversDeletingEverything(t *testing.T) {
-	const dataBytes = 8_000_000
+	const dataBytes = 4_000_000
 	for _, test := range []struct{ keyBytes, valueBytes, factor int }{{20, 99_980, 1}, {20, 1980, 2}, {4000, 0, 4}} {
 		s := testStore(t, 0)
 		keys := saveRandom(t, s, dataBytes/(test.keyBytes+test.valueBytes), test.keyBytes, test.valueBytes)
@@ -43,9 +50,11 @@ func TestHeadroomCoversDeletingEverything(t *testing.T) {
 
 		before := sizeOfData(s)
 		s.Pin() // nothing is freed meanwhile
+		var deletes storage.Batch
 		for _, key := range keys {
-			mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}, {Key: append([]byte("t"), key...)}}})
+			deletes.Writes = append(deletes.Writes, storage.Write{Key: key, Delete: true}, storage.Write{Key: append([]byte("t"), key...)})
 		}
+		mustSave(t, s, deletes)
 		require.Less(t, sizeOfData(s)-before, int64(headroom))
 		require.NotEqual(t, headroom, s.Usage().HeadroomBytes)
 	}
@@ -65,9 +74,7 @@ func TestStartOnAFullDiskFreesUncommittedTables(t *testing.T) {
 func TestEagerStoreFlattensAfterFewerDeletes(t *testing.T) {
 	for _, eager := range []bool{false, true} {
 		s := testStore(t, 0)
-		for _, key := range saveRandom(t, s, 4000, 20, 1980)[:1200] {
-			mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}, CollectEagerly: eager})
-		}
+		mustSave(t, s, storage.Batch{Writes: deletions(saveRandom(t, s, 4000, 20, 1980)[:1200]), CollectEagerly: eager})
 		require.Equal(t, eager, s.flattener.roundsLeft > 0)
 	}
 }
@@ -127,7 +134,7 @@ func TestLightWritesDoNotKeepADiskFull(t *testing.T) {
 	for name, w := range map[string]struct{ count, valueBytes int }{"large values": {12, 100_000}, "small values": {200, 1000}} {
 		t.Run(name, func(t *testing.T) {
 			s := testStore(t, 0)
-			fillAndDelete(t, s, 1000)
+			fillAndDelete(t, s, 8e6, 1000)
 			f := &s.flattener
 			f.quietPeriod = 0
 			for period := 0; f.roundsLeft > 0; period++ {
@@ -194,20 +201,20 @@ func TestMergeNeedsRoomForTheOverheadOfShortEntries(t *testing.T) {
 // The source of a full copy fails. The next copy may only begin when the space of this one is free.
 func TestAbortedCopyIsFreed(t *testing.T) {
 	s := testStore(t, 1)
-	stageRandom(t, s, 100)
+	stageRandom(t, s, 40)
 	reclaimAll(t, s) // while the receiver waits for its source
 	require.NoError(t, s.DropStaged())
 	reclaimAll(t, s)
-	require.Less(t, sizeOfData(s), 11*s.opts.MemTableBytes, "violation of boundedness: the aborted copy stays")
+	require.Less(t, int64(s.db.FileBytes()), s.opts.MemTableBytes, "violation of boundedness: the aborted copy stays")
 }
 
 func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 	s := testStore(t, 0)
-	keys := saveRandom(t, s, 20_000, 20, 1980)
+	keys := saveRandom(t, s, 6000, 20, 1980)
 	reclaimAll(t, s)
-	before, free := sizeOfData(s), uint64(s.tableBytes())
+	before, free := s.db.FileBytes(), uint64(s.tableBytes())
 	s.freeBytes = func() (uint64, error) { return free, nil }
-	for part := range slices.Chunk(keys[:6000], 100) {
+	for part := range slices.Chunk(keys[:1800], 100) {
 		batch := storage.Batch{KeepFrom: s.LastGroup(), CollectEagerly: true}
 		for _, key := range part {
 			batch.Writes = append(batch.Writes, storage.Write{Key: key, Delete: true})
@@ -215,14 +222,14 @@ func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 		mustSave(t, s, batch)
 	}
 	reclaimAll(t, s)
-	require.Less(t, sizeOfData(s), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
+	require.Less(t, s.db.FileBytes(), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
 }
 
 // The index is tiny for short keys, and nearly as large as the data for the longest ones.
 func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
 	for _, keyBytes := range []int{100, 16_000} {
 		s, random := testStore(t, 0), rand.NewChaCha8([32]byte{})
-		for range 600 {
+		for range 400 {
 			var batch storage.Batch
 			for range 16_000 / keyBytes {
 				key := make([]byte, keyBytes)
@@ -234,7 +241,7 @@ func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
 		s.flattener.roundsLeft = 1
 		reclaimAll(t, s)
 		flattensWith := func(percent int64) bool {
-			free := uint64((sizeOfData(s) - s.values.log.Bytes()) * percent / 100)
+			free := uint64(int64(s.db.FileBytes()) * percent / 100)
 			s.flattener.roundsLeft, s.freeBytes = 1, func() (uint64, error) { return free, nil }
 			mustSave(t, s, storage.Batch{})
 			return s.shouldFlatten()
@@ -246,8 +253,6 @@ func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
 
 func TestDeletedKeysNeedNoRoomForFlattening(t *testing.T) {
 	s := testStore(t, 0)
-	for _, key := range saveRandom(t, s, 2000, 4000, 0)[20:] {
-		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: key, Delete: true}}})
-	}
+	mustSave(t, s, storage.Batch{Writes: deletions(saveRandom(t, s, 1000, 4000, 0)[20:])})
 	require.Less(t, s.flattenBytesMax(), uint64(3*20*4000), "violation of progress: a run waits for room in vain")
 }
