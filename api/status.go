@@ -66,9 +66,6 @@ type Status struct {
 	DiskFree      uint64           `json:"disk_free"`
 	// DiskFreeMin is the DiskFree below which the replica refuses new data. It grows with the data.
 	DiskFreeMin uint64 `json:"disk_free_min,omitempty"`
-	// WriteRateMax is the bytes per second that each restricted user may write through this replica while a state
-	// transfer or the compactions of a voter are behind, or disks are nearly full. It is 0 if there is no limit.
-	WriteRateMax int `json:"write_rate_max,omitempty"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
 	// AgreedTime is the time by the clocks of a majority of the voters, or zero if the replica does not know it.

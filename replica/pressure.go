@@ -26,7 +26,7 @@ type pressureState struct {
 // reportPressure passes the pressure of this replica to its gossip.
 func (n *Node) reportPressure() {
 	if p := &n.pressure; n.now-p.storePolledAt >= storePollInterval {
-		p.storeIsBehind, p.storePolledAt = n.config.Store.WriteRateMax() > 0, n.now
+		p.storeIsBehind, p.storePolledAt = n.config.Store.CompactionsLag(), n.now
 	}
 	n.epaxos.SetPressure(uint8(n.ownPressure()))
 }

@@ -84,7 +84,7 @@ func TestUserPaysForTheBytesThatItWrites(t *testing.T) {
 // laggingStore is a store whose compactions are behind.
 type laggingStore struct{ storage.Store }
 
-func (laggingStore) WriteRateMax() int { return 1 }
+func (laggingStore) CompactionsLag() bool { return true }
 
 func TestLaggingStoreIsPressure(t *testing.T) {
 	c := newTestCluster(t, 3)

@@ -25,9 +25,6 @@ type Store interface {
 	// CompactionsLag reports whether the background work of the store is behind. The caller should then write less, or
 	// Save may block for long.
 	CompactionsLag() bool
-	// WriteRateMax returns how many bytes per second each writer may add while the background work of the store
-	// is behind. It returns 0 if there is no limit. Save may block for long if callers ignore it.
-	WriteRateMax() int
 	// Groups calls visit for each group of the log, beginning with the oldest. The group is only valid during the call.
 	// ErrDamaged is returned if a group is missing or has been changed.
 	Groups(visit func(number uint64, group []byte) error) error

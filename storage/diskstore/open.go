@@ -37,7 +37,7 @@ func Open(o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{opts: o, lock: lock, scrubRetries: scrubRetriesDefault, waitTimer: newDiskWaitTimer()}
+	s := &Store{opts: o, lock: lock, scrubRetries: scrubRetriesDefault}
 	s.freeBytes = func() (uint64, error) { return files.FreeBytes(lock) }
 	s.usage.measureDisk = func() (uint64, error) {
 		return allocatedBytes(o.Dir, filepath.Join(o.Dir, logDirName), filepath.Join(o.Dir, valuesDirName))

@@ -34,8 +34,6 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	if err := s.checkRunning(); err != nil {
 		return nil, 0, false, err
 	}
-	s.waitTimer.start()
-	defer func() { s.lookupWaits += uint64(s.waitTimer.lap()) }()
 	s.keyBuffer = appendStateKey(s.keyBuffer[:0], s.meta.generation, key)
 	stored, found, err := s.loadStored(s.keyBuffer)
 	if err != nil || !found {
@@ -45,9 +43,6 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	value, size, err = reader.valuePrefix(s.keyBuffer, bytes.Clone(stored), n)
 	return value, size, err == nil, err
 }
-
-// LookupWaits returns how long Get and Head have waited for the disk, as the entries that a scan skips in this time.
-func (s *Store) LookupWaits() uint64 { return s.lookupWaits }
 
 // Scan implements storage.Store.
 func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
@@ -61,14 +56,12 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 }
 
 // ScanHeadsPart is like ScanHeads, but subtracts the entries that it reads without visiting them from skipsLeft, unless
-// that is nil. They are counted as in ScannedEntries, and its waits for the disk as in LookupWaits. When none are left,
-// it may stop early. It has then visited all keys before rest, which is above from and below to. Otherwise, rest is
-// nil.
+// that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all
+// keys before rest, which is above from and below to. Otherwise, rest is nil.
 func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) (rest []byte, err error) {
 	if err := s.checkRunning(); err != nil {
 		return nil, err
 	}
-	s.waitTimer.start()
 	prefix := appendStateKey(nil, s.meta.generation, nil)
 	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
 	if err != nil {
@@ -78,10 +71,9 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 	group := s.lastGroup.Load()
 	scan := scanner{
 		it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
-		values: valueReader{log: s.values.log}, skipsLeft: skipsLeft, waitTimer: &s.waitTimer,
+		values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,
 	}
 	err = scan.visitRange(from, to, visit)
-	scan.countWait()
 	s.deletedRuns.add(group, scan.foundRuns)
 	s.scannedEntries += uint64(scan.entryCount)
 	return scan.rest, err

@@ -23,9 +23,8 @@ type scanner struct {
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
 	knownRuns runList
-	yield     func() error   // see storage.YieldingSnapshot; may be nil
-	skipsLeft *int           // see Store.ScanHeadsPart; may be nil
-	waitTimer *diskWaitTimer // only used with skipsLeft
+	yield     func() error // see storage.YieldingSnapshot; may be nil
+	skipsLeft *int         // see Store.ScanHeadsPart; may be nil
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error
@@ -90,7 +89,6 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			entries += len(e.Value) / fillerBytesPerEntry
 		}
 		s.countEntries(entries)
-		s.countWait()
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
 			s.runEntries += entries
@@ -137,13 +135,6 @@ func (s *scanner) isReopenDue() bool {
 func (s *scanner) addSkipsLeft(n int) {
 	if s.skipsLeft != nil {
 		*s.skipsLeft += n
-	}
-}
-
-// countWait counts a wait for the disk since its last call as skipped entries.
-func (s *scanner) countWait() {
-	if s.skipsLeft != nil {
-		*s.skipsLeft -= s.waitTimer.lap()
 	}
 }
 

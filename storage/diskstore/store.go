@@ -41,8 +41,6 @@ type Store struct {
 	keyBuffer        []byte // reused by Get and Head
 	entryBuffer      []byte // reused by encodeWrites
 	scannedEntries   uint64
-	waitTimer        diskWaitTimer
-	lookupWaits      uint64
 
 	// Tests change these.
 	freeBytes    func() (uint64, error)

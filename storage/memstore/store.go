@@ -232,9 +232,6 @@ func (s *Store) StateBytes() uint64 { return s.stateBytes }
 // CompactionsLag implements storage.Store.
 func (s *Store) CompactionsLag() bool { return false }
 
-// WriteRateMax implements storage.Store. There is no limit.
-func (s *Store) WriteRateMax() int { return 0 }
-
 // Groups implements storage.Store.
 func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 	if err := s.checkRunning(); err != nil {

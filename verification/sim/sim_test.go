@@ -71,6 +71,9 @@ func TestSeeds(t *testing.T) {
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
+	if s.total.ThrottledRequests == 0 && s.total.Seeds >= 500 {
+		t.Error("no request has waited for admission")
+	}
 	if s.total.InterruptedScans == 0 && s.total.Seeds >= 200 {
 		t.Error("no scan was interrupted")
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -110,14 +111,20 @@ func (t *tenantWorkload) sendRequest() {
 	sim.turn(i)
 }
 
-// submit starts a request at a replica. answered is called if the replica executes or denies it.
+// submit queues a request at a replica. answered is called if the replica executes or denies it.
 func (t *tenantWorkload) submit(
-	i int, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer),
+	i int, ticket admission.Ticket, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer),
 ) {
-	t.sim.seq++
-	if id := epaxos.ProposalID(t.sim.seq); start(t.sim.localTime(i), id) == nil {
+	r := &queuedRequest{ticket: ticket}
+	r.start = func() {
+		t.sim.seq++
+		id := epaxos.ProposalID(t.sim.seq)
+		if start(t.sim.localTime(i), id) != nil {
+			r.ticket.Release()
+			return
+		}
 		t.sim.hosts[i].tenantRequests[id] = func(a *replica.Answer) {
-			if a.Snapshot != nil {
+			if r.ticket.Release(); a.Snapshot != nil {
 				a.Snapshot.Close()
 			}
 			if !a.Aborted && !a.Unknown {
@@ -125,10 +132,12 @@ func (t *tenantWorkload) submit(
 			}
 		}
 	}
+	t.sim.admit(i, r)
 }
 
 func (t *tenantWorkload) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
-	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
+	ticket := admission.Ticket{User: request.User, Cost: admission.SizeOf(request.Payload, f).Cost()}
+	t.submit(i, ticket, func(now time.Duration, id epaxos.ProposalID) error {
 		err := t.sim.hosts[i].node.Propose(now, id, request, f)
 		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuotaExceeded)) {
 			t.checkQuota(i, &request, err != nil)
@@ -267,7 +276,8 @@ func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	case 2:
 		t.addToCounter(i, op.Key, 4)
 	}
-	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
+	ticket := admission.Ticket{User: read.User, Cost: admission.SizeOf(read.Payload, read.Footprint).Cost()}
+	t.submit(i, ticket, func(now time.Duration, id epaxos.ProposalID) error {
 		read.Proposal = id
 		return t.sim.hosts[i].node.Read(now, read)
 	}, check)
