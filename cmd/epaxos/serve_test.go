@@ -74,10 +74,10 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 		}, "", []string{"damaged", "Never start this replica again"}},
 		{"older format", func(t *testing.T, l bootstrap.Layout) {
 			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 5", "epaxos-storage 0")
-		}, "", []string{"it has format 0, this program reads 1", "start the version of epaxos that wrote"}},
+		}, "", []string{"it has format 0, this program reads 3", "start the version of epaxos that wrote"}},
 		{"newer format", func(t *testing.T, l bootstrap.Layout) {
 			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 5", "epaxos-storage 9")
-		}, "", []string{"it has format 9, this program reads 1", "start the version of epaxos that wrote"}},
+		}, "", []string{"it has format 9, this program reads 3", "start the version of epaxos that wrote"}},
 		{"address of another machine", nil, "--listen 192.0.2.1:7401",
 			[]string{"192.0.2.1:7401", "does not belong to this machine"}},
 	} {
