@@ -17,19 +17,11 @@ type Pool struct {
 	capacity int
 	held     map[string]int
 	total    int
-	excess   int  // the sum of excessOf for all users
-	scarce   bool // see SetScarce
+	excess   int // the sum of excessOf for all users
 }
 
 // NewPool returns an empty pool. The capacity has the unit of the resource.
 func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, held: map[string]int{}} }
-
-// ScarceDivisor limits a restricted user to a quarter of a scarce resource. This is more than the 3/16 that it gets
-// if another user holds a full share.
-const ScarceDivisor = 4
-
-// SetScarce sets whether restricted users may only hold a quarter of the capacity each. Those who hold more keep it.
-func (p *Pool) SetScarce(scarce bool) { p.scarce = scarce }
 
 // Room returns how much more a user may take. It is negative if the user holds more than the current share.
 func (p *Pool) Room(user string, admin bool) int {
@@ -42,20 +34,11 @@ func (p *Pool) Room(user string, admin bool) int {
 	if admin {
 		return free - keep
 	}
-	room := free - max(keep, p.capacity/16)
-	if p.scarce {
-		return min(room, p.capacity/ScarceDivisor-held)
-	}
-	return room
+	return free - max(keep, p.capacity/16)
 }
 
 // RoomAlone returns the room that a user would have if no other one held anything.
-func (p *Pool) RoomAlone(user string, admin bool) int {
-	if p.scarce && !admin {
-		return p.capacity/ScarceDivisor - p.held[user]
-	}
-	return p.capacity - p.capacity/4 - p.held[user]
-}
+func (p *Pool) RoomAlone(user string) int { return p.capacity - p.capacity/4 - p.held[user] }
 
 // CheckRoom returns an error that wraps full if a user has no room.
 func (p *Pool) CheckRoom(user string, admin bool, full error) error {
@@ -64,63 +47,6 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 	}
 	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Held(user), p.Total(), full)
 }
-
-// Admits reports whether a user may add n now. Unlike Take, it lets a user exceed its share:
-//
-//   - A user who holds nothing may add any amount.
-//   - Every user may hold a 64th of the capacity, even if the pool is full.
-//   - A user who has any room may hold up to three quarters of the capacity after adding n. If it had to wait for room
-//     for all of n, another user could starve it by taking whatever is released.
-//   - The user with the most can repeat that for good. So others may have the share that they would get if it held no
-//     more than each of two busy users, which is three sevenths.
-func (p *Pool) Admits(user string, admin bool, n int) bool {
-	held := p.held[user]
-	return held == 0 || held+n <= p.MinShare() || p.Room(user, admin) > 0 && p.excessOf(user, held+n) == 0 ||
-		held+n <= p.shareBesideLargest(user)
-}
-
-// shareBesideLargest returns the share of a user if the other one with the most only counts with three sevenths of the
-// capacity. It is 0 if none has that much.
-func (p *Pool) shareBesideLargest(user string) int {
-	even, largest := p.capacity/7*3, p.largestBeside(user)
-	if largest <= even {
-		return 0
-	}
-	share := p.shareWithout(user, largest-even)
-	if p.scarce {
-		return min(share, p.capacity/ScarceDivisor)
-	}
-	return share
-}
-
-// ShareWithoutLargest returns what a restricted user might hold if the resource were not scarce, and the other user
-// with the most held nothing.
-func (p *Pool) ShareWithoutLargest(user string) int {
-	return p.shareWithout(user, p.largestBeside(user))
-}
-
-// shareWithout returns the share of a restricted user if the others held less by this amount.
-func (p *Pool) shareWithout(user string, ignored int) int {
-	left := p.capacity - (p.total - p.held[user] - ignored)
-	return left - max(left/4, p.capacity/16)
-}
-
-// largestBeside returns the most that any other user holds, except the service.
-func (p *Pool) largestBeside(user string) (largest int) {
-	//lint:ordered the maximum does not depend on the order
-	for other, held := range p.held {
-		if other != user && other != "" {
-			largest = max(largest, held)
-		}
-	}
-	return largest
-}
-
-// Capacity returns the size of the resource.
-func (p *Pool) Capacity() int { return p.capacity }
-
-// MinShare returns what Admits lets every user hold.
-func (p *Pool) MinShare() int { return p.capacity / 64 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.
 func (p *Pool) Take(user string, admin bool, n int) bool {

@@ -35,17 +35,6 @@ func TestExcessOnlyAffectsItsUser(t *testing.T) {
 	}
 }
 
-func TestScarcePoolOnlyLimitsRestrictedUsers(t *testing.T) {
-	p := NewPool(64)
-	p.SetScarce(true)
-	got := []int{p.Room("modest", false), p.Room("root", true), p.Room("", false)}
-	p.Add("greedy", 48)
-	got = append(got, p.Room("greedy", false), p.Room("modest", false))
-	if want := []int{16, 48, 64, -32, 12}; !slices.Equal(got, want) {
-		t.Errorf("violation of boundedness: the users have room for %v, want %v", got, want)
-	}
-}
-
 func TestQueueIsRoundRobin(t *testing.T) {
 	var q Queue[string]
 	for _, item := range []string{"a1", "a2", "a3", "b1", "c1", "c2", "d1", "d2"} {
