@@ -19,8 +19,8 @@ import (
 //
 // Budget: a request may read, write and return RequestBytesMax bytes in total. Beyond that, its writes are undone and
 // its client gets an error. A write starts with a much smaller budget, and is undone and proposed again if it needs
-// more. A replica also undoes and repeats it if its scans or its disk are slow. So Apply may be called several times
-// for one request, and any method of a view may end all but the last call with a panic that this package recovers.
+// more. So Apply may be called several times for one request, and any method of a view may end all but the last call
+// with a panic that this package recovers.
 // Apply must not use the view in other goroutines. Since reads count, too, all replicas must run a version of Apply
 // that makes the same calls to its view.
 type StateMachine interface {
