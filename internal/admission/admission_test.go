@@ -205,3 +205,17 @@ func TestCostFollowsTheWork(t *testing.T) {
 	require.Greater(t, cost(1, epaxos.Access{Mode: epaxos.Everything}), cost(64, epaxos.Access{Range: true}))
 	require.Equal(t, 1000, admission.Size{Keys: 1, Operations: 1000}.Cost())
 }
+
+func TestRequestAboveTheWindowStartsAlone(t *testing.T) {
+	queue := newReplica().queue
+	small, large := &request{Ticket: admission.Ticket{Cost: 1}}, &request{Ticket: admission.Ticket{Cost: admission.Window}}
+	queue.Push(&small.Ticket, small)
+	queue.Push(&large.Ticket, large)
+	started, _ := queue.Pop()
+	require.Same(t, small, started)
+	_, ok := queue.Pop()
+	require.False(t, ok)
+	small.Release()
+	started, _ = queue.Pop()
+	require.Same(t, large, started)
+}

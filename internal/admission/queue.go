@@ -64,10 +64,12 @@ func (q *Queue[T]) Push(t *Ticket, request T) {
 }
 
 // Pop starts the next request whose window has room and whose user is not in debt. Lanes and users take turns. A
-// request may exceed what is left of either, or a large one would never start.
+// request may exceed what is left of either, or a large one would never start. One that exceeds a whole window starts
+// alone, because it already fills a slow link for long.
 func (q *Queue[T]) Pop() (request T, ok bool) {
 	mayStart := func(e entry[T]) bool {
-		return *e.inFlight < Window && (e.ticket.Lane == Upkeep || !q.allowance.InDebt(e.ticket.User))
+		hasRoom := *e.inFlight == 0 || max(*e.inFlight, e.ticket.Cost) < Window
+		return hasRoom && (e.ticket.Lane == Upkeep || !q.allowance.InDebt(e.ticket.User))
 	}
 	for range laneCount {
 		q.lastLane = (q.lastLane + 1) % laneCount
