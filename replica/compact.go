@@ -221,14 +221,14 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 
 // takeTruncation returns the additional data that must be saved with a group which deletes older ones (rule K7).
 func (n *Node) takeTruncation() (rest wire.Group, drop int) {
-	for _, p := range n.peers.all {
+	for _, p := range n.peers.All {
 		// The deleted groups may contain the only copy of a peer's log position, so save all positions again.
-		p.positionUnsaved = p.positionUnsaved || p.logPosition.Group > 0
+		p.PositionUnsaved = p.PositionUnsaved || p.LogPosition.Group > 0
 	}
 	plan := n.compactor.plan
 	n.compactor.plan = nil
 	return wire.Group{
 		Executed: n.executedAbovePrefix(), ExecutedPrefix: n.executedPrefix(), Truncated: plan.floor, Epoch: n.members.Epoch,
-		Origin: n.stateReceiver.origin, PeerPositions: n.peers.takePositions(),
+		Origin: n.stateReceiver.origin, PeerPositions: n.peers.TakePositions(),
 	}, plan.groupCount
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/peers"
 )
 
 // Voters compare the checksums of their states at a snapshot (rule Q9 in docs/protocol.md).
@@ -42,7 +43,7 @@ func (n *Node) compareStates() error {
 	}
 	if own := n.snapshots.Checksum(); own != c.reportedChecksum {
 		c.reportedChecksum, c.reportedAt = own, n.now
-		n.peers.find(n.config.ID).checksum = own
+		n.peers.Find(n.config.ID).Checksum = own
 		for _, id := range n.membership.Voters {
 			n.send(id, own)
 		}
@@ -50,8 +51,8 @@ func (n *Node) compareStates() error {
 	}
 	// Voters with a higher rank are due later. Every voter reports a checksum for each snapshot, which restarts its
 	// period. So as a rule, only the first live voter reaches its due time and proposes.
-	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.ownRank())*period/4
-	if n.now >= due && n.peers.quorumSeenAt == n.now && n.checkAvailable() == nil {
+	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.OwnRank())*period/4
+	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkAvailable() == nil {
 		n.core.Cancel(c.snapshotProposal)
 		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}
@@ -60,14 +61,14 @@ func (n *Node) compareStates() error {
 		// error, we wait for the next period.
 		_ = n.core.Propose(n.now, c.snapshotProposal, request, control.Footprint())
 	}
-	return c.evaluate(n.peers.all, n.membership.N())
+	return c.evaluate(n.peers.All, n.membership.N())
 }
 
 // evaluate updates the result if there are new reports about the snapshot that this replica has reported.
-func (c *stateComparer) evaluate(peers []*peer, voters int) error {
-	counts := func(p *peer) bool { return p.isVoter && p.checksum.Snapshot == c.reportedChecksum.Snapshot }
+func (c *stateComparer) evaluate(all []*peers.Peer, voters int) error {
+	counts := func(p *peers.Peer) bool { return p.IsVoter && p.Checksum.Snapshot == c.reportedChecksum.Snapshot }
 	reports := 0
-	for _, p := range peers {
+	for _, p := range all {
 		if counts(p) {
 			reports++
 		}
@@ -77,11 +78,11 @@ func (c *stateComparer) evaluate(peers []*peer, voters int) error {
 		return nil
 	}
 	result, bySum := Comparison{Checksum: c.reportedChecksum, ReportedAt: c.reportedAt}, map[uint64][]epaxos.ReplicaID{}
-	for _, p := range peers {
+	for _, p := range all {
 		if !counts(p) {
 			continue
 		}
-		sum := p.checksum.Sum
+		sum := p.Checksum.Sum
 		if bySum[sum] = append(bySum[sum], p.Replica); sum == result.Sum {
 			continue
 		}

@@ -64,7 +64,7 @@ func (n *Node) measureStorage() {
 // first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
 func (n *Node) isReclaimUrgent() bool {
 	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.hasLongTransfer(n.now) ||
-		n.core != nil && n.peers.epochSuperseded()
+		n.core != nil && n.peers.EpochSuperseded()
 }
 
 // FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
@@ -80,16 +80,16 @@ func (n *Node) quorumDiskLevel() diskLevel {
 	silenceMax := n.epaxos.IdleGossipInterval() * 5 / 2
 	var working [spaceCritical + 1]int
 	fullest := n.diskLevel
-	for _, p := range n.peers.all {
-		if !p.isVoter || p.Replica == n.config.ID {
+	for _, p := range n.peers.All {
+		if !p.IsVoter || p.Replica == n.config.ID {
 			continue
 		}
-		fullest = max(fullest, p.diskLevel)
-		if !p.suspected && !p.isBehind && p.gossipReceivedAt > 0 && n.now-p.gossipReceivedAt <= silenceMax {
-			working[p.diskLevel]++
+		fullest = max(fullest, diskLevel(p.DiskLevel))
+		if !p.Suspected && !p.IsBehind && p.GossipReceivedAt > 0 && n.now-p.GossipReceivedAt <= silenceMax {
+			working[p.DiskLevel]++
 		}
 	}
-	missing := n.peers.quorumSize - 1
+	missing := n.peers.QuorumSize - 1
 	for level := range fullest {
 		if missing -= working[level]; missing <= 0 {
 			return max(level, n.diskLevel)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/peers"
 )
 
 // Rule S8: we keep no log position of a newcomer, so we must not vote for its messages once it is a member.
@@ -14,9 +15,9 @@ func TestMessagesOfNewcomersAreNotBuffered(t *testing.T) {
 	n := &Node{probationOver: true}
 	n.members.Epoch = 1
 	next := epaxos.ReadQuery{Epoch: 2}
-	n.step(&peer{Member: wire.Member{Replica: 2}, kind: currentMember}, next)
+	n.step(&peers.Peer{Member: wire.Member{Replica: 2}, Kind: peers.CurrentMember}, next)
 	require.Len(t, n.nextEpochBuffer.messages, 1)
-	n.step(&peer{Member: wire.Member{Replica: 4}, kind: newcomer}, next)
+	n.step(&peers.Peer{Member: wire.Member{Replica: 4}, Kind: peers.Newcomer}, next)
 	require.Len(t, n.nextEpochBuffer.messages, 1, "violation of durability: the message of a newcomer is kept")
 }
 

@@ -54,7 +54,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if n.nextMembers != nil { // executed by the replay and not saved yet
 		s.Members = n.nextMembers.Clone()
 	}
-	s.NewestEpoch = max(n.peers.newestEpoch(), s.Members.Epoch)
+	s.NewestEpoch = max(n.peers.NewestEpoch(), s.Members.Epoch)
 	if n.role != Voter && n.role != Learner {
 		return nil, fmt.Errorf("%w: it belongs to a %v replica; use the directory of a voter", ErrNoSurvivor, n.role)
 	}

@@ -53,8 +53,8 @@ func (n *Node) ownPressure() admission.Cause {
 // Pressures returns the pressure of this replica, and that of the other voters that are not suspected.
 func (n *Node) Pressures() []admission.Report {
 	reports := []admission.Report{{Voter: n.config.ID, Cause: n.ownPressure(), IsSelf: true}}
-	for _, p := range n.peers.all {
-		if n.core != nil && p.isVoter && p.Replica != n.config.ID && !p.suspected {
+	for _, p := range n.peers.All {
+		if n.core != nil && p.IsVoter && p.Replica != n.config.ID && !p.Suspected {
 			reports = append(reports, admission.Report{Voter: p.Replica, Cause: admission.Cause(n.epaxos.Pressure(p.Replica))})
 		}
 	}

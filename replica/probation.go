@@ -10,6 +10,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/peers"
 )
 
 // LogPosition returns the end of this replica's log. All peers remember it. States that were installed one after
@@ -58,8 +59,8 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 		members := n.members // another goroutine encodes the hello
 		hello.Members = &members
 	}
-	if p := n.peers.find(to); p != nil {
-		hello.PeerIncarnation, hello.PeerLogPosition = p.Incarnation, p.logPosition
+	if p := n.peers.Find(to); p != nil {
+		hello.PeerIncarnation, hello.PeerLogPosition = p.Incarnation, p.LogPosition
 	}
 	return hello
 }
@@ -81,10 +82,10 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	if n.fatalErr != nil {
 		return n.fatalErr
 	}
-	n.peers.notePosition(h.Replica, h.Incarnation, h.LogPosition)
-	p := n.peers.find(h.Replica)
-	p.helloAccepted, p.reportsUsRemoved = true, false
-	n.peers.noteEpoch(p, h.Epoch())
+	n.peers.NotePosition(h.Replica, h.Incarnation, h.LogPosition)
+	p := n.peers.Find(h.Replica)
+	p.HelloAccepted, p.ReportsUsRemoved = true, false
+	n.peers.NoteEpoch(p, h.Epoch())
 	n.maybeEndProbation()
 	if n.core != nil && n.probationOver && n.nextMembers == nil && n.diskFullErr == nil {
 		n.epaxos.NoteConnected(h.Replica)
@@ -104,12 +105,12 @@ const peersMax = 3 * (epaxos.VotersMax + wire.LearnersMax)
 // while the cluster works, an attacker cannot pose as a newcomer with a stolen certificate.
 func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
-	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.find(h.Replica) != nil ||
+	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.Find(h.Replica) != nil ||
 		h.Cluster != n.config.Cluster || h.HistoryID != n.members.HistoryID || m.Validate() != nil ||
-		n.now-n.peers.quorumSeenAt < newcomerTimeout {
+		n.now-n.peers.QuorumSeenAt < newcomerTimeout {
 		return
 	}
-	if len(n.peers.all) >= peersMax {
+	if len(n.peers.All) >= peersMax {
 		return
 	}
 	self, _, _ := m.Find(n.config.ID)
@@ -117,20 +118,20 @@ func (n *Node) addNewcomer(h *wire.Hello) {
 	if self.Incarnation != n.config.Incarnation || !belongs {
 		return
 	}
-	n.peers.add(&peer{Member: sender, kind: newcomer})
+	n.peers.Add(&peers.Peer{Member: sender, Kind: peers.Newcomer})
 }
 
 // dropNewcomers drops the newcomers once a quorum of known members has been back for newcomerTimeout, because nothing
 // has confirmed their claims. A joining replica keeps them: a single member counts as its quorum, and the transport
 // would take the dropped ones for removed.
 func (n *Node) dropNewcomers() {
-	if n.role != Joining && n.now-n.peers.quorumMissedAt >= newcomerTimeout {
-		n.peers.dropFunc(func(p *peer) bool { return p.kind == newcomer })
+	if n.role != Joining && n.now-n.peers.QuorumMissedAt >= newcomerTimeout {
+		n.peers.DropNewcomers()
 	}
 }
 
 func (n *Node) validateHello(h *wire.Hello) error {
-	p := n.peers.find(h.Replica)
+	p := n.peers.Find(h.Replica)
 	switch {
 	case h.Cluster != n.config.Cluster:
 		return fmt.Errorf("replica %d belongs to cluster %x, this one to %x", h.Replica, h.Cluster, n.config.Cluster)
@@ -174,8 +175,8 @@ func (e *epoch) checkSameMembers(h *wire.Hello) error {
 // of this replica's log than the replica itself.
 func (n *Node) maybeEndProbation() {
 	hellos := 0
-	for _, p := range n.peers.all {
-		if p.isVoter && (p.helloAccepted || p.Replica == n.config.ID) {
+	for _, p := range n.peers.All {
+		if p.IsVoter && (p.HelloAccepted || p.Replica == n.config.ID) {
 			hellos++
 		}
 	}
@@ -198,8 +199,8 @@ func (n *Node) forwardSuspicions() {
 	if n.core == nil || n.nextMembers != nil {
 		return
 	}
-	for _, p := range n.peers.all {
-		if p.suspected && p.isVoter {
+	for _, p := range n.peers.All {
+		if p.Suspected && p.IsVoter {
 			n.core.Suspect(n.now, p.Replica, true)
 		}
 	}

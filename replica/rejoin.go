@@ -37,10 +37,10 @@ func (n *Node) trackRejoin() {
 	switch {
 	case n.core == nil || n.config.IsolationTimeout == 0:
 		*r = rejoinTracker{}
-	case n.peers.epochSuperseded() && n.stateReceiver.source != 0:
+	case n.peers.EpochSuperseded() && n.stateReceiver.source != 0:
 		*r = rejoinTracker{catchingUp: true}
 	case r.done:
-	case n.peers.epochSuperseded():
+	case n.peers.EpochSuperseded():
 		r.catchingUp, r.target = true, nil
 	case r.target == nil || r.targetEpoch != n.members.Epoch:
 		r.target, r.targetEpoch, r.targetAt = n.epaxos.ExecutedByPeers(), n.members.Epoch, n.now

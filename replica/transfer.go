@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/replica/peers"
 )
 
 // State transfer (rules M9 to M11 and M17 in docs/protocol.md). The source sends a state, or its differences from one
@@ -88,8 +89,8 @@ func (r *stateReceiver) status(now time.Duration) TransferStatus {
 	s.CompletedRounds, s.LastError, s.NeededFreeBytes = r.completedRounds, r.lastError, r.neededFreeBytes
 	if o := r.origin; r.epoch.role == Learner && o != nil {
 		s.Lag = now - r.freshAsOf
-		if p := r.peers.find(o.Replica); p != nil && p.logPosition.Group > o.Group {
-			s.LagGroups = p.logPosition.Group - o.Group
+		if p := r.peers.Find(o.Replica); p != nil && p.LogPosition.Group > o.Group {
+			s.LagGroups = p.LogPosition.Group - o.Group
 		}
 	}
 	return s
@@ -107,11 +108,11 @@ func (in *incoming) status(now time.Duration) TransferStatus {
 }
 
 // stepTransfer processes a message of a state transfer. It returns false for all other messages.
-func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
+func (n *Node) stepTransfer(p *peers.Peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.StateRequest:
-		n.peers.noteEpoch(p, m.Epoch)
-		if n.probationOver && n.role != Joining && p.isMember() {
+		n.peers.NoteEpoch(p, m.Epoch)
+		if n.probationOver && n.role != Joining && p.IsMember() {
 			n.stateSender.onStateRequest(n.now, p, &m)
 		}
 	case epaxos.StateChunk:
@@ -125,7 +126,7 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 // transferring reports whether regular ticks are required for a transfer.
 func (n *Node) transferring() bool {
 	return n.stateReceiver.source != 0 || n.role == Joining || n.role == Learner ||
-		n.peers.newestEpoch() > n.members.Epoch || n.stateSender.hasChunksDue()
+		n.peers.NewestEpoch() > n.members.Epoch || n.stateSender.hasChunksDue()
 }
 
 // advanceTransfers saves the received chunks, and sends the next ones. Save calls it.

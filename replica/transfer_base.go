@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/peers"
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -26,11 +27,12 @@ type savedState struct {
 
 // baseTracker decides which earlier states the store keeps.
 type baseTracker struct {
-	store       storage.Store
-	epoch       *epoch
-	peers       *peerSet
-	versions    *snapshots.VersionMeter
-	retainBytes uint64 // see Config.RetainBytes
+	store        storage.Store
+	epoch        *epoch
+	peers        *peers.Set
+	destinations *destinationSet
+	versions     *snapshots.VersionMeter
+	retainBytes  uint64 // see Config.RetainBytes
 
 	writtenBytes uint64     // size of all saved writes, since an arbitrary time
 	writtenGroup uint64     // the last group that may have changed a key
@@ -107,7 +109,7 @@ func (b *baseTracker) restore(first wire.Members) error {
 		b.writtenBytes = max(b.store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
 		b.epochStart.writtenBytes, b.sharedBase.writtenBytes = b.writtenBytes, b.writtenBytes
 	}
-	for _, p := range b.peers.all {
+	for _, p := range b.destinations.all() {
 		p.base = b.kept
 	}
 	return nil
@@ -122,8 +124,8 @@ func (b *baseTracker) beginEpoch() {
 		b.sharedBase = b.epochStart
 	}
 	// Whichever state a new learner copies includes this one. So if its source fails, it only needs our changes since.
-	for _, p := range b.peers.all {
-		if !p.isVoter && p.epoch == 0 && p.base.group == 0 {
+	for _, p := range b.destinations.all() {
+		if !p.IsVoter && p.Epoch == 0 && p.base.group == 0 {
 			p.base = b.epochStart
 		}
 	}
@@ -160,7 +162,7 @@ func (b *baseTracker) versionsUsed(s savedState) float64 {
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
 func (b *baseTracker) update(now time.Duration, level diskLevel) {
-	if b.epochBlocksReclaim() && b.peers.epochSuperseded() { // no command becomes stable any more, and no renewal commits
+	if b.epochBlocksReclaim() && b.peers.EpochSuperseded() { // no command becomes stable any more, and no renewal commits
 		b.sharedBase, b.candidate = savedState{}, savedState{}
 	}
 	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
@@ -177,18 +179,18 @@ func (b *baseTracker) update(now time.Duration, level diskLevel) {
 			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
 		}
 	}
-	for _, p := range b.peers.all {
-		if p.epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
+	for _, p := range b.destinations.all() {
+		if p.Epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
 			p.outgoing.followedAt = now
 		}
 		switch {
-		case p.Replica == b.peers.self || !p.isMember():
+		case p.Replica == b.peers.Self || !p.IsMember():
 			p.base = savedState{}
-		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
+		case p.IsVoter && p.Epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
 		case b.garbageSince(p.base) > b.garbageMax(level), b.versionsUsed(p.base) > 1,
 			p.base.group < b.releaseBefore,
-			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
+			!p.IsVoter && !p.Suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}
 	}
@@ -205,7 +207,7 @@ func (b *baseTracker) needsRenewal(level diskLevel) bool {
 func (b *baseTracker) offersOversizedState() bool {
 	current := b.store.StateBytes()
 	return b.store.Held() != 0 && b.store.HeldBytes() > current+current/8+b.retainBytes/16 &&
-		slices.ContainsFunc(b.peers.all, func(p *peer) bool { return p.isVoter && p.isBehind && !p.suspected })
+		slices.ContainsFunc(b.peers.All, func(p *peers.Peer) bool { return p.IsVoter && p.IsBehind && !p.Suspected })
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.
@@ -218,7 +220,7 @@ func (b *baseTracker) oldest() savedState {
 	}
 	consider(b.sharedBase)
 	consider(b.candidate)
-	for _, p := range b.peers.all {
+	for _, p := range b.destinations.all() {
 		consider(p.base)
 	}
 	return oldest
@@ -249,7 +251,7 @@ func (b *baseTracker) save(batch storage.Batch, release bool) error {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)
 	}
 	if batch.Adopt {
-		for _, p := range b.peers.all {
+		for _, p := range b.destinations.all() {
 			p.base, p.outgoing = savedState{}, outgoing{}
 		}
 		b.sharedBase, b.candidate, keep = savedState{}, savedState{}, b.newest()

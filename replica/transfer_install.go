@@ -127,10 +127,10 @@ func (n *Node) saveReceived(votes bool) error {
 	origin := r.progress.Origin
 	origin.OnProbation = !n.probationOver
 	group := wire.Group{Origin: &origin}
-	for _, p := range n.peers.all {
-		if p.logPosition.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
+	for _, p := range n.peers.All {
+		if p.LogPosition.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
 			group.PeerPositions = append(group.PeerPositions, wire.PeerLogPosition{
-				Replica: p.Replica, Incarnation: p.Incarnation, LogPosition: p.logPosition,
+				Replica: p.Replica, Incarnation: p.Incarnation, LogPosition: p.LogPosition,
 			})
 		}
 	}
@@ -155,8 +155,8 @@ func (n *Node) saveReceived(votes bool) error {
 		n.bases.writtenBytes += r.progress.Bytes
 	}
 	n.holdsInitialState = votes
-	for _, p := range n.peers.all {
-		p.positionUnsaved = false
+	for _, p := range n.peers.All {
+		p.PositionUnsaved = false
 	}
 	n.compactor.addGroup(n.config.Store.LastGroup(), len(batch.Group), 0)
 	if origin.OnProbation {
@@ -171,7 +171,7 @@ func (n *Node) saveReceived(votes bool) error {
 func (r *stateReceiver) finishTransfer(now time.Duration) {
 	r.freshAsOf, r.nextTransferAt = r.startedAt, now
 	// A learner pauses between rounds, unless a peer is already in a later epoch.
-	if r.epoch.role == Learner && r.peers.newestEpoch() <= r.progress.Epoch {
+	if r.epoch.role == Learner && r.peers.NewestEpoch() <= r.progress.Epoch {
 		r.nextTransferAt += learnerRoundInterval
 	}
 	r.needsFullState, r.failedSource, r.lastError = false, 0, ""
@@ -213,7 +213,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 	answers = n.restartWatches(answers)
 	n.maybeEndProbation()
 	if n.probationOver {
-		for _, p := range n.peers.all {
+		for _, p := range n.peers.All {
 			n.sendEnded(p, false)
 		}
 		n.deliverBuffered()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/peers"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -20,7 +21,7 @@ type receiverConfig struct {
 	reserveBytes  uint64 // see Config.ReserveBytes
 	store         storage.Store
 	epoch         *epoch
-	peers         *peerSet
+	peers         *peers.Set
 	probationOver func() bool // reports whether probation is over
 	send          func(epaxos.ReplicaID, epaxos.Message)
 }
@@ -123,7 +124,7 @@ func (r *stateReceiver) tick(now time.Duration) {
 // abortIfSourceIsGone cancels the transfer if its source was removed or dropped, or if its ID now belongs to another
 // incarnation (rule M14). It reports whether it has done so.
 func (r *stateReceiver) abortIfSourceIsGone(now time.Duration) bool {
-	if p := r.peers.find(r.source); p != nil && !p.isRemoved() && p.Incarnation == r.progress.Origin.Incarnation {
+	if p := r.peers.Find(r.source); p != nil && !p.IsRemoved() && p.Incarnation == r.progress.Origin.Incarnation {
 		return false
 	}
 	r.abortTransfer(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
@@ -133,7 +134,7 @@ func (r *stateReceiver) abortIfSourceIsGone(now time.Duration) bool {
 // trackProgress records when this replica last executed a command of an epoch that has already ended elsewhere.
 func (r *stateReceiver) trackProgress(now time.Duration) {
 	switch {
-	case r.peers.newestEpoch() <= r.epoch.members.Epoch || r.epoch.role != Voter && r.epoch.role != Learner:
+	case r.peers.NewestEpoch() <= r.epoch.members.Epoch || r.epoch.role != Voter && r.epoch.role != Learner:
 		r.executedSlots, r.progressAt = 0, now
 		return
 	case r.epoch.role == Learner:
@@ -150,7 +151,7 @@ func (r *stateReceiver) trackProgress(now time.Duration) {
 
 // needsState reports whether the state of another replica is required to make progress.
 func (r *stateReceiver) needsState(now time.Duration) bool {
-	behind := r.peers.newestEpoch() > r.epoch.members.Epoch
+	behind := r.peers.NewestEpoch() > r.epoch.members.Epoch
 	switch r.epoch.role {
 	case Joining:
 		return true
@@ -158,8 +159,8 @@ func (r *stateReceiver) needsState(now time.Duration) bool {
 		return r.probationOver() || behind
 	case Voter:
 		timeout := catchUpTimeout
-		for _, p := range r.peers.all {
-			if p.hasDecisions && p.epoch == r.epoch.members.Epoch+1 && !p.suspected {
+		for _, p := range r.peers.All {
+			if p.HasDecisions && p.Epoch == r.epoch.members.Epoch+1 && !p.Suspected {
 				timeout = catchUpTimeoutMax
 			}
 		}
@@ -178,7 +179,7 @@ func (r *stateReceiver) isObsolete(e epaxos.Epoch) bool {
 		return e > 0 && e < r.epoch.members.Epoch
 	case Voter:
 		if e == 0 { // the source has not chosen a state, and may have crashed
-			return r.peers.newestEpoch() <= r.epoch.members.Epoch
+			return r.peers.NewestEpoch() <= r.epoch.members.Epoch
 		}
 		return e <= r.epoch.members.Epoch
 	default:
@@ -202,35 +203,35 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 }
 
 // followsAsLearner reports whether this replica is a learner that just needs the changes of this peer.
-func (r *stateReceiver) followsAsLearner(p *peer) bool {
+func (r *stateReceiver) followsAsLearner(p *peers.Peer) bool {
 	return r.epoch.role == Learner && !r.needsFullState && r.hasStateOf(p.Replica) && r.origin.Incarnation == p.Incarnation
 }
 
 // pickSource chooses the peer from which to request the state. A learner prefers the source of its current state.
 // Otherwise, we use the first peer that is not suspected, starting after our own ID or after the source that failed
 // last. Thus, different replicas use different sources.
-func (r *stateReceiver) pickSource(now time.Duration) *peer {
-	var best *peer
+func (r *stateReceiver) pickSource(now time.Duration) *peers.Peer {
+	var best *peers.Peer
 	bestScore, first, behind := 0, 0, r.self
 	if r.failedSource > 0 {
 		behind = r.failedSource
 	}
-	for first < len(r.peers.all) && r.peers.all[first].Replica <= behind {
+	for first < len(r.peers.All) && r.peers.All[first].Replica <= behind {
 		first++
 	}
-	for i := range r.peers.all {
-		p := r.peers.all[(first+i)%len(r.peers.all)]
+	for i := range r.peers.All {
+		p := r.peers.All[(first+i)%len(r.peers.All)]
 		if !r.isPossibleSource(p) {
 			continue
 		}
 		w := 1
-		if !p.suspected {
+		if !p.Suspected {
 			w += 4
 		}
-		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch &&
+		late := r.epoch.role == Learner && r.peers.NewestEpoch() > r.epoch.members.Epoch &&
 			now-r.progressAt >= catchUpTimeoutMax
 		// A learner prefers its current source, unless it is late: that source may be stuck in the old epoch.
-		if !late && r.followsAsLearner(p) || late && p.epoch > r.epoch.members.Epoch {
+		if !late && r.followsAsLearner(p) || late && p.Epoch > r.epoch.members.Epoch {
 			w += 2
 		}
 		if p.Replica == r.failedSource {
@@ -245,16 +246,16 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 
 // isPossibleSource reports whether a peer may have a state that we need. A learner must never copy from another
 // learner, since the two may then copy from each other.
-func (r *stateReceiver) isPossibleSource(p *peer) bool {
+func (r *stateReceiver) isPossibleSource(p *peers.Peer) bool {
 	switch {
 	case p.Replica == r.self:
 		return false
 	case r.epoch.role == Joining:
-		return p.epoch > 0
+		return p.Epoch > 0
 	case r.epoch.role == Learner:
-		return p.epoch > r.epoch.members.Epoch || p.isVoter && p.epoch == r.epoch.members.Epoch && r.probationOver()
+		return p.Epoch > r.epoch.members.Epoch || p.IsVoter && p.Epoch == r.epoch.members.Epoch && r.probationOver()
 	default:
-		return p.epoch > r.epoch.members.Epoch
+		return p.Epoch > r.epoch.members.Epoch
 	}
 }
 
@@ -281,18 +282,18 @@ func (r *stateReceiver) hasStateOf(id epaxos.ReplicaID) bool {
 // retryChunk asks again for the next chunk. If the source has been silent for too long, it is replaced with another
 // one. The source must be a peer.
 func (r *stateReceiver) retryChunk(now time.Duration) {
-	p := r.peers.find(r.source)
+	p := r.peers.Find(r.source)
 	limit := sourceTimeout
 	// Wait longer, because a new source would have to start over.
-	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.suspected {
+	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.Suspected {
 		limit = activeSourceTimeout
 	}
 	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
 		// It may be on probation, and wait for a state that it only gets after we have begun a later epoch (rule M11).
-		p.lacksState = p.lacksState || p.epoch > r.epoch.members.Epoch && !r.stateChosen()
+		p.LacksState = p.LacksState || p.Epoch > r.epoch.members.Epoch && !r.stateChosen()
 		// Ignore the epoch that it has claimed until it repeats the claim. On probation, we give it no reason to do so.
 		if r.probationOver() {
-			p.epoch = min(p.epoch, r.epoch.members.Epoch)
+			p.Epoch = min(p.Epoch, r.epoch.members.Epoch)
 		}
 		avoid := r.failedSource
 		r.failedSource = r.source
@@ -325,13 +326,13 @@ func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 }
 
 // onStateChunk keeps a chunk until saveChunks gets to it. It ignores duplicates, and the chunks of other transfers.
-func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
+func (r *stateReceiver) onStateChunk(now time.Duration, p *peers.Peer, m epaxos.StateChunk) {
 	switch {
 	case r.source != p.Replica || r.progress.Complete || r.isSuperfluous(m):
 		return
 	case m.Unavailable:
 		if r.stateChosen() || m.AfterKey == nil {
-			p.lacksState = p.epoch > r.epoch.members.Epoch && !r.stateChosen()
+			p.LacksState = p.Epoch > r.epoch.members.Epoch && !r.stateChosen()
 			r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
 		}
 		return
@@ -470,8 +471,8 @@ func (r *stateReceiver) takeChunk(c *epaxos.StateChunk) {
 		at.SinceGroup, at.Origin.Group, at.TotalBytes = c.SinceGroup, c.AtGroup, c.TotalBytes
 		at.Epoch, at.EpochStart, at.Checksum = c.Epoch, c.EpochStart, c.Checksum
 		r.neededFreeBytes, r.neededForChanges = 0, 0
-		if p := r.peers.find(r.source); p != nil {
-			p.lacksState = false
+		if p := r.peers.Find(r.source); p != nil {
+			p.LacksState = false
 		}
 	}
 	for _, w := range c.Writes {
