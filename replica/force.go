@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/epochs"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -134,7 +135,7 @@ func (s *Survivor) save(next *wire.Members) error {
 		return err
 	}
 	r.writes = []storage.Write{
-		{Key: controlKey(forcingKey), Delete: true}, {Key: controlKey(membersKey), Value: wire.AppendMembers(nil, next)},
+		{Key: controlKey(forcingKey), Delete: true}, {Key: epochs.StoredMembersKey(), Value: wire.AppendMembers(nil, next)},
 	}
 	return r.finish(storage.HoldThis)
 }

@@ -23,6 +23,8 @@ type pressureState struct {
 	storePolledAt time.Duration
 }
 
+func (p *pressureState) isMemoryShort() bool { return p.outside == admission.Heap }
+
 // reportPressure passes the pressure of this replica to its gossip.
 func (n *Node) reportPressure() {
 	if p := &n.pressure; n.now-p.storePolledAt >= storePollInterval {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/epochs"
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -56,7 +57,7 @@ func (n *Node) installState(answers []Answer) ([]Answer, error) {
 
 // receivedMembers returns the members of the received state.
 func (r *stateReceiver) receivedMembers() (wire.Members, error) {
-	key := append([]byte{byte(epaxos.SpaceControl)}, membersKey...)
+	key := epochs.StoredMembersKey()
 	var encoded []byte
 	if i := slices.IndexFunc(r.writes, func(w storage.Write) bool { return bytes.Equal(w.Key, key) }); i >= 0 {
 		encoded = r.writes[i].Value
@@ -193,8 +194,8 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 		}
 	}
 	n.openState()
-	n.pendingReady, n.previousEpoch = epaxos.Ready{}, previousEpoch{}
-	n.unsaved = unsavedChanges{}
+	n.previousEpoch.Drop()
+	n.pendingReady, n.unsaved = epaxos.Ready{}, unsavedChanges{}
 	n.hasState, n.holdsInitialState, n.stateReceiver.progressAt = true, votes, n.now
 	if err := n.beginEpoch(members); err != nil {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
@@ -213,9 +214,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 	answers = n.restartWatches(answers)
 	n.maybeEndProbation()
 	if n.probationOver {
-		for _, p := range n.peers.All {
-			n.sendEnded(p, false)
-		}
+		n.previousEpoch.Announce(n.now)
 		n.deliverBuffered()
 	}
 	return answers, nil

@@ -171,6 +171,13 @@ func (ps *Set) QuorumHasBegun() bool {
 	return begun >= ps.QuorumSize
 }
 
+// AllVotersHaveBegun is like QuorumHasBegun, for all voters.
+func (ps *Set) AllVotersHaveBegun() bool {
+	return !slices.ContainsFunc(ps.All, func(p *Peer) bool {
+		return p.IsVoter && p.Replica != ps.Self && p.Epoch < ps.Epoch
+	})
+}
+
 // EpochSuperseded reports whether so many peers have reported a later epoch that the rest is unable to commit commands
 // in this one. Until then we continue to work, so that a single faulty peer cannot stop this replica (rule M8).
 func (ps *Set) EpochSuperseded() bool {

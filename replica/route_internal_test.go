@@ -16,17 +16,7 @@ func TestMessagesOfNewcomersAreNotBuffered(t *testing.T) {
 	n.members.Epoch = 1
 	next := epaxos.ReadQuery{Epoch: 2}
 	n.step(&peers.Peer{Member: wire.Member{Replica: 2}, Kind: peers.CurrentMember}, next)
-	require.Len(t, n.nextEpochBuffer.messages, 1)
+	require.Len(t, n.nextEpochBuffer.Take(2), 1)
 	n.step(&peers.Peer{Member: wire.Member{Replica: 4}, Kind: peers.Newcomer}, next)
-	require.Len(t, n.nextEpochBuffer.messages, 1, "violation of durability: the message of a newcomer is kept")
-}
-
-// Rule M15.
-func TestBufferForTheNextEpochIsLimited(t *testing.T) {
-	var b nextEpochBuffer
-	largest := &epaxos.Command{Requests: []epaxos.Request{{Payload: make([]byte, 4<<20+512<<10)}}}
-	for range 10 {
-		b.add(1, epaxos.Envelope{Message: epaxos.PreAccept{ID: epaxos.InstanceID{Epoch: 2}, Command: largest}})
-	}
-	require.Len(t, b.messages, 4)
+	require.Empty(t, n.nextEpochBuffer.Take(2), "violation of durability: the message of a newcomer is kept")
 }

@@ -1,11 +1,11 @@
-package replica
+package epochs
 
 import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// nextEpochBuffer keeps messages of the next epoch from peers that have already begun it (rule M15).
-type nextEpochBuffer struct {
+// NextBuffer keeps messages of the next epoch from peers that have already begun it (rule M15).
+type NextBuffer struct {
 	epoch    epaxos.Epoch // the epoch of all messages
 	messages []epaxos.Envelope
 	bytes    int
@@ -18,33 +18,29 @@ const (
 	bufferedMessageBytes = 2 << 10
 )
 
-// add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a replica
+// Add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a replica
 // that is so far behind needs a new state anyway.
-func (b *nextEpochBuffer) add(current epaxos.Epoch, envelope epaxos.Envelope) {
+func (b *NextBuffer) Add(current epaxos.Epoch, envelope epaxos.Envelope) {
 	e := epaxos.EpochOf(envelope.Message)
 	if e != current+1 {
 		return
 	}
 	if b.epoch != e {
-		*b = nextEpochBuffer{epoch: e}
+		*b = NextBuffer{epoch: e}
 	}
 	if size, ok := bufferedSize(envelope.Message); ok && b.bytes < bufferedBytesMax {
 		b.messages, b.bytes = append(b.messages, envelope), b.bytes+bufferedMessageBytes+size
 	}
 }
 
-// deliverBuffered processes the messages that were received before this replica began the epoch.
-func (n *Node) deliverBuffered() {
-	waiting := n.nextEpochBuffer
-	n.nextEpochBuffer = nextEpochBuffer{}
-	if waiting.epoch != n.members.Epoch {
-		return
+// Take empties the buffer, and returns its messages if they belong to the epoch that this replica has begun.
+func (b *NextBuffer) Take(begun epaxos.Epoch) []epaxos.Envelope {
+	taken := *b
+	*b = NextBuffer{}
+	if taken.epoch != begun {
+		return nil
 	}
-	for _, e := range waiting.messages {
-		if p := n.peers.Find(e.From); p != nil && p.IsMember() {
-			n.step(p, e.Message)
-		}
-	}
+	return taken.messages
 }
 
 // bufferedSize returns the size of the command or the footprint in a message. ok is false if the message is not worth
