@@ -229,6 +229,6 @@ func (n *Node) takeTruncation() (rest wire.Group, drop int) {
 	n.compactor.plan = nil
 	return wire.Group{
 		Executed: n.executedAbovePrefix(), ExecutedPrefix: n.executedPrefix(), Truncated: plan.floor, Epoch: n.members.Epoch,
-		Origin: n.stateReceiver.origin, PeerPositions: n.peers.TakePositions(),
+		Origin: n.stateReceiver.Origin(), PeerPositions: n.peers.TakePositions(),
 	}, plan.groupCount
 }

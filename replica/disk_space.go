@@ -46,7 +46,7 @@ func (n *Node) measureStorage() {
 		return
 	}
 	switch u := n.config.Store.Usage(); {
-	case u.FreeBytes >= max(n.FreeBytesMin(u), n.stateReceiver.neededFreeBytes):
+	case u.FreeBytes >= max(n.FreeBytesMin(u), n.stateReceiver.NeededFreeBytes()):
 		n.diskLevel = spaceAmple
 		return
 	case u.FreeBytes >= reserve+reserve/2+u.CompactionBytes:
@@ -63,7 +63,7 @@ func (n *Node) measureStorage() {
 // isReclaimUrgent reports whether freeing space matters more than the states that we keep for other members. At the
 // first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
 func (n *Node) isReclaimUrgent() bool {
-	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.hasLongTransfer(n.now) ||
+	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now) ||
 		n.core != nil && n.peers.EpochSuperseded()
 }
 

@@ -39,7 +39,7 @@ func (n *Node) SetPressure(cause admission.Cause) { n.pressure.outside = cause }
 // ownPressure returns why this replica is under pressure. A transfer comes first, because the others never ignore it.
 func (n *Node) ownPressure() admission.Cause {
 	switch {
-	case n.stateSender.hasLongTransfer(n.now):
+	case n.stateSender.HasLongTransfer(n.now):
 		return admission.Transfer
 	case n.pressure.backlogSince > 0 && n.now-n.pressure.backlogSince >= backlogAgeMin:
 		return admission.Backlog

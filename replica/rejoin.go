@@ -37,7 +37,7 @@ func (n *Node) trackRejoin() {
 	switch {
 	case n.core == nil || n.config.IsolationTimeout == 0:
 		*r = rejoinTracker{}
-	case n.peers.EpochSuperseded() && n.stateReceiver.source != 0:
+	case n.peers.EpochSuperseded() && n.stateReceiver.IsReceiving():
 		*r = rejoinTracker{catchingUp: true}
 	case r.done:
 	case n.peers.EpochSuperseded():

@@ -16,7 +16,7 @@ var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
 	"internal/wire", "internal/watch", "internal/share", "internal/admission", "replica",
 	"experiments/paxos",
-	"replica/epochs", "replica/peers", "replica/sessions", "replica/snapshots", "replica/ttl",
+	"replica/epochs", "replica/peers", "replica/sessions", "replica/snapshots", "replica/transfer", "replica/ttl",
 }
 
 // impureImports lists packages that perform I/O or whose results depend on the environment. If a path ends in "/", it

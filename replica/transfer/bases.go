@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/epochs"
 	"github.com/epaxos/epaxos/replica/peers"
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
@@ -21,18 +22,16 @@ type savedState struct {
 	group        uint64 // the log group that completed it
 	epoch        epaxos.Epoch
 	stateBytes   uint64 // its size; for a state from before a start, that of the newest one
-	writtenBytes uint64 // baseTracker.writtenBytes at that time
-	versions     uint64 // the reading of baseTracker.versions at that time
+	writtenBytes uint64 // Bases.writtenBytes at that time
+	versions     uint64 // the reading of Bases.versions at that time
 }
 
-// baseTracker decides which earlier states the store keeps.
-type baseTracker struct {
-	store        storage.Store
-	epoch        *epoch
-	peers        *peers.Set
-	destinations *destinationSet
+// Bases decides which earlier states the store keeps.
+type Bases struct {
+	Env
+	destinations destinationSet
 	versions     *snapshots.VersionMeter
-	retainBytes  uint64 // see Config.RetainBytes
+	retainBytes  uint64 // see replica.Config.RetainBytes
 
 	writtenBytes uint64     // size of all saved writes, since an arbitrary time
 	writtenGroup uint64     // the last group that may have changed a key
@@ -48,22 +47,27 @@ type baseTracker struct {
 	releaseBefore uint64 // the states before this group must go, because the store has waited too long
 }
 
+// NewBases returns the bases of a replica. The caller must call Restore once the peers are those of its epoch.
+func NewBases(env Env, versions *snapshots.VersionMeter, retainBytes uint64) *Bases {
+	return &Bases{Env: env, destinations: destinationSet{peers: env.Peers}, versions: versions, retainBytes: retainBytes}
+}
+
 // reclaimTimeout is how long the states for other members may keep a store with a nearly full disk from freeing space.
 const reclaimTimeout = 5 * time.Second
 
-// trackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what
+// TrackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what
 // is left, and any earlier state keeps the originals.
-func (b *baseTracker) trackReclaim(now time.Duration, isUrgent bool) {
+func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 	if !isUrgent {
 		b.awaitedGroup, b.releaseBefore = 0, 0
 	} else if now-b.awaitedSince >= reclaimTimeout {
-		b.releaseBefore, b.awaitedGroup, b.awaitedSince = b.awaitedGroup, b.store.ReclaimWaitsFor(), now
+		b.releaseBefore, b.awaitedGroup, b.awaitedSince = b.awaitedGroup, b.Store.ReclaimWaitsFor(), now
 	}
 }
 
-// epochBlocksReclaim reports whether only a renewal can release the states before releaseBefore.
-func (b *baseTracker) epochBlocksReclaim() bool {
-	oldest := cmp.Or(b.store.Held(), b.sharedBase.group, b.candidate.group)
+// EpochBlocksReclaim reports whether only a renewal can release the states before releaseBefore.
+func (b *Bases) EpochBlocksReclaim() bool {
+	oldest := cmp.Or(b.Store.Held(), b.sharedBase.group, b.candidate.group)
 	return oldest != 0 && oldest < b.releaseBefore
 }
 
@@ -72,41 +76,41 @@ func (b *baseTracker) epochBlocksReclaim() bool {
 const followerTimeout = 10 * time.Minute
 
 // newest returns the current state of the store.
-func (b *baseTracker) newest() savedState {
+func (b *Bases) newest() savedState {
 	return savedState{
-		group: b.store.LastGroup(), epoch: b.epoch.members.Epoch, stateBytes: b.store.StateBytes(),
+		group: b.Store.LastGroup(), epoch: b.Peers.Epoch, stateBytes: b.Store.StateBytes(),
 		writtenBytes: b.writtenBytes, versions: b.versions.Reading(),
 	}
 }
 
-// restore sets the bases after a start. It is unknown whose base the kept state was, so it becomes that of all members.
-func (b *baseTracker) restore(first wire.Members) error {
-	b.beginEpoch()
-	b.writtenGroup = b.store.LastGroup()
-	if b.store.Kept() == 0 {
+// Restore sets the bases after a start. It is unknown whose base the kept state was, so it becomes that of all members.
+func (b *Bases) Restore(first wire.Members) error {
+	b.BeginEpoch()
+	b.writtenGroup = b.Store.LastGroup()
+	if b.Store.Kept() == 0 {
 		return nil
 	}
-	snapshot, err := b.store.At(b.store.Kept())
+	snapshot, err := b.Store.At(b.Store.Kept())
 	if err != nil {
 		return fmt.Errorf("open the oldest kept state: %w", err)
 	}
 	defer snapshot.Close()
 	b.kept = b.newest()
-	b.kept.group = b.store.Kept()
-	members, err := MembersAt(snapshot, first)
+	b.kept.group = b.Store.Kept()
+	members, err := epochs.MembersAt(snapshot, first)
 	if err != nil {
 		return fmt.Errorf("read the members of the oldest kept state: %w", err)
 	}
 	b.kept.epoch = members.Epoch
-	if b.kept.epoch == b.epoch.members.Epoch {
-		if b.epoch.role != Voter {
+	if b.kept.epoch == b.Peers.Epoch {
+		if b.Replica.Role() != epochs.Voter {
 			return nil
 		}
 		b.sharedBase = b.kept
 	} else {
 		// The garbage from before the start was not counted, so estimate it from the disk usage. Otherwise, each restart
 		// would reset the count, and a replica that restarts often would never reach garbageMax.
-		b.writtenBytes = max(b.store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
+		b.writtenBytes = max(b.Store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
 		b.epochStart.writtenBytes, b.sharedBase.writtenBytes = b.writtenBytes, b.writtenBytes
 	}
 	for _, p := range b.destinations.all() {
@@ -115,12 +119,12 @@ func (b *baseTracker) restore(first wire.Members) error {
 	return nil
 }
 
-// beginEpoch must be called when the store has saved the first state of an epoch.
-func (b *baseTracker) beginEpoch() {
+// BeginEpoch must be called when the store has saved the first state of an epoch.
+func (b *Bases) BeginEpoch() {
 	b.epochStart = b.newest()
-	b.epochStart.group = b.store.Held()
+	b.epochStart.group = b.Store.Held()
 	b.sharedBase, b.candidate = savedState{}, savedState{}
-	if b.epoch.role == Voter {
+	if b.Replica.Role() == epochs.Voter {
 		b.sharedBase = b.epochStart
 	}
 	// Whichever state a new learner copies includes this one. So if its source fails, it only needs our changes since.
@@ -133,40 +137,46 @@ func (b *baseTracker) beginEpoch() {
 
 // garbageSince estimates the disk space that the store needs to keep a state: all that was overwritten or deleted
 // since.
-func (b *baseTracker) garbageSince(s savedState) uint64 {
+func (b *Bases) garbageSince(s savedState) uint64 {
 	if s.group == 0 {
 		return 0
 	}
 	total := s.stateBytes + b.writtenBytes - s.writtenBytes
-	return total - min(total, b.store.StateBytes())
+	return total - min(total, b.Store.StateBytes())
 }
 
 // garbageMax limits garbageSince. As a rule, it allows twice the size of the state, which is enough for a member
 // whose link is faster than the writes. Less than the size of the state is written while that member receives the whole
 // state, and less again while it receives the changes since. After that, the first state is no longer needed.
-func (b *baseTracker) garbageMax(level diskLevel) uint64 {
-	if level == spaceCritical { // under load, this causes one renewal after another, so trackReclaim comes first
+func (b *Bases) garbageMax(isDiskCritical bool) uint64 {
+	if isDiskCritical { // under load, this causes one renewal after another, so TrackReclaim comes first
 		return b.retainBytes / 16
 	}
-	return 2*b.store.StateBytes() + b.retainBytes
+	return 2*b.Store.StateBytes() + b.retainBytes
 }
 
 // versionsUsed returns the part of the limit for versions that a state keeps. Above 1, they can take too much memory in
 // a compaction.
-func (b *baseTracker) versionsUsed(s savedState) float64 {
+func (b *Bases) versionsUsed(s savedState) float64 {
 	if s.group == 0 {
 		return 0
 	}
 	return b.versions.UsedSince(s.versions)
 }
 
-// update advances the bases of the voters that keep up, and drops the bases that cost too much.
-func (b *baseTracker) update(now time.Duration, level diskLevel) {
-	if b.epochBlocksReclaim() && b.peers.EpochSuperseded() { // no command becomes stable any more, and no renewal commits
+// KeptBytes estimates the disk space of the states that the store keeps for other members.
+func (b *Bases) KeptBytes() uint64 { return b.garbageSince(b.kept) }
+
+// VersionsUsed returns the part of the limit for versions that the oldest needed state keeps.
+func (b *Bases) VersionsUsed() float64 { return b.versionsUsed(b.oldest()) }
+
+// Update advances the bases of the voters that keep up, and drops the bases that cost too much.
+func (b *Bases) Update(now time.Duration, isDiskCritical bool) {
+	if b.EpochBlocksReclaim() && b.Peers.EpochSuperseded() { // no command becomes stable any more, and no renewal commits
 		b.sharedBase, b.candidate = savedState{}, savedState{}
 	}
-	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
-		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
+	if b.Replica.Role() == epochs.Voter && b.Store.Kept() > 0 {
+		if b.candidate.group != 0 && b.Replica.Stable().CoversAll(b.candidateSlots) {
 			b.sharedBase, b.candidate = b.candidate, savedState{}
 		}
 		switch {
@@ -176,7 +186,7 @@ func (b *baseTracker) update(now time.Duration, level diskLevel) {
 			// moved values since, and would have to keep their old copies.
 			b.sharedBase = b.newest()
 		default:
-			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
+			b.candidate, b.candidateSlots = b.newest(), b.Replica.HighestExecuted()
 		}
 	}
 	for _, p := range b.destinations.all() {
@@ -184,11 +194,11 @@ func (b *baseTracker) update(now time.Duration, level diskLevel) {
 			p.outgoing.followedAt = now
 		}
 		switch {
-		case p.Replica == b.peers.Self || !p.IsMember():
+		case p.Replica == b.Peers.Self || !p.IsMember():
 			p.base = savedState{}
-		case p.IsVoter && p.Epoch >= b.epoch.members.Epoch:
+		case p.IsVoter && p.Epoch >= b.Peers.Epoch:
 			p.base = b.sharedBase
-		case b.garbageSince(p.base) > b.garbageMax(level), b.versionsUsed(p.base) > 1,
+		case b.garbageSince(p.base) > b.garbageMax(isDiskCritical), b.versionsUsed(p.base) > 1,
 			p.base.group < b.releaseBefore,
 			!p.IsVoter && !p.Suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
@@ -196,22 +206,25 @@ func (b *baseTracker) update(now time.Duration, level diskLevel) {
 	}
 }
 
-// needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
-func (b *baseTracker) needsRenewal(level diskLevel) bool {
+// NeedsRenewal reports whether a voter that is behind makes us keep a state that costs too much, or would get
+// one that is too large.
+func (b *Bases) NeedsRenewal(isDiskCritical bool) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
-	return b.garbageSince(base) > b.garbageMax(level) || b.versionsUsed(base) > 0.5 // the rest is for its transfer
+	return b.garbageSince(base) > b.garbageMax(isDiskCritical) ||
+		b.versionsUsed(base) > 0.5 || // the rest is for its transfer
+		b.offersOversizedState()
 }
 
 // offersOversizedState reports whether a running voter would get a first state of the epoch that is much larger than
 // the current one. It may have no room for it, and an administrator may have deleted keys for this reason.
-func (b *baseTracker) offersOversizedState() bool {
-	current := b.store.StateBytes()
-	return b.store.Held() != 0 && b.store.HeldBytes() > current+current/8+b.retainBytes/16 &&
-		slices.ContainsFunc(b.peers.All, func(p *peers.Peer) bool { return p.IsVoter && p.IsBehind && !p.Suspected })
+func (b *Bases) offersOversizedState() bool {
+	current := b.Store.StateBytes()
+	return b.Store.Held() != 0 && b.Store.HeldBytes() > current+current/8+b.retainBytes/16 &&
+		slices.ContainsFunc(b.Peers.All, func(p *peers.Peer) bool { return p.IsVoter && p.IsBehind && !p.Suspected })
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.
-func (b *baseTracker) oldest() savedState {
+func (b *Bases) oldest() savedState {
 	oldest := b.newest()
 	consider := func(s savedState) {
 		if s.group != 0 && s.group < oldest.group {
@@ -226,26 +239,26 @@ func (b *baseTracker) oldest() savedState {
 	return oldest
 }
 
-// hasGarbageToRelease reports whether it is worth saving a batch just to free disk space.
-func (b *baseTracker) hasGarbageToRelease() bool {
+// HasGarbageToRelease reports whether it is worth saving a batch just to free disk space.
+func (b *Bases) HasGarbageToRelease() bool {
 	oldest := b.oldest()
-	return b.store.Reclaim(oldest.group) || b.garbageSince(b.kept) > b.garbageSince(oldest)+b.retainBytes/64
+	return b.Store.Reclaim(oldest.group) || b.garbageSince(b.kept) > b.garbageSince(oldest)+b.retainBytes/64
 }
 
-// save saves a batch. If it changes the state, it also tells the store which states to keep.
-func (b *baseTracker) save(batch storage.Batch, release bool) error {
+// Save saves a batch. If it changes the state, it also tells the store which states to keep.
+func (b *Bases) Save(batch storage.Batch, release bool) error {
 	keep := b.kept
 	if release || batch.ChangesState() {
 		keep = b.oldest()
 		if batch.KeepFrom = keep.group; batch.Adopt || keep.group == 0 {
-			batch.KeepFrom = b.store.LastGroup() + 1
+			batch.KeepFrom = b.Store.LastGroup() + 1
 		}
 	}
-	if err := b.store.Save(batch); err != nil {
+	if err := b.Store.Save(batch); err != nil {
 		return err
 	}
 	if len(batch.Writes) > 0 || batch.Adopt || batch.Merge {
-		b.writtenGroup = b.store.LastGroup()
+		b.writtenGroup = b.Store.LastGroup()
 	}
 	for _, w := range batch.Writes {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)

@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"bytes"
@@ -12,15 +12,11 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// stateSender sends the applied state to peers that request it, at a limited rate.
-type stateSender struct {
-	config       TransferConfig
-	store        storage.Store
-	epoch        *epoch // the current epoch of this replica
-	peers        *peers.Set
-	destinations *destinationSet
-	bases        *baseTracker
-	send         func(epaxos.ReplicaID, epaxos.Message)
+// Sender sends the applied state to peers that request it, at a limited rate.
+type Sender struct {
+	Env
+	config Config
+	bases  *Bases
 
 	nextPeer    int // index of the peer whose turn is next
 	creditBytes int // bytes that we can send now; a single chunk may exceed it
@@ -28,6 +24,14 @@ type stateSender struct {
 	sentBytes   uint64
 	readErr     error // the error of a read, which is final
 }
+
+// NewSender returns the sender of a replica.
+func NewSender(bases *Bases, config Config) *Sender {
+	return &Sender{Env: bases.Env, config: config.withDefaults(), bases: bases, creditBytes: 1}
+}
+
+// SentBytes returns the bytes of keys and values that were sent since the start.
+func (s *Sender) SentBytes() uint64 { return s.sentBytes }
 
 // outgoing is the current or last transfer to a peer.
 type outgoing struct {
@@ -70,9 +74,9 @@ const (
 	transferRateMax = 1 << 30 // limits the rate, so that the computation does not overflow
 )
 
-// onStateRequest begins a transfer, makes room in its window, or goes back to a chunk that was lost.
-func (s *stateSender) onStateRequest(now time.Duration, from *peers.Peer, m *epaxos.StateRequest) {
-	p := s.destinations.of(from)
+// OnStateRequest begins a transfer, makes room in its window, or goes back to a chunk that was lost.
+func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.StateRequest) {
+	p := s.bases.destinations.of(from)
 	o := &p.outgoing
 	o.followedAt = now
 	switch {
@@ -92,8 +96,8 @@ func (s *stateSender) onStateRequest(now time.Duration, from *peers.Peer, m *epa
 
 // mustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by installing
 // the state it would give up the votes or the initial state that the voters of this epoch need to begin it.
-func (s *stateSender) mustWait(p *destination, m *epaxos.StateRequest) bool {
-	return !p.IsVoter && m.Epoch > 0 && m.SinceGroup == 0 && !s.peers.QuorumHasBegun()
+func (s *Sender) mustWait(p *destination, m *epaxos.StateRequest) bool {
+	return !p.IsVoter && m.Epoch > 0 && m.SinceGroup == 0 && !s.Peers.QuorumHasBegun()
 }
 
 func (o *outgoing) continueWith(next epaxos.StateChunk) {
@@ -114,18 +118,18 @@ func (o *outgoing) acknowledge(key []byte) {
 
 // firstChunk chooses what to send to a peer. A voter gets the state at the beginning of the epoch (rule M9), and any
 // other member the newest one (rule M11).
-func (s *stateSender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.StateChunk {
-	o, e := &p.outgoing, s.epoch.members.Epoch
-	if m.Epoch > e || p.IsVoter && (m.Epoch == e || s.store.Held() == 0) {
+func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.StateChunk {
+	o, e := &p.outgoing, s.Peers.Epoch
+	if m.Epoch > e || p.IsVoter && (m.Epoch == e || s.Store.Held() == 0) {
 		return epaxos.StateChunk{Unavailable: true}
 	}
 	installed := m.SinceGroup == o.target.group || o.isEpochStart && m.Epoch >= o.target.epoch
 	if installed && p.base.group != 0 && p.base.group < o.target.group {
 		p.base = o.target
 	}
-	c := epaxos.StateChunk{Epoch: e, EpochStart: p.IsVoter, Checksum: s.store.Checksum(), TotalBytes: s.store.StateBytes()}
+	c := epaxos.StateChunk{Epoch: e, EpochStart: p.IsVoter, Checksum: s.Store.Checksum(), TotalBytes: s.Store.StateBytes()}
 	if o.target, o.isEpochStart = s.bases.newest(), p.IsVoter; p.IsVoter {
-		o.target, c.Checksum, c.TotalBytes = s.bases.epochStart, s.store.HeldChecksum(), s.store.HeldBytes()
+		o.target, c.Checksum, c.TotalBytes = s.bases.epochStart, s.Store.HeldChecksum(), s.Store.HeldBytes()
 	}
 	c.AtGroup = o.target.group
 	switch {
@@ -137,29 +141,29 @@ func (s *stateSender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.
 	}
 	if c.SinceGroup > 0 {
 		c.TotalBytes = min(c.TotalBytes, o.target.writtenBytes-p.base.writtenBytes)
-	} else if s.store.Kept() > 0 { // it can only become a base if the store keeps earlier states
+	} else if s.Store.Kept() > 0 { // it can only become a base if the store keeps earlier states
 		p.base = o.target
 	}
 	return c
 }
 
-func (s *stateSender) isDue(p *destination) bool {
+func (s *Sender) isDue(p *destination) bool {
 	return p.IsMember() && p.outgoing.active && p.outgoing.unackedBytes < windowChunks*s.config.ChunkBytes
 }
 
-// hasChunksDue reports whether only the rate or a read keeps us from sending more chunks.
-func (s *stateSender) hasChunksDue() bool { return slices.ContainsFunc(s.destinations.all(), s.isDue) }
+// HasChunksDue reports whether only the rate or a read keeps us from sending more chunks.
+func (s *Sender) HasChunksDue() bool { return slices.ContainsFunc(s.bases.destinations.all(), s.isDue) }
 
-// canSend reports whether serve would read or send a chunk now.
-func (s *stateSender) canSend() bool {
-	return s.creditBytes > 0 &&
-		slices.ContainsFunc(s.destinations.all(), func(p *destination) bool { return s.isDue(p) && !p.outgoing.isReading() })
+// CanSend reports whether Serve would read or send a chunk now.
+func (s *Sender) CanSend() bool {
+	isReady := func(p *destination) bool { return s.isDue(p) && !p.outgoing.isReading() }
+	return s.creditBytes > 0 && slices.ContainsFunc(s.bases.destinations.all(), isReady)
 }
 
-// serve sends at most one chunk to each peer, without exceeding the configured rate.
-func (s *stateSender) serve(now time.Duration) error {
+// Serve sends at most one chunk to each peer, without exceeding the configured rate.
+func (s *Sender) Serve(now time.Duration) error {
 	s.refillCredit(now)
-	all := s.destinations.all()
+	all := s.bases.destinations.all()
 	for range all {
 		if s.creditBytes <= 0 {
 			break
@@ -174,20 +178,20 @@ func (s *stateSender) serve(now time.Duration) error {
 
 // servePeer sends the next chunk if it has been read, and begins to read the one after it. During a long read, it sends
 // empty chunks, so that the receiver does not give up.
-func (s *stateSender) servePeer(now time.Duration, p *destination) {
+func (s *Sender) servePeer(now time.Duration, p *destination) {
 	o := &p.outgoing
 	s.beginRead(now, p)
 	if o.isReading() {
 		if now-o.sentAt >= requestTimeout/2 && !o.readHangs(now) {
 			o.sentAt = now
-			s.send(p.Replica, o.next)
+			s.Replica.Send(p.Replica, o.next)
 		}
 		return
 	}
 	c, read := o.next, &o.read.chunk
 	c.Writes, c.Last, c.Unavailable, o.read = read.Writes, read.Last, read.Unavailable, nil
 	o.sentAt = now
-	s.send(p.Replica, c)
+	s.Replica.Send(p.Replica, c)
 	for _, w := range c.Writes {
 		s.sentBytes += uint64(len(w.Key) + len(w.Value))
 	}
@@ -201,7 +205,7 @@ func (s *stateSender) servePeer(now time.Duration, p *destination) {
 }
 
 // beginRead begins to read the next chunk for a peer, unless we have it, or an earlier read is still running.
-func (s *stateSender) beginRead(now time.Duration, p *destination) {
+func (s *Sender) beginRead(now time.Duration, p *destination) {
 	o := &p.outgoing
 	if o.isReading() || o.read != nil && haveSameStart(&o.read.chunk, &o.next) {
 		return
@@ -209,14 +213,14 @@ func (s *stateSender) beginRead(now time.Duration, p *destination) {
 	r := &chunkRead{chunk: o.next, beganAt: now}
 	o.read = r
 	var err error
-	s.config.InBackground(func() { err = readChunk(s.store, &r.chunk, s.config.ChunkBytes) }, func() {
+	s.config.InBackground(func() { err = readChunk(s.Store, &r.chunk, s.config.ChunkBytes) }, func() {
 		if r.done = err == nil; err != nil {
 			s.readErr = fmt.Errorf("read the state of group %d for replica %d: %w", r.chunk.AtGroup, p.Replica, err)
 		}
 	})
 }
 
-func (s *stateSender) refillCredit(now time.Duration) {
+func (s *Sender) refillCredit(now time.Duration) {
 	rate := min(s.config.BytesPerSecond, transferRateMax)
 	elapsed := min(now-s.refilledAt, time.Second)
 	s.creditBytes = min(s.creditBytes+int(elapsed)*rate/int(time.Second), max(rate/burstsPerSecond, s.config.ChunkBytes))
@@ -252,12 +256,12 @@ func readChunk(store storage.Versions, c *epaxos.StateChunk, bytesMax int) error
 // longTransferMin is the duration from which a transfer is a cause of pressure.
 const longTransferMin = time.Second
 
-// hasLongTransfer reports whether a member is receiving or installing a state from us that takes long. We expect the
+// HasLongTransfer reports whether a member is receiving or installing a state from us that takes long. We expect the
 // installation to take no longer than the transfer. That also ends the pressure if the member makes no progress.
-func (s *stateSender) hasLongTransfer(now time.Duration) (found bool) {
-	for _, p := range s.destinations.all() {
+func (s *Sender) HasLongTransfer(now time.Duration) (found bool) {
+	for _, p := range s.bases.destinations.all() {
 		o := &p.outgoing
-		if p.IsVoter && p.Epoch >= s.epoch.members.Epoch || o.readHangs(now) {
+		if p.IsVoter && p.Epoch >= s.Peers.Epoch || o.readHangs(now) {
 			o.beganAt = o.sentAt // the transfer is over, and must not count again in the next epoch
 		}
 		took := o.sentAt - o.beganAt
