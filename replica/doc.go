@@ -40,26 +40,63 @@
 //
 // # Files
 //
-//	node.go        Node and its inputs: Propose, Deliver and Tick
-//	save.go        Save: records, applied state and executed marks become log groups
-//	execute.go     Execute: decisions become answers
-//	start.go       New, and the replay after a restart
-//	admit.go       limits on what a user may propose
-//	deferred.go    requests that need a larger budget
-//	pressure.go    why voters are under pressure
-//	read.go        reads that are not commands
-//	watch.go       watches
-//	compact.go     truncation of the log
-//	tombstones.go  collection of the tombstones of deleted keys
-//	compare.go     comparison of the voters' states
-//	peers.go       what this replica knows about each peer
-//	probation.go   hellos, and the detection of lost data
-//	epoch*.go      membership changes, renewals, and messages of the previous and the next epoch
-//	transfer*.go   transfer of the state to a new or outdated member
-//	force.go       continuing alone after the quorum was lost for good
-//	status.go      the state of the replica for operators
+// A write passes these files, in this order:
 //
-// The packages sessions, snapshots and ttl end silent sessions, keep earlier states for reads, and expire keys.
+//	node.go         Node and its inputs, such as Propose, Deliver and Tick
+//	propose.go      a request goes to the core, if admit.go finds room for it
+//	save.go         Save: records, applied state and executed marks become log groups
+//	route.go        a message goes to the core, or to the part that handles it instead
+//	execute.go      Execute: decisions become answers, within the limits of budget.go
+//	control.go      execution of commands that are not for the state machine
+//	deferred.go     requests that need a larger budget, and are proposed again
+//
+// Requests that need not be commands:
+//
+//	read*.go        reads: their queue, read points and tokens
+//	snapshot.go     reads of an earlier state
+//	watch.go        watches
+//	users.go        the rights of users
+//	status.go       the state of the replica, for the server and for operators
+//
+// Work in the background:
+//
+//	tick.go         what a voter does on each tick
+//	expiry.go       the agreed time, and requests that wait for overdue keys
+//	compact.go      truncation of the log
+//	tombstones.go   collection of the tombstones of deleted keys
+//	compare.go      comparison of the voters' states
+//
+// When a replica accepts less work:
+//
+//	pressure.go     why voters are under pressure
+//	disk_space.go   quotas and nearly full disks
+//	isolation.go    a voter that is cut off from its quorum
+//	rejoin.go       a voter that is far behind
+//
+// From the start of a replica to its removal:
+//
+//	config.go       Config
+//	limits.go       the limits, with their reasons
+//	first_state.go  the state with which a cluster is formed
+//	start.go        New, and the replay after a restart
+//	probation.go    hellos, and the detection of lost data
+//	epoch.go        the current epoch, its beginning and its end
+//	transfer.go     what connects the node to package transfer
+//	install.go      installation of a received state
+//	retire.go       when a removed replica may stop
+//	force.go        continuing alone after the quorum was lost for good
+//	superseded.go   detection of a later history
+//
+// # Packages
+//
+// The node calls these packages, and none of them imports it:
+//
+//	peers           what this replica knows about each peer
+//	epochs          the previous epoch, messages of the next one, and renewals
+//	transfer        transfer of the state to a new or outdated member
+//	sessions        ends silent sessions
+//	snapshots       keeps earlier states for reads
+//	ttl             expires keys
 //
 // # Probation
 //

@@ -1,0 +1,162 @@
+package replica
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// A linearizable read requests a read point, and waits until this replica has executed up to it. If the attempt fails,
+// the read tries again or becomes a command (rules Q1 to Q3 and Q10 in docs/protocol.md).
+
+// attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
+// succeed, it proposes the read as a command instead, and returns the error of Propose.
+func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
+	request := epaxos.Request{Payload: r.Payload, User: r.User}
+	n.noteStart(r)
+	if !r.denied && n.needsCommand(r, &request) {
+		if err = n.Propose(n.now, r.Proposal, request, r.Footprint); err == nil {
+			n.reads.proposed[r.Proposal] = struct{}{}
+			if n.config.OnReadProposed != nil {
+				n.config.OnReadProposed(n.now, r.Proposal)
+			}
+		}
+		return false, err
+	}
+	r.attempts++
+	n.requestReadPoint(r)
+	return true, nil
+}
+
+// noteStart resets a linearizable read before it requests a read point.
+func (n *Node) noteStart(r *pendingRead) {
+	r.hasReadPoint, r.invalidated, r.executedAtStart = false, false, nil
+	if !r.showsOneMoment() {
+		return
+	}
+	if r.denied = n.hasForbiddenKeys(r); r.denied {
+		return
+	}
+	if known := n.epaxos.Conflicts(r.Footprint); n.graph.ConflictsExecuted(r.Footprint, known) {
+		known.Raise(n.graph.Executed())
+		r.executedAtStart = known
+	}
+}
+
+// needsCommand reports whether a linearizable read is to become a command (rules Q2 and Q10).
+func (n *Node) needsCommand(r *pendingRead, request *epaxos.Request) bool {
+	conflicts := r.executedAtStart == nil
+	switch {
+	case r.attempts >= readAttemptsMax:
+		return true
+	case !r.showsOneMoment():
+		return false
+	case n.epaxos.ReadsLocally(n.now, r.Footprint):
+		return conflicts && (r.attempts > 0 || n.Contended(request, r.Footprint))
+	default:
+		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax
+	}
+}
+
+// requestReadPoint passes a read to the core. The keys of a denied read must not reach other replicas (rule U2), so it
+// reads an arbitrary key instead: a change of rights interferes with all of them. If it is then allowed, it starts
+// again.
+func (n *Node) requestReadPoint(r *pendingRead) {
+	if r.denied {
+		n.core.Read(n.now, r.Proposal, epaxos.Footprint{{Mode: epaxos.Read}})
+	} else {
+		n.core.Read(n.now, r.Proposal, r.Footprint)
+	}
+}
+
+// setReadPoints stores the read points that the core has determined.
+func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
+	if len(points) == 0 {
+		return
+	}
+	byProposal := make(map[epaxos.ProposalID]*epaxos.ReadPoint, len(points))
+	for i := range points {
+		byProposal[points[i].Proposal] = &points[i]
+	}
+	for i := range n.reads.waiting {
+		r := &n.reads.waiting[i]
+		if p := byProposal[r.Proposal]; p != nil {
+			r.hasReadPoint, r.local = true, p.Local
+			r.Token = wire.ReadToken{HistoryID: n.members.HistoryID, Epoch: n.members.Epoch, Deps: p.Deps}
+			r.invalidated = r.invalidated || !r.local && !r.denied && n.hasNewConflicts(r)
+		}
+	}
+}
+
+// hasNewConflicts reports whether a read of several keys interferes with a known instance that was not executed when
+// the read began. Otherwise, its keys are still in the state of that moment (rule Q10).
+func (n *Node) hasNewConflicts(r *pendingRead) bool {
+	return r.showsOneMoment() &&
+		(r.executedAtStart == nil || !r.executedAtStart.CoversAll(n.epaxos.Conflicts(r.Footprint)))
+}
+
+// mustRepeat reports whether the current attempt of a read has failed. ready is the result of prepareRead. A read that
+// is denied shows no state, so it only has to wait for its read point.
+func (n *Node) mustRepeat(r *pendingRead, ready bool) bool {
+	// After a query, a read of several keys becomes a command anyway, so it does not wait for its read point.
+	failed := ready && (r.invalidated || n.hasNewConflicts(r)) || r.invalidated && r.showsOneMoment()
+	return failed && !n.isDenied(r)
+}
+
+func (n *Node) isDenied(r *pendingRead) bool {
+	denied, err := n.deniesRead(&r.Read)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
+	return denied
+}
+
+// hasForbiddenKeys reports whether a read is denied because of its footprint. Unlike isDenied, it does not decode the
+// payload if the footprint is allowed. So it is cheaper, but misses reads without keys and CheckAdminOnly.
+func (n *Node) hasForbiddenKeys(r *pendingRead) bool {
+	return n.Forbids(&epaxos.Request{User: r.User}, r.Footprint) && n.isDenied(r)
+}
+
+// stalenessProbeInterval is the interval at which we determine the age of our state, as long as there are stale reads.
+const stalenessProbeInterval = 100 * time.Millisecond
+
+// probeStaleness determines the age of our state, using a read point that interferes with all commands. As soon as all
+// commands up to this point have been executed, our state includes every write that was acknowledged before the
+// request.
+func (n *Node) probeStaleness() {
+	if n.reads.probingStaleness || n.reads.freshAsOf > 0 && n.now-n.reads.freshAsOf < stalenessProbeInterval ||
+		n.checkAvailable() != nil {
+		return
+	}
+	n.reads.probingStaleness = true
+	r := Read{Proposal: n.nextInternalID(), Footprint: globalFootprint, Consistency: wire.Linearizable}
+	n.core.Read(n.now, r.Proposal, r.Footprint)
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, isStalenessProbe: true})
+}
+
+// carryOverReads moves the waiting reads into the next epoch. If they can no longer be served, aborted answers are
+// returned.
+func (n *Node) carryOverReads() (aborted []Answer) {
+	n.reads.dropCancelled()
+	waiting := n.reads.waiting[:0]
+	for _, r := range n.reads.waiting {
+		switch {
+		case r.Consistency == wire.SessionConsistency && n.core == nil:
+			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
+		case r.Consistency != wire.Linearizable:
+			waiting = append(waiting, r) // we have executed everything that its token covers
+		case n.core != nil && r.Footprint.Size() <= queryBytesMax: // a larger read was local, and has no grants now
+			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
+			n.noteStart(&r)
+			n.requestReadPoint(&r)
+			waiting = append(waiting, r)
+		case r.isStalenessProbe:
+			n.reads.probingStaleness = false
+		default:
+			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
+		}
+	}
+	clear(n.reads.waiting[len(waiting):])
+	n.reads.waiting = waiting
+	return aborted
+}

@@ -1,0 +1,95 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// readQueue contains the reads that are not commands and do not have a result yet.
+type readQueue struct {
+	waiting          []pendingRead                  // reads in the order in which they are checked
+	cancelled        map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
+	proposed         map[epaxos.ProposalID]struct{} // reads that have become commands, and have no answer yet
+	executedAdds     []epaxos.Access                // additions executed since we last served reads
+	freshAsOf        time.Duration                  // our state has all writes acknowledged before this time; 0 if unknown
+	probingStaleness bool                           // whether we are determining freshAsOf
+}
+
+// pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.
+type pendingRead struct {
+	Read
+	hasReadPoint     bool          // whether Token contains what we have to execute first
+	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
+	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
+	expiry           expiryWait
+
+	local       bool // whether this replica has found the read point by itself
+	denied      bool // whether the rights of this replica forbade a read of several keys when it requested the read point
+	attempts    int  // how often we have requested a read point
+	invalidated bool // whether the state has changed since then in a way that the read must not show (rules Q2 and Q10)
+	// executedAtStart covers the interfering instances that were executed when a read of several keys requested its read
+	// point. It is nil if others were pending then.
+	executedAtStart epaxos.Dependencies
+}
+
+// showsOneMoment reports whether a read must show the state of the moment at which it began (rule Q10).
+func (r *pendingRead) showsOneMoment() bool {
+	return r.Consistency == wire.Linearizable && !r.isStalenessProbe && !r.Footprint.IsSingleKey()
+}
+
+// addLocal adds a stale read or a session read. Neither needs a query.
+func (rs *readQueue) addLocal(now time.Duration, r Read) {
+	rs.waiting = append(rs.waiting, pendingRead{Read: r, hasReadPoint: true, expiry: expiryWait{arrivedAt: now}})
+}
+
+// noteAnswered forgets the reads that have become commands and have their answers now.
+func (rs *readQueue) noteAnswered(answers []Answer) {
+	for i := 0; i < len(answers) && len(rs.proposed) > 0; i++ {
+		delete(rs.proposed, answers[i].Proposal)
+	}
+}
+
+// dropCancelled removes the cancelled reads.
+func (rs *readQueue) dropCancelled() {
+	if len(rs.cancelled) == 0 {
+		return
+	}
+	rs.waiting = slices.DeleteFunc(rs.waiting, func(r pendingRead) bool {
+		_, cancelled := rs.cancelled[r.Proposal]
+		return cancelled
+	})
+	clear(rs.cancelled)
+}
+
+// noteExecuted records the keys that were added to by a command, if there are reads that are waiting.
+func (rs *readQueue) noteExecuted(f epaxos.Footprint) {
+	for i := range f {
+		if f[i].Mode == epaxos.Add && len(rs.waiting) > 0 {
+			rs.executedAdds = append(rs.executedAdds, f[i])
+		}
+	}
+}
+
+// markInvalidated marks the linearizable reads of keys that have been added to since the read point was requested.
+// Since additions are executed in different orders, our state may include one of them but not an earlier one that has
+// already been confirmed (rule Q2).
+func (rs *readQueue) markInvalidated() {
+	if len(rs.executedAdds) == 0 {
+		return
+	}
+	keys, wide := make(map[string]struct{}, len(rs.executedAdds)), false
+	for i := range rs.executedAdds {
+		keys[rs.executedAdds[i].Key], wide = struct{}{}, wide || rs.executedAdds[i].Range
+	}
+	for i := range rs.waiting {
+		if r := &rs.waiting[i]; r.Consistency == wire.Linearizable && r.Footprint.IsSingleKey() && !r.CheckAdminOnly {
+			_, added := keys[r.Footprint[0].Key]
+			r.invalidated = r.invalidated || added || wide
+		}
+	}
+	clear(rs.executedAdds)
+	rs.executedAdds = rs.executedAdds[:0]
+}

@@ -1,0 +1,37 @@
+package replica
+
+import (
+	"errors"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// A token names the commands that a later read must include (rules Q4 and Q8 in docs/protocol.md).
+
+// ErrOtherHistory means that a token or a snapshot belongs to a different history of the cluster, in which the same
+// instance IDs refer to other commands.
+var ErrOtherHistory = errors.New("it belongs to another history: the cluster was restored from a " +
+	"snapshot, or continued by a single replica")
+
+// fromOtherHistory reports whether a token belongs to a different history (rule Q8).
+func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {
+	return t.Epoch != 0 && t.HistoryID != e.members.HistoryID
+}
+
+// fromEarlierEpoch reports whether a token belongs to an earlier epoch. If so, this replica has executed all instances
+// that it covers.
+func (e *epoch) fromEarlierEpoch(t wire.ReadToken) bool { return t.Epoch < e.members.Epoch }
+
+// setTokens adds a token to all answers, except for reads of a snapshot. It covers all instances that have been
+// executed here.
+func (e *epoch) setTokens(answers []Answer) {
+	if len(answers) == 0 || e.graph == nil {
+		return
+	}
+	token := wire.ReadToken{HistoryID: e.members.HistoryID, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
+	for i := range answers {
+		if !answers[i].readsSnapshot {
+			answers[i].Token = token
+		}
+	}
+}
