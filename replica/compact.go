@@ -23,20 +23,6 @@ type CompactionConfig struct {
 // NoCompaction keeps the whole log.
 var NoCompaction = CompactionConfig{GroupsMin: math.MaxInt, BytesMin: math.MaxInt}
 
-// With these defaults, the log covers a few seconds, and one turn in several hundred deletes groups.
-const (
-	compactionGroupsDefault = 256
-	compactionBytesDefault  = 4 << 20
-	segmentGroupsDefault    = 64
-)
-
-const (
-	segmentBytes        = 1 << 20 // a segment of this size is complete, even if it has fewer groups
-	rewriteRecordsMax   = 512     // records rewritten in one turn; a single group may exceed it
-	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above an unexecuted one
-	rewriteLookahead    = 1024    // segments that worthRewriting examines
-)
-
 // logSegment is a number of consecutive log groups.
 type logSegment struct {
 	lastGroup    uint64

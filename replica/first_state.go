@@ -15,9 +15,6 @@ import (
 // The state with which a history begins (rules J9 and J10). It is written while no node uses the store. Writing it
 // again gives the same result, so an interrupted attempt is simply repeated.
 
-// firstStateBatchBytes is the amount of data that is saved at once.
-const firstStateBatchBytes = 512 << 10
-
 // FirstState writes the state of a cluster that is formed, with or without a backup.
 type FirstState struct {
 	raiser   versionRaiser

@@ -8,13 +8,6 @@ import (
 
 // The pressure of the voters, by which the server limits restricted users (rule U8).
 
-const (
-	// backlogAgeMin is how long a voter must have commands left after each turn until it is under pressure.
-	backlogAgeMin = 250 * time.Millisecond
-	// storePollInterval is the time between two questions to the store, which are too expensive for each tick.
-	storePollInterval = 100 * time.Millisecond
-)
-
 // pressureState holds the causes of pressure that no other part of the node remembers.
 type pressureState struct {
 	backlogSince  time.Duration   // since when each turn has left commands that it could execute, or 0

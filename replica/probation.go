@@ -93,13 +93,6 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	return nil
 }
 
-// newcomerTimeout is how long a replica tries to reach the known voters before it accepts newcomers.
-const newcomerTimeout = 5 * time.Second
-
-// peersMax limits the newcomers, because one certificate can claim any number of unused IDs. It leaves room for the
-// members of three epochs.
-const peersMax = 3 * (epaxos.VotersMax + wire.LearnersMax)
-
 // addNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
 // while this replica was down (rule M13). As long as there is a quorum of known members, newcomers are not accepted. So
 // while the cluster works, an attacker cannot pose as a newcomer with a stolen certificate.

@@ -11,13 +11,6 @@ import (
 // ErrCatchingUp is returned while a voter that rejoins is too far behind to serve requests soon (rule L18).
 var ErrCatchingUp = errors.New("the replica is catching up with the others: use another one")
 
-// rejoinLagMax is the time in which a voter that rejoins must execute what its peers have reported as executed.
-const rejoinLagMax = 250 * time.Millisecond
-
-// rejoinTimeout ends a rejoin this long after the voter has first missed a target. Otherwise, a user whose commands
-// keep the voter behind could make it refuse all others for any time.
-const rejoinTimeout = 15 * time.Second
-
 // rejoinTracker notes whether a voter has caught up since its start or its last transfer. A later backlog does not
 // count, because one heavy user could otherwise make the replica refuse all others.
 type rejoinTracker struct {

@@ -12,9 +12,6 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// snapshotReadTimeout is how long a read waits for this replica to execute its snapshot.
-const snapshotReadTimeout = time.Second
-
 // createsSnapshot reports whether a control request creates a snapshot.
 func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
 	if !f.IsControl() || f.EndsEpoch() {

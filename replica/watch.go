@@ -21,11 +21,6 @@ type WatchConfig struct {
 	PollsMax     int // number of waiting polls; 0 is 16384
 }
 
-// JournalBytes is enough for about 90,000 small changes.
-const JournalBytes = 16 << 20
-
-const pollsMaxDefault = 1 << 14
-
 var (
 	// ErrInvalidWatch means that no replica can serve this watch.
 	ErrInvalidWatch = errors.New("this cannot be watched")

@@ -11,13 +11,6 @@ type NextBuffer struct {
 	bytes    int
 }
 
-const (
-	// bufferedBytesMax has room for the largest command of three leaders.
-	bufferedBytesMax = 16 << 20
-	// bufferedMessageBytes is what a message counts besides its command or its footprint.
-	bufferedMessageBytes = 2 << 10
-)
-
 // Add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a replica
 // that is so far behind needs a new state anyway.
 func (b *NextBuffer) Add(current epaxos.Epoch, envelope epaxos.Envelope) {

@@ -19,16 +19,6 @@ type Previous struct {
 	diskLevel uint8
 }
 
-// previousEpochRetention is how long the decisions of the previous epoch are kept, and messages are accepted from the
-// members that were removed with it. A member that is down for longer must install a state.
-const previousEpochRetention = time.Minute
-
-// voterQueryInterval is the time between two queries of a removed replica (see Previous.QueryVoters).
-const voterQueryInterval = time.Second
-
-// endedMessageInterval is the shortest time between two Ended messages to the same peer.
-const endedMessageInterval = 200 * time.Millisecond
-
 // NewPrevious returns a Previous that has no decisions.
 func NewPrevious(ps *peers.Set, send func(to epaxos.ReplicaID, m epaxos.Message)) Previous {
 	return Previous{peers: ps, send: send}

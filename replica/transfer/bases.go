@@ -52,9 +52,6 @@ func NewBases(env Env, versions *snapshots.VersionMeter, retainBytes uint64) *Ba
 	return &Bases{Env: env, destinations: destinationSet{peers: env.Peers}, versions: versions, retainBytes: retainBytes}
 }
 
-// reclaimTimeout is how long the states for other members may keep a store with a nearly full disk from freeing space.
-const reclaimTimeout = 5 * time.Second
-
 // TrackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what
 // is left, and any earlier state keeps the originals.
 func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
@@ -70,10 +67,6 @@ func (b *Bases) EpochBlocksReclaim() bool {
 	oldest := cmp.Or(b.Store.Held(), b.sharedBase.group, b.candidate.group)
 	return oldest != 0 && oldest < b.releaseBefore
 }
-
-// followerTimeout is how long we keep the base of a running learner that requests nothing. Such a learner presumably
-// copies from another member.
-const followerTimeout = 10 * time.Minute
 
 // newest returns the current state of the store.
 func (b *Bases) newest() savedState {

@@ -87,18 +87,6 @@ type incoming struct {
 // stateChosen reports whether the first chunk has arrived.
 func (in *incoming) stateChosen() bool { return in.progress.Origin.Group != 0 }
 
-const (
-	requestTimeout       = time.Second // time until we ask for a chunk again; doubles with each repetition
-	requestTimeoutMax    = 8 * time.Second
-	sourceTimeout        = 3 * time.Second  // time before we replace a source that does not respond
-	activeSourceTimeout  = 30 * time.Second // used instead of sourceTimeout if a new source would have to start over
-	transferRetryDelay   = time.Second
-	noSpaceRetryDelay    = 10 * time.Second // replaces transferRetryDelay if the state does not fit
-	learnerRoundInterval = 250 * time.Millisecond
-	catchUpTimeout       = time.Second     // time without progress, before a lagging voter requests a state
-	catchUpTimeoutMax    = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
-)
-
 // Restore continues a transfer that a restart interrupted.
 func (r *Receiver) Restore() error {
 	body, err := r.Store.Staged()

@@ -55,9 +55,6 @@ type chunkRead struct {
 	beganAt time.Duration
 }
 
-// chunkReadTimeout is the time after which we assume that a read hangs, and let the receiver try another source.
-const chunkReadTimeout = 5 * time.Minute
-
 func (o *outgoing) isReading() bool { return o.read != nil && !o.read.done }
 
 func (o *outgoing) readHangs(now time.Duration) bool {
@@ -68,11 +65,6 @@ type sentChunk struct {
 	lastKey []byte
 	bytes   int
 }
-
-const (
-	burstsPerSecond = 8       // we can send 1/8 of a second's bytes at once
-	transferRateMax = 1 << 30 // limits the rate, so that the computation does not overflow
-)
 
 // OnStateRequest begins a transfer, makes room in its window, or goes back to a chunk that was lost.
 func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.StateRequest) {
@@ -252,9 +244,6 @@ func readChunk(store storage.Versions, c *epaxos.StateChunk, bytesMax int) error
 	}
 	return nil
 }
-
-// longTransferMin is the duration from which a transfer is a cause of pressure.
-const longTransferMin = time.Second
 
 // HasLongTransfer reports whether a member is receiving or installing a state from us that takes long. We expect the
 // installation to take no longer than the transfer. That also ends the pressure if the member makes no progress.

@@ -53,18 +53,6 @@ type Config struct {
 	InBackground func(read, done func())
 }
 
-// With these defaults, a transfer uses a small part of the CPU time and of the network.
-const (
-	transferChunkBytes     = 256 << 10
-	transferBytesPerSecond = 32 << 20
-)
-
-// These are in multiples of Config.ChunkBytes.
-const (
-	windowChunks = 32 // what may be unacknowledged: by default enough for the full rate at a round trip of 250 ms
-	stageChunks  = 16 // what the receiver collects in memory before it stages it
-)
-
 func (c Config) withDefaults() Config {
 	c.ChunkBytes = cmp.Or(c.ChunkBytes, transferChunkBytes)
 	c.BytesPerSecond = cmp.Or(c.BytesPerSecond, transferBytesPerSecond)

@@ -1,0 +1,53 @@
+package transfer
+
+import "time"
+
+// The limits and timeouts of transfers.
+
+// The sender.
+
+// With these defaults, a transfer uses a small part of the CPU time and of the network.
+const (
+	transferChunkBytes     = 256 << 10
+	transferBytesPerSecond = 32 << 20
+)
+
+// These are in multiples of Config.ChunkBytes.
+const (
+	windowChunks = 32 // what may be unacknowledged: by default enough for the full rate at a round trip of 250 ms
+	stageChunks  = 16 // what the receiver collects in memory before it stages it
+)
+
+const (
+	burstsPerSecond = 8       // we can send 1/8 of a second's bytes at once
+	transferRateMax = 1 << 30 // limits the rate, so that the computation does not overflow
+)
+
+// chunkReadTimeout is the time after which we assume that a read hangs, and let the receiver try another source.
+const chunkReadTimeout = 5 * time.Minute
+
+// longTransferMin is the duration from which a transfer is a cause of pressure.
+const longTransferMin = time.Second
+
+// The receiver.
+
+const (
+	requestTimeout       = time.Second // time until we ask for a chunk again; doubles with each repetition
+	requestTimeoutMax    = 8 * time.Second
+	sourceTimeout        = 3 * time.Second  // time before we replace a source that does not respond
+	activeSourceTimeout  = 30 * time.Second // used instead of sourceTimeout if a new source would have to start over
+	transferRetryDelay   = time.Second
+	noSpaceRetryDelay    = 10 * time.Second // replaces transferRetryDelay if the state does not fit
+	learnerRoundInterval = 250 * time.Millisecond
+	catchUpTimeout       = time.Second     // time without progress, before a lagging voter requests a state
+	catchUpTimeoutMax    = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
+)
+
+// The bases.
+
+// reclaimTimeout is how long the states for other members may keep a store with a nearly full disk from freeing space.
+const reclaimTimeout = 5 * time.Second
+
+// followerTimeout is how long we keep the base of a running learner that requests nothing. Such a learner presumably
+// copies from another member.
+const followerTimeout = 10 * time.Minute
