@@ -2,7 +2,10 @@ package epaxos
 
 import "time"
 
-// ClockQuery asks a voter for the time on its wall clock (rule E6). Replica handles neither this message nor its reply.
+// Package replica sends and handles these messages. They are only declared here so that they share the type Message,
+// and must not be passed to Replica.Step.
+
+// ClockQuery asks a voter for the time on its wall clock (rule E6).
 type ClockQuery struct {
 	Process uint64        // changes when the sender restarts
 	SentAt  time.Duration // on the monotonic clock of the sender

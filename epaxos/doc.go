@@ -34,9 +34,10 @@
 // or a no-op.
 //
 // There is a file for each phase, which contains both the sender and the receiver: preaccept.go, accept.go,
-// commit.go, recovery.go and validate.go. The remaining files are propose.go (admission), liveness.go (retries and
-// recovery), catchup.go (missed decisions), watermark.go (garbage collection), read.go (reads without an instance)
-// and epoch.go (the end of an epoch).
+// commit.go, recovery.go and validate.go. The other main files are propose.go (admission), liveness.go (retries and
+// recovery), fetch.go (missed decisions), gossip.go (progress of the voters), watermark.go (garbage collection),
+// read.go (reads without an instance), restore.go (restarts), epoch.go (the end of an epoch) and limits.go. The
+// messages in transfer.go and clock.go are for package replica.
 //
 // # Invariants
 //
