@@ -2,10 +2,6 @@ package epaxos
 
 // How a replica responds to a peer that has missed decisions (docs/protocol.md, L). liveness.go sends the requests.
 
-// fetchBytesMax limits the bytes of the commands in the response to a Fetch. The sender of the Fetch requests the rest
-// again.
-const fetchBytesMax = 4 << 20
-
 func (r *Replica) onFetch(from int, m Fetch) bool {
 	if len(m.IDs) > fetchInstancesMax {
 		return false
@@ -90,7 +86,3 @@ func (r *Replica) onTryRecover(from int, m TryRecover) bool {
 	}
 	return true
 }
-
-// slotLookaheadMax limits the slots that a peer can create just by mentioning a number. They must not be further than
-// this above the committed prefix of the column. No leader ever has that many instances in flight.
-const slotLookaheadMax = 1 << 16

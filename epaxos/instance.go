@@ -58,9 +58,6 @@ func (in *instance) value() Value {
 	}
 }
 
-// repeatedBytesMax is the size up to which a command is simply included in each message that refers to it.
-const repeatedBytesMax = 256
-
 // abbreviated returns a value for a receiver that has been sent its command before.
 func (v Value) abbreviated() Value {
 	if v.Kind == Full && v.Command.Size() > repeatedBytesMax {

@@ -9,13 +9,6 @@ import (
 // they stay undecided or unknown. This must include instances that no command depends on, because they would block the
 // executed prefix of their column forever.
 
-// fetchInstancesMax is the number of instances that are fetched from a column at a time.
-const fetchInstancesMax = 512
-
-// tryRecoverInstancesMax is the number of instances in one TryRecover. It limits the memory that a message can use up,
-// since the receiver remembers all of the instances.
-const tryRecoverInstancesMax = 64
-
 // timeoutQueue is a queue of instances, ordered by the time of their next check.
 type timeoutQueue struct {
 	entries []timeoutEntry

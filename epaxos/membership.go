@@ -5,9 +5,6 @@ import (
 	"slices"
 )
 
-// VotersMax is the largest number of voters, and thus the maximum length of a vector.
-const VotersMax = 63
-
 // Membership contains the voters of an epoch and the number of failures that they tolerate.
 type Membership struct {
 	Epoch  Epoch

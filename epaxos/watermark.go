@@ -9,19 +9,6 @@ import (
 // Watermarks (docs/protocol.md, K) let a replica delete the instances that every replica has executed. Thus, the
 // required memory and disk space depend on what is in flight, and not on the whole history.
 
-// truncateInstancesMax limits the instances deleted per tick. sweepWeightMin is the least work on the index (see
-// ConflictIndex.Weight). Both are small to keep the turns short.
-const (
-	truncateInstancesMax = 4096
-	sweepWeightMin       = 512
-	// sweepTicks is the number of ticks in which the whole index is checked, as long as there is something to delete.
-	sweepTicks = 64
-	// sweepPerInsert is the weight that is checked for each unit that the index gains. Under load, ticks are so rare that
-	// a fixed amount per tick would not keep up. A tick divides the work that is due by the same number, so after a burst
-	// of inserts it takes no longer than they did.
-	sweepPerInsert = 4
-)
-
 // watermarks contains the progress of all replicas in each column.
 //
 // Invariants: dropped <= truncated <= stable <= E of every replica. None of them decreases.
