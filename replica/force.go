@@ -19,9 +19,9 @@ type Survivor struct {
 	Role Role
 	// Members are the members that are known to the replica. NewestEpoch is the newest epoch that it has seen. If that is
 	// later than the epoch of Members, the state does not include the changes since.
-	Members     wire.Members
-	NewestEpoch epaxos.Epoch
-	Losses      []ColumnLoss // one for each column
+	Members      wire.Members
+	NewestEpoch  epaxos.Epoch
+	LostCommands []ColumnLoss // what it cannot execute alone; one entry for each column
 	// LastTime is the latest time that the voters have agreed on, as far as the log shows, as a time since 1970.
 	LastTime time.Duration
 }
@@ -76,7 +76,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 				l.Missing--
 			}
 		}
-		s.Losses = append(s.Losses, l)
+		s.LostCommands = append(s.LostCommands, l)
 	}
 	return s, nil
 }

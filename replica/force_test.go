@@ -35,8 +35,8 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	config.Store = c.stores[1]
 	s, err := replica.OpenSurvivor(config)
 	require.NoError(t, err)
-	if len(s.Losses) != 3 || s.Losses[0].Replica != 1 || s.Losses[0].Missing != 1 || s.Losses[0].From != s.Losses[0].To ||
-		s.Losses[1].Missing != 0 || s.Losses[2].Missing != 0 || s.NewestEpoch != 1 || s.Role != replica.Voter {
+	if len(s.LostCommands) != 3 || s.LostCommands[0].Replica != 1 || s.LostCommands[0].Missing != 1 || s.LostCommands[0].From != s.LostCommands[0].To ||
+		s.LostCommands[1].Missing != 0 || s.LostCommands[2].Missing != 0 || s.NewestEpoch != 1 || s.Role != replica.Voter {
 		t.Errorf("the losses: %+v", s)
 	}
 	before := c.stores[1].LastGroup()
@@ -79,8 +79,8 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	c.configs[0].Store, c.configs[0].TurnWork, c.configs[0].UnsavedWritesMax = c.stores[0], 1, 1
 	s, err := replica.OpenSurvivor(c.configs[0])
 	require.NoError(t, err)
-	if s.Losses[0].Missing != 0 {
-		t.Errorf("violation of durability: %d writes are said to be lost", s.Losses[0].Missing)
+	if s.LostCommands[0].Missing != 0 {
+		t.Errorf("violation of durability: %d writes are said to be lost", s.LostCommands[0].Missing)
 	}
 	_, err = s.ForceNewEpoch(7)
 	require.NoError(t, err)

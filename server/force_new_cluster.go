@@ -73,7 +73,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 	for _, u := range users {
 		result.Users = append(result.Users, publicUser(&u))
 	}
-	for _, l := range survivor.Losses {
+	for _, l := range survivor.LostCommands {
 		result.Losses = append(result.Losses, Loss(l))
 	}
 	return result, nil

@@ -14,8 +14,9 @@ import (
 // However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list is ignored
 // if its key was deleted or belongs to another lease.
 
-// These separate the session ID from an attached key, or from the generation of a list that has moved. A lower byte is
-// used in the keys of records.
+// The key of an entry of the list is the ID of the lease, a separator, and the attached key. Once the list has moved,
+// the second separator and the list's generation come before the attached key. The keys of a session's recorded results
+// begin with the same ID, but continue with a lower byte, so they never mix with the list.
 const (
 	attachedSeparator   = "\xfe"
 	generationSeparator = "\xff"

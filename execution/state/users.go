@@ -177,9 +177,9 @@ func (s *State) DeniesRequest(m execution.StateMachine, user string, payload []b
 	return s.DeniesFootprint(u, footprint)
 }
 
-// deniesAttempt is like DeniesRequest. If the user may access the footprint of the whole command, it need not compute
-// that of the request, which is a part of it.
-func (s *State) deniesAttempt(m execution.StateMachine, a attempt) (bool, error) {
+// senderLacksRights is like DeniesRequest. If the user may access the footprint of the whole command, it need not
+// compute that of the request, which is a part of it.
+func (s *State) senderLacksRights(m execution.StateMachine, a attempt) (bool, error) {
 	if a.alone {
 		u, err := s.User(a.User)
 		if err != nil {
