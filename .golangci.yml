@@ -49,6 +49,11 @@ linters:
             - github.com/epaxos/epaxos/execution
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/wire
+        no-users: # agreement and ordering never schedule by user
+          files: ["${base-path}/epaxos/**", "${base-path}/deps/**", "${base-path}/execution/graph/**"]
+          deny:
+            - {pkg: github.com/epaxos/epaxos/internal/share, desc: "the server decides whose request goes next"}
+            - {pkg: github.com/epaxos/epaxos/internal/admission, desc: "the server decides whose request goes next"}
         storage: # it handles bytes, not instances
           list-mode: lax
           files:
