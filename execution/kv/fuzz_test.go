@@ -66,11 +66,14 @@ func FuzzKV(f *testing.F) {
 		}
 		var before [][]byte
 		for range 2 {
-			results, err := state.New(emptyReader{}).Apply(kv.Machine{}, command)
-			if err != nil {
-				t.Fatalf("violation of progress: what was admitted stops the replica: %v", err)
-			}
-			for _, result := range results {
+			st := state.New(emptyReader{})
+			var results [][]byte
+			for _, request := range command.Requests {
+				result, err := st.Run(kv.Machine{}, command.Footprint, request.Payload)
+				if err != nil {
+					t.Fatalf("violation of progress: what was admitted stops the replica: %v", err)
+				}
+				results = append(results, result)
 				if _, err := wire.DecodeResult(result); err != nil {
 					t.Fatalf("violation of integrity: a result that does not decode: %v", err)
 				}

@@ -34,13 +34,11 @@ func (b *kvTest) do(op wire.Op) wire.Result {
 	if err != nil {
 		b.t.Fatalf("footprint of %+v: %v", op, err)
 	}
-	answers, err := b.state.Apply(Machine{}, &epaxos.Command{
-		Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint,
-	})
+	answer, err := b.state.Run(Machine{}, footprint, payload)
 	if err != nil {
 		b.t.Fatalf("apply %+v: %v", op, err)
 	}
-	result, err := wire.DecodeResult(answers[0])
+	result, err := wire.DecodeResult(answer)
 	if err != nil {
 		b.t.Fatalf("result of %+v: %v", op, err)
 	}
@@ -451,7 +449,8 @@ func BenchmarkPut(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		if _, err := st.Apply(Machine{}, commands[i%len(commands)]); err != nil {
+		c := commands[i%len(commands)]
+		if _, err := st.Run(Machine{}, c.Footprint, c.Requests[0].Payload); err != nil {
 			b.Fatal(err)
 		}
 		if i%1000 == 999 {

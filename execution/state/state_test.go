@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 type fakeStore struct {
@@ -122,10 +123,10 @@ func accesses(mode epaxos.Mode, keys ...string) (f epaxos.Footprint) {
 
 func mustApply(t *testing.T, s *State, cmd *epaxos.Command) []string {
 	t.Helper()
-	results, err := s.Apply(scriptMachine{}, cmd)
-	require.NoError(t, err)
 	var texts []string
-	for _, result := range results {
+	for _, request := range cmd.Requests {
+		result, err := s.Run(scriptMachine{}, cmd.Footprint, request.Payload)
+		require.NoError(t, err)
 		texts = append(texts, string(result))
 	}
 	return texts
@@ -219,7 +220,7 @@ func TestFootprintIsEnforced(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			s := New(newFakeStore())
-			_, err := s.Apply(scriptMachine{}, scriptCommand(test.footprint, test.script))
+			_, err := s.Run(scriptMachine{}, test.footprint, []byte(test.script))
 			if test.allowed != (err == nil) || err != nil && !errors.Is(err, ErrFootprint) {
 				t.Fatalf("error %v, allowed %t", err, test.allowed)
 			}
@@ -235,15 +236,16 @@ func TestApplyReturnsErrors(t *testing.T) {
 	broken := errors.New("broken disk")
 	store := newFakeStore()
 	store.err = broken
-	_, err := New(newFakeStore()).Apply(scriptMachine{}, scriptCommand(accesses(epaxos.Write, "k"), "put k 1\nget k", "get j"))
+	command := scriptCommand(accesses(epaxos.Write, "k"), "put k 1\nget k", "get j")
+	_, err := New(newFakeStore()).Execute(scriptMachine{}, &graph.Vertex{Command: command})
 	if !errors.Is(err, ErrFootprint) || !strings.Contains(err.Error(), "request 2 of 2") {
 		t.Errorf("got %v", err)
 	}
-	_, err = New(store).Apply(scriptMachine{}, scriptCommand(accesses(epaxos.Read, "k"), "get k"))
+	_, err = New(store).Run(scriptMachine{}, accesses(epaxos.Read, "k"), []byte("get k"))
 	if !errors.Is(err, broken) {
 		t.Errorf("got %v", err)
 	}
-	if _, err := New(newFakeStore()).Apply(scriptMachine{}, scriptCommand(nil, "fail")); err == nil {
+	if _, err := New(newFakeStore()).Run(scriptMachine{}, nil, []byte("fail")); err == nil {
 		t.Error("the machine's own fault got lost")
 	}
 }

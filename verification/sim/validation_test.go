@@ -182,30 +182,32 @@ func TestRefusedAccess(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			st := state.New(mapReader{})
-			command := &epaxos.Command{Requests: []epaxos.Request{{}, {}}, Footprint: test.footprint}
-			_, err := st.Apply(footprintViolator{apply: test.apply}, command)
+			var err error
+			for i := 0; i < 2 && err == nil; i++ { // the second request sees the effects of the first
+				_, err = st.Run(footprintViolator{apply: test.apply}, test.footprint, nil)
+			}
 			if (err == nil) != test.fine || err != nil && !errors.Is(err, state.ErrFootprint) {
-				t.Errorf("Apply returns %v", err)
+				t.Errorf("Run returns %v", err)
 			}
 		})
 	}
 	t.Run("a disk that cannot be read", func(t *testing.T) {
 		command := writeCommand("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := state.New(mapReader(nil)).Apply(kv.Machine{}, command); !errors.Is(err, errReader) {
-			t.Errorf("Apply returns %v", err)
+		if _, err := state.New(mapReader(nil)).Run(kv.Machine{}, command.Footprint, command.Requests[0].Payload); !errors.Is(err, errReader) {
+			t.Errorf("Run returns %v", err)
 		}
 	})
 	t.Run("a value that the machine never wrote", func(t *testing.T) {
 		command := writeCommand("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := state.New(mapReader{"\x00k": {1}}).Apply(kv.Machine{}, command); err == nil {
+		if _, err := state.New(mapReader{"\x00k": {1}}).Run(kv.Machine{}, command.Footprint, command.Requests[0].Payload); err == nil {
 			t.Error("it was accepted")
 		}
 	})
 	t.Run("a request that was never admitted", func(t *testing.T) {
 		command := writeCommand("k")
-		if _, err := state.New(mapReader{}).Apply(kv.Machine{}, command); err == nil {
+		if _, err := state.New(mapReader{}).Run(kv.Machine{}, command.Footprint, command.Requests[0].Payload); err == nil {
 			t.Error("it is applied")
 		}
 	})
