@@ -24,7 +24,7 @@ linters:
       checks: [all, -QF*, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022]
     depguard:
       rules:
-        # Layers (decision 0001).
+        # Layers (decision "Pure core").
         core: # the protocol depends on nothing
           list-mode: lax
           files:
@@ -32,7 +32,7 @@ linters:
             - ${base-path}/internal/share/**
             - "!$test"
           deny: &ours
-            - {pkg: github.com/epaxos/epaxos/, desc: "dependencies point to the core, see docs/architecture.md"}
+            - {pkg: github.com/epaxos/epaxos/, desc: "dependencies point to the core, see architecture.md"}
         pure: # deterministic packages only use each other
           list-mode: lax
           files:

@@ -21,7 +21,7 @@ var (
 )
 
 // TestDocsNameExistingCode checks the Go files, identifiers and campaigns in the documents that describe the code.
-// Decision records and the changelog describe the past.
+// The changelog describes the past, and upstream.md the code of others.
 func TestDocsNameExistingCode(t *testing.T) {
 	sources, err := ReadSources(root(t))
 	require.NoError(t, err)
@@ -44,9 +44,10 @@ func TestDocsNameExistingCode(t *testing.T) {
 		return true
 	}
 	for _, doc := range []string{
-		"README.md", "CONTRIBUTING.md", "docs/architecture.md", "docs/internals.md", "docs/limits.md", "docs/protocol.md",
-		"docs/testing.md", "docs/experiments.md", "docs/performance.md",
+		"README.md", "CONTRIBUTING.md", "docs/limits.md", "docs/experiments.md", "docs/performance.md",
+		"docs/internals/architecture.md", protocolFile, "docs/internals/testing.md",
 	} {
+		require.NotEmpty(t, texts[doc], doc)
 		for _, span := range codeSpan.FindAllStringSubmatch(texts[doc], -1) {
 			if !exists(span[1]) {
 				t.Errorf("%s: %s does not exist", doc, span[0])

@@ -18,7 +18,7 @@ var (
 )
 
 // protocolFile defines the rules that code cites.
-const protocolFile = "docs/protocol.md"
+const protocolFile = "docs/internals/protocol.md"
 
 func (c *checker) checkText(source Source) {
 	for i, line := range strings.Split(source.Text, "\n") {

@@ -198,10 +198,10 @@ printf '%s\n' "${COMPREPLY[@]}"`
 	}
 }
 
-// TestEveryPackageIsExplained checks that docs/architecture.md says what each package is for.
+// TestEveryPackageIsExplained checks that docs/internals/architecture.md says what each package is for.
 func TestEveryPackageIsExplained(t *testing.T) {
 	t.Parallel()
-	content, err := os.ReadFile(filepath.Join(root, "docs", "architecture.md"))
+	content, err := os.ReadFile(filepath.Join(root, "docs", "internals", "architecture.md"))
 	require.NoError(t, err)
 	for _, pattern := range []string{"*", "internal/*", "experiments/*", "verification/*"} {
 		files, err := filepath.Glob(filepath.Join(root, pattern, "*.go"))
@@ -212,7 +212,7 @@ func TestEveryPackageIsExplained(t *testing.T) {
 			name, err := filepath.Rel(root, filepath.Dir(file))
 			require.NoError(t, err)
 			if !bytes.Contains(content, []byte("`"+filepath.ToSlash(name)+"`")) {
-				t.Errorf("docs/architecture.md does not say what %s is for", name)
+				t.Errorf("docs/internals/architecture.md does not say what %s is for", name)
 			}
 		}
 	}

@@ -35,7 +35,7 @@ func TestBadgerRevivesDeletedKeys(t *testing.T) {
 	out, err := exec.Command("go", "run", "./testdata/badgermerge").Output()
 	must(t, err)
 	if string(out) != "before: Key not found, after: <nil>\n" {
-		t.Errorf("the program prints %q: if Badger has fixed the bug, see docs/decisions/0066", out)
+		t.Errorf("the program prints %q: if Badger has fixed the bug, see docs/internals/upstream.md", out)
 	}
 }
 
