@@ -46,7 +46,7 @@ type Status struct {
 	JournalBytes int      `json:"journal_bytes"`
 	Malformed    uint64   `json:"malformed"`
 	Groups       uint64   `json:"groups"`
-	// These fields show which part of the log can be truncated (docs/protocol.md, section K).
+	// These fields show which part of the log can be truncated (docs/internals/protocol.md, section K).
 	Stable        []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
 	Truncated     []uint64         `json:"truncated"`   // part of Stable that every replica knows to be stable
 	GroupFirst    uint64           `json:"group_first"` // oldest group of the log

@@ -10,8 +10,8 @@ import (
 
 // A replica is late if an operation takes much longer than usual, and the replica has not completed any other one that
 // needs a quorum in that time. The client then sends new operations to another replica, and hedges the open ones: it
-// sends a copy, and uses the first result (decision 0036). If the replica does complete other operations, the slow one
-// is waiting for a conflicting command, and a copy would have to wait as well.
+// sends a copy, and uses the first result (decision "Hedged requests"). If the replica does complete other operations,
+// the slow one is waiting for a conflicting command, and a copy would have to wait as well.
 
 const (
 	// hedgeFactor is the multiple of the typical response time from which an operation is late.

@@ -20,7 +20,7 @@ const (
 	encodeBufferBytesMax = 2 << 20
 )
 
-// flowOf returns the flow in which a message waits for its peer (decision 0045, rule U16).
+// flowOf returns the flow in which a message waits for its peer (decision "QUIC streams and lanes", rule U16).
 func flowOf(message epaxos.Message) transport.Flow {
 	switch m := message.(type) {
 	case epaxos.StateChunk:

@@ -18,7 +18,8 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// What a member does for replicas that wait (section J of docs/protocol.md). None of it runs on the event loop.
+// What a member does for replicas that wait (section J of docs/internals/protocol.md). None of it runs on the event
+// loop.
 
 // handleCall implements transport.CallHandler.
 func (s *Server) handleCall(call *transport.IncomingCall) []byte {

@@ -90,9 +90,9 @@ const (
 	activePeersMax = 2 * epaxos.VotersMax
 )
 
-// commitDelay decides when a Commit waits for the next PreAccept, so that they share a packet (decision 0033). This is
-// the case if we expect the PreAccept soon, and no write or linearizable read at the peer is likely to need the Commit.
-// For the protocol, this is just a slower network.
+// commitDelay decides when a Commit waits for the next PreAccept, so that they share a packet (decision
+// "All voters vote"). This is the case if we expect the PreAccept soon, and no write or linearizable read at the peer
+// is likely to need the Commit. For the protocol, this is just a slower network.
 type commitDelay struct {
 	lastCommitAt time.Duration                      // when we last sent a Commit; 0 if a PreAccept has followed
 	backToBack   bool                               // whether the last PreAccept followed a Commit within commitDelayMax

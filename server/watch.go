@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// Watches (docs/protocol.md, section H). A client polls: its request stays open until something changes or the wait
-// ends. Since the position is stored in the token of the request, any replica can serve the next request.
+// Watches (docs/internals/protocol.md, section H). A client polls: its request stays open until something changes or
+// the wait ends. Since the position is stored in the token of the request, any replica can serve the next request.
 
 const (
 	watchWaitDefault = 10 * time.Second

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// This file decides how many lanes a peer gets (decision 0045). It is pure: it has no clock and no I/O.
+// This file decides how many lanes a peer gets (decision "QUIC streams and lanes"). It is pure: it has no clock and no
+// I/O.
 
 const (
 	// controlInterval is the time between two decisions. A new lane needs two round trips to connect.

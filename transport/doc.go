@@ -15,7 +15,7 @@
 // is a backlog and packets are lost without a rise in delay, the sender adds lanes, up to LanesMax. It uses fewer if
 // the link is full, and closes those that it does not use (controller.go). Beside a full lane group, a TCP flow
 // keeps a third of a clean link, and most of its rate on a lossy one. It keeps little on a link with a tiny buffer,
-// which looks lossy (decision 0045).
+// which looks lossy (decision "QUIC streams and lanes").
 //
 // The lanes to a peer form a lane group (sender.go, receiver.go). The first lane carries the hellos that
 // Config.CheckHello checks, and the others join it. If one lane fails, the whole group ends, and the sender dials a new

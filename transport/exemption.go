@@ -11,7 +11,8 @@ import (
 // Both take processor time for as long as a connection lasts, and must be chosen before we know the caller.
 //
 // An address proves nothing, so it is only good for one connection after the first dial to it, and for one after each
-// connection of its member. Such a connection must be closed unless confirmExemption accepts it (decision 0061).
+// connection of its member. Such a connection must be closed unless confirmExemption accepts it (decision
+// "The guard of QUIC").
 func (h *Host) exemptExpectedPeers(limited *quic.Config) *quic.Config {
 	config, exempt := limited.Clone(), limited.Clone()
 	exempt.Tracer, exempt.InitialConnectionReceiveWindow = nil, extraLaneWindowBytes

@@ -20,8 +20,9 @@ var (
 )
 
 // guard ends an accepted connection that exceeds a fixed bound. Beyond these bounds, a stranger could use up our
-// memory, and a client could make quic-go panic (decision 0061). quic-go has no options for them, so a guard follows
-// the events of its tracer. It only sees a packet after quic-go has handled it, so each bound may be exceeded by one.
+// memory, and a client could make quic-go panic (decision "The guard of QUIC"). quic-go has no options for them, so a
+// guard follows the events of its tracer. It only sees a packet after quic-go has handled it, so each bound may be
+// exceeded by one.
 type guard struct {
 	createdAt  time.Time
 	hostClosed <-chan struct{}

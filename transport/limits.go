@@ -36,7 +36,7 @@ const (
 	longHeadersMax = 4
 )
 
-// These avoid faults of quic-go 0.67 (decision 0061).
+// These avoid faults of quic-go 0.67 (docs/internals/upstream.md).
 const (
 	// connIDBytes is the length of our connection IDs. With the default of 4, a client that keeps retiring IDs gets one of
 	// another connection within seconds. It can then make the listener wait forever.

@@ -3,7 +3,7 @@
 //
 // A key of Consul is the key of the same name in the cluster, and its ModifyIndex is the version. A session is a lease.
 // All state is in the cluster, so a program can continue at any other agent. docs/agent.md lists the differences from
-// Consul, and docs/decisions/0038-consul.md explains how locks are stored.
+// Consul, and decision "Consul locks" explains how locks are stored.
 package consul
 
 import (

@@ -33,7 +33,7 @@
 //
 // A Core has its own types. Adapter adapts it to package replica, where it is used instead of epaxos.Replica. The
 // store, transport, executor and clients are the same, and it is possible to crash and restart replicas
-// (docs/decisions/0022).
+// (decision "Other protocols on the same replica").
 //
 // # Not implemented
 //

@@ -1,4 +1,5 @@
-// Package admission decides whose request a replica starts next (rule U8 of docs/protocol.md). It has three parts:
+// Package admission decides whose request a replica starts next (rule U8 of docs/internals/protocol.md). It has three
+// parts:
 //
 //   - Cost estimates a request once, in units of 10 µs of a replica.
 //   - Queue lets users take turns, and limits what each has in flight.

@@ -10,6 +10,6 @@ var (
 	// node, so that experiments in virtual time use the same ones.
 	NodeSettings any
 	// AdaptReplica is a func(*server.Config, func(*replica.Config)). The function can change the configuration of the
-	// replica, which is required for experiments with other protocols (decision 0022).
+	// replica, which is required for experiments with other protocols (decision "Other protocols on the same replica").
 	AdaptReplica any
 )

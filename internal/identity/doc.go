@@ -7,7 +7,7 @@
 //	epaxos://<cluster>/client/<name>
 //
 // Nothing else in it is part of an identity: neither the key, nor the subject, nor host names. So any authority can
-// issue it, and keys may change at any time (decision 0051). Authority is our own one.
+// issue it, and keys may change at any time (decision "Certificates"). Authority is our own one.
 //
 // A certificate does not make a replica a member. The replica states its ID after the handshake, and Members.Verify
 // checks that the member with this ID has the name in the certificate. Thus we can send a joining or removed replica

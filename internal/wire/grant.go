@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Local reads (docs/protocol.md, B). A vote that names grants has a message type of its own, because its receiver must
-// not ignore them.
+// Local reads (docs/internals/protocol.md, B). A vote that names grants has a message type of its own, because its
+// receiver must not ignore them.
 
 const (
 	// LocalPrefixesMax is the maximum number of prefixes with local readers. Each vote compares its command with all.

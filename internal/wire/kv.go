@@ -693,7 +693,7 @@ type Expiry struct {
 	Keep         bool // for puts: leave the current expiry of the key unchanged
 }
 
-// Timer describes the expiry of a key (section E of docs/protocol.md).
+// Timer describes the expiry of a key (section E of docs/internals/protocol.md).
 type Timer struct {
 	Key             string
 	Stamp           uint64 // together with TTLMillis, identifies one expiry of the key

@@ -54,7 +54,8 @@
 //   - Scrub finds damage while the store is running.
 //
 // This cannot detect that the directory was erased or replaced with an older copy, because its mark would match. Only
-// the peers are able to notice this, because they remember how long the log was (rule S8 in docs/protocol.md).
+// the peers are able to notice this, because they remember how long the log was (rule S8 in
+// docs/internals/protocol.md).
 //
 // Some failures kill the process instead of returning an error. Badger maps its files into memory, so a full disk or a
 // failed read raises SIGBUS. To avoid this, Save requires a reserve of free space, and compactions half of it.

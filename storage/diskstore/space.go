@@ -72,7 +72,7 @@ func (s *Store) bytesAboveReserve() int64 {
 	return int64(s.usage.freeBytes.Load() - s.opts.FreeReserveBytes)
 }
 
-// updateHeadroom computes storage.Usage.HeadroomBytes (docs/decisions/0071).
+// updateHeadroom computes storage.Usage.HeadroomBytes (decision "Headroom").
 func (s *Store) updateHeadroom() {
 	// One table can overlap all others, and a compaction keeps its inputs until it has written all outputs.
 	compaction, fullCopy := s.db.FileBytes(), s.state.tableBytes+s.state.valueLogBytes

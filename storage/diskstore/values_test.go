@@ -143,7 +143,7 @@ func TestCollectionMovesFewBytesAtATime(t *testing.T) {
 	require.InDelta(t, 3<<20, moved, 3<<19, "violation of boundedness: the step has a wrong size")
 }
 
-// Live values with long keys slow down the collection, but docs/decisions/0030-value-log.md promises a limit.
+// Live values with long keys slow down the collection, but decision "Value log" promises a limit.
 func TestGarbageBetweenLongKeysIsLimited(t *testing.T) {
 	b := testStore(t, 0)
 	for first := 0; first < 2000; first += 100 {

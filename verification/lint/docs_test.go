@@ -21,7 +21,7 @@ var (
 )
 
 // TestDocsNameExistingCode checks the Go files, identifiers and campaigns in the documents that describe the code.
-// The changelog describes the past, and upstream.md the code of others.
+// The changelog describes the past, and decisions.md and upstream.md also name the code of others.
 func TestDocsNameExistingCode(t *testing.T) {
 	sources, err := ReadSources(root(t))
 	require.NoError(t, err)

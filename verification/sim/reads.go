@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Reads without an instance (docs/protocol.md, Q). Linearizable ones are checked with the histories. Here we check
-// session reads and stale reads, using the versions of keys, which can only increase.
+// Reads without an instance (docs/internals/protocol.md, Q). Linearizable ones are checked with the histories. Here we
+// check session reads and stale reads, using the versions of keys, which can only increase.
 
 // requiredVersion is the lowest version of a key that a read may return.
 type requiredVersion struct {

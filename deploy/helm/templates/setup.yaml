@@ -1,5 +1,5 @@
 {{- /*
-The Job forms the cluster, records this in a ConfigMap, and sets the rights of the users. See docs/decisions/0054-chart.md.
+The Job forms the cluster, records this in a ConfigMap, and sets the rights of the users. See decision "The chart".
 */}}
 {{- define "epaxos.setupJob" -}}
 backoffLimit: 1000 # it waits for certificates, volumes and other regions

@@ -17,8 +17,8 @@ import (
 )
 
 // This file works around one bug of Badger 4.9.6: if it cannot write a table of a compaction, it drops the error and
-// commits the compaction without that table (docs/decisions/0039). TestBadgerLosesFailedCompaction fails when the bug
-// is gone. Then delete this file, except for the calls of awaitSpace and finished.increment in the logger.
+// commits the compaction without that table (decision "Workarounds for Badger"). TestBadgerLosesFailedCompaction fails
+// when the bug is gone. Then delete this file, except for the calls of awaitSpace and finished.increment in the logger.
 
 // Badger logs these messages synchronously. The first argument of both is the ID of the compactor.
 const (

@@ -13,7 +13,7 @@ import (
 
 // A compaction moves deleted keys and old versions to the last level if a readable version still needs them. Badger
 // only rewrites a table there when later writes overlap it, which may never happen, and has no call that rewrites one.
-// So the caller commits fillers next to the keys of these tables (docs/decisions/0067).
+// So the caller commits fillers next to the keys of these tables (decision "Fillers and padding").
 //
 // A filler is the deletion of a random key. It has a large value, because Badger only compacts a level when it is full.
 

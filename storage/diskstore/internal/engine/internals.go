@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file uses private fields of Badger 4.9.6 for two things that it has no option for (docs/decisions/0066):
+// This file uses private fields of Badger 4.9.6 for two things that it has no option for (decision
+// "Workarounds for Badger"):
 //
 //   - It must not merge tables within level 0, which can bring deleted keys back. A merge needs four tables that are
 //     older than ten seconds, so we let none get that old.
