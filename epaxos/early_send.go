@@ -2,10 +2,10 @@ package epaxos
 
 import "iter"
 
-// A PreAccept can leave before its record is synced (docs/protocol.md, rule S9). A crash may then erase an instance
-// that other replicas know. This can only be the slot after the last one in the log, which we call the skipped slot. A
-// restarted replica does not know whether it has used this slot. So it never proposes in it again, and behaves as if
-// the slot contained a command that interferes with everything.
+// A PreAccept can leave before its record is synced (docs/internals/protocol.md, rule S9). A crash may then erase an
+// instance that other replicas know. This can only be the slot after the last one in the log, which we call the skipped
+// slot. A restarted replica does not know whether it has used this slot. So it never proposes in it again, and behaves
+// as if the slot contained a command that interferes with everything.
 
 // skipPossiblyUsedSlot marks the first slot after the log as lost, so that it is never used again.
 func (r *Replica) skipPossiblyUsedSlot() {

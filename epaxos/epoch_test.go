@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// These tests check the end of an epoch on a single replica (docs/protocol.md, M5 to M7). The tests in package
-// replica use several replicas.
+// These tests check the end of an epoch on a single replica (docs/internals/protocol.md, M5 to M7). The tests in
+// package replica use several replicas.
 
 // singleReplica is replica 1 of 3. The test creates the messages of the other replicas.
 type singleReplica struct {

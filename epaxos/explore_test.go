@@ -15,8 +15,8 @@ import (
 
 // The explorer tries every interleaving of a small cluster, using the production code (epaxos.Replica with
 // deps.Index). A message can arrive any number of times or never. Up to a limit, recoveries can be started at any
-// time by any replica, and replicas can crash at any time and restart with what was synced. docs/testing.md lists
-// what is not included.
+// time by any replica, and replicas can crash at any time and restart with what was synced. docs/internals/testing.md
+// lists what is not included.
 
 var (
 	explore       = flag.String("explore", "", "what is explored: quick, r1, r2, early, three, five; several with commas")

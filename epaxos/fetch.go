@@ -1,6 +1,7 @@
 package epaxos
 
-// How a replica responds to a peer that has missed decisions (docs/protocol.md, L). liveness.go sends the requests.
+// How a replica responds to a peer that has missed decisions (docs/internals/protocol.md, L). liveness.go sends the
+// requests.
 
 func (r *Replica) onFetch(from int, m Fetch) bool {
 	if len(m.IDs) > fetchInstancesMax {

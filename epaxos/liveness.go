@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Liveness (docs/protocol.md, L). Requests are sent again, missed decisions are fetched, and instances are recovered if
-// they stay undecided or unknown. This must include instances that no command depends on, because they would block the
-// executed prefix of their column forever.
+// Liveness (docs/internals/protocol.md, L). Requests are sent again, missed decisions are fetched, and instances are
+// recovered if they stay undecided or unknown. This must include instances that no command depends on, because they
+// would block the executed prefix of their column forever.
 
 // timeoutQueue is a queue of instances, ordered by the time of their next check.
 type timeoutQueue struct {

@@ -16,7 +16,7 @@ type Membership struct {
 }
 
 // LocalRange names the voters that serve linearizable reads of the state machine's keys in [Key, End) by themselves
-// (docs/protocol.md, B). An empty End means that the range has no upper bound.
+// (docs/internals/protocol.md, B). An empty End means that the range has no upper bound.
 type LocalRange struct {
 	Key, End string
 	Readers  []ReplicaID

@@ -67,7 +67,7 @@ func TestIdleReplicasSendNoProbes(t *testing.T) {
 }
 
 // Rule L12: a replica that stalls much longer than the others must not be a home. Nor may its store limit the writers
-// at other leaders (rule U21).
+// at other leaders.
 func TestSlowReplicaIsNotAHome(t *testing.T) {
 	w := newContendedWAN(t)
 	for _, step := range []struct {

@@ -11,7 +11,8 @@ func (m Membership) SlowQuorum() int { return m.N() - m.F }
 func (m Membership) FastQuorum() int { return m.N() - m.E }
 
 // Baseline reports whether the simpler recovery rules are sufficient, which requires n >= 2e+f+1. Otherwise, the
-// optimised rules apply. They rely on command leaders that never forget their proposals (docs/protocol.md, rule R6).
+// optimised rules apply. They rely on command leaders that never forget their proposals (docs/internals/protocol.md,
+// rule R6).
 func (m Membership) Baseline() bool { return m.N() >= 2*m.E+m.F+1 }
 
 // LargestE returns the largest possible e for n voters and f crashes: min(f, ⌊(n-f+1)/2⌋).

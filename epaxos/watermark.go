@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Watermarks (docs/protocol.md, K) let a replica delete the instances that every replica has executed. Thus, the
-// required memory and disk space depend on what is in flight, and not on the whole history.
+// Watermarks (docs/internals/protocol.md, K) let a replica delete the instances that every replica has executed. Thus,
+// the required memory and disk space depend on what is in flight, and not on the whole history.
 
 // watermarks contains the progress of all replicas in each column.
 //

@@ -2,8 +2,8 @@ package execution
 
 import "github.com/epaxos/epaxos/internal/wire"
 
-// The limits of a request (rules X11 and X12 of docs/protocol.md). All replicas must count alike, so a change of any
-// number in this file requires a new format level.
+// The limits of a request (rules X11 and X12 of docs/internals/protocol.md). All replicas must count alike, so a change
+// of any number in this file requires a new format level.
 
 const (
 	// RequestBytesMax limits the sum of the keys and values that one request reads and writes, and of its result.

@@ -105,7 +105,7 @@ func TestLongOutageCostsABoundedAmount(t *testing.T) {
 	c.awaitReturn()
 }
 
-// Rule U19.
+// Rule M16.
 func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 	c := newRenewingCluster(t, 3)
 	c.nodes[1].SetPressure(admission.Heap)

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Watches (section H of docs/protocol.md).
+// Watches (section H of docs/internals/protocol.md).
 
 // WatchConfig limits the resources for watches.
 type WatchConfig struct {

@@ -2,7 +2,7 @@ package kv
 
 import "github.com/epaxos/epaxos/internal/wire"
 
-// A claim is a number on a key with which optimistic writers take turns (docs/decisions/0056-claims.md). The machine
+// A claim is a number on a key with which optimistic writers take turns (decision "Claims"). The machine
 // only stores and compares it: it never refuses a write because of a claim.
 
 // setClaim executes OpClaim and OpRelease. Like a change of the expiry, a change of the claim writes the next version.

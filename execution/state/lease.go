@@ -10,9 +10,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A lease (section T of docs/protocol.md) is a session with attached keys. The state contains a list of these keys.
-// However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list is ignored
-// if its key was deleted or belongs to another lease.
+// A lease (section T of docs/internals/protocol.md) is a session with attached keys. The state contains a list of these
+// keys. However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list is
+// ignored if its key was deleted or belongs to another lease.
 
 // The key of an entry of the list is the ID of the lease, a separator, and the attached key. Once the list has moved,
 // the second separator and the list's generation come before the attached key. The keys of a session's recorded results

@@ -33,7 +33,7 @@ func (t *Ticket) Release() {
 type Queue[T any] struct {
 	allowance *Allowance
 	lanes     [laneCount]share.Queue[entry[T]]
-	inFlight  map[string]*[laneCount]int // by user; there are at most wire.UsersMax at a time
+	inFlight  map[string]*[laneCount]int // for each user who has sent a request
 	lastLane  Lane
 	length    int
 }

@@ -43,7 +43,7 @@ const (
 // Limits contains the limits of a replica.
 type Limits struct {
 	InFlight       int   `mapstructure:"in_flight"`         // own commands that are not executed yet
-	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // like InFlight, for one key and user
+	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // like InFlight, for one key
 	Queue          int   `mapstructure:"queue"`             // waiting requests
 	ClientRequests int   `mapstructure:"client_requests"`   // open requests per connection
 	RequestKeys    int   `mapstructure:"request_keys"`      // different keys, ranges and leases in a request

@@ -9,7 +9,7 @@ import (
 
 // Renewal decides when to propose a new epoch with the same members. A voter that is down or too slow keeps the others
 // from deleting commands and earlier states. A renewal frees them, and the absent voter must then catch up by a state
-// transfer (rule M16 in docs/protocol.md).
+// transfer (rule M16 in docs/internals/protocol.md).
 type Renewal struct {
 	peers       *peers.Set
 	retainBytes int
@@ -50,7 +50,7 @@ func (r *Renewal) NoteProposed() { r.proposedIn = r.peers.Epoch }
 func (r *Renewal) TotalBytesMax(isMemoryShort bool) int { return r.limit(isMemoryShort) / 4 * 5 }
 
 // limit returns the limit for the commands of this epoch. During an outage, commands are the largest share of the
-// memory, so it must shrink like the others (rule U19). Without an outage, renewals would only cause needless
+// memory, so it must shrink like the others. Without an outage, renewals would only cause needless
 // transfers.
 func (r *Renewal) limit(isMemoryShort bool) int {
 	isAbsent := func(p *peers.Peer) bool { return p.IsVoter && p.Suspected && p.IsBehind }
