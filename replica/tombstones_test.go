@@ -186,11 +186,6 @@ func TestShortKeysDoNotSpeedUpTheCollectionOfLongOnes(t *testing.T) {
 	require.Greater(t, ticks, steps+2, "violation of boundedness: nearly each tick takes a step")
 }
 
-func isRaiseOfTheFloor(c *epaxos.Command) bool {
-	control, err := wire.DecodeControl(c.Requests[0].Payload)
-	return c.Footprint.IsControl() && err == nil && control.Kind == wire.ControlRaiseFloor
-}
-
 // longRestStore ends each partial scan after its first key, at a position that is longer than any key.
 type longRestStore struct{ storage.Store }
 

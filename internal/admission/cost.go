@@ -43,8 +43,8 @@ func (s Size) Cost() int {
 	return cost
 }
 
-// WriteTime estimates the time for saving writes: a unit for each, and for each BytesPerUnit. A short request can rewrite
-// a large value, so its user pays this besides the Cost.
+// WriteTime estimates the time for saving writes: a unit for each, and for each BytesPerUnit. A short request can
+// rewrite a large value, so its user pays this besides the Cost.
 func WriteTime(count, bytes int) time.Duration {
 	return time.Duration(count)*Unit + time.Duration(bytes)*Unit/BytesPerUnit
 }
