@@ -17,7 +17,9 @@ func idleSimulator(e int) *simulator {
 	sim.members.E = e
 	sim.checker.init(sim)
 	for i := range sim.members.Voters {
-		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
+		h := &host{disk: newDisk(memstore.New(memstore.Options{}))}
+		h.resetAdmission()
+		sim.hosts = append(sim.hosts, h)
 		sim.checker.reloadDisk(i, sim.hosts[i].disk)
 		sim.checker.bounds.onStart(i, epaxos.DefaultLimits(), threeVoters)
 	}

@@ -19,7 +19,9 @@ func idleSimulatorWithSpare() *simulator {
 	sim.setup.hostCount, sim.setup.changesMembers = 4, true
 	sim.checker.init(sim)
 	for i := range sim.setup.hostCount {
-		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
+		h := &host{disk: newDisk(memstore.New(memstore.Options{}))}
+		h.resetAdmission()
+		sim.hosts = append(sim.hosts, h)
 		sim.checker.reloadDisk(i, sim.hosts[i].disk)
 		sim.checker.bounds.onStart(i, epaxos.DefaultLimits(), threeVoters)
 	}
