@@ -6,7 +6,10 @@ import (
 )
 
 // Store saves the log and the applied state of one replica. The groups of the log are opaque bytes, and the state
-// consists of keys and values. Unless stated otherwise, only one goroutine may use a Store.
+// consists of keys and values. Unless stated otherwise, only one goroutine at a time may use a Store.
+//
+// One other goroutine may call Get, Scan and the methods of HeadReader during the Save of a batch without Adopt and
+// Merge. For each key that the batch writes, it gets the old or the new value.
 type Store interface {
 	// Save makes a batch durable. The batch is saved either completely or not at all. If ErrNoSpace, ErrBatchTooLarge,
 	// ErrNotStaged, ErrChecksum or ErrGone is returned, nothing has been changed. Any other error is final. All later
@@ -20,7 +23,7 @@ type Store interface {
 	// Checksum returns the checksum of the saved state. It depends only on the keys and values, and not on the store or
 	// on the order of the writes. It detects accidents, not forgery.
 	Checksum() uint64
-	// StateBytes returns the size of the keys and values of the saved state.
+	// StateBytes returns the size of the keys and values of the saved state. It can be called from any goroutine.
 	StateBytes() uint64
 	// CompactionsLag reports whether the background work of the store is behind. The caller should then write less, or
 	// Save may block for long.

@@ -3,6 +3,7 @@ package diskstore
 import (
 	"encoding/binary"
 	"hash/maphash"
+	"sync"
 )
 
 const (
@@ -17,8 +18,10 @@ const (
 //
 // Entries are appended to a ring, and found through an index that may forget them, as in MICA (Lim et al., NSDI 2014).
 // Neither has a pointer for each key, so they cost the garbage collector nothing. Keys are only identified by two
-// hashes, with random seeds, so that clients cannot construct collisions.
+// hashes, with random seeds, so that clients cannot construct collisions. It is safe for concurrent use.
 type keyCache struct {
+	mu                  sync.Mutex
+	changeCount         uint64 // calls of put and clear
 	bucketSeed, tagSeed maphash.Seed
 	buckets             [][slotsPerBucket]cacheSlot
 	chunks              [][]byte // the ring; a chunk is allocated when it is first used, and contains whole entries
@@ -31,8 +34,8 @@ type cacheSlot struct {
 }
 
 // newKeyCache returns a cache with a ring of about the given size. The index takes a sixth as much.
-func newKeyCache(bytes int64) keyCache {
-	c := keyCache{
+func newKeyCache(bytes int64) *keyCache {
+	c := &keyCache{
 		bucketSeed: maphash.MakeSeed(), tagSeed: maphash.MakeSeed(),
 		buckets: make([][slotsPerBucket]cacheSlot, max(bytes/bytesPerBucket, 1)),
 		chunks:  make([][]byte, max(bytes/cacheChunkBytes, 1)),
@@ -42,22 +45,45 @@ func newKeyCache(bytes int64) keyCache {
 }
 
 // clear drops all entries, by moving on as if the whole ring had been overwritten.
-func (c *keyCache) clear() { c.end += c.ringBytes() + 1 }
+func (c *keyCache) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changeCount++
+	c.end += c.ringBytes() + 1
+}
 
 func (c *keyCache) ringBytes() uint64 { return uint64(len(c.chunks)) * cacheChunkBytes }
 
-// get returns the entry of a key, which is empty if the key does not exist. It is valid until the next put.
-func (c *keyCache) get(storedKey []byte) (stored []byte, cached bool) {
+// get appends the entry of a key to buffer. It is empty if the key does not exist. changeCount is for fill.
+func (c *keyCache) get(buffer, storedKey []byte) (stored []byte, cached bool, changeCount uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	slot, tag := c.findSlot(storedKey)
 	if slot.tag != tag || c.end-slot.position > c.ringBytes() {
-		return nil, false
+		return nil, false, c.changeCount
 	}
 	entry := c.bytesAt(slot.position)
-	return entry[cacheHeaderBytes:][:binary.BigEndian.Uint16(entry)], true
+	return append(buffer, entry[cacheHeaderBytes:][:binary.BigEndian.Uint16(entry)]...), true, c.changeCount
 }
 
-// put replaces the entry of a key. stored must be empty if the key does not exist.
+// fill adds what was read from Badger after a get has missed. If any key has changed since, it may be outdated.
+func (c *keyCache) fill(storedKey, stored []byte, changeCount uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if changeCount == c.changeCount {
+		c.set(storedKey, stored)
+	}
+}
+
+// put replaces the entry of a key that was just committed. stored must be empty if the key does not exist.
 func (c *keyCache) put(storedKey, stored []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changeCount++
+	c.set(storedKey, stored)
+}
+
+func (c *keyCache) set(storedKey, stored []byte) {
 	slot, tag := c.findSlot(storedKey)
 	size := uint64(cacheHeaderBytes + len(stored))
 	if size > cacheChunkBytes {

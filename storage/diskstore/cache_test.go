@@ -24,13 +24,22 @@ func TestKeyCacheReturnsTheLastEntryOrNothing(t *testing.T) {
 				stored := bytes.Repeat([]byte{byte(step)}, sizes[random.IntN(len(sizes))])
 				c.put(key, stored)
 				model[key[0]] = stored
-				_, cached := c.get(key)
+				_, cached, _ := c.get(nil, key)
 				require.Equal(t, len(stored) < cacheChunkBytes, cached)
 			}
-			if stored, cached := c.get(key); cached {
+			if stored, cached, _ := c.get(nil, key); cached {
 				require.Contains(t, model, key[0])
 				require.True(t, bytes.Equal(model[key[0]], stored), "step %d", step)
 			}
 		}
 	}
+}
+
+func TestKeyCacheIgnoresAReadThatACommitHasOvertaken(t *testing.T) {
+	c, key := newKeyCache(cacheChunkBytes), []byte("k")
+	_, _, changeCount := c.get(nil, key)
+	c.put(key, []byte("new"))
+	c.fill(key, []byte("old"), changeCount)
+	stored, _, _ := c.get(nil, key)
+	require.Equal(t, "new", string(stored))
 }

@@ -65,10 +65,10 @@ func summarizeStored(storedKey, stored []byte) (summary, error) {
 
 // summaryAfterEntries returns the summary of the state after entries with distinct keys.
 func (s *Store) summaryAfterEntries(entries []storage.Write) (summary, error) {
-	total := s.state
+	total, buffer := s.state, make([]byte, 0, 2*largeValueBytesMin)
 	for _, e := range entries {
 		var old, next summary
-		stored, found, err := s.loadStored(e.Key)
+		stored, found, err := s.loadStored(buffer, e.Key)
 		if found && err == nil {
 			old, err = summarizeStored(e.Key, stored)
 		}
@@ -130,7 +130,7 @@ func (s *Store) summaryAfter(batch *storage.Batch) (total summary, err error) {
 func (s *Store) Checksum() uint64 { return s.state.checksum }
 
 // StateBytes implements storage.Store.
-func (s *Store) StateBytes() uint64 { return s.state.bytes }
+func (s *Store) StateBytes() uint64 { return s.stateBytes.Load() }
 
 // verifyChecksums computes the checksums from the data, and compares them with those of the newest group.
 func (s *Store) verifyChecksums() (err error) {

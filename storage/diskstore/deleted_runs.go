@@ -107,6 +107,10 @@ type runCache struct {
 	known          runList
 	lastWriteGroup uint64 // the state is the same since this group, which may still be being saved
 
+	// The state before lastWriteGroup is the one that readers use while that group is being saved.
+	knownBefore        runList
+	previousWriteGroup uint64
+
 	// A scan of an earlier state can add its runs, if we know which keys have been put since.
 	recentPuts      []recentPut
 	recentPutsBytes int
@@ -120,7 +124,7 @@ type recentPut struct {
 
 // reset forgets all runs, and all puts up to a group. The caller must hold mu, or be the only user.
 func (c *runCache) reset(group uint64) {
-	c.known, c.lastWriteGroup = nil, group
+	c.known, c.lastWriteGroup, c.knownBefore, c.previousWriteGroup = nil, group, nil, group
 	c.recentPuts, c.recentPutsBytes, c.putsSinceGroup = nil, 0, group
 }
 
@@ -141,6 +145,7 @@ func (c *runCache) applyBatch(group uint64, batch *storage.Batch) {
 			c.recentPutsBytes += recentPutBytes + len(w.Key)
 		}
 	}
+	c.knownBefore, c.previousWriteGroup = c.known, c.lastWriteGroup
 	c.known, c.lastWriteGroup = c.known.without(c.recentPuts[first:]), group
 	if c.recentPutsBytes <= recentPutsBytesMax {
 		return
@@ -153,12 +158,15 @@ func (c *runCache) applyBatch(group uint64, batch *storage.Batch) {
 	c.recentPuts = slices.Delete(c.recentPuts, 0, dropped)
 }
 
-// at returns the known runs of the state at a saved group. There are none unless it is the newest state.
+// at returns the known runs of the state at a saved group. There are only those of the last two states.
 func (c *runCache) at(group uint64) runList {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if group < c.lastWriteGroup {
+	if group < c.previousWriteGroup {
 		return nil
+	}
+	if group < c.lastWriteGroup {
+		return c.knownBefore
 	}
 	return c.known
 }

@@ -88,7 +88,7 @@ func (s *Store) start() error {
 		return err
 	}
 	s.findDeletedTables() // needs the sizes that verifyChecksums has computed
-	s.updateHeadroom()
+	s.shareState()
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}
@@ -131,7 +131,6 @@ func (s *Store) loadMeta() error {
 	if s.meta, err = parseMeta(value); err != nil {
 		return err
 	}
-	s.firstGroup.Store(s.meta.firstGroup)
 	if s.meta.identity != s.opts.Identity {
 		return fmt.Errorf("%w: its database belongs to %v, but this is %v",
 			storage.ErrForeign, s.meta.identity, s.opts.Identity)

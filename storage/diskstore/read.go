@@ -1,20 +1,19 @@
 package diskstore
 
 import (
-	"bytes"
-
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
-// loadStored returns what Badger stores for a key of the state. It is only valid until the next read or write.
-func (s *Store) loadStored(storedKey []byte) (stored []byte, found bool, err error) {
-	if stored, cached := s.cache.get(storedKey); cached {
+// loadStored returns what Badger stores for a key of the state. It may use the memory of buffer, which can be nil.
+func (s *Store) loadStored(buffer, storedKey []byte) (stored []byte, found bool, err error) {
+	stored, cached, changeCount := s.cache.get(buffer, storedKey)
+	if cached {
 		return stored, len(stored) > 0, s.db.Err()
 	}
 	stored, found, err = s.db.Get(engine.Newest, storedKey)
 	if err == nil && found == (len(stored) > 0) { // else it is damaged
-		s.cache.put(storedKey, stored)
+		s.cache.fill(storedKey, stored, changeCount)
 	}
 	return stored, found, err
 }
@@ -31,16 +30,16 @@ func (s *Store) Head(key []byte) ([]byte, int, bool, error) {
 }
 
 func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
-	if err := s.checkRunning(); err != nil {
+	if err := s.readers.err(); err != nil {
 		return nil, 0, false, err
 	}
-	s.keyBuffer = appendStateKey(s.keyBuffer[:0], s.meta.generation, key)
-	stored, found, err := s.loadStored(s.keyBuffer)
+	s.keyBuffer = appendStateKey(s.keyBuffer[:0], byte(s.generation.Load()), key)
+	stored, found, err := s.loadStored(nil, s.keyBuffer)
 	if err != nil || !found {
 		return nil, 0, false, err
 	}
 	reader := valueReader{log: s.values.log}
-	value, size, err = reader.valuePrefix(s.keyBuffer, bytes.Clone(stored), n)
+	value, size, err = reader.valuePrefix(s.keyBuffer, stored, n)
 	return value, size, err == nil, err
 }
 
@@ -59,16 +58,16 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 // that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all
 // keys before rest, which is above from and below to. Otherwise, rest is nil.
 func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) (rest []byte, err error) {
-	if err := s.checkRunning(); err != nil {
+	if err := s.readers.err(); err != nil {
 		return nil, err
 	}
-	prefix := appendStateKey(nil, s.meta.generation, nil)
+	group := s.lastGroup.Load() // first, because the iterator may or may not show a later one
+	prefix := appendStateKey(nil, byte(s.generation.Load()), nil)
 	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
 	if err != nil {
 		return nil, err
 	}
 	defer it.Close()
-	group := s.lastGroup.Load()
 	scan := scanner{
 		it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
 		values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,

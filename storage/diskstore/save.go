@@ -173,8 +173,7 @@ func (s *Store) commitBatch(number uint64, batch *storage.Batch, p *preparedBatc
 		}
 	}
 	s.meta, s.state, s.held, s.attempt = after, p.state, p.held, commitAttempt{}
-	s.firstGroup.Store(after.firstGroup)
-	s.updateHeadroom()
+	s.shareState()
 	if swept.done { // DropStaged shrinks the data outside of a save
 		s.findDeletedTables()
 	}

@@ -24,7 +24,10 @@ type Store struct {
 	// Any goroutine may use these.
 	lastGroup   atomic.Uint64
 	firstGroup  atomic.Uint64 // copy of meta.firstGroup
+	generation  atomic.Uint32 // copy of meta.generation
+	stateBytes  atomic.Uint64 // copy of state.bytes
 	retention   retention.Tracker
+	cache       *keyCache
 	readers     readerGate // admits the goroutines that do not save
 	stagedState stagedState
 	deletedRuns runCache
@@ -37,10 +40,11 @@ type Store struct {
 	attempt          commitAttempt // the attempt with which the next group is committed
 	staleGenerations staleGenerations
 	flattener        flattener
-	cache            keyCache
-	keyBuffer        []byte // reused by Get and Head
 	entryBuffer      []byte // reused by encodeWrites
-	scannedEntries   uint64
+
+	// Only the goroutine that calls Get and Scan uses these.
+	keyBuffer      []byte
+	scannedEntries uint64
 
 	// Tests change these.
 	freeBytes    func() (uint64, error)
@@ -103,4 +107,12 @@ func (s *Store) fail(err error) error {
 	s.stopErr = err
 	s.readers.close(err)
 	return err
+}
+
+// shareState updates what other goroutines know about the newest state.
+func (s *Store) shareState() {
+	s.firstGroup.Store(s.meta.firstGroup)
+	s.generation.Store(uint32(s.meta.generation))
+	s.stateBytes.Store(s.state.bytes)
+	s.updateHeadroom()
 }

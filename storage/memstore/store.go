@@ -26,7 +26,7 @@ type Options struct {
 // failures. In addition to Save, there is Begin, which writes a batch, and Sync, which makes it durable. This allows a
 // crash to happen in between. A batch cannot be read before Sync.
 //
-// Unless storage.Store says otherwise, only one goroutine may use a Store.
+// Other goroutines may only use Versions, LastGroup, Usage, Scrub and the reads of Staging.
 type Store struct {
 	opts          Options
 	unsynced      []storage.Batch // batches that are written but not synced
