@@ -2,7 +2,6 @@ package replica_test
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -26,6 +25,8 @@ type testCluster struct {
 	lastProposal epaxos.ProposalID
 	drop         func(e epaxos.Envelope) bool // drops a message if it returns true; may be nil
 	transfer     replica.TransferConfig
+	writes       map[int]func()   // by node; see saveInBackground
+	slowDisks    map[int]bool     // nodes whose saves only end by a call of endSave
 	clockErrors  [3]time.Duration // see newExpiryCluster
 }
 
@@ -47,6 +48,22 @@ func (c *testCluster) start(i int) {
 	n, err := replica.New(c.configs[i])
 	require.NoError(c.t, err)
 	c.nodes[i] = n
+}
+
+// saveInBackground restarts a node with Config.StartWrite, as in production.
+func (c *testCluster) saveInBackground(i int) {
+	if c.writes == nil {
+		c.writes, c.slowDisks = map[int]func(){}, map[int]bool{}
+	}
+	c.configs[i].StartWrite = func(write func()) { c.writes[i] = write }
+	c.start(i)
+	c.exchangeHellos()
+}
+
+// endSave runs the write of a node, and returns the messages that have waited for it.
+func (c *testCluster) endSave(i int) ([]epaxos.Envelope, error) {
+	c.writes[i]()
+	return c.nodes[i].Saved(c.now)
 }
 
 // crash restarts a replica without its unsaved data.
@@ -96,13 +113,15 @@ func (c *testCluster) reconfigure(i int, change func(m *wire.Members)) epaxos.Pr
 func (c *testCluster) turn(i int) (busy bool) {
 	c.t.Helper()
 	n := c.nodes[i]
-	early := n.BeforeSave(c.now)
-	c.send(i, early)
 	messages, err := n.Save(c.now)
+	if err == nil && n.Saving() && !c.slowDisks[i] {
+		var rest []epaxos.Envelope
+		rest, err = c.endSave(i)
+		messages = append(messages, rest...)
+	}
 	if err != nil {
 		c.t.Fatalf("violation of integrity: replica %d: %v", i+1, err)
 	}
-	messages = slices.Clone(messages)
 	answers, err := n.Execute(c.now)
 	if err != nil {
 		c.t.Fatalf("violation of integrity: replica %d: %v", i+1, err)
@@ -114,7 +133,7 @@ func (c *testCluster) turn(i int) (busy bool) {
 		c.answers[a.Proposal] = a
 	}
 	c.send(i, messages)
-	return len(early) > 0 || len(messages) > 0 || len(answers) > 0
+	return len(messages) > 0 || len(answers) > 0
 }
 
 func (c *testCluster) send(i int, messages []epaxos.Envelope) {

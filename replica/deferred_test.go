@@ -275,6 +275,7 @@ func TestRestOfComponentKeepsItsOrderAfterRestart(t *testing.T) {
 	}
 	c.turn(4)
 	require.Equal(t, epaxos.Dependencies{1, 0, 0, 0, 0}, c.nodes[4].Status().Executed)
+	c.turn(4) // saves the first command
 	c.crash(4)
 	c.exchangeHellos()
 	c.runFor(100 * time.Millisecond)

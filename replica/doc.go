@@ -8,22 +8,28 @@
 // The caller must work in turns. A turn consists of any number of inputs, one Save and one Execute:
 //
 //	node.Propose(…); node.Deliver(…); node.Tick(…)  // only change memory
-//	messages, err := node.Save(now)                 // writes the records of the turn with one sync
-//	send(messages)                                  // only now, because they rely on the records
-//	answers, err := node.Execute(now)               // applies committed commands
+//	messages, err := node.Save(now)                 // passes the new records to Config.StartWrite
+//	send(messages)                                  // those that do not rely on these records
+//	answers, err := node.Execute(now)               // applies committed commands, and serves reads
 //	respond(answers)
 //
-// All inputs that arrive during a sync share the next one. If Save or Execute returns an error, the replica must
-// stop. Its memory may differ from its disk, so it could break a promise after a crash.
+// When the write has returned, the next turn begins with:
+//
+//	messages, err := node.Saved(now)
+//	send(messages)                                  // only now, because they rely on the records
+//
+// While Saving is true, the caller must not tick, flush or exchange hellos. All inputs that arrive during a sync share
+// the next one. If Save, Saved or Execute returns an error, the replica must stop. Its memory may differ from its disk,
+// so it could break a promise after a crash.
 //
 // # The life of a write
 //
 //  1. Propose passes the request to the core. The core chooses an instance, determines its
 //     dependencies, and creates a record and a PreAccept message for each voter.
-//  2. Save writes the record, and then returns the messages.
+//  2. Save begins to write the record, and returns the PreAccepts (rule S9).
 //  3. Deliver passes the replies to the core. If a fast quorum has confirmed the dependencies, the
 //     command is committed. Otherwise, a second round trip with Accept messages is required.
-//  4. Save writes the decision, and then returns the Commit messages.
+//  4. Save begins to write the decision, and Saved returns the Commit messages.
 //  5. Execute passes the decision to the graph. As soon as all dependencies are known, the command
 //     is applied and an Answer is returned, which can now be sent to the client.
 //  6. A later Save writes the changed keys, together with a mark that the command was executed. If
@@ -33,7 +39,7 @@
 //
 //  1. Deliver passes the message to the core. The core adds the interfering commands that it has
 //     seen to the dependencies, and creates a record of its vote and a PreAcceptReply.
-//  2. Save writes the record, and then returns the reply.
+//  2. Save begins to write the record, and Saved returns the reply.
 //  3. When the Commit message arrives, Execute also applies the command here. Only the command
 //     leader returns an Answer. There is no need to sync the decision, because the command leader
 //     or a quorum has already saved it.
@@ -44,7 +50,9 @@
 //
 //	node.go         Node and its inputs, such as Propose, Deliver and Tick
 //	propose.go      a request goes to the core, if admit.go finds room for it
-//	save.go         Save: records, applied state and executed marks become log groups
+//	save.go         Save and Saved: the stages of a save
+//	batch.go        records, applied state and executed marks become a log group
+//	outputs.go      messages and decisions wait for their records
 //	route.go        a message goes to the core, or to the part that handles it instead
 //	execute.go      Execute: decisions become answers, within the limits of budget.go
 //	control.go      execution of commands that are not for the state machine

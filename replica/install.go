@@ -13,7 +13,7 @@ import (
 // installReceived installs a state that has been received completely, if there is one. It is the last part of a turn,
 // and appends the answers to proposals that end because of this.
 func (n *Node) installReceived(answers []Answer) ([]Answer, error) {
-	if !n.stateReceiver.IsComplete() || n.diskFullErr != nil {
+	if !n.stateReceiver.IsComplete() || n.diskFullErr != nil || n.Saving() {
 		return answers, nil
 	}
 	switch s, err := n.stateReceiver.Install(n.now, &n.members, n.saveReceived); {
@@ -49,9 +49,11 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 		batch.Hold = storage.HoldNone // release the held state, because this replica no longer votes
 	}
 	batch.CollectEagerly = n.diskLevel != spaceAmple && batch.ChangesState()
-	if err := n.bases.Save(batch, false); err != nil {
+	batch = n.bases.Prepare(batch, false)
+	if err := n.config.Store.Save(batch); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
 	}
+	n.bases.NoteSaved(&batch)
 	n.snapshots.DropAll(snapshots.ErrStateReplaced) // their limits and revocations only see executed commands (rule Q6)
 	n.holdsInitialState = s.Votes
 	for _, p := range n.peers.All {

@@ -21,12 +21,13 @@ const (
 	turnResultBytesMax = 8 << 20
 )
 
-// UnsavedBytesMax is the size of unsaved writes at which execution stops for a save. The writes of one batch exceed it
-// by at most those of one command.
+// UnsavedBytesMax is the size of unsaved writes at which execution stops. A save begins at half of it, so that the
+// other half can be executed meanwhile. The writes exceed it by at most those of one command.
 const UnsavedBytesMax = 4 << 20
 
-// UnsavedWritesMax is the same limit for the number of writes. Each takes about 10 µs to save, however small it is.
-const UnsavedWritesMax = 4096
+// UnsavedWritesMax is the same limit for the number of writes. Each takes about 10 µs to save, however small it is, and
+// votes wait for that save.
+const UnsavedWritesMax = 8192
 
 // DeferredBudgetFactor limits the sum of the budgets that a leader has in flight for deferred requests, as a multiple
 // of the largest budget.

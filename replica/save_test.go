@@ -2,16 +2,14 @@ package replica_test
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
 // All executed commands must be saved after WriteBackDelay, even if records of other commands are saved in every turn.
@@ -50,21 +48,27 @@ func preAcceptSlots(messages []epaxos.Envelope) (slots []epaxos.Slot) {
 	return slots
 }
 
+// saveSlots runs a whole save of node 0, and returns the slots whose PreAccepts leave during it and after it.
+func (c *testCluster) saveSlots() (during, after []epaxos.Slot) {
+	messages, err := c.nodes[0].Save(c.now)
+	if err == nil && c.nodes[0].Saving() {
+		during = preAcceptSlots(messages)
+		messages, err = c.endSave(0)
+	}
+	require.NoError(c.t, err)
+	return during, preAcceptSlots(messages)
+}
+
 // Rule S9: in each turn, the PreAccepts of one instance leave before the save, except for the very first instance that
 // the replica proposes. On a full disk, all of them wait.
 func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 	c := newTestCluster(t, 3)
-	n := c.nodes[0]
-	turn := func(before, after []epaxos.Slot) {
+	c.saveInBackground(0)
+	turn := func(wantDuring, wantAfter []epaxos.Slot) {
 		t.Helper()
-		if slots := preAcceptSlots(n.BeforeSave(c.now)); !slices.Equal(slots, before) {
-			t.Errorf("violation of durability: slots %v leave before the save, want %v", slots, before)
-		}
-		messages, err := n.Save(c.now)
-		require.NoError(t, err)
-		if slots := preAcceptSlots(messages); !slices.Equal(slots, after) {
-			t.Errorf("slots %v leave after the save, want %v", slots, after)
-		}
+		during, after := c.saveSlots()
+		require.Equal(t, wantDuring, during, "violation of durability: slots that leave during the save")
+		require.Equal(t, wantAfter, after, "slots that leave after the save")
 	}
 	c.put(0, "a", "v")
 	turn(nil, []epaxos.Slot{1, 1})
@@ -87,10 +91,14 @@ func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 func TestS9CrashLosesSentInstance(t *testing.T) {
 	for reached := range 3 {
 		c := newTestCluster(t, 3)
+		c.saveInBackground(0)
 		c.put(0, "k", "first")
 		c.runFor(time.Second)
 		c.put(0, "k", "forgotten")
-		for _, e := range c.nodes[0].BeforeSave(c.now) {
+		early, err := c.nodes[0].Save(c.now)
+		require.NoError(t, err)
+		require.Len(t, preAcceptSlots(early), 2)
+		for _, e := range early {
 			if int(e.To) == reached+1 {
 				c.nodes[reached].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].LogPosition()), []epaxos.Message{e.Message})
 			}
@@ -111,51 +119,74 @@ func TestS9CrashLosesSentInstance(t *testing.T) {
 	}
 }
 
-// Rule S9: on a full disk, a cancelled request can make room for the next one. Its PreAccept must wait, because the
-// previous instance is not saved, and a restarted replica only treats one slot as lost.
+// Rule S9: a restarted replica only treats one slot as lost. So no PreAccept leaves early while the previous instance is
+// being saved, or could not be saved.
 func TestS9OnlyOneUnsavedInstanceIsSent(t *testing.T) {
 	c := newTestCluster(t, 3)
-	config := c.configs[0]
-	config.NewCore = func(m epaxos.Membership) (*epaxos.Replica, error) {
-		limits := epaxos.DefaultLimits()
-		limits.InFlightPerKey = 1
-		return epaxos.New(epaxos.Config{
-			ID: 1, Membership: m, Index: deps.New(m.N()), Rand: rand.New(rand.NewPCG(1, 1)), Limits: limits,
-			Timing: epaxos.DefaultTiming(),
-		})
+	c.saveInBackground(0)
+	c.put(0, "a", "v")
+	c.saveSlots()
+	c.slowDisks[0] = true
+	c.drop = func(e epaxos.Envelope) bool {
+		m, ok := e.Message.(epaxos.PreAccept)
+		require.False(t, ok && m.ID.Slot > 2, "violation of durability: %v leaves before slot 2 is saved", m.ID)
+		return false
 	}
-	c.configs[0] = config
-	c.start(0)
-	c.exchangeHellos()
-	n := c.nodes[0]
-	write := func(keys ...string) epaxos.ProposalID {
-		var f epaxos.Footprint
-		for _, key := range keys {
-			f = append(f, epaxos.Access{Key: key, Mode: epaxos.Write})
-		}
-		return c.propose(0, epaxos.Request{}, f)
-	}
-	write("b")
-	_, err := n.Save(c.now)
-	require.NoError(t, err)
-	both := write("a", "b") // takes a, and waits for b
-	write("a")
-	write("c")
+	c.put(0, "b", "v")
+	c.turn(0)
+	c.put(0, "c", "v")
+	c.turn(0)
 	c.stores[0].SetFull(true)
-	for turn := range 2 {
-		early := preAcceptSlots(n.BeforeSave(c.now))
-		if turn == 0 && len(early) == 0 || turn == 1 && len(early) > 0 {
-			t.Errorf("violation of durability: slots %v leave before save %d on a full disk", early, turn+1)
-		}
-		_, err := n.Save(c.now)
-		require.NoError(t, err)
-		if turn == 0 && !n.Cancel(both) {
-			t.Fatal("the request does not wait")
-		}
-	}
+	_, err := c.endSave(0)
+	require.NoError(t, err)
+	c.turn(0)
 	c.stores[0].SetFull(false)
-	messages, err := n.Save(c.now)
-	if slots := preAcceptSlots(messages); err != nil || !slices.Equal(slots, []epaxos.Slot{3, 3}) {
-		t.Errorf("slots %v leave after the save, want slot 3: %v", slots, err)
+	during, after := c.saveSlots()
+	require.Empty(t, during)
+	require.Equal(t, []epaxos.Slot{3, 3}, after)
+}
+
+// Rules S1, S2 and S12: during a save, a replica serves reads and answers queries, but neither votes nor responds to a
+// write.
+func TestS12ReadsDoNotWaitForASave(t *testing.T) {
+	c := newTestCluster(t, 3)
+	for i := range c.nodes {
+		c.saveInBackground(i)
 	}
+	c.put(0, "read", "v")
+	c.runFor(time.Second)
+	for i := range c.nodes {
+		c.slowDisks[i] = true
+	}
+	turns := func() {
+		for range 3 {
+			for i := range c.nodes {
+				c.turn(i)
+			}
+		}
+	}
+	endSave := func(i int) {
+		messages, err := c.endSave(i)
+		require.NoError(t, err)
+		c.send(i, messages)
+		turns()
+	}
+	write := c.put(0, "written", "v")
+	turns()
+	for i, n := range c.nodes {
+		require.True(t, n.Saving())
+		c.lastProposal++
+		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("read")})
+		require.NoError(t, n.Read(c.now, replica.Read{
+			Proposal: c.lastProposal, Payload: payload, Consistency: wire.Linearizable,
+			Footprint: epaxos.Footprint{{Key: "read", Mode: epaxos.Read}},
+		}))
+		turns()
+		require.Contains(t, c.answers, c.lastProposal, "the read of replica %d", i+1)
+	}
+	for _, i := range []int{1, 0, 0} { // a vote, the proposal, and the commit
+		require.NotContains(t, c.answers, write, "violation of durability: the write is answered too early")
+		endSave(i)
+	}
+	c.mustAnswer(write)
 }

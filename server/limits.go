@@ -31,6 +31,11 @@ const (
 const (
 	// inboxBytesMax limits the frames that wait for a turn. Above it, the transport blocks, which slows down the senders.
 	inboxBytesMax = 16 << 20
+	// besideSaveBytesMax limits the frames that the loop processes during one save, because their records wait in memory.
+	besideSaveBytesMax = inboxBytesMax / 4
+	// besideSaveTimeMax is how long the loop continues during one save. A replica whose disk hangs must fall silent, or
+	// its answers to reads would keep peers and clients waiting for its votes (rule L11).
+	besideSaveTimeMax = 250 * time.Millisecond
 	// dispatchTimeMax limits the part of a turn that starts or ends calls, so that peers get their votes.
 	dispatchTimeMax = 10 * time.Millisecond
 	// longTurn is the duration of a turn, without its sync, that counts as pressure. A write waits for about six turns.

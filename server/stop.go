@@ -79,6 +79,11 @@ func (s *Server) stopLoop(mode stopMode) {
 // endLoop closes the store, fails all remaining calls and closes l.done. Only with stopClean does it save the changes
 // in memory first, because after an error, nothing may be written to the store.
 func (l *loop) endLoop(fault error, mode stopMode) {
+	if l.node.Saving() {
+		if l.writer.wait(); mode == stopClean {
+			_ = l.endSave() // Flush returns its error
+		}
+	}
 	if mode == stopClean {
 		l.outbox.sendDelayed()
 		if err := l.node.Flush(); err != nil {

@@ -56,7 +56,16 @@ func (c *probedCore) Ready() epaxos.Ready {
 	if fault := &p.run.point.Fault; fault.SlowReplica == p.column+1 {
 		time.Sleep(fault.SlowBy)
 	}
-	ready := c.Core.Ready()
+	return c.countMessages(c.Core.Ready())
+}
+
+// ReadyForReads records sent messages.
+func (c *probedCore) ReadyForReads(savedSlot epaxos.Slot) epaxos.Ready {
+	return c.countMessages(c.Core.ReadyForReads(savedSlot))
+}
+
+func (c *probedCore) countMessages(ready epaxos.Ready) epaxos.Ready {
+	p := c.probe
 	for _, e := range ready.Messages {
 		if !measure.IsBackground(e.Message) {
 			p.run.countMessage(p.column, int(e.To)-1)

@@ -76,7 +76,7 @@ func (a *probedAdapter) Ready() epaxos.Ready {
 	return ready
 }
 
-// probedLog reports these decisions when the node begins to execute, because they are saved by then.
+// probedLog reports these decisions when the node next executes.
 type probedLog struct {
 	replica.Order
 	probe *Probe

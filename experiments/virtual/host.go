@@ -3,7 +3,6 @@ package virtual
 import (
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -58,6 +57,7 @@ func newHost(sim *simulation, column int) (*host, error) {
 	config := hooks.NodeSettings.(func(*server.Config) replica.Config)(defaults)
 	config.ID, config.Incarnation, config.Members = replicaID(column), 1, firstMembers(p)
 	config.Store, config.Machine, config.CacheBytes = &h.store, kv.Machine{}, math.MaxInt
+	config.StartWrite = func(write func()) { write() }
 	config.Expiry.WallClock = func(now time.Duration) time.Duration { return wallClockAtStart + now }
 	h.probe.OnCommit = func(ids []epaxos.ProposalID, commit measure.Commit) { sim.load.noteCommit(ids, commit) }
 	h.probe.OnComponent = func(size int) { sim.meter.CountComponent(column, size) }
@@ -135,8 +135,7 @@ func (h *host) turn() {
 	for _, step := range inputs {
 		step()
 	}
-	early := slices.Clone(h.node.BeforeSave(sim.now))
-	messages, err := h.node.Save(sim.now)
+	early, messages, err := h.save()
 	if err != nil {
 		h.fail(err)
 		return
@@ -156,6 +155,17 @@ func (h *host) turn() {
 		h.store.savedBytes = 0
 	}
 	h.after(cost, func() { h.endTurn(messages) })
+}
+
+// save returns the messages that can leave before the sync of a turn, and the others. Unlike a real replica, the host
+// serves no reads meanwhile, because the other protocols could not.
+func (h *host) save() (early, messages []epaxos.Envelope, err error) {
+	if messages, err = h.node.Save(h.sim.now); err != nil || !h.node.Saving() {
+		return nil, messages, err
+	}
+	early = messages
+	messages, err = h.node.Saved(h.sim.now)
+	return early, messages, err
 }
 
 // endTurn sends the messages, executes, responds, and starts the next turn if there is work.

@@ -33,10 +33,11 @@ type Bases struct {
 	versions     *snapshots.VersionMeter
 	retainBytes  uint64 // see replica.Config.RetainBytes
 
-	writtenBytes uint64     // size of all saved writes, since an arbitrary time
-	writtenGroup uint64     // the last group that may have changed a key
-	kept         savedState // the oldest state that the store keeps
-	epochStart   savedState // the first state of this epoch; valid while the store holds it
+	writtenBytes  uint64     // size of all saved writes, since an arbitrary time
+	writtenGroup  uint64     // the last group that may have changed a key
+	kept          savedState // the oldest state that the store keeps
+	keptAfterSave savedState // the same after the batch that is being saved
+	epochStart    savedState // the first state of this epoch; valid while the store holds it
 
 	sharedBase     savedState          // the base of every voter that has begun this epoch
 	candidate      savedState          // replaces sharedBase when all voters have executed candidateSlots
@@ -238,30 +239,31 @@ func (b *Bases) HasGarbageToRelease() bool {
 	return b.Store.Reclaim(oldest.group) || b.garbageSince(b.kept) > b.garbageSince(oldest)+b.retainBytes/64
 }
 
-// Save saves a batch. If it changes the state, it also tells the store which states to keep.
-func (b *Bases) Save(batch storage.Batch, release bool) error {
-	keep := b.kept
+// Prepare returns the batch that the replica saves next. If it changes the state, it tells the store which states to
+// keep.
+func (b *Bases) Prepare(batch storage.Batch, release bool) storage.Batch {
+	b.keptAfterSave = b.kept
 	if release || batch.ChangesState() {
-		keep = b.oldest()
-		if batch.KeepFrom = keep.group; batch.Adopt || keep.group == 0 {
+		b.keptAfterSave = b.oldest()
+		if batch.KeepFrom = b.keptAfterSave.group; batch.Adopt || batch.KeepFrom == 0 {
 			batch.KeepFrom = b.Store.LastGroup() + 1
 		}
 	}
-	if err := b.Store.Save(batch); err != nil {
-		return err
-	}
+	return batch
+}
+
+// NoteSaved must be called when the store has saved the last result of Prepare.
+func (b *Bases) NoteSaved(batch *storage.Batch) {
 	if len(batch.Writes) > 0 || batch.Adopt || batch.Merge {
 		b.writtenGroup = b.Store.LastGroup()
 	}
 	for _, w := range batch.Writes {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)
 	}
-	if batch.Adopt {
+	if b.kept = b.keptAfterSave; batch.Adopt {
 		for _, p := range b.destinations.all() {
 			p.base, p.outgoing = savedState{}, outgoing{}
 		}
-		b.sharedBase, b.candidate, keep = savedState{}, savedState{}, b.newest()
+		b.sharedBase, b.candidate, b.kept = savedState{}, savedState{}, b.newest()
 	}
-	b.kept = keep
-	return nil
 }

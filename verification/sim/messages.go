@@ -38,24 +38,10 @@ func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	}
 }
 
-// checkSentBeforeSave checks messages that are sent before the records of their turn are saved (rule S9).
-func (c *checker) checkSentBeforeSave(host int, messages []epaxos.Envelope) {
-	for _, e := range messages {
-		c.checkNoRequestWhileIdle(e)
-		if reason := c.checkMaySend(host, e.Message); reason != nil {
-			c.sim.failf(reason.Invariant, "%s, but %s", c.formatEnvelope(e), reason.Text)
-			return
-		}
-		m, ok := e.Message.(epaxos.PreAccept)
-		before := m.ID
-		before.Slot--
-		_, saved := c.durableRecords[host][before]
-		if !ok || !saved && !c.isTruncated(host, before) {
-			c.sim.failf("durability", "%s, but %v is not saved", c.formatEnvelope(e), before)
-			return
-		}
-		c.sim.failOn(c.epoch(m.ID.Epoch).votes.onSend(host, e.Message))
-	}
+// isSaved reports whether a replica has saved a record of an instance.
+func (c *checker) isSaved(host int, id epaxos.InstanceID) bool {
+	_, saved := c.durableRecords[host][id]
+	return saved || c.isTruncated(host, id)
 }
 
 // isTruncated reports whether a replica has deleted the records of an instance that existed.
@@ -173,6 +159,10 @@ func (c *checker) onCommitSent(host int, m *epaxos.Commit) {
 func (c *checker) notDurable(host int, saved epaxos.Record, message epaxos.Message) string {
 	switch m := message.(type) {
 	case epaxos.PreAccept:
+		if before := m.ID; saved.ID.IsZero() { // rule S9
+			before.Slot--
+			return reasonUnless(c.isSaved(host, before), "neither it nor the slot before it is saved")
+		}
 		return reasonUnless(saved.Phase >= epaxos.PreAccepted && saved.Command != nil && saved.Initial.Equal(m.Initial),
 			"it is not pre-accepted at its leader")
 	case epaxos.PreAcceptReply:
@@ -195,6 +185,11 @@ func (c *checker) notDurable(host int, saved epaxos.Record, message epaxos.Messa
 			"the initial proposal is not saved")
 	case epaxos.Commit:
 		return c.commitNotDurable(host, &saved, &m)
+	case epaxos.ReadReply: // rule S12
+		column, _ := c.members(m.Epoch).Column(c.replicaID(host))
+		own := c.members(m.Epoch).ID(column, m.Deps[column])
+		return reasonUnless(own.Slot == 0 || c.isSaved(host, own) || c.epoch(m.Epoch).votes.initialProposals[own] != nil,
+			"it names an instance of the sender that a crash would erase")
 	case epaxos.Gossip:
 		return c.gossipNotDurable(host, &m)
 	default: // these messages promise nothing; voteChecker checks Waiting

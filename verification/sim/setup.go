@@ -31,6 +31,7 @@ const (
 	streamStopwatch
 	streamChunkReads
 	streamDiskSpace
+	streamSaves
 )
 
 // randomStream returns a random number generator for one part of a run.
@@ -61,6 +62,7 @@ type setup struct {
 	suspectAfter    time.Duration // time without a message until a replica is suspected
 	isolateAfter    time.Duration // time without a quorum until a replica refuses requests; 0 is never
 	writeBackDelay  time.Duration
+	saveTimeMax     time.Duration // longest time of a save while there are faults, if the disk is not slow
 	compaction      replica.CompactionConfig
 	tickIntervalMax time.Duration // longest time between two ticks
 
@@ -141,6 +143,7 @@ func (o *Options) drawSetup() setup {
 		s.delayMin, s.delayMax = 10*time.Millisecond, randomDuration(r, 60*time.Millisecond, 140*time.Millisecond)
 	}
 	s.drawTiming(r)
+	s.saveTimeMax = []time.Duration{0, 0, s.delayMin, s.delayMax / 2}[randomStream(o.Seed, streamSaves, 0).IntN(4)]
 	if o.protocol == nil { // half of the runs keep proposing without a quorum, which leaves more to recover
 		s.isolateAfter = []time.Duration{0, 0, 2, 5}[o.Seed/3%4] * s.suspectAfter
 	}

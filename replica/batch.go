@@ -1,0 +1,104 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// What a save contains.
+
+// unsavedChanges contains the records and changes that have not been saved yet.
+type unsavedChanges struct {
+	encodedRecords []byte // the unsaved records, encoded and in order
+	recordCount    int
+	executed       []epaxos.InstanceID // marks of the commands whose writes are pending
+	dirtySince     time.Duration       // when the oldest unsaved data was added or postponed; valid if dirty
+	dirty          bool
+	stateSavedAt   time.Duration       // when the last batch with applied state was built
+	pendingBatch   *storage.Batch      // is being saved, or the disk was full; comes before everything else
+	buffer         []byte              // the buffer of the previous group, for reuse
+	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
+	holdAction     storage.HoldAction  // what the next group with applied state does with the held state
+	releaseStates  bool                // whether to save the state just so that the store can delete old states
+}
+
+func (u *unsavedChanges) markDirty(now time.Duration) {
+	if !u.dirty {
+		u.dirty, u.dirtySince = true, now
+	}
+}
+
+// postponesState reports whether the applied state waits for a later write-back. Each save adds a version of the hot
+// keys, so fewer saves give a transfer or a backup more time (rule M17).
+func (n *Node) postponesState() bool {
+	const delayFactor, versionsUsedMin = 5, 1.0 / 16
+	return len(n.unsaved.executed) > 0 && n.compactor.plan == nil && n.diskLevel == spaceAmple &&
+		n.now-n.unsaved.stateSavedAt < delayFactor*n.config.WriteBackDelay &&
+		max(n.bases.VersionsUsed(), n.snapshots.AdminVersionsUsed()) > versionsUsedMin
+}
+
+// buildBatch moves all pending changes into pendingBatch, if there are any. Without the state, the marks of executed
+// commands have to wait as well, so that the writes of a command are always in the same batch as its mark (rule S6).
+func (n *Node) buildBatch(withState bool) {
+	u := &n.unsaved
+	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.holdAction != storage.HoldKeep ||
+		u.releaseStates || n.diskLevel != spaceAmple)
+	u.dirty = len(u.executed) > 0 && !withState // dirtySince stays as it is for marks that are still unsaved
+	if u.recordCount == 0 && !withState {
+		return
+	}
+	u.pendingBatch = &storage.Batch{}
+	u.pendingBatch.CollectEagerly = n.diskLevel != spaceAmple && (withState || u.releaseStates)
+	rest := wire.Group{PeerPositions: n.peers.TakePositions()}
+	if withState {
+		writes := n.state.TakeWrites()
+		u.pendingBatch.Writes = slices.Grow(u.pendingBatch.Writes, len(writes))
+		for _, w := range writes {
+			u.pendingBatch.Writes = append(u.pendingBatch.Writes, storage.Write(w))
+		}
+		u.pendingBatch.Hold, u.holdAction = u.holdAction, storage.HoldKeep
+		rest.Executed = u.executed
+		if n.compactor.plan != nil {
+			rest, u.pendingBatch.DropGroups = n.takeTruncation()
+		}
+		u.executedPrefix, rest.ComponentRest = n.executedPrefix(), n.restOfComponent()
+	}
+	u.pendingBatch.Group = wire.AppendGroupRecords(u.buffer[:0], u.encodedRecords, u.recordCount, &rest)
+	u.encodedRecords, u.recordCount = u.encodedRecords[:0], 0
+	if withState {
+		u.executed, u.stateSavedAt = u.executed[:0], n.now
+	}
+}
+
+// prepareBatch returns pendingBatch as the store must save it now.
+func (n *Node) prepareBatch() storage.Batch {
+	return n.bases.Prepare(*n.unsaved.pendingBatch, n.unsaved.releaseStates)
+}
+
+// noteWritten processes the result of the store for the batch of prepareBatch.
+func (n *Node) noteWritten(batch *storage.Batch, err error) error {
+	if err != nil {
+		return fmt.Errorf("save group %d: %w", n.config.Store.LastGroup()+1, err)
+	}
+	u := &n.unsaved
+	n.bases.NoteSaved(batch)
+	n.snapshots.NoteSaved(batch)
+	n.compactor.addGroup(n.config.Store.LastGroup(), len(batch.Group), batch.DropGroups)
+	if u.recordCount == 0 {
+		n.compactor.endFlush()
+	}
+	u.buffer, u.pendingBatch, u.releaseStates = batch.Group, nil, false
+	if u.executedPrefix != nil {
+		n.state.MarkSaved()
+		if n.core != nil {
+			n.epaxos.NoteExecutedDurably(u.executedPrefix)
+		}
+		u.executedPrefix = nil
+	}
+	return nil
+}

@@ -1,0 +1,116 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// The messages and decisions of the core wait in the node until their records are saved.
+
+// takeReady adds the output of the core to what the next save covers.
+func (n *Node) takeReady() {
+	if n.core == nil {
+		return
+	}
+	if n.checkNoInstanceIsLost(); !n.core.HasReady() {
+		return
+	}
+	ready := n.core.Ready()
+	for i := range ready.Records {
+		if n.config.Trace != nil {
+			n.config.Trace(n.membership.FormatRecord(n.config.ID, ready.Records[i]))
+		}
+		n.unsaved.encodedRecords = wire.AppendRecord(n.unsaved.encodedRecords, &ready.Records[i])
+		n.unsaved.recordCount++
+		n.compactor.addRecord(ready.Records[i].ID)
+		n.unsaved.markDirty(n.now)
+	}
+	appendOutputs(&n.pendingReady, &ready)
+	n.setReadPoints(ready.Reads)
+}
+
+// checkNoInstanceIsLost stops a replica whose peers know more of its instances than its log (rule S8).
+func (n *Node) checkNoInstanceIsLost() {
+	if id, forgot := n.epaxos.LostInstance(); forgot && n.fatalErr == nil {
+		n.fatalErr = fmt.Errorf("peers know instance %v of this replica: %w", id, ErrDataLost)
+	}
+}
+
+// appendOutputs copies the messages and decisions of a later Ready.
+func appendOutputs(to, later *epaxos.Ready) {
+	to.MustSync, to.EarlySlot = to.MustSync || later.MustSync, later.EarlySlot
+	to.Messages, to.Proposed = append(to.Messages, later.Messages...), append(to.Proposed, later.Proposed...)
+	appendDecisions(to, later)
+}
+
+func appendDecisions(to, later *epaxos.Ready) {
+	to.Learned, to.Committed = append(to.Learned, later.Learned...), append(to.Committed, later.Committed...)
+	to.Led = append(to.Led, later.Led...)
+}
+
+// send adds a message of the node itself.
+func (n *Node) send(to epaxos.ReplicaID, m epaxos.Message) {
+	if to != n.config.ID {
+		n.pendingReady.Messages = append(n.pendingReady.Messages, epaxos.Envelope{From: n.config.ID, To: to, Message: m})
+	}
+}
+
+// release empties outputs whose records are saved. It leaves the decisions for Execute, and returns the messages.
+func (n *Node) release(ready *epaxos.Ready) []epaxos.Envelope {
+	n.releaseDecisions(ready)
+	if n.proposedInstances = ready.Proposed; len(ready.Proposed) > 0 {
+		n.savedSlot = ready.Proposed[len(ready.Proposed)-1].ID.Slot
+	}
+	messages := ready.Messages
+	*ready = epaxos.Ready{}
+	return n.toSend(messages)
+}
+
+func (n *Node) releaseDecisions(ready *epaxos.Ready) {
+	appendDecisions(&n.released, ready)
+	ready.Learned, ready.Committed, ready.Led = nil, nil, nil
+}
+
+// releaseEarlyPreAccepts removes and returns the PreAccepts that need not wait for their record (rule S9).
+func (n *Node) releaseEarlyPreAccepts(p *epaxos.Ready) (early []epaxos.Envelope) {
+	p.Messages = slices.DeleteFunc(p.Messages, func(e epaxos.Envelope) bool {
+		m, ok := e.Message.(epaxos.PreAccept)
+		if ok = ok && m.ID.Slot == p.EarlySlot && m.ID.Replica == n.config.ID; ok {
+			early = append(early, e)
+		}
+		return ok
+	})
+	return n.toSend(early)
+}
+
+// releaseReads continues the reads during a save, and returns their messages (rule S12).
+func (n *Node) releaseReads() []epaxos.Envelope {
+	if n.core == nil {
+		return nil
+	}
+	if n.checkNoInstanceIsLost(); n.fatalErr != nil {
+		return nil
+	}
+	ready := n.core.ReadyForReads(n.savedSlot)
+	n.setReadPoints(ready.Reads)
+	return n.toSend(ready.Messages)
+}
+
+// toSend removes the messages that are of no use, or that must not leave any more.
+func (n *Node) toSend(messages []epaxos.Envelope) []epaxos.Envelope {
+	messages = n.peers.DropUseless(messages, n.now-n.startedAt)
+	if n.nextMembers != nil { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
+		messages = slices.DeleteFunc(messages, func(e epaxos.Envelope) bool {
+			return epaxos.EpochOf(e.Message) == n.members.Epoch
+		})
+	}
+	if n.config.Trace != nil {
+		for _, e := range messages {
+			n.config.Trace(n.membership.FormatEnvelope(e))
+		}
+	}
+	return messages
+}
