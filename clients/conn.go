@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"runtime"
 	"sync"
 	"time"
 
@@ -132,6 +133,9 @@ func (cn *conn) writeLoop() {
 		case <-cn.done:
 			return
 		}
+		if cn.expectsMore() {
+			runtime.Gosched()
+		}
 		for {
 			var more bool
 			if batch, more = cn.takeBatch(batch[:0]); len(batch) == 0 {
@@ -149,6 +153,15 @@ func (cn *conn) writeLoop() {
 			}
 		}
 	}
+}
+
+// expectsMore reports whether the writer should let other goroutines run before it writes. On a busy connection, one
+// packet of responses wakes many callers, and the first one wakes the writer. Their next requests can share a packet.
+func (cn *conn) expectsMore() bool {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return len(cn.inFlight)-cn.watchPollCount+len(cn.queue) >= clientproto.BusyRequests &&
+		len(cn.queue) < requestsPerPacket
 }
 
 // outgoingRequest is a request that was taken from the queue by the writer.

@@ -46,6 +46,8 @@ const (
 	// writeBytesMax limits one write to the stream. Requests can still be sent to another replica as long as they are in
 	// the queue, and larger writes would not be faster.
 	writeBytesMax = 12 << 10
+	// requestsPerPacket is about how many small requests fill a packet.
+	requestsPerPacket = 16
 	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
 	// bandwidth.
 	hedgeBytesMax = 64 << 10

@@ -14,6 +14,8 @@ const (
 	readBufferBytes = 32 << 10
 	// chunkBytes is the size up to which responses share a buffer and a write.
 	chunkBytes = 32 << 10
+	// packetBytes is about what a packet has room for.
+	packetBytes = 1000
 	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by at
 	// most 1/windowGrowthDivisor of the room that its user would have left without other users.
 	windowGrowthMax     = 4 << 20
