@@ -58,12 +58,24 @@ func (c *keyCache) ringBytes() uint64 { return uint64(len(c.chunks)) * cacheChun
 func (c *keyCache) get(buffer, storedKey []byte) (stored []byte, cached bool, changeCount uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	entry, cached := c.find(storedKey)
+	return append(buffer, entry...), cached, c.changeCount
+}
+
+func (c *keyCache) has(storedKey []byte) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, cached := c.find(storedKey)
+	return cached
+}
+
+func (c *keyCache) find(storedKey []byte) (stored []byte, cached bool) {
 	slot, tag := c.findSlot(storedKey)
 	if slot.tag != tag || c.end-slot.position > c.ringBytes() {
-		return nil, false, c.changeCount
+		return nil, false
 	}
 	entry := c.bytesAt(slot.position)
-	return append(buffer, entry[cacheHeaderBytes:][:binary.BigEndian.Uint16(entry)]...), true, c.changeCount
+	return entry[cacheHeaderBytes:][:binary.BigEndian.Uint16(entry)], true
 }
 
 // fill adds what was read from Badger after a get has missed. If any key has changed since, it may be outdated.

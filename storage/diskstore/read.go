@@ -43,6 +43,19 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	return value, size, err == nil, err
 }
 
+// Prefetch puts a key into the cache, so that a Get or Head is fast soon afterwards. Any goroutine may call it. Errors
+// are left for that read.
+func (s *Store) Prefetch(key []byte) {
+	if s.readers.enter() != nil {
+		return
+	}
+	defer s.readers.leave()
+	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), byte(s.generation.Load()), key)
+	if !s.cache.has(storedKey) {
+		_, _, _ = s.loadStored(nil, storedKey)
+	}
+}
+
 // Scan implements storage.Store.
 func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	return s.ScanHeads(from, to, loadValues(visit))
