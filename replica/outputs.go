@@ -86,7 +86,7 @@ func (n *Node) releaseEarlyPreAccepts(p *epaxos.Ready) (early []epaxos.Envelope)
 	return n.toSend(early)
 }
 
-// releaseReads continues the reads during a save, and returns their messages (rule S12).
+// releaseReads continues the reads without a save, and returns their messages (rule S12).
 func (n *Node) releaseReads() []epaxos.Envelope {
 	if n.core == nil {
 		return nil

@@ -172,9 +172,7 @@ func TestS12ReadsDoNotWaitForASave(t *testing.T) {
 		turns()
 	}
 	write := c.put(0, "written", "v")
-	turns()
-	for i, n := range c.nodes {
-		require.True(t, n.Saving())
+	for i, n := range c.nodes { // the first read shares its turn with the write
 		c.lastProposal++
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("read")})
 		require.NoError(t, n.Read(c.now, replica.Read{
@@ -182,6 +180,7 @@ func TestS12ReadsDoNotWaitForASave(t *testing.T) {
 			Footprint: epaxos.Footprint{{Key: "read", Mode: epaxos.Read}},
 		}))
 		turns()
+		require.True(t, n.Saving())
 		require.Contains(t, c.answers, c.lastProposal, "the read of replica %d", i+1)
 	}
 	for _, i := range []int{1, 0, 0} { // a vote, the proposal, and the commit

@@ -85,6 +85,7 @@ func (sim *simulator) endSave(i int, took time.Duration) {
 		sim.onNodeError(i, err)
 		return
 	}
+	sim.checker.checkMessages(i, messages)
 	h.released = append(h.released, messages...)
 	h.node.NoteStall(sim.localTime(i), took)
 	backlog := h.backlog
