@@ -13,12 +13,11 @@ import (
 )
 
 const (
-	// windowHalf is the number of remembered requests at which a checkpoint is due, so that the cluster can forget them.
-	windowHalf = wire.SessionWindow / 2
+	// checkpointRequests is the number of remembered requests at which a checkpoint is due, so that the cluster can forget
+	// them.
+	checkpointRequests = 512
 	// checkpointRequestsMin is the minimum number of requests that a checkpoint covers, unless the window is full.
-	checkpointRequestsMin = wire.SessionWindow / 4
-	// windowHighWater is the number of remembered requests at which checkpoints also cover those with an unknown outcome.
-	windowHighWater = wire.SessionWindow * 3 / 4
+	checkpointRequestsMin = 256
 	// The cluster records results until a checkpoint covers them, and limits their size (rule O10). A checkpoint is due
 	// when they reach checkpointBytes, or checkpointAge after they have reached checkpointBytesMin. From highWaterBytes
 	// on, it also covers requests with an unknown outcome.
@@ -36,8 +35,8 @@ const (
 // first request, and replaced with a new one if it has expired. The cluster keeps a record of each request until the
 // client sends a checkpoint, which deletes the records below a number, the floor.
 //
-// Invariants, under mu: numberStates has an entry for each number in [floor, nextNumber), which are at most
-// SessionWindow; all numbers below firstUnresolved have a response.
+// Invariants, under mu: numbers has an entry for each number in [floor, nextNumber), which are at most
+// window; all numbers below firstUnresolved have a response.
 type session struct {
 	client  *Client
 	ttl     time.Duration
@@ -54,10 +53,10 @@ type session struct {
 	floor           uint64 // a checkpoint has deleted the records of all lower numbers
 	firstUnresolved uint64 // all lower numbers have a response
 	nextNumber      uint64 // the number of the next request
-	numberStates    [wire.SessionWindow]numberState
-	resultSizes     [wire.SessionWindow]int32 // indexed like numberStates
-	recordedBytes   int                       // sum of resultSizes
-	unknownCount    int                       // how many numbers are in numberUnknown
+	window          uint64 // how many numbers the cluster accepts, starting with floor
+	numbers         []requestNumber
+	recordedBytes   int // sum of their resultBytes
+	unknownCount    int // how many numbers are in numberUnknown
 
 	checkpointAt          time.Time     // when a checkpoint is due by checkpointAge; zero below checkpointBytesMin
 	forcedFloor           uint64        // a checkpoint must reach this number, see forceCheckpoint
@@ -68,19 +67,24 @@ type session struct {
 	resolvedOrder    []RequestID           // the keys of resolvedOutcomes, oldest first
 }
 
+// requestNumber is a number in the window that has been assigned to a request.
+type requestNumber struct {
+	state       numberState
+	resultBytes int32
+}
+
 type numberState uint8
 
 const (
-	numberFree     numberState = iota
-	numberInFlight             // the request is in flight
-	numberDone                 // the client has the response
-	numberUnknown              // the client gave up, and the outcome is unknown
+	numberInFlight numberState = iota // the request is in flight
+	numberDone                        // the client has the response
+	numberUnknown                     // the client gave up, and the outcome is unknown
 )
 
 func newSession(c *Client, ttl time.Duration) *session {
 	return &session{
 		client: c, ttl: ttl, wake: make(chan struct{}, 1), checkpointed: make(chan struct{}),
-		resolvedOutcomes: map[RequestID]Outcome{},
+		resolvedOutcomes: map[RequestID]Outcome{}, window: wire.SessionWindowMin,
 	}
 }
 
@@ -92,21 +96,21 @@ func (s *session) wakeLoop() {
 }
 
 func (s *session) state(number uint64) *numberState {
-	return &s.numberStates[number%wire.SessionWindow]
+	return &s.numbers[number-s.floor].state
 }
 
 // assignID assigns a request ID. It returns false if there is no session or its window is full. In this case, the timer
 // loop tries again.
 func (s *session) assignID(f *Future) bool {
 	s.mu.Lock()
-	if s.closing || s.id.IsZero() || s.nextNumber-s.floor >= wire.SessionWindow {
+	if s.closing || s.id.IsZero() || s.nextNumber-s.floor >= s.window {
 		s.openRequested = true
 		s.mu.Unlock()
 		s.wakeLoop()
 		return false
 	}
 	id := &RequestID{Session: s.id, Number: s.nextNumber}
-	*s.state(s.nextNumber) = numberInFlight
+	s.numbers = append(s.numbers, requestNumber{state: numberInFlight})
 	s.nextNumber++
 	_, due := s.checkpointTarget()
 	f.id.Store(id)
@@ -133,7 +137,7 @@ func (s *session) finishRequest(id RequestID, unknown bool, resultBytes int) {
 		s.unknownCount++
 	}
 	s.skipResolved()
-	s.resultSizes[id.Number%wire.SessionWindow] = int32(resultBytes)
+	s.numbers[id.Number-s.floor].resultBytes = int32(resultBytes)
 	s.recordedBytes += resultBytes
 	_, due := s.checkpointTarget()
 	if s.recordedBytes >= checkpointBytesMin && s.checkpointAt.IsZero() {
@@ -153,14 +157,19 @@ func (s *session) skipResolved() {
 
 // checkpointTarget returns the number below which the cluster can forget requests, and whether a checkpoint is due. As
 // long as there is space, requests with an unknown outcome are kept, so that the caller can look up their outcomes.
+// That is up to three quarters of the window.
 func (s *session) checkpointTarget() (to uint64, due bool) {
 	used := s.nextNumber - s.floor
 	to = max(s.firstUnresolved, s.forcedFloor)
-	if (used >= windowHighWater || s.recordedBytes >= highWaterBytes) && s.unknownCount > 0 {
+	if (used >= s.window*3/4 || s.recordedBytes >= highWaterBytes) && s.unknownCount > 0 {
 		to = s.firstInFlight()
 	}
-	full := used >= wire.SessionWindow || s.recordedBytes >= checkpointBytes || s.forcedFloor > s.floor
-	return to, used >= windowHalf && to-s.floor >= checkpointRequestsMin || full && to > s.floor
+	full := used >= s.window || s.recordedBytes >= checkpointBytes || s.forcedFloor > s.floor
+	// A checkpoint that ends within a sector would interfere with the requests in flight (rule O1).
+	if whole := to - to%wire.SessionSector; whole > s.floor && whole >= s.forcedFloor {
+		to = whole
+	}
+	return to, used >= checkpointRequests && to-s.floor >= checkpointRequestsMin || full && to > s.floor
 }
 
 // firstInFlight returns the lowest number in flight, or nextNumber. mu must be held.
@@ -273,6 +282,9 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 		return err
 	}
 	s.mu.Lock()
+	if !result.NotFound { // it grows when the cluster raises its format level
+		s.window = min(max(result.Window, wire.SessionWindowMin), wire.SessionWindow)
+	}
 	switch {
 	case result.NotFound:
 		s.markExpiredLocked(id)
@@ -327,9 +339,8 @@ func (s *session) applyCheckpoint(floor uint64, missing []uint64, complete bool)
 				s.recordOutcome(id, outcome)
 			}
 		}
-		*s.state(s.floor) = numberFree
-		size := &s.resultSizes[s.floor%wire.SessionWindow]
-		s.recordedBytes, *size = s.recordedBytes-int(*size), 0
+		s.recordedBytes -= int(s.numbers[0].resultBytes)
+		s.numbers = s.numbers[1:]
 	}
 	if s.recordedBytes < checkpointBytesMin {
 		s.checkpointAt = time.Time{}
@@ -368,9 +379,7 @@ func (s *session) markExpiredLocked(id SessionID) {
 	}
 	s.id, s.unknownCount, s.checkpointUnconfirmed = SessionID{}, 0, false
 	s.floor, s.firstUnresolved, s.nextNumber, s.forcedFloor = 0, 0, 0, 0
-	s.recordedBytes, s.checkpointAt = 0, time.Time{}
-	clear(s.resultSizes[:])
-	clear(s.numberStates[:])
+	s.numbers, s.recordedBytes, s.checkpointAt = nil, 0, time.Time{}
 	s.notifyCheckpoint()
 	s.client.log.Warn("the session has expired", "session", id)
 }

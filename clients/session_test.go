@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
@@ -175,7 +176,7 @@ func TestSessionWindowMoves(t *testing.T) {
 		w.replicas[1].proposer.setHandler(m.Propose)
 		id := c.SessionID()
 		var futures []*clients.Future
-		for range 5000 {
+		for range wire.SessionWindow {
 			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
 			futures = append(futures, startWrite(t.Context(), c, op))
 		}
@@ -183,8 +184,8 @@ func TestSessionWindowMoves(t *testing.T) {
 			_, err := f.Wait()
 			require.NoError(t, err)
 		}
-		if got := readCounter(t, c, "n"); got != 5002 || c.SessionID() != id {
-			t.Errorf("violation of once: the counter is %d, want 5002, in session %v, want %v", got, c.SessionID(), id)
+		if got := readCounter(t, c, "n"); got != wire.SessionWindow+2 || c.SessionID() != id {
+			t.Errorf("violation of once: the counter is %d, want %d, in session %v, want %v", got, wire.SessionWindow+2, c.SessionID(), id)
 		}
 		for i, want := range []clients.Outcome{clients.Applied, clients.NotApplied} {
 			if r, err := c.Outcome(t.Context(), lost[i]); err != nil || r.Outcome != want {
@@ -235,33 +236,63 @@ func TestLostCheckpoint(t *testing.T) {
 }
 
 // TestCheckpointsWaitForSlowRequests checks that a checkpoint does not cover a slow request if other requests
-// overtook it.
+// overtook it. They fill the window of the cluster's format level, even if that was raised after the session began.
 func TestCheckpointsWaitForSlowRequests(t *testing.T) {
+	for format, window := range map[uint32]uint64{wire.FormatMin: wire.SessionWindowMin, wire.Format: wire.SessionWindow} {
+		synctest.Test(t, func(t *testing.T) {
+			w, m := newFakeCluster(t, 10*ms), newMachine()
+			m.setFormat(wire.FormatMin)
+			var highest, highestWhileSlow atomic.Uint64
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+				highest.Store(max(highest.Load(), r.Number))
+				if r.Kind == wire.RequestCommand && r.Number == 2 {
+					time.AfterFunc(2*time.Second, func() {
+						highestWhileSlow.CompareAndSwap(0, highest.Load())
+						m.Propose(r, done)
+					})
+					return
+				}
+				m.Propose(r, done)
+			})
+			c := w.dial(withSession)
+			_, err := c.Increment(t.Context(), "n", 1)
+			require.NoError(t, err)
+			m.setFormat(format)
+			time.Sleep(time.Minute) // until a keep-alive
+			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
+			var futures []*clients.Future
+			for range window + 500 {
+				futures = append(futures, startWrite(t.Context(), c, op))
+			}
+			for i, f := range futures {
+				if _, err := f.Wait(); err != nil {
+					t.Fatalf("violation of once: request %d: %v", i, err)
+				}
+			}
+			require.EqualValues(t, window+501, readCounter(t, c, "n"))
+			require.Equal(t, window+1, highestWhileSlow.Load())
+		})
+	}
+}
+
+// Rule O1: a checkpoint that ended within a sector would interfere with the requests in flight.
+func TestCheckpointsEndAtASector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
+		var checkpoints atomic.Int32
 		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
-			if r.Kind == wire.RequestCommand && r.Number == 2 {
-				time.AfterFunc(2*time.Second, func() { m.Propose(r, done) })
-				return
+			if op, _ := wire.DecodeSessionOp(r.Payload); r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint {
+				checkpoints.Add(1)
+				assert.Zero(t, op.Number%wire.SessionSector)
 			}
 			m.Propose(r, done)
 		})
 		c := w.dial(withSession)
-		_, err := c.Increment(t.Context(), "n", 1)
-		require.NoError(t, err)
-		op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
-		futures := []*clients.Future{startWrite(t.Context(), c, op)}
-		for range 3000 { // more than the window holds
-			futures = append(futures, startWrite(t.Context(), c, op))
+		for range 1100 {
+			_, err := c.Increment(t.Context(), "n", 1)
+			require.NoError(t, err)
 		}
-		for i, f := range futures {
-			if _, err := f.Wait(); err != nil {
-				t.Fatalf("violation of once: request %d: %v", i, err)
-			}
-		}
-		if got := readCounter(t, c, "n"); got != 3002 {
-			t.Errorf("violation of once: the counter is %d, want 3002", got)
-		}
+		require.Positive(t, checkpoints.Load())
 	})
 }
 

@@ -278,14 +278,14 @@ func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, state.PackedResultBytesMax)}
 	for _, kind := range []wire.SessionOpKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {
 		b := newBudgetTest(t)
-		for number := range uint64(state.SessionWindow) {
+		for number := range uint64(wire.SessionWindow) {
 			b.do(number, 0, swap)
 		}
 		if r := b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Status != state.Executed {
 			t.Errorf("a short checkpoint: %v", r.Status)
 		}
 		b.restart()
-		op := wire.SessionOp{Kind: kind, Number: state.SessionWindow}
+		op := wire.SessionOp{Kind: kind, Number: wire.SessionWindow}
 		r := b.sessionOp(budgetSession, op)
 		if r.Status != state.Deferred || b.PendingBytes() > 0 {
 			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.TakeWrites()))
@@ -293,7 +293,7 @@ func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 		r = b.execute(epaxos.Request{
 			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), BudgetBytes: uint64(r.NextBudget),
 		})
-		if r.Status != state.Executed || len(b.TakeWrites()) < state.SessionWindow-9 {
+		if r.Status != state.Executed || len(b.TakeWrites()) < wire.SessionWindow-9 {
 			t.Errorf("violation of progress: the second attempt of operation %d: %v", kind, r.Status)
 		}
 	}

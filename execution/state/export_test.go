@@ -17,12 +17,33 @@ func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 			return err
 		case known != nil && loaded == nil:
 			return fmt.Errorf("violation of once: session %v does not exist, but has a cached window", id)
-		case known != nil && *known != *loaded:
+		case known != nil && !known.equal(loaded):
 			return fmt.Errorf("violation of once: the cached window of session %v is %+v, but the state contains %+v", id, *known, *loaded)
 		}
 	}
 	return nil
 }
+
+func (w *recordWindow) equal(other *recordWindow) bool {
+	for number := w.session.Floor; number < max(w.end(), other.end()); number++ {
+		for set := range recordSetCount {
+			if w.has(set, number) != other.has(set, number) {
+				return false
+			}
+		}
+	}
+	return w.session == other.session
+}
+
+// CachedSectors returns the number of sectors that the cached windows hold.
+func (s *State) CachedSectors() (count int) {
+	for _, w := range s.windows {
+		count += cap(w.sectors)
+	}
+	return count
+}
+
+const SectorsMax = sectorsMax
 
 var KeysFootprint = keysFootprint
 

@@ -115,21 +115,6 @@ func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (co
 	return count, keyBytes, nil
 }
 
-// OperationFootprint returns the footprint of an operation on a session, based on the current state. If another command
-// attaches more keys in the meantime, the operation may have no effect and must then be proposed again (rule T3).
-func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, error) {
-	op, err := wire.DecodeSessionOp(request.Payload)
-	if err != nil {
-		return nil, fmt.Errorf("operation on session %v: %w", request.Session, err)
-	}
-	session, found, err := s.Session(request.Session)
-	var keys []string
-	if err == nil && found && session.KeyCount > 0 && endsOrInspects(op.Kind) { // no other operation uses the keys
-		keys, err = s.AttachedKeys(request.Session)
-	}
-	return SessionFootprint(request, keysFootprint(op.Kind, keys)), err
-}
-
 // keysFootprint returns the additional footprint of an operation on a session with these keys. They are written when a
 // lease ends, and read by an inspection.
 func keysFootprint(kind wire.SessionOpKind, keys []string) epaxos.Footprint {

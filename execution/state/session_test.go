@@ -127,7 +127,7 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 		t.Errorf("the checkpoint returned %+v", r)
 	}
 	for number, want := range map[uint64]state.Status{
-		2: state.BelowFloor, 4: state.BelowFloor, 5 + state.SessionWindow: state.BeyondWindow,
+		2: state.BelowFloor, 4: state.BelowFloor, 5 + wire.SessionWindow: state.BeyondWindow,
 	} {
 		if r := s.increment(id, number); r.Status != want || s.counterValue() != twice {
 			t.Errorf("number %d: %+v, want verdict %d", number, r, want)

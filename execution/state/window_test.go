@@ -73,9 +73,9 @@ func (m *modelTest) drawNumber(session *sessionModel) uint64 {
 	case k < 3:
 		return max(session.floor, 3) - uint64(m.random.IntN(3))
 	case k < 6:
-		return session.floor + state.SessionWindow - 2 + uint64(m.random.IntN(4))
+		return session.floor + wire.SessionWindow - 2 + uint64(m.random.IntN(4))
 	case k < 20:
-		return session.floor + uint64(m.random.IntN(state.SessionWindow))
+		return session.floor + uint64(m.random.IntN(wire.SessionWindow))
 	default:
 		return session.floor + uint64(m.random.IntN(50))
 	}
@@ -97,7 +97,7 @@ func (m *modelTest) executeSwap(session *sessionModel) {
 	switch {
 	case number < session.floor:
 		want = state.Result{Status: state.BelowFloor}
-	case number >= session.floor+state.SessionWindow:
+	case number >= session.floor+wire.SessionWindow:
 		want = state.Result{Status: state.BeyondWindow}
 	case known && !record.Executed:
 		want = state.Result{Status: state.NeverApplied}
@@ -122,11 +122,11 @@ func (m *modelTest) checkpoint(session *sessionModel) {
 	m.t.Helper()
 	to := session.floor + uint64(m.random.IntN(60))
 	if m.random.IntN(8) == 0 {
-		to += state.SessionWindow
+		to += wire.SessionWindow
 	}
 	got := m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: to})
 	var missing []uint64
-	for to = min(to, session.floor+state.SessionWindow); session.floor < to; session.floor++ {
+	for to = min(to, session.floor+wire.SessionWindow); session.floor < to; session.floor++ {
 		if record := session.records[session.floor]; !record.Executed {
 			missing = append(missing, session.floor)
 		}
@@ -144,7 +144,7 @@ func (m *modelTest) settle(session *sessionModel) {
 	record, known := session.records[number]
 	want := wire.SessionResult{Outcome: wire.OutcomeNotApplied}
 	switch {
-	case number < session.floor || number >= session.floor+state.SessionWindow:
+	case number < session.floor || number >= session.floor+wire.SessionWindow:
 		want.Outcome = wire.OutcomeUnknown
 	case !known:
 		session.records[number] = wire.SessionRecord{}

@@ -15,14 +15,15 @@ const (
 	sessionTTL         = time.Minute
 	checkpointBytesMin = 1 << 10 // recorded results from which a checkpoint is due after checkpointAge
 	checkpointAge      = 5 * time.Second
+	checkpointRequests = 512 // remembered requests from which a checkpoint is due, if it covers half as many
 )
 
 // clientsPerSession is the number of clients, or of requests per second, that share a session. They rarely fill its
 // window.
-const clientsPerSession = wire.SessionWindow / 8
+const clientsPerSession = 128
 
 // session numbers the writes of some clients and sends keep-alives and checkpoints, as the Go client does. These
-// commands matter for the tail: they conflict with the writes of the session that a home leads.
+// commands lengthen the tail if they conflict with the writes of the session that a home leads (rule O1).
 //
 // It is simpler than the Go client in two ways. It sets no timer for checkpointAt, so that checkpoint waits for the
 // next response or keep-alive. And neither a full window nor 256 KiB of recorded results make a checkpoint due.
@@ -84,15 +85,18 @@ func (s *session) maintain() {
 	for s.firstUnanswered < s.next && s.answered[s.firstUnanswered%wire.SessionWindow] {
 		s.firstUnanswered++
 	}
-	now := s.load.sim.now
-	crowded := s.next-s.floor >= wire.SessionWindow/2 && s.firstUnanswered-s.floor >= wire.SessionWindow/4
+	now, to := s.load.sim.now, s.firstUnanswered
+	if whole := to - to%wire.SessionSector; whole > s.floor {
+		to = whole
+	}
+	crowded := s.next-s.floor >= checkpointRequests && to-s.floor >= checkpointRequests/2
 	switch {
 	case s.busy || s.region.stopped:
 	case now >= s.keepAliveAt:
 		s.execute(wire.SessionOp{Kind: wire.SessionKeepAlive})
 	case crowded || s.checkpointAt > 0 && now >= s.checkpointAt:
 		s.recordedBytes, s.checkpointAt = 0, 0
-		s.execute(wire.SessionOp{Kind: wire.SessionCheckpoint, Number: s.firstUnanswered})
+		s.execute(wire.SessionOp{Kind: wire.SessionCheckpoint, Number: to})
 	}
 }
 

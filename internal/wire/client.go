@@ -116,7 +116,7 @@ const (
 
 	CodeSessionGone     // the session has expired or was closed
 	CodeBelowCheckpoint // the request number is below Session.Floor, so its record was deleted
-	CodeAboveWindow     // the request number is SessionWindow or more above Session.Floor
+	CodeAboveWindow     // the request number is beyond the window of its session
 	CodeSettled         // SessionSettle has ruled out that the request is ever executed
 	CodeRequestIDReused // a different request with the same number was executed
 

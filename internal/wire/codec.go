@@ -53,7 +53,11 @@ const (
 	WatchEventsMax = 512       // events in a response to a watch
 	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
 
-	SessionWindow = 1024 // how many request numbers a session accepts, starting with Session.Floor
+	// SessionWindow is how many request numbers a session accepts, starting with Session.Floor. A number stays in the
+	// window for two to three round trips, so this allows a client 40,000 writes per second at 70 ms.
+	SessionWindow    = 8192
+	SessionWindowMin = 1024 // replaces SessionWindow below FormatOfSectors
+	SessionSector    = 64   // a checkpoint does not delay later requests if its number is a multiple of this (rule O1)
 
 	LeaseKeysMax      = 512       // keys attached to one lease
 	LeaseBytesMax     = 64 << 10  // bytes of their names

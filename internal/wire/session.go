@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"math"
@@ -76,6 +77,7 @@ type SessionResult struct {
 	Result     []byte           // the result of the settled request, if Outcome is OutcomeApplied
 	NotApplied []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
 	Keys       []string         // for SessionInspect: the attached keys in ascending order
+	Window     uint64           // for an open, keep-alive or checkpoint: the size of the window; 0 is SessionWindowMin
 }
 
 // AppendSessionOp appends [kind, number, ttl, version, holder].
@@ -153,7 +155,8 @@ func (d *decoder) decodeSession() Session {
 }
 
 // AppendSessionResult appends [not found, id or nil, session, outcome, result, [not applied...]]. If there are keys,
-// [key...] follows. The number of attached keys is not included.
+// [key...] follows. The number of attached keys is not included. Without an outcome, result may hold the window as a
+// varint, because clients of format level 1 refuse further fields.
 func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e := newEncoder(dst)
 	e.array(sessionResultFields + min(1, len(r.Keys)))
@@ -161,7 +164,11 @@ func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e.encodeSessionID(&r.ID)
 	e.encodeSession(&r.Session)
 	e.uint(uint64(r.Outcome))
-	e.bytes(r.Result)
+	if r.Outcome == 0 && r.Window > 0 {
+		e.bytes(binary.AppendUvarint(nil, r.Window))
+	} else {
+		e.bytes(r.Result)
+	}
 	e.array(len(r.NotApplied))
 	for _, n := range r.NotApplied {
 		e.uint(n)
@@ -182,6 +189,13 @@ func DecodeSessionResult(body []byte) (SessionResult, error) {
 		r := SessionResult{
 			NotFound: d.bool("gone"), ID: d.decodeSessionIDOrNone("id"), Session: d.decodeSession(),
 			Outcome: Outcome(d.uint("outcome", 0, uint64(OutcomeUnknown))), Result: d.bytes("result", ClientFrameMax),
+		}
+		if r.Outcome == 0 && len(r.Result) > 0 {
+			window, length := binary.Uvarint(r.Result)
+			if length != len(r.Result) || window == 0 {
+				d.fail("window", "%d bytes are not a positive varint", len(r.Result))
+			}
+			r.Window, r.Result = window, nil
 		}
 		if n := d.array("missing", 1, math.MaxInt); n > 0 {
 			r.NotApplied = make([]uint64, 0, n)

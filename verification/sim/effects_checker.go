@@ -210,6 +210,10 @@ func (h *hostEffects) writersOf(key pointKey) accessSetHash {
 			sum.add(h.writersByKey[record])
 		}
 	}
+	if length := len(epaxos.SessionID{}); key.space == epaxos.SpaceSession && len(key.key) >= length {
+		// Keep-alives and checkpoints change the session and its records, but write the number 0 (rule O1).
+		sum.add(h.writersByKey[pointKey{key.space, key.key[:length] + string(make([]byte, 8))}])
+	}
 	point := epaxos.Footprint{{Mode: epaxos.Write, Space: key.space, Key: key.key}}
 	for _, p := range h.rangeWrites {
 		if point.Interferes(epaxos.Footprint{*p.access}) {

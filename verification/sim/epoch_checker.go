@@ -47,6 +47,7 @@ func (c *checker) newEpoch(record wire.Members) *epochState {
 		usedIDs: map[epaxos.ReplicaID]bool{},
 	}
 	epoch.visibility.exempt = c.executedByAll
+	c.sessions.beginEpoch(record.Format)
 	if len(c.epochs) > 0 {
 		epoch.usedIDs = maps.Clone(c.newestEpoch().usedIDs)
 	}

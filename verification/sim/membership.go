@@ -195,6 +195,9 @@ func (sim *simulator) nextMembers(change *membershipChange, i int) *wire.Members
 		next.E = e
 	}
 	sim.changeLocalReads(&next, change.rand)
+	if next.Format < wire.Format && change.rand.IntN(2) == 0 {
+		next.Format++
+	}
 	if base.ValidateNext(&next) != nil || sim.lostVoters(next.Membership()) > next.F {
 		return nil
 	}

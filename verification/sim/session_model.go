@@ -15,16 +15,18 @@ import (
 // to check the responses of replicas.
 //
 // We only need one model for all replicas, since the changes of a session are executed in the same order everywhere,
-// and so are its requests relative to these changes and to their own copies. When a request is executed for the first
-// time by any replica, the model is therefore in the state that is needed to evaluate it.
+// and so are its requests relative to their own copies, and to the changes that affect their numbers. When a request is
+// executed for the first time by any replica, the model is therefore in the state that is needed to evaluate it.
 type sessionModel struct {
 	byID        map[epaxos.SessionID]*modelSession
 	opened      []epaxos.SessionID
 	takesEffect map[requestPosition]bool // by request: whether it takes effect
 	issuedIDs   map[epaxos.SessionID]bool
+	window      uint64 // of the newest epoch
 }
 
 type modelSession struct {
+	model          *sessionModel
 	floor, version uint64
 	mustExpire     bool // whether it must have ended at the end of the run
 	ended          bool
@@ -44,6 +46,13 @@ func newSessionModel() *sessionModel {
 	return &sessionModel{
 		byID: map[epaxos.SessionID]*modelSession{}, issuedIDs: map[epaxos.SessionID]bool{},
 		takesEffect: map[requestPosition]bool{},
+	}
+}
+
+// beginEpoch follows the first execution of a Reconfigure, which is after those of all commands of the old epoch.
+func (s *sessionModel) beginEpoch(format uint32) {
+	if s.window = wire.SessionWindowMin; format >= wire.FormatOfSectors {
+		s.window = wire.SessionWindow
 	}
 }
 
@@ -71,7 +80,7 @@ func (s *sessionModel) applyRequest(at requestPosition, request *epaxos.Request)
 		case err != nil:
 		case op.Kind.Opens() && session == nil:
 			s.byID[request.Session] = &modelSession{
-				floor: 1, mustExpire: op.TTLMillis <= shortTTLMillisMax, outcomes: map[uint64]outcome{},
+				model: s, floor: 1, mustExpire: op.TTLMillis <= shortTTLMillisMax, outcomes: map[uint64]outcome{},
 			}
 			s.opened = append(s.opened, request.Session)
 		case session != nil && !session.ended:
@@ -94,7 +103,7 @@ func (s *sessionModel) applyRequest(at requestPosition, request *epaxos.Request)
 
 // inWindow reports whether a number is in the window of the session (rule O6).
 func (s *modelSession) inWindow(number uint64) bool {
-	return number >= s.floor && number < s.floor+wire.SessionWindow
+	return number >= s.floor && number < s.floor+s.model.window
 }
 
 func (s *modelSession) apply(op *wire.SessionOp) {
@@ -102,7 +111,7 @@ func (s *modelSession) apply(op *wire.SessionOp) {
 	case wire.SessionKeepAlive:
 		s.version++
 	case wire.SessionCheckpoint:
-		s.floor = max(s.floor, min(op.Number, s.floor+wire.SessionWindow))
+		s.floor = max(s.floor, min(op.Number, s.floor+s.model.window))
 	case wire.SessionSettle:
 		if _, known := s.outcomes[op.Number]; !known && s.inWindow(op.Number) {
 			s.outcomes[op.Number] = outcome{}
@@ -130,7 +139,7 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 	case state.BelowFloor:
 		valid = number < session.floor
 	case state.BeyondWindow:
-		valid = number >= wire.SessionWindow
+		valid = number >= wire.SessionWindowMin
 	}
 	if !valid {
 		c.sim.failf("once", "r%d answers request %d of session %v with status %d and %x; floor %d, ended %v, "+
@@ -145,7 +154,7 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 // checkSessionAnswer checks the response to an operation on a session.
 func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.SessionOp, r *wire.SessionResult) {
 	session := c.sessions.byID[id]
-	valid := r.Session.Floor <= session.floor
+	valid := r.Session.Floor <= session.floor && r.Window <= c.sessions.window
 	switch {
 	case r.NotFound:
 		valid = session.ended
@@ -160,7 +169,7 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 		case wire.OutcomeNotApplied:
 			valid = valid && settled && !known.applied
 		default:
-			valid = valid && (op.Number < session.floor || op.Number >= wire.SessionWindow)
+			valid = valid && (op.Number < session.floor || op.Number >= wire.SessionWindowMin)
 		}
 	}
 	if !valid {
@@ -174,7 +183,7 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 func (c *checker) checkNotAppliedList(id epaxos.SessionID, from uint64, r *wire.SessionResult) {
 	for number := from; number < r.Session.Floor; number++ {
 		applied := c.sessions.byID[id].outcomes[number].applied
-		if missing := slices.Contains(r.NotApplied, number); missing == applied {
+		if _, missing := slices.BinarySearch(r.NotApplied, number); missing == applied {
 			c.sim.failf("once", "a checkpoint of session %v to %d: request %[4]d reported as missing: %[3]v, applied: %[5]v",
 				id, r.Session.Floor, missing, number, applied)
 			return

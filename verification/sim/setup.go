@@ -71,6 +71,7 @@ type setup struct {
 	orderedLinks       bool // whether frames do not overtake each other, except by a fault
 
 	changesMembers         bool // whether the membership changes
+	beginsAtLowestFormat   bool // if so, a change of the membership may raise the format level
 	retainBytes            int  // if set, a RetainBytes so small that renewals are frequent
 	watchConfig            replica.WatchConfig
 	tombstonesMax          int                // number of deleted keys that triggers a collection; 0 is the default
@@ -298,6 +299,7 @@ func (s *setup) drawEpochs(o *Options, r *rand.Rand) {
 	if often := r.IntN(3) == 0; o.Renewals || often && o.Epochs != EpochsOne && !o.CountingWorkload {
 		s.retainBytes = 8000 << r.IntN(4)
 	}
+	s.beginsAtLowestFormat = r.IntN(8) == 0 || s.changesMembers && r.IntN(2) == 0
 }
 
 // hasEpochs reports whether there may be more than one epoch.
