@@ -221,3 +221,22 @@ func TestListsAndPutsFormBoundedComponents(t *testing.T) {
 		})
 	}
 }
+
+// Scans with a limit begin at another key each time.
+func TestN6ScansWithTheSameEndHaveOneHome(t *testing.T) {
+	w := newWAN(t, lineTopology)
+	for i := range 200 {
+		if i == 150 {
+			clear(w.ledByColumn)
+		}
+		w.putNewKey(i % 5)
+		w.propose((i+1)%5, epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: fmt.Sprint("p/0", i), End: "p0"}})
+		w.runFor(20 * time.Millisecond)
+	}
+	w.runFor(time.Second)
+	w.ledByColumn[2] = 0
+	require.Zero(t, slices.Max(w.ledByColumn), "other replicas than the home have led commands")
+	require.True(t, w.replicas[0].HasHome(listOfPrefix))
+	require.False(t, w.replicas[0].HasHome(epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: "a", End: "b"}}))
+	w.checkAnswers()
+}

@@ -56,7 +56,8 @@ func (n *Node) needsCommand(r *pendingRead, request *epaxos.Request) bool {
 	case n.epaxos.ReadsLocally(n.now, r.Footprint):
 		return conflicts && (r.attempts > 0 || n.Contended(request, r.Footprint))
 	default:
-		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax
+		// If the range has a home, a query would often fail, and only add its round trip to those of the command.
+		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax || n.epaxos.HasHome(r.Footprint)
 	}
 }
 
