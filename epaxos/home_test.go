@@ -359,3 +359,20 @@ func TestDeferredRequestsPassAFullQueue(t *testing.T) {
 		t.Errorf("violation of progress: %v", err)
 	}
 }
+
+// Rule L5: the home leads for all voters, so their requests must not wait for one window.
+func TestL5HomeHasTheWindowsOfAllVoters(t *testing.T) {
+	w := newContendedWAN(t)
+	perKey := epaxos.DefaultLimits().InFlightPerKey
+	for range 6 * perKey {
+		w.write(2)
+	}
+	require.Equal(t, 5*perKey, w.replicas[2].Stats().InFlight)
+	w.runFor(time.Second)
+	for range 2 * perKey {
+		w.propose(2, writeFootprint("not contended"))
+	}
+	require.Equal(t, perKey, w.replicas[2].Stats().InFlight)
+	w.runFor(time.Second)
+	w.checkAnswers()
+}

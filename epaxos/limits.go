@@ -8,7 +8,7 @@ package epaxos
 type Limits struct {
 	InFlight       int // proposed instances that this replica has not executed
 	InFlightBytes  int // their size
-	InFlightPerKey int // limit of instances in flight for each key
+	InFlightPerKey int // limit of instances in flight for each key; its home has this many for each voter
 	Queue          int // requests that wait for one of the limits above
 	Gather         int // waiting requests on the same key that are combined in one instance
 	Pack           int // requests on different cold keys that are combined in one instance; 1 disables this

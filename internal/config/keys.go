@@ -81,7 +81,7 @@ var keys = []Key{
 	{Name: "limits.in_flight", kind: kindCount, Default: "1024",
 		Help: "commands that this replica leads at once; further requests wait"},
 	{Name: "limits.in_flight_per_key", kind: kindCount, Default: "16",
-		Help: "the same for one key; requests that wait for it are packed into one command"},
+		Help: "the same for one key, and for each voter at its home; waiting requests are packed into one command"},
 	{Name: "limits.queue", kind: kindCount, Default: "16384",
 		Help: "requests that can wait; further ones are rejected, and clients retry"},
 	{Name: "limits.homes", kind: kindCount, Default: "4096",
