@@ -142,7 +142,8 @@ type Txn struct {
 //
 // A transaction may read, write and return 8 MiB in total, or it fails with ErrOverBudget. If it writes, and reads or
 // returns much more than it sends, it takes up to two more round trips. This begins at about 16 KiB, or
-// at 256 short keys in its ranges, where each range after the first counts as 16.
+// at 256 short keys in its ranges, where each range after the first counts as 16. At a busy replica, it can begin at 2
+// KiB for a transaction with few keys.
 func (c *Client) Txn(ctx context.Context) *Txn {
 	return &Txn{client: c, ctx: ctx, op: wire.Op{Kind: wire.OpTxn}}
 }

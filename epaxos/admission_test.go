@@ -236,3 +236,42 @@ func TestCancelledCommandKeepsNoKeys(t *testing.T) {
 	require.True(t, memory.Value() == nil, "violation of boundedness")
 	runtime.KeepAlive(b)
 }
+
+func TestL9SmallTransactionsShareInstances(t *testing.T) {
+	keys := 0
+	puts := func(n int) (f epaxos.Footprint) {
+		for range n {
+			keys++
+			f = append(f, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(keys)})
+		}
+		return f
+	}
+	after := func(first epaxos.Access) func() epaxos.Footprint {
+		return func() epaxos.Footprint { return append(epaxos.Footprint{first}, puts(2)...) }
+	}
+	for name, test := range map[string]struct {
+		footprint func() epaxos.Footprint
+		budget    uint64
+		count     int
+		instances int
+	}{
+		"puts":           {func() epaxos.Footprint { return puts(1) }, 0, 65, 2},
+		"transactions":   {func() epaxos.Footprint { return puts(4) }, 0, 63, 1},
+		"not wide":       {func() epaxos.Footprint { return puts(4) }, 0, 64, 2},
+		"large":          {func() epaxos.Footprint { return puts(25) }, 0, 3, 3},
+		"deferred":       {func() epaxos.Footprint { return puts(4) }, 1, 3, 3},
+		"with a range":   {after(epaxos.Access{Mode: epaxos.Read, Range: true, Key: "r", End: "s"}), 0, 3, 3},
+		"with a hot key": {after(epaxos.Access{Mode: epaxos.Read, Key: "hot"}), 0, 3, 3},
+		"ends of leases": {after(epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: "l"}), 0, 3, 3},
+	} {
+		b := newAdmissionFixtureWith(t, epaxos.DefaultLimits())
+		b.propose(epaxos.Access{Mode: epaxos.Write, Key: "hot"})
+		for range test.count {
+			b.lastProposal++
+			require.NoError(t, b.replica.Propose(0, b.lastProposal, epaxos.Request{BudgetBytes: test.budget}, test.footprint()))
+		}
+		b.processReady()
+		require.Len(t, b.inFlight, 1+test.instances, name)
+		require.Len(t, b.led, 1+test.count, name)
+	}
+}

@@ -18,12 +18,16 @@ type Limits struct {
 // DefaultLimits returns limits that are suitable for the default storage options.
 func DefaultLimits() Limits {
 	return Limits{
-		InFlight: 1024, InFlightBytes: 2 << 20, InFlightPerKey: 16, Queue: 16384, Gather: 64, Pack: 32, Homes: 4096,
+		InFlight: 1024, InFlightBytes: 2 << 20, InFlightPerKey: 16, Queue: 16384, Gather: 64, Pack: 64, Homes: 4096,
 	}
 }
 
 // wideAccessesMin is the number of accesses from which a command is considered wide.
 const wideAccessesMin = 256
+
+// packedAccessesMax limits the accesses of a command that shares an instance with commands on other keys. A larger one
+// would gain little, and might need the whole budget of an instance (rule X12).
+const packedAccessesMax = 24
 
 // combinedRequestsMax is the largest value of Limits.Gather and Limits.Pack. Decoders must accept twice as many
 // requests in a command.
