@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"errors"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -9,12 +10,14 @@ import (
 // Batch sends independent operations together. Each operation succeeds or fails by itself, and they take effect in
 // any order. If you want to execute either all of them or none, use Txn. A Batch is not safe for concurrent use and
 // can be sent only once.
+//
+// Up to 128 puts without a lease share one request, which is much cheaper. WithInFlight and observers count it once. If
+// its outcome is unknown, their errors have the same request ID, and Client.Outcome returns no versions for it.
 type Batch struct {
-	client  *Client
-	ctx     context.Context
-	ops     []Op
-	futures []*Future
-	unsent  []*Future // operations that have been started and wait for the next flush
+	client *Client
+	ctx    context.Context
+	ops    []Op
+	unsent []*Future // operations that have been started and wait for the next flush
 }
 
 // BatchResult is the result of one operation of a Batch.
@@ -37,29 +40,101 @@ func (b *Batch) Add(ops ...Op) *Batch {
 // them. The results are in the order in which the operations were added. The error is that of the first failed
 // operation, or nil.
 func (b *Batch) Do() ([]BatchResult, error) {
+	results := make([]BatchResult, len(b.ops))
+	for requests := b.group(); len(requests) > 0; {
+		requests = b.execute(requests, results)
+	}
+	for i := range results {
+		if results[i].Err != nil {
+			return results, results[i].Err
+		}
+	}
+	return results, nil
+}
+
+// batchRequest is one operation of a batch, or several puts that are sent as a transaction.
+type batchRequest struct {
+	positions []int // in Batch.ops
+	bytes     int   // of their keys and values
+	future    *Future
+}
+
+// group divides the operations into requests. Only puts are combined, because a transaction executes them alike and
+// callers rarely need their results. Those with a TTL stay apart, since a replica may have no room for timers.
+func (b *Batch) group() (requests []*batchRequest) {
+	open := map[bool]*batchRequest{} // by whether its puts have a TTL
+	hasCallerID := b.ctx.Value(requestIDKey{}) != nil
 	for i := range b.ops {
 		op := &b.ops[i].op
-		f := &Future{client: b.client, ctx: b.ctx, kind: wire.RequestCommand, batch: b}
-		f.request = requestFor(op, isReadOnly(op))
-		b.futures = append(b.futures, f)
-		f.start()
+		bytes, hasTTL := len(op.Key)+len(op.Value), op.Expiry != wire.Expiry{}
+		if op.Kind != wire.OpPut || !op.Lease.IsZero() || hasCallerID {
+			requests = append(requests, &batchRequest{positions: []int{i}})
+			continue
+		}
+		r := open[hasTTL]
+		if r == nil || len(r.positions) == batchPutsMax || r.bytes+bytes > batchBytesMax {
+			r = &batchRequest{}
+			open[hasTTL], requests = r, append(requests, r)
+		}
+		r.positions, r.bytes = append(r.positions, i), r.bytes+bytes
+	}
+	return requests
+}
+
+// execute sends requests and sets the results of their operations. If a transaction is refused for what it contains,
+// such as a forbidden key, execute returns a request for each of its puts, so that only the cause fails.
+func (b *Batch) execute(requests []*batchRequest, results []BatchResult) (again []*batchRequest) {
+	for _, r := range requests {
+		op := b.opOf(r)
+		r.future = &Future{
+			client: b.client, ctx: b.ctx, kind: wire.RequestCommand, batch: b, request: requestFor(op, isReadOnly(op)),
+		}
+		r.future.start()
 	}
 	b.flush()
-	results := make([]BatchResult, len(b.futures))
-	var first error
-	for i, f := range b.futures {
-		reply, err := f.Wait()
-		if err == nil {
-			var result wire.Result
-			if result, err = decodeResult(&reply, b.ops[i].op.Kind); err == nil {
-				results[i].Result = publicResult(&result, reply)
+	for _, r := range requests {
+		own, reply, err := b.wait(r)
+		for n, i := range r.positions {
+			switch {
+			case err == nil:
+				results[i].Result = publicResult(&own[n], reply)
+			case len(r.positions) > 1 && isRefusedForContent(err):
+				again = append(again, &batchRequest{positions: []int{i}})
+			default:
+				results[i].Err = err
 			}
 		}
-		if results[i].Err = err; first == nil {
-			first = err
-		}
 	}
-	return results, first
+	return again
+}
+
+func (b *Batch) opOf(r *batchRequest) *wire.Op {
+	if len(r.positions) == 1 {
+		return &b.ops[r.positions[0]].op
+	}
+	txn := &wire.Op{Kind: wire.OpTxn, Then: make([]wire.Op, len(r.positions))}
+	for n, i := range r.positions {
+		txn.Then[n] = b.ops[i].op
+	}
+	return txn
+}
+
+// wait returns a result for each operation of a request.
+func (b *Batch) wait(r *batchRequest) ([]wire.Result, Reply, error) {
+	reply, err := r.future.Wait()
+	if err != nil {
+		return nil, reply, err
+	}
+	result, err := decodeResult(&reply, b.ops[r.positions[0]].op.Kind)
+	if err != nil || len(r.positions) == 1 {
+		return []wire.Result{result}, reply, err
+	}
+	return result.Results, reply, checkResultCount(&result, len(r.positions), reply.Replica)
+}
+
+func isRefusedForContent(err error) bool {
+	return OutcomeOf(err) == NotApplied &&
+		(errors.Is(err, ErrInvalid) || errors.Is(err, ErrForbidden) || errors.Is(err, ErrQuota))
 }
 
 func (b *Batch) flush() {

@@ -1,16 +1,20 @@
 package clients_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // TestBatch checks that a batch is sent in a single write, even if it is larger than the in-flight limit, and that
@@ -42,6 +46,68 @@ func TestBatch(t *testing.T) {
 					t.Errorf("%+v", results[50:])
 				}
 			})
+		})
+	}
+}
+
+func TestPutsOfABatchShareRequests(t *testing.T) {
+	for name, test := range map[string]struct {
+		puts, valueBytes int
+		requests         int64
+	}{"few": {100, 64, 1}, "many": {300, 1, 3}, "large": {4, 10 << 10, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			w, m := newFakeCluster(t, 10*ms), newMachine()
+			var requests atomic.Int64
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+				if r.Kind == wire.RequestCommand {
+					requests.Add(1)
+				}
+				m.Propose(r, done)
+			})
+			c := w.dial(withSession)
+			b := c.Batch(t.Context())
+			for i := range test.puts {
+				b.Add(clients.OpPut(fmt.Sprint(i/2), make([]byte, test.valueBytes)))
+			}
+			results, err := b.Do()
+			require.NoError(t, err, name)
+			require.Equal(t, test.requests, requests.Load(), name)
+			for i := 0; i < test.puts; i += 2 {
+				require.True(t, results[i].Succeeded && results[i].Found, name)
+				require.Equal(t, results[i].Version+1, results[i+1].Version, name)
+			}
+		})
+	}
+}
+
+// A put fails by itself, although it has shared a request. It must not be repeated if that may have taken effect.
+func TestRefusedPutDoesNotFailItsBatch(t *testing.T) {
+	for _, refusal := range []gateway.Answer{
+		{Code: wire.CodeForbidden, Outcome: wire.OutcomeNotApplied}, {Code: wire.CodeQuota, Outcome: wire.OutcomeNotApplied},
+		{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied}, {Code: wire.CodeForbidden, Outcome: wire.OutcomeUnknown},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, m := newFakeCluster(t, 10*ms), newMachine()
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+				if bytes.Contains(r.Payload, []byte("refused")) {
+					done(refusal)
+					return
+				}
+				m.Propose(r, done)
+			})
+			c := w.dial(withSession)
+			results, err := c.Batch(t.Context()).
+				Add(clients.OpPut("a", []byte("1")), clients.OpPut("refused", nil), clients.OpIncrement("n", 1)).Do()
+			require.Error(t, err)
+			require.Error(t, results[1].Err)
+			require.NoError(t, results[2].Err)
+			if refusal.Outcome == wire.OutcomeUnknown {
+				require.ErrorIs(t, results[0].Err, clients.ErrOutcomeUnknown)
+				require.Zero(t, readCounter(t, c, "a"))
+				return
+			}
+			require.NoError(t, results[0].Err)
+			require.EqualValues(t, 1, readCounter(t, c, "a"))
 		})
 	}
 }

@@ -197,12 +197,8 @@ func (t *Txn) Commit(options ...ReadOption) (TxnResult, error) {
 	if result.Succeeded {
 		branch = t.op.Then
 	}
-	if len(result.Results) != len(branch) { // callers index the results by their operations
-		return TxnResult{}, &Error{
-			Code: CodeProtocol, Outcome: Applied, Replica: reply.Replica,
-			Detail: fmt.Sprintf("%d results for %d operations: does the replica run a key-value machine of this version?",
-				len(result.Results), len(branch)),
-		}
+	if err := checkResultCount(&result, len(branch), reply.Replica); err != nil {
+		return TxnResult{}, err
 	}
 	txn := TxnResult{
 		Succeeded: result.Succeeded, Results: make([]Result, len(result.Results)),
@@ -215,6 +211,18 @@ func (t *Txn) Commit(options ...ReadOption) (TxnResult, error) {
 		}
 	}
 	return txn, nil
+}
+
+// checkResultCount returns an error unless a transaction has a result for each operation, because callers index them.
+func checkResultCount(txn *wire.Result, ops int, replica ReplicaID) error {
+	if len(txn.Results) == ops {
+		return nil
+	}
+	return &Error{
+		Code: CodeProtocol, Outcome: Applied, Replica: replica,
+		Detail: fmt.Sprintf("%d results for %d operations: does the replica run a key-value machine of this version?",
+			len(txn.Results), ops),
+	}
 }
 
 // Payload returns the encoded transaction, which can be passed to Raw.Start or kv.Machine.Footprint. This allows

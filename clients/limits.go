@@ -51,6 +51,10 @@ const (
 	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
 	// bandwidth.
 	hedgeBytesMax = 64 << 10
+	// batchPutsMax and batchBytesMax limit the puts of a Batch that share a request, and their keys and values. It then
+	// neither counts as wide (rule L10), nor is too large to be forwarded to a home (rule N2).
+	batchPutsMax  = 128
+	batchBytesMax = 24 << 10
 	// valueReadsMax is the number of keys that a watch reads at the same time, so that it leaves room for other requests.
 	valueReadsMax = 64
 )
