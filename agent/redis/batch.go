@@ -52,6 +52,9 @@ func (s keySet) addAll(keys iter.Seq[string]) {
 // changes of the view, and executes these operations. If it fails, it returns a new snapshot for the next attempt. A
 // batch that writes nothing needs no transaction: it takes effect at the moment of its snapshot.
 //
+// The first snapshot comes from the nearest replica, which takes no round trip to a quorum. It may be old, so nothing
+// follows from it until a transaction has confirmed it, even if the batch writes nothing.
+//
 // The view guesses that an undeclared key does not exist, unless it is in the snapshot. The transaction checks this
 // like any version. So a wrong guess replaces a read, and a script whose keys depend on a busy key gets to claim it.
 //
@@ -78,6 +81,9 @@ type batch struct {
 	keyMemory    *memory.Reservation       // keyOverheadBytes for each of keyCount
 	valueMemory  *memory.Reservation       // the values in snapshot and peeked
 	resultMemory *memory.Reservation       // the values that remote operations may return
+
+	hadSnapshot   bool // whether snapshot has ever been set
+	isUnconfirmed bool // whether it is only the state of the nearest replica
 
 	claims claims
 	// exact is set if the batch must only access what its steps need, so that a refusal is certainly their fault. It then
@@ -196,9 +202,12 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 		return false, nil
 	case len(e.view.omittedKeys) > 0:
 		return false, b.readOmittedValues(ctx, e.view.omittedKeys)
+	case err != nil && b.isUnconfirmed && !errors.Is(err, errSplit): // an old value may be the cause
+		b.snapshot, b.isUnconfirmed = nil, false
+		return false, nil
 	case err != nil:
 		return false, err
-	case e.writes() || e.view.hasMissingKeys || len(e.missingWatched) > 0:
+	case e.writes() || e.view.hasMissingKeys || len(e.missingWatched) > 0 || b.isUnconfirmed && len(e.view.entries) > 0:
 		if done, err = b.commit(ctx, e); !done {
 			return false, err
 		}
@@ -249,14 +258,31 @@ func (b *batch) localKeys() []string {
 // readMissingKeys reads a new snapshot unless it has all local keys, and the keys that the plan peeks at.
 func (b *batch) readMissingKeys(ctx context.Context, p *plan) (err error) {
 	if keys := b.localKeys(); !containsAll(b.snapshot, keys) {
-		results, err := readKeys(ctx, b.client, keys)
-		if err != nil {
+		if err := b.readSnapshot(ctx, keys); err != nil {
 			return err
 		}
-		b.setSnapshot(keys, results)
 	}
 	if !containsAll(b.peeked, p.peekedKeys) {
 		b.peeked, err = b.readValues(ctx, p.peekedKeys, clients.SessionConsistent)
+	}
+	return err
+}
+
+// readSnapshot reads a new snapshot. Without a step that needs a view, the batch usually ends with this read, so it is
+// linearizable at once.
+func (b *batch) readSnapshot(ctx context.Context, keys []string) error {
+	consistency := clients.Linearizable
+	if !b.hadSnapshot && slices.ContainsFunc(b.jobs, func(j *job) bool { return len(j.queueNames()) > 0 }) {
+		consistency = clients.SessionConsistent
+	}
+	results, err := readKeys(ctx, b.client, keys, consistency)
+	if consistency != clients.Linearizable && errors.Is(err, clients.ErrForbidden) { // its rights may be old, too
+		consistency = clients.Linearizable
+		results, err = readKeys(ctx, b.client, keys)
+	}
+	if err == nil {
+		b.setSnapshot(keys, results)
+		b.isUnconfirmed = consistency != clients.Linearizable
 	}
 	return err
 }
@@ -271,6 +297,7 @@ func containsAll(results map[string]clients.Result, keys []string) bool {
 // setSnapshot replaces the snapshot. It omits the values for which the user has no room, because no step may need them.
 func (b *batch) setSnapshot(keys []string, results []clients.Result) {
 	b.snapshot, b.peeked = make(map[string]clients.Result, len(keys)), nil
+	b.hadSnapshot, b.isUnconfirmed = true, false
 	b.valueMemory.Set(0)
 	for i, r := range results {
 		if !b.valueMemory.Take(len(r.Value)) {

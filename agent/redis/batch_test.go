@@ -133,6 +133,25 @@ func TestBadCommandsDoNotFailTheirBatch(t *testing.T) {
 	}
 }
 
+// To the agent, a write after the first snapshot is the same as one that the nearest replica had not executed.
+func TestNoReplyFromAnUnconfirmedSnapshot(t *testing.T) {
+	for _, test := range []struct{ command, want string }{
+		{`eval "return redis.call('get', KEYS[1])" 1 k`, "7"},
+		{`eval "return redis.call('incr', KEYS[1])" 1 k`, "8"},
+		{`eval "while redis.call('get', KEYS[1]) == 'old' do end return 1" 1 k`, "1"},
+		{"incrbyfloat k 1", "8"},
+	} {
+		f, other := startTwoAgents(t)
+		other.expect("set k old", "OK")
+		f.beforeRequest.Store(new(func() {
+			if f.requestCount.Load() == 2 {
+				other.expect("set k 7", "OK")
+			}
+		}))
+		f.dial().expect(test.command, test.want)
+	}
+}
+
 // The first snapshot of a batch must not serve a script that arrives later.
 func TestQueuedReadSeesEarlierWrites(t *testing.T) {
 	f, other := startTwoAgents(t)

@@ -228,7 +228,7 @@ func TestRoundTripsPerCommand(t *testing.T) {
 		{"epaxos.add n 1; get n", "OK 4", 1},
 		{"epaxos.peek n", "4", 1},
 		{"append a y; append a z", "2 3", 2},
-		{`eval "return redis.call('get', KEYS[1])" 1 a`, "xyz", 1},
+		{`eval "return redis.call('get', KEYS[1])" 1 a`, "xyz", 2}, // the first one only asks the nearest replica
 		{`eval "return redis.call('del', KEYS[1])" 1 a`, "1", 2},
 		{`eval "return redis.call('mget', 'a', 'n')" 0`, "[nil 4]", 1},
 		{"watch n; multi; incr n; exec", "OK OK QUEUED [5]", 2},
