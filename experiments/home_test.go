@@ -27,7 +27,27 @@ func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []mea
 	return results
 }
 
-// TestSkewedKeysStayCloseToALeader allows a longer tail, because forwarded writes wait for checkpoints of sessions.
+// The waiting clients need more than one leader's window at the home, and their sessions make checkpoints.
+func TestHotKeyCostsNoMoreThanALeader(t *testing.T) {
+	results := runWithFiveReplicas(t, "conflict-rate", func(o *Options) {
+		o.Protocols, o.ConflictPercents, o.Load, o.Duration = "epaxos,multipaxos", []float64{100}, "closed:20", 4*time.Second
+	})
+	ours, theirs := results[0].ExecLatency, results[1].ExecLatency
+	if ours.Mean > 1.02*theirs.Mean || ours.P99 > 1.02*theirs.P99 {
+		t.Errorf("EPaxos %+v, Multi-Paxos %+v", ours, theirs)
+	}
+}
+
+func TestScansBesideInsertsCostNoMoreThanALeader(t *testing.T) {
+	results := runWithFiveReplicas(t, "workloads", func(o *Options) {
+		o.Protocols, o.Workloads, o.Duration = "epaxos,multipaxos", "e", 5*time.Second
+	})
+	if ours, theirs := results[0].ExecLatency, results[1].ExecLatency; ours.P99 > 1.05*theirs.P99 {
+		t.Errorf("EPaxos %+v, Multi-Paxos %+v", ours, theirs)
+	}
+}
+
+// TestSkewedKeysStayCloseToALeader allows a longer tail, because the first conflicts of a key take the slow path.
 func TestSkewedKeysStayCloseToALeader(t *testing.T) {
 	longtest.Only(t, "needs thousands of requests for a stable 99th percentile")
 	results := runWithFiveReplicas(t, "conflict-rate", func(o *Options) {
@@ -47,7 +67,7 @@ func TestHomeMovesWithinSeconds(t *testing.T) {
 
 func TestSlowReplicaSlowsNobodyElse(t *testing.T) {
 	results := runWithFiveReplicas(t, "slow-replica", func(o *Options) {
-		o.RTTProfile, o.ConflictPercents, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 5*time.Second
+		o.RTTProfile, o.ConflictPercents, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 20*time.Second
 	})
 	for _, slow := range results[1:] {
 		if healthy := results[0].ExecLatency.P99; slow.ExecLatency.P99 > 1.1*healthy {
