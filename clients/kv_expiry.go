@@ -82,7 +82,9 @@ func expireOp(key string, e wire.Expiry) Op {
 	return Op{wire.Op{Kind: wire.OpExpire, Key: []byte(key), Expiry: e}}
 }
 
-func expiryAfter(ttl time.Duration) wire.Expiry { return expiryOf(ttl, time.Now().Add(ttl)) }
+func expiryAfter(ttl time.Duration) wire.Expiry {
+	return expiryOf(ttl, time.Now().Add(min(ttl, wire.TTLMillisMax*time.Millisecond)))
+}
 
 func expiryOf(ttl time.Duration, at time.Time) wire.Expiry {
 	milliseconds := uint64((max(ttl, 1)-1)/time.Millisecond + 1)
