@@ -208,7 +208,11 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 	case err != nil:
 		return false, err
 	case e.writes() || e.view.hasMissingKeys || len(e.missingWatched) > 0 || b.isUnconfirmed && len(e.view.entries) > 0:
-		if done, err = b.commit(ctx, e); !done {
+		wasUnconfirmed := b.isUnconfirmed
+		if done, err = b.commit(ctx, e); wasUnconfirmed && isRefusal(err) { // the current values may need no write
+			b.snapshot, b.isUnconfirmed = nil, false
+			return false, nil
+		} else if !done {
 			return false, err
 		}
 	case len(p.remote) > 0: // a single read is cheaper than a transaction, and cannot fail
