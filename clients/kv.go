@@ -23,7 +23,8 @@ type Result struct {
 	// WithCurrentValue. For Swap and Take, it is the value before the operation.
 	Value []byte
 	// Omitted is set if the operation was executed, but the values that the transaction returns exceed 1,088 KiB, or 1,280
-	// KiB if it only reads. Read the key separately in that case.
+	// KiB if it only reads. Read the key separately in that case. If it would be the value of a take or swap, the
+	// transaction fails with ErrLimit instead, from format level 2 on.
 	Omitted bool
 	// Version is the version of the key after the operation. Each change increments it, including deletes. A key that is
 	// created, or created again after a delete, can start at any version that it has never had. Version is 0 if the key
@@ -222,8 +223,9 @@ func limitOf(kind wire.OpKind) string {
 	case wire.OpExpire, wire.OpClaim, wire.OpRelease:
 		return fmt.Sprintf("a value whose TTL or claim changes can have %d bytes: put it again instead", wire.GrowthBytesMax)
 	case wire.OpTxn:
-		return fmt.Sprintf("conditions can count %d keys, or %d if the transaction only reads, and %s",
-			wire.WriteScanKeysMax, wire.ScanKeysMax, lease)
+		return fmt.Sprintf("conditions can count %d keys, or %d if the transaction only reads; a take or swap must be "+
+			"within the first %d KiB of values that it returns; and %s",
+			wire.WriteScanKeysMax, wire.ScanKeysMax, wire.ResultMax>>10, lease)
 	default:
 		return lease
 	}

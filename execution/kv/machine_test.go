@@ -484,6 +484,27 @@ func TestTransactionResultIsBounded(t *testing.T) {
 	}
 }
 
+// Nobody could read the value of a take or swap later. Below FormatOfUndo, older replicas would not undo anything.
+func TestTransactionLosesNoValue(t *testing.T) {
+	for _, kind := range []wire.OpKind{wire.OpTake, wire.OpSwap} {
+		for level, want := range map[uint32]wire.OpStatus{wire.FormatMin: wire.OpOK, wire.Format: wire.OpLimitExceeded} {
+			b := newKVTest(t)
+			b.state.SetFormat(level)
+			value := strings.Repeat("x", wire.ResultMax/2)
+			var ops []wire.Op
+			for _, key := range []string{"a", "b", "c"} {
+				b.do(put(key, value))
+				ops = append(ops, wire.Op{Kind: kind, Key: []byte(key)})
+			}
+			require.Equal(t, want, b.do(wire.Op{Kind: wire.OpTxn, Then: ops}).Status)
+			for _, op := range ops {
+				isKept := string(b.do(get(string(op.Key))).Value) == value
+				require.Equal(t, want != wire.OpOK, isKept, "key %s at level %d", op.Key, level)
+			}
+		}
+	}
+}
+
 // A restored cluster must never reuse a version that clients of the old cluster may have seen.
 func TestRaiseVersion(t *testing.T) {
 	lease := epaxos.SessionID{1}
