@@ -92,7 +92,11 @@ func (c *keyCache) put(storedKey, stored []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.changeCount++
-	c.set(storedKey, stored)
+	if old, cached := c.find(storedKey); cached && len(old) == len(stored) {
+		copy(old, stored) // each write follows a read, so a new entry would halve the keys that the ring holds
+	} else {
+		c.set(storedKey, stored)
+	}
 }
 
 func (c *keyCache) set(storedKey, stored []byte) {
