@@ -152,6 +152,21 @@ func TestNoReplyFromAnUnconfirmedSnapshot(t *testing.T) {
 	}
 }
 
+// With the old value, the script needs a right that its user lacks.
+func TestNoRefusalFromAnUnconfirmedSnapshot(t *testing.T) {
+	f, _ := startRestricted(t)
+	other := f.dial()
+	other.expect("set hot old", "OK")
+	before := f.requestCount.Load()
+	f.beforeRequest.Store(new(func() {
+		if f.requestCount.Load() == before+2 {
+			other.expect("set hot new", "OK")
+		}
+	}))
+	script := `if redis.call('get', KEYS[1]) == 'old' then redis.call('set', KEYS[2], 1) end return 1`
+	f.dial().expect(`eval "`+script+`" 2 hot ro`, "1")
+}
+
 // The first snapshot of a batch must not serve a script that arrives later.
 func TestQueuedReadSeesEarlierWrites(t *testing.T) {
 	f, other := startTwoAgents(t)
