@@ -119,8 +119,8 @@ func TestS9CrashLosesSentInstance(t *testing.T) {
 	}
 }
 
-// Rule S9: a restarted replica only treats one slot as lost. So no PreAccept leaves early while the previous instance is
-// being saved, or could not be saved.
+// Rule S9: a restarted replica only treats one slot as lost. So no PreAccept leaves early while the previous instance
+// is being saved, or could not be saved.
 func TestS9OnlyOneUnsavedInstanceIsSent(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.saveInBackground(0)

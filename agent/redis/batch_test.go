@@ -22,8 +22,8 @@ import (
 
 const incrementScript = `eval "return redis.call('incr', KEYS[1])" 1 hot`
 
-// startRestricted starts an agent whose user may write the keys that start with "hot", and read those with "ro". It also
-// returns the agent of an administrator.
+// startRestricted starts an agent whose user may write the keys that start with "hot", and read those with "ro". It
+// also returns the agent of an administrator.
 func startRestricted(t *testing.T) (restricted, admin *fixture) {
 	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
@@ -59,8 +59,8 @@ func startTwoAgents(t *testing.T) (f *fixture, other *client) {
 	return startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
 }
 
-// doTogether sends each pipeline on its own connection while a script on the key "hot" is running, so that they form the
-// next batch.
+// doTogether sends each pipeline on its own connection while a script on the key "hot" is running, so that they form
+// the next batch.
 func (f *fixture) doTogether(pipelines []string) (replies []string) {
 	resume, queues := f.holdRequests(), &f.stateOf(f.users.Default()).queues
 	var conns []*client
@@ -154,17 +154,18 @@ func TestNoReplyFromAnUnconfirmedSnapshot(t *testing.T) {
 
 // With the old value, the script needs a right that its user lacks.
 func TestNoRefusalFromAnUnconfirmedSnapshot(t *testing.T) {
-	f, _ := startRestricted(t)
-	other := f.dial()
+	const script = `eval "if redis.call('get', KEYS[1]) == 'old' then redis.call('set', KEYS[2], 1) end return 1" 2 hot ro`
+	f, admin := startRestricted(t)
+	c, other := f.dial(), admin.dial()
 	other.expect("set hot old", "OK")
+	c.expect(script, "NOPERM") // from now on, the connection runs its own batches, which nothing repeats
 	before := f.requestCount.Load()
 	f.beforeRequest.Store(new(func() {
 		if f.requestCount.Load() == before+2 {
 			other.expect("set hot new", "OK")
 		}
 	}))
-	script := `if redis.call('get', KEYS[1]) == 'old' then redis.call('set', KEYS[2], 1) end return 1`
-	f.dial().expect(`eval "`+script+`" 2 hot ro`, "1")
+	c.expect(script, "1")
 }
 
 // The first snapshot of a batch must not serve a script that arrives later.
