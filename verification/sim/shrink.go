@@ -33,9 +33,9 @@ func Shrink(options Options, found *Violation, attempts int) ShrinkResult {
 	}
 	s.shrinkEpochs()
 	s.shrinkReplicas()
+	s.shrinkFaults() // first, because a run with few requests needs more faults to last long enough
 	s.shrinkRequests()
 	s.shrinkFaults()
-	s.shrinkRequests()
 	return ShrinkResult{Options: s.best, Violation: s.violation, Attempts: s.attempts}
 }
 
