@@ -9,7 +9,7 @@ import (
 
 const (
 	errValueTooLong = respError("ERR string exceeds maximum allowed size (1 MiB)")
-	errBitOffset    = respError("ERR bit offset is not an integer or out of range: a string can have 1 MiB")
+	errBitOffset    = respError("ERR bit offset is not an integer or out of range")
 )
 
 func valueOf(result clients.Result) reply {
@@ -243,8 +243,11 @@ func getBit(r request) step {
 
 func setBit(r request) step {
 	offset, ok := parseInt(r.args[2])
-	if !ok || offset < 0 || offset/8 >= valueBytesMax {
+	if !ok || offset < 0 || offset >= 1<<32 {
 		return errorStep(errBitOffset)
+	}
+	if offset/8 >= valueBytesMax {
+		return errorStep(errBitOffset + ": a string can have 1 MiB")
 	}
 	if r.args[3] != "0" && r.args[3] != "1" {
 		return errorStep(respError("ERR bit is not an integer or out of range"))
