@@ -30,7 +30,7 @@ func TestVotersLearnOfPressure(t *testing.T) {
 		t.Helper()
 		c.runFor(d)
 		for i := range c.nodes {
-			require.Equal(t, want, c.pressureAt(i, 3), "at replica %d", i+1)
+			require.Equal(t, want, c.pressureAt(i, 3), "violation of boundedness: the pressure that replica %d knows", i+1)
 		}
 	}
 	requireAfter(time.Second, admission.None)
