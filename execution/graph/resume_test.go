@@ -24,7 +24,7 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	first := before.Pop().ID
 	rest := before.RestOfComponent()
 	if before.IsExecuted(rest[0]) || before.ConflictsExecuted(command.Footprint, epaxos.Dependencies{1, 1, 1}) {
-		t.Error("the rest of the component counts as executed")
+		t.Error("violation of linearizability: the rest of the component counts as executed")
 	}
 
 	after := New(m)

@@ -109,7 +109,7 @@ func TestPressureOnlySlowsDownHeavyRestrictedUsers(t *testing.T) {
 	require.Less(t, heavy.done, admin.done/10)
 	require.Greater(t, heavy.done, admin.done/20, "it starves")
 	require.Zero(t, light.longest)
-	require.Zero(t, keepAlives.longest)
+	require.Zero(t, keepAlives.longest, "violation of leases: keep-alives wait for the allowance")
 	require.Equal(t, []string{"heavy"}, r.allowance.Debtors())
 
 	r.pressure = reports()
@@ -168,7 +168,7 @@ func TestOnlyAsManySickVotersAreIgnoredAsMayFail(t *testing.T) {
 		r := newReplica()
 		r.pressure = reports(test.reports...)
 		r.run(5 * time.Second)
-		require.Equal(t, admission.AllowanceMin, r.allowance.PerStep(), name)
+		require.Equal(t, admission.AllowanceMin, r.allowance.PerStep(), "violation of boundedness: %s", name)
 		r.run(time.Minute)
 		require.Equal(t, test.ignored, r.allowance.IsIdle(), name)
 
