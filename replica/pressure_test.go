@@ -109,5 +109,5 @@ func TestTransferIsPressureUntilItIsStuck(t *testing.T) {
 	require.True(t, sendsState())
 	c.isolate(3)
 	c.runFor(10 * time.Second)
-	require.False(t, sendsState(), "violation of progress")
+	require.False(t, sendsState(), "violation of progress: a stuck transfer still causes pressure")
 }

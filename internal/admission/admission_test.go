@@ -168,9 +168,9 @@ func TestOnlyAsManySickVotersAreIgnoredAsMayFail(t *testing.T) {
 		r := newReplica()
 		r.pressure = reports(test.reports...)
 		r.run(5 * time.Second)
-		require.Equal(t, admission.AllowanceMin, r.allowance.PerStep(), "violation of boundedness: %s", name)
+		require.Equal(t, admission.AllowanceMin, r.allowance.PerStep(), name)
 		r.run(time.Minute)
-		require.Equal(t, test.ignored, r.allowance.IsIdle(), name)
+		require.Equal(t, test.ignored, r.allowance.IsIdle(), "violation of boundedness: %s", name)
 
 		r.pressure = reports()
 		r.run(time.Second)
