@@ -252,6 +252,19 @@ func TestWaitingSnapshotKeepsItsRuns(t *testing.T) {
 	scanAll(t, s)
 	past := openSnapshot(t, s)
 	saveKeys(t, s, "new", 1, false)
+	saveKeys(t, s, "newer", 1, false)
+	require.Zero(t, yieldsOfScans(t, past), "violation of progress: it reads the deleted keys again")
+}
+
+// A long read that begins during a save uses the state before it.
+func TestSnapshotOfThePreviousStateKnowsItsRuns(t *testing.T) {
+	s := storeWithRuns(t, 1, 10*entriesPerYield)
+	scanAll(t, s)
+	group := s.Pin()
+	saveKeys(t, s, "new", 1, false)
+	past, err := s.At(group)
+	require.NoError(t, err)
+	defer past.Close()
 	require.Zero(t, yieldsOfScans(t, past), "violation of progress: it reads the deleted keys again")
 }
 
