@@ -163,8 +163,6 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply Reply) {
 		}
 		return reader.runningTime()
 	}
-	footprint, _ := c.footprintAndPayload()
-	state.PrepareQuery(snapshot, footprint)
 	if !l.queries.add(one, a.Unsaved) {
 		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)

@@ -36,26 +36,6 @@ func (u Unsaved) Bytes() (bytes int) {
 	return bytes
 }
 
-// ScanPreparer is a Reader whose scans rely on a cache that later writes can displace.
-type ScanPreparer interface {
-	// PrepareScan keeps what the cache knows about [from, to) for a later scan, up to about 10 KiB for all calls. It
-	// changes no result and does no I/O. to must not be empty. It must precede all reads.
-	PrepareScan(from, to string)
-}
-
-// PrepareQuery tells a saved state which ranges a later call of Query may scan. It does no I/O.
-func PrepareQuery(saved Reader, footprint epaxos.Footprint) {
-	preparer, ok := saved.(ScanPreparer)
-	if !ok {
-		return
-	}
-	for i := range footprint {
-		if a := &footprint[i]; a.Range {
-			preparer.PrepareScan(storageRange(a.Space, a.Key, a.End))
-		}
-	}
-}
-
 // Query executes a read request on an immutable saved state, such as a storage.Snapshot, together with later writes.
 // The footprint must be the one that the state machine returned for this payload. Other goroutines may use the state
 // machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax.
