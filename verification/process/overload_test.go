@@ -246,7 +246,11 @@ func (o *overload) checkTimes() {
 	}
 	assert.Less(o, o.removal, 10*time.Second, "promise 4")
 	assert.Zero(o, o.light.failed, "promise 5: errors of the light user, the first: %v", o.light.firstErr)
-	assert.Less(o, o.light.percentile(99), time.Second, "promise 5: p99 of the light user")
+	p99Max := time.Second
+	if o.workload.bitsPerSecond > 0 { // docs/limits.md gives up the second on a slow link
+		p99Max = 2 * time.Second
+	}
+	assert.Less(o, o.light.percentile(99), p99Max, "promise 5: p99 of the light user")
 }
 
 // row returns a row for the table of overloadHeader.
