@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/freeport"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -143,12 +144,14 @@ func (c *Cluster) Dial(ctx context.Context, options ...clients.Option) *clients.
 	return client
 }
 
-// FreeAddr returns a UDP address on the loopback interface that is unused at the moment.
+// FreeAddr returns an address on the loopback interface that is free for UDP and for TCP.
 func FreeAddr(t testing.TB) string {
 	t.Helper()
-	conn := listen(t)
-	defer conn.Close()
-	return conn.LocalAddr().String()
+	addr, err := freeport.Addr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return addr
 }
 
 func listen(t testing.TB) net.PacketConn {

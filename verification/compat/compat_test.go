@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/internal/freeport"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -68,10 +69,9 @@ func startClusterWith(t testing.TB, options loopback.Options) *loopback.Cluster 
 }
 
 func freeAddr(t testing.TB) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := freeport.Addr()
 	check(t, err)
-	defer listener.Close()
-	return listener.Addr().String()
+	return addr
 }
 
 // process is a server that is killed at the end of the test.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/internal/freeport"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -70,7 +70,9 @@ func startBash(t *testing.T) *bashShell {
 	}
 	bash := exec.Command("bash", "--noprofile", "--norc")
 	bash.WaitDelay = time.Second // limits the wait for jobs that bash cannot stop
-	d := &bashShell{t: t, stderr: &strings.Builder{}, basePort: freePorts(t, 6)}
+	firstPort, err := freeport.Range(6)
+	require.NoError(t, err)
+	d := &bashShell{t: t, stderr: &strings.Builder{}, basePort: firstPort - 1}
 	bash.Dir, bash.Stderr = dir, d.stderr
 	bash.Env = append(os.Environ(), "EPAXOS_HISTORY=")
 	in, err := bash.StdinPipe()
@@ -178,29 +180,6 @@ func (d *bashShell) restorePorts(lines []string) []string {
 		text = strings.ReplaceAll(text, fmt.Sprintf("127.0.0.1:%d", d.basePort+i), fmt.Sprintf("127.0.0.1:74%02d", i))
 	}
 	return strings.Split(text, "\n")
-}
-
-// freePorts returns a port that is followed by n free UDP ports.
-func freePorts(t *testing.T, n int) int {
-	t.Helper()
-	for range 100 {
-		first, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		require.NoError(t, err)
-		base, free := first.LocalAddr().(*net.UDPAddr).Port-1, 1
-		for ; free < n; free++ {
-			next, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: base + 1 + free})
-			if err != nil {
-				break
-			}
-			defer next.Close()
-		}
-		first.Close()
-		if free == n {
-			return base
-		}
-	}
-	t.Fatalf("cannot find %d consecutive free ports", n)
-	return 0
 }
 
 // volatileColumns contains the table columns that differ from run to run.

@@ -24,6 +24,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/freeport"
 )
 
 // Options configures a cluster.
@@ -109,7 +110,7 @@ func (c *Cluster) newAddr(site int) (string, error) {
 	if router := c.options.Router; router != nil {
 		return netip.AddrPortFrom(router.Addr(site), 7400).String(), nil
 	}
-	return freeAddr()
+	return freeport.Addr()
 }
 
 // AtSite calls f so that the sockets that it opens and the processes that it starts are at the site of a replica. This
@@ -244,7 +245,7 @@ func (c *Cluster) Join(ctx context.Context, command, name string, flags ...strin
 
 // Restore restores a backup on one more replica, which forms a cluster of its own at the first site, and kills it.
 func (c *Cluster) Restore(ctx context.Context, backup string) error {
-	addr, err := freeAddr()
+	addr, err := freeport.Addr()
 	if err != nil {
 		return err
 	}

@@ -5,13 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/server"
@@ -109,27 +106,4 @@ func (c *Cluster) converged(all []ReplicaStatus) bool {
 		}
 	}
 	return true
-}
-
-// usedAddrs contains the addresses that freeAddr has tried. Their replicas may not be listening yet.
-var usedAddrs sync.Map
-
-// freeAddr returns an unused UDP port. It is below the range of ephemeral ports, so that it is still free when a
-// replica is restarted.
-func freeAddr() (string, error) {
-	for range 1000 {
-		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000))
-		if _, used := usedAddrs.LoadOrStore(addr, true); used {
-			continue
-		}
-		conn, err := net.ListenPacket("udp", addr)
-		if err != nil {
-			continue
-		}
-		if err := conn.Close(); err != nil {
-			return "", fmt.Errorf("find a free port: %w", err)
-		}
-		return addr, nil
-	}
-	return "", errors.New("find a free port: all tested ports are in use")
 }
