@@ -59,9 +59,6 @@ func checkRoundTrip(t *testing.T, c Config) {
 	if err != nil {
 		t.Fatalf("violation of integrity: what was written is refused: %v", err)
 	}
-	if len(c.Join) == 0 {
-		c.Join = nil
-	}
 	makePathsAbsolute(t, &c)
 	makePathsAbsolute(t, &read)
 	if !reflect.DeepEqual(read, c) {
