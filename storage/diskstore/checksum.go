@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"bytes"
 	"fmt"
 	"hash/crc32"
 	"runtime"
@@ -66,11 +67,14 @@ func summarizeStored(storedKey, stored []byte) (summary, error) {
 // summaryAfterEntries returns the summary of the state after entries with distinct keys.
 func (s *Store) summaryAfterEntries(entries []storage.Write) (summary, error) {
 	total, buffer := s.state, make([]byte, 0, 2*largeValueBytesMin)
+	allNew, err := s.fillEmptyRange(entries)
+	if err != nil {
+		return total, err
+	}
 	for _, e := range entries {
 		var old, next summary
-		stored, found, err := s.loadStored(buffer, e.Key)
-		if found && err == nil {
-			old, err = summarizeStored(e.Key, stored)
+		if !allNew {
+			old, err = s.summaryOf(buffer, e.Key)
 		}
 		if !e.Delete && err == nil {
 			next, err = summarizeStored(e.Key, e.Value)
@@ -81,6 +85,35 @@ func (s *Store) summaryAfterEntries(entries []storage.Write) (summary, error) {
 		total = total.minus(old).plus(next)
 	}
 	return total, nil
+}
+
+// summaryOf returns the summary that a key has now. It may use the memory of buffer.
+func (s *Store) summaryOf(buffer, storedKey []byte) (summary, error) {
+	stored, found, err := s.loadStored(buffer, storedKey)
+	if !found || err != nil {
+		return summary{}, err
+	}
+	return summarizeStored(storedKey, stored)
+}
+
+// fillEmptyRange reports whether many entries ascend through a range in which Badger has nothing, as in a restore. One
+// seek then replaces their lookups. Deletions and old versions count as something, so that it never walks over them.
+func (s *Store) fillEmptyRange(entries []storage.Write) (isEmpty bool, err error) {
+	if len(entries) < rangeCheckEntriesMin || !ascend(entries) {
+		return false, nil
+	}
+	first, last := entries[0].Key, entries[len(entries)-1].Key
+	it, err := s.db.NewIterator(engine.Selection{Version: engine.Newest, AllVersions: true})
+	if err != nil {
+		return false, err
+	}
+	defer it.Close()
+	isEmpty = true
+	err = it.Walk(first, func(e *storage.Write) error {
+		isEmpty = bytes.Compare(e.Key, last) > 0
+		return engine.ErrStop
+	})
+	return isEmpty, err
 }
 
 // summaryAfter returns the summary of the state after a batch, without changing anything. It does not count the space

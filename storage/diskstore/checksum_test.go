@@ -2,6 +2,7 @@ package diskstore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -48,6 +49,25 @@ func TestChecksumDependsOnlyOnTheState(t *testing.T) {
 		if b.Checksum() != m.Checksum() {
 			t.Fatalf("round %d: the checksum is %x, want %x", round, b.Checksum(), m.Checksum())
 		}
+	}
+}
+
+// A large batch skips its lookups if its range is empty, which it must not assume if only one of its keys exists.
+func TestChecksumAfterALargeAscendingBatch(t *testing.T) {
+	const count = rangeCheckEntriesMin
+	write := func(i int, value string) storage.Write {
+		return storage.Write{Key: binary.BigEndian.AppendUint16(nil, uint16(i)), Value: []byte(value)}
+	}
+	var writes []storage.Write
+	for i := range count {
+		writes = append(writes, write(1+i, "new"))
+	}
+	for _, existing := range []int{0, 1, count / 2, count, count + 1} {
+		b, m := testStore(t, 0), memstore.New(memstore.Options{})
+		for _, s := range []storage.Store{b, m} {
+			must(t, s.Save(storage.Batch{Writes: []storage.Write{write(existing, "old")}}), s.Save(storage.Batch{Writes: writes}))
+		}
+		require.Equal(t, m.Checksum(), b.Checksum(), "key %d existed", existing)
 	}
 }
 

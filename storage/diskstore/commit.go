@@ -109,11 +109,7 @@ func txnBytes(entries []storage.Write) (bytes int) {
 // lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger
 // could apply the writes in any order.
 func lastWritePerKey(writes []storage.Write) []storage.Write {
-	sorted := true // strictly ascending keys have no duplicates
-	for i := 1; i < len(writes) && sorted; i++ {
-		sorted = bytes.Compare(writes[i-1].Key, writes[i].Key) < 0
-	}
-	if sorted {
+	if ascend(writes) {
 		return writes
 	}
 	last := make(map[string]int, len(writes))
@@ -130,6 +126,16 @@ func lastWritePerKey(writes []storage.Write) []storage.Write {
 		}
 	}
 	return kept
+}
+
+// ascend reports whether each key is greater than the one before.
+func ascend(writes []storage.Write) bool {
+	for i := 1; i < len(writes); i++ {
+		if bytes.Compare(writes[i-1].Key, writes[i].Key) >= 0 {
+			return false
+		}
+	}
+	return true
 }
 
 func (s *Store) runStepHook() error {

@@ -56,6 +56,8 @@ const (
 const (
 	// entriesPerSeek is the time of one seek, and thus the shortest deleted run that is worth remembering.
 	entriesPerSeek = 32
+	// rangeCheckEntriesMin is the size of a batch beside which a seek costs next to nothing.
+	rangeCheckEntriesMin = 32 * entriesPerSeek
 	// keyBytesPerEntry and fillerBytesPerEntry are the bytes of a key and of a filler that count as one more entry.
 	keyBytesPerEntry    = 128
 	fillerBytesPerEntry = 4 << 10
