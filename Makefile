@@ -111,9 +111,14 @@ campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' 
 bench: ## run the benchmarks: PACKAGES= selects packages
 	$(GO) test -run '^$$' -bench . -benchmem $(PACKAGES)
 
-compare: build ## compare with etcd: ETCD= is its program, FLAGS= changes the scenarios; needs root or "unshare -r"
+ETCD ?= $(or $(shell command -v etcd),bin/etcd)
+
+bin/etcd: experiments/compare/go.mod
+	CGO_ENABLED=0 $(GO) -C experiments/compare build -o ../../$@ go.etcd.io/etcd/server/v3
+
+compare: build $(ETCD) ## compare with etcd: ETCD= is its program, FLAGS= changes the loads; needs strace, and root or "unshare -r"
 	rm -rf bin/compare
-	$(GO) -C experiments/compare run . -epaxos ../../bin/epaxos -dir ../../bin/compare $(if $(ETCD),-etcd $(abspath $(ETCD))) $(FLAGS)
+	$(GO) -C experiments/compare run . -epaxos ../../bin/epaxos -etcd $(abspath $(ETCD)) -dir ../../bin/compare $(FLAGS)
 
 results = $(or $(OUT),bin/experiments)
 

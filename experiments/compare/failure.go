@@ -45,7 +45,7 @@ func (puts failureRun) slowest() float64 {
 }
 
 // plotFailure lets the region of etcd's leader fail on both sides, and plots each put of the other regions.
-func plotFailure(ctx context.Context, o options) error {
+func plotFailure(ctx context.Context, o *options) error {
 	profile, err := wan.Published("sosp13")
 	if err != nil {
 		return err
@@ -56,11 +56,12 @@ func plotFailure(ctx context.Context, o options) error {
 	}
 	setup, dir := regionSetup{profile: profile, memberCount: len(profile.Sites)}, filepath.Join(o.dir, "failure")
 	// Our client retries by itself.
-	ours, err := measureFailures(ctx, setup, dir, regionSide{"epaxos", o.epaxosPath, ""}, waitLimit)
+	ours, err := measureFailures(ctx, setup, dir, side{name: "epaxos", program: o.epaxosPath}, waitLimit)
 	if err != nil {
 		return err
 	}
-	theirs, err := measureFailures(ctx, setup, dir, regionSide{"etcd " + version, o.etcdPath, "cubic"}, etcdRetryAfter)
+	etcd := side{name: "etcd " + version, program: o.etcdPath, isEtcd: true, congestionControl: "cubic"}
+	theirs, err := measureFailures(ctx, setup, dir, etcd, etcdRetryAfter)
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func plotFailure(ctx context.Context, o options) error {
 
 // measureFailures returns the runs of one side, ordered by their slowest put.
 func measureFailures(
-	ctx context.Context, setup regionSetup, dir string, side regionSide, retryAfter time.Duration,
+	ctx context.Context, setup regionSetup, dir string, side side, retryAfter time.Duration,
 ) ([]failureRun, error) {
 	runs := make([]failureRun, failureRunCount)
 	for i := range runs {
@@ -112,7 +113,7 @@ func (r *regionRun) putDuringFailure(ctx context.Context, retryAfter time.Durati
 		puts    failureRun
 		errs    []error
 	)
-	start, value, hasFailed := time.Now().Add(failureWarmup), randomBytes(64), false
+	start, value, hasFailed := time.Now().Add(failureWarmup), randomValue(smallBytes), false
 	step := failurePutInterval / time.Duration(len(r.stores))
 	for n, dueAt := 0, -failureWarmup; dueAt < failureEnd && ctx.Err() == nil; n, dueAt = n+1, dueAt+step {
 		time.Sleep(time.Until(start.Add(dueAt)))

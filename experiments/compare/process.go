@@ -2,14 +2,11 @@ package main
 
 import (
 	"fmt"
-	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-
-	"golang.org/x/sys/unix"
 )
 
 // member is a member of a cluster, which may be restarted.
@@ -27,7 +24,16 @@ func (c *cluster) start(index int) error {
 		return err
 	}
 	defer output.Close()
-	command := exec.Command(m.commandLine[0], m.commandLine[1:]...)
+	line := m.commandLine
+	if c.syncDelay > 0 {
+		// With -D, the member stays our child. With the filter, other system calls keep their speed.
+		const syncs = "fsync,fdatasync,msync"
+		line = append([]string{
+			"strace", "-D", "-f", "--seccomp-bpf", "-qq", "-o", os.DevNull, "-e", "trace=" + syncs, "-e", "signal=none",
+			"-e", fmt.Sprintf("inject=%s:delay_exit=%d", syncs, c.syncDelay.Microseconds()),
+		}, line...)
+	}
+	command := exec.Command(line[0], line[1:]...)
 	command.Stdout, command.Stderr = output, output
 	if err := c.network.do(index, command.Start); err != nil {
 		return err
@@ -38,7 +44,7 @@ func (c *cluster) start(index int) error {
 
 // startNew starts one more member.
 func (c *cluster) startNew(commandLine ...string) error {
-	logPath := filepath.Join(c.dir, fmt.Sprintf("%s%d.log", c.name, len(c.members)+1))
+	logPath := filepath.Join(c.dir, fmt.Sprintf("member%d.log", len(c.members)+1))
 	c.members = append(c.members, &member{commandLine: commandLine, logPath: logPath})
 	return c.start(len(c.members) - 1)
 }
@@ -62,56 +68,29 @@ func (m *member) memoryBytes(field string) float64 {
 	return parseNumber(readField(fmt.Sprintf("/proc/%d/status", m.command.Process.Pid), field)) * 1024
 }
 
-// usage contains the resources that all members of a cluster have used since they were started.
+// usage contains the resources of a cluster.
 type usage struct {
-	cpuSeconds         float64
-	residentBytes      float64 // resident bytes at this moment
-	deviceWrittenBytes float64 // bytes that any process has written to the members' block device
-}
-
-func (u usage) since(before usage) usage {
-	return usage{u.cpuSeconds - before.cpuSeconds, u.residentBytes, u.deviceWrittenBytes - before.deviceWrittenBytes}
+	cpuSeconds    float64 // of all members, since they were started
+	residentBytes float64 // of the mean member, at this moment
 }
 
 // usage returns the resources that the members have used so far. It reads /proc, which is only available on Linux.
 func (c *cluster) usage() (usage, error) {
 	var sum usage
 	for _, m := range c.members {
-		pid := m.command.Process.Pid
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			return sum, err
+		// Each thread has its time in nanoseconds. That of the process only counts hundredths of a second.
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", m.command.Process.Pid))
+		for _, thread := range threads {
+			stat, _ := os.ReadFile(thread) // the thread may have ended
+			sum.cpuSeconds += parseNumber(string(stat)) / 1e9
 		}
-		// The name of the program is in parentheses and may contain spaces.
-		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-		if len(fields) < 13 {
-			return sum, fmt.Errorf("/proc/%d/stat has only %d fields", pid, len(fields))
-		}
-		if fields[0] == "Z" {
+		resident := m.memoryBytes("VmRSS")
+		if resident == 0 {
 			return sum, fmt.Errorf("a member of %s has ended", c.name)
 		}
-		const ticks = 100 // /proc counts CPU time in 1/100 s on all architectures
-		sum.cpuSeconds += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
-		sum.residentBytes += m.memoryBytes("VmRSS")
+		sum.residentBytes += resident / float64(len(c.members))
 	}
-	sum.deviceWrittenBytes = diskBytesWritten(c.dir)
 	return sum, nil
-}
-
-// diskBytesWritten returns the number of bytes that the disk of a directory has written since the machine was started.
-// We can't use write_bytes in /proc/PID/io: since Linux 6.16, a small write to ext4 may count there as hundreds of KiB.
-func diskBytesWritten(dir string) float64 {
-	var stat unix.Stat_t
-	if err := unix.Stat(dir, &stat); err != nil {
-		return math.NaN()
-	}
-	device := uint64(stat.Dev) //nolint:unconvert // other systems have other types
-	data, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(device), unix.Minor(device)))
-	fields := strings.Fields(string(data))
-	if len(fields) < 7 {
-		return math.NaN() // not a file system on a block device
-	}
-	return parseNumber(fields[6]) * 512
 }
 
 // readField returns the value of a line "name: value", or nothing.

@@ -4,53 +4,37 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"time"
 
-	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/wan"
-	"github.com/epaxos/epaxos/experiments/workload"
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // regionScenario is a measurement on a new cluster with three members in different regions.
 type regionScenario struct {
 	name        string
-	units       []string
 	measure     measureFunc
 	epaxosFlags []string
 }
 
-// measureFunc returns one cell of the table for each unit of a scenario.
-type measureFunc = func(r *regionRun, ctx context.Context) ([]string, error)
-
-var throughputUnits = []string{"puts per second", "bytes between regions per put"}
+type measureFunc = func(r *regionRun, ctx context.Context) ([]sample, error)
 
 var regionScenarios = []regionScenario{
-	{name: "64 B, 300 puts per second", units: []string{"p50 ms", "p99 ms"}, measure: (*regionRun).latency},
+	{name: "300 puts per second", measure: (*regionRun).latency},
+	{name: "95 % linearizable reads, 300 per second", measure: (*regionRun).mostlyReads},
+	{name: "put, 1,500 clients", measure: throughput(smallBytes, 1500, 3, 0)},
+	{name: "put, one client with 1,000 callers", measure: throughput(smallBytes, 1000, 1, 0)},
+	{name: "put 4 KiB, 384 clients, 1 % loss", measure: throughput(4096, 384, 3, 0.01)},
+	{name: "a burst of 3 s on links of 5 Mbit/s", measure: (*regionRun).burst},
+	{name: "a new member receives 200 MB", measure: (*regionRun).join},
+	{name: "catching up 41 MB under load, 0.1 % loss", measure: (*regionRun).catchUp},
 	{
-		name: "95 % linearizable reads, 300 per second", units: []string{"mean ms", "p50 ms", "p99 ms"},
-		measure: (*regionRun).mostlyReads,
-	},
-	{name: "64 B, 1,500 clients", units: throughputUnits, measure: throughput(64, 1500, 0)},
-	{name: "4 KiB, 384 clients", units: throughputUnits, measure: throughput(4096, 384, 0)},
-	{name: "4 KiB, 0.1 % loss", units: throughputUnits, measure: throughput(4096, 384, 0.001)},
-	{name: "4 KiB, 1 % loss", units: throughputUnits, measure: throughput(4096, 384, 0.01)},
-	{
-		name: "a burst of 3 s on 5 Mbit/s", units: []string{"outage in s", "bytes sent per byte needed"},
-		measure: (*regionRun).burst,
-	},
-	{name: "a new member receives 200 MB", units: []string{"s"}, measure: (*regionRun).join},
-	{name: "catching up 41 MB under load, 0.1 % loss", units: []string{"s"}, measure: (*regionRun).catchUp},
-	{
-		name: "one voter down, 500 MB of overwrites", units: []string{"peak memory in MiB"},
-		measure: (*regionRun).overwrite, epaxosFlags: []string{"--limits-memory", fmt.Sprint(256 << 20)},
+		name: "one voter down, 500 MB of overwrites", measure: (*regionRun).overwrite,
+		epaxosFlags: []string{"--limits-memory", "256MiB"},
 	},
 }
-
-// waitLimit ends each wait of a scenario.
-const waitLimit = 90 * time.Second
 
 // regionRun is the cluster of one measurement.
 type regionRun struct {
@@ -60,106 +44,62 @@ type regionRun struct {
 	stores   []store // one client next to each member
 }
 
-// putLoad describes a load of puts. Its clients or its rate are spread over the first regionCount regions.
-type putLoad struct {
-	workload.Load
-	regionCount      int
-	valueBytes       int
-	keyCount         int // 0 means that each put has a new key
-	putCount         int // ends the load before its duration, unless it is 0
-	warmup, duration time.Duration
-}
-
-// put runs a load, and returns when all its puts have ended.
-func (r *regionRun) put(ctx context.Context, p putLoad) *bench.Stats {
-	l := load{scenario: &scenario{}, stores: r.stores[:p.regionCount], timeout: waitLimit}
-	config := bench.Config{Load: p.Load, Warmup: p.warmup, Duration: p.duration, OperationContext: ctx}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	noise, prefix := randomBytes(32<<20), rand.Uint32()
-	ops := &source{makeOp: func(n int) wire.Op {
-		if n+1 == p.putCount {
-			stop()
-		}
-		if p.keyCount > 0 {
-			n %= p.keyCount
-		}
-		value := noise[rand.IntN(len(noise)-p.valueBytes):][:p.valueBytes]
-		return wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "p%08x%07d", prefix, n), Value: value}
-	}}
-	if p.IsOpen() {
-		ops.interval = time.Duration(float64(time.Second) / p.Rate)
-	}
-	return l.runBench(ctx, config, ops)
-}
-
-// fill puts a number of values from the first two regions.
-func (r *regionRun) fill(ctx context.Context, p putLoad) error {
-	p.ClientCount, p.regionCount, p.duration = 256, 2, fillTimeout
-	if stats := r.put(ctx, p); stats.Answered < p.putCount*9/10 {
-		return fmt.Errorf("only %d of %d puts have succeeded", stats.Answered, p.putCount)
+// fill runs a number of puts from the first two regions.
+func (r *regionRun) fill(ctx context.Context, count int, put operation) error {
+	stats, err := load{operation: put, clientCount: 256, count: count}.run(ctx, r.stores[:2])
+	if stats.Answered < count*9/10 {
+		return fmt.Errorf("only %d of %d puts have succeeded: %w", stats.Answered, count, err)
 	}
 	return nil
 }
 
-func (r *regionRun) latency(ctx context.Context) ([]string, error) {
-	latency := r.put(ctx, putLoad{
-		Load: workload.Load{Rate: 300}, regionCount: 3, valueBytes: 64, warmup: 5 * time.Second, duration: 8 * time.Second,
-	}).Summary()
-	return []string{formatNumber(latency.P50), formatNumber(latency.P99)}, nil
+// steady runs 300 operations per second, and returns their latency.
+func (r *regionRun) steady(ctx context.Context, op operation) ([]sample, error) {
+	stats, err := load{operation: op, rate: 300, warmup: 4 * time.Second, duration: 6 * time.Second}.run(ctx, r.stores)
+	latency := stats.Summary()
+	return []sample{{"p50 ms", latency.P50}, {"p99 ms", latency.P99}}, err
+}
+
+func (r *regionRun) latency(ctx context.Context) ([]sample, error) {
+	return r.steady(ctx, put(newKeys(), smallBytes))
 }
 
 // mostlyReads gets and puts random keys, and measures both kinds together. All our members are local readers.
-func (r *regionRun) mostlyReads(ctx context.Context) ([]string, error) {
-	const prefix, keyCount, rate, opsPerPut = "config/", 1000, 300, 20
+func (r *regionRun) mostlyReads(ctx context.Context) ([]sample, error) {
+	const prefix, keyCount, opsPerPut = "config/", 1000, 20
 	if r.setLocalReaders != nil {
 		if err := r.setLocalReaders(prefix); err != nil {
 			return nil, err
 		}
 	}
-	l := load{scenario: &scenario{}, stores: r.stores, timeout: waitLimit}
-	value := randomBytes(64)
-	latency := l.runBench(ctx, bench.Config{
-		Load: workload.Load{Rate: rate}, Warmup: 5 * time.Second, Duration: 8 * time.Second, OperationContext: ctx,
-	}, &source{interval: time.Second / rate, makeOp: func(n int) wire.Op {
+	return r.steady(ctx, func(ctx context.Context, s store, n int) error {
 		if n < keyCount { // the warm-up creates the keys
-			return wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, prefix, n), Value: value}
+			return s.Put(ctx, fmt.Sprint(prefix, n), randomValue(smallBytes))
 		}
-		key := fmt.Append(nil, prefix, rand.IntN(keyCount))
+		key := fmt.Sprint(prefix, rand.IntN(keyCount))
 		if n%opsPerPut == 0 {
-			return wire.Op{Kind: wire.OpPut, Key: key, Value: value}
+			return s.Put(ctx, key, randomValue(smallBytes))
 		}
-		return wire.Op{Kind: wire.OpGet, Key: key}
-	}}).Summary()
-	if l.failedCount > 0 {
-		return nil, fmt.Errorf("%d operations failed; the first one: %s", l.failedCount, l.firstFailure)
-	}
-	return []string{formatNumber(latency.Mean), formatNumber(latency.P50), formatNumber(latency.P99)}, nil
+		return s.Read(ctx, key)
+	})
 }
 
-func throughput(valueBytes, clientCount int, loss float64) measureFunc {
-	const warmup, duration = 14 * time.Second, 8 * time.Second // congestion control needs time to settle
-	return func(r *regionRun, ctx context.Context) ([]string, error) {
+// throughput measures puts of new keys. Failed ones do not count.
+func throughput(valueBytes, clientCount, regionCount int, loss float64) measureFunc {
+	const warmup, duration = 8 * time.Second, 6 * time.Second // congestion control needs time to settle
+	return func(r *regionRun, ctx context.Context) ([]sample, error) {
 		if err := r.router.SetLinks(wan.Link{Loss: loss}); err != nil {
 			return nil, err
 		}
-		sent := make(chan uint64, 2)
-		for _, at := range []time.Duration{warmup, warmup + duration} {
-			time.AfterFunc(at, func() { sent <- r.router.BytesSent() })
-		}
-		count := float64(r.put(ctx, putLoad{
-			Load: workload.Load{ClientCount: clientCount}, regionCount: 3, valueBytes: valueBytes,
-			warmup: warmup, duration: duration,
-		}).Answered)
-		before, after := <-sent, <-sent
-		return []string{formatNumber(count / duration.Seconds()), formatNumber(float64(after-before) / count)}, nil
+		l := load{operation: put(newKeys(), valueBytes), clientCount: clientCount, warmup: warmup, duration: duration}
+		stats, _ := l.run(ctx, r.stores[:regionCount])
+		return []sample{{"per second", float64(stats.Answered) / duration.Seconds()}}, nil
 	}
 }
 
-// burst writes faster than the links allow, and returns two cells. The first is the outage: the time from the end of
-// the burst until a small put takes less than a second in each region. The second is the bytes sent, relative to the
-// minimum, which is two copies of each stored value: one for each other member.
-func (r *regionRun) burst(ctx context.Context) ([]string, error) {
+// burst writes faster than the links allow. The outage is the time from the end of the burst until a small put takes
+// less than a second in each region. The bytes needed are two copies of each stored value: one for each other member.
+func (r *regionRun) burst(ctx context.Context) ([]sample, error) {
 	const valueBytes, duration = 4096, 3 * time.Second
 	if err := r.router.SetLinks(wan.Link{BitsPerSecond: 5_000_000}); err != nil {
 		return nil, err
@@ -167,7 +107,7 @@ func (r *regionRun) burst(ctx context.Context) ([]string, error) {
 	before := r.router.BytesSent()
 	var running sync.WaitGroup
 	running.Go(func() {
-		r.put(ctx, putLoad{Load: workload.Load{Rate: 600}, regionCount: 3, valueBytes: valueBytes, duration: duration})
+		_, _ = load{operation: put(newKeys(), valueBytes), rate: 600, duration: duration}.run(ctx, r.stores) // some may fail
 	})
 	time.Sleep(duration)
 	outage := timeUntil(ctx, func(ctx context.Context) bool {
@@ -184,11 +124,12 @@ func (r *regionRun) burst(ctx context.Context) ([]string, error) {
 	r.awaitCaughtUp(ctx, 2)
 	sent := r.router.BytesSent() - before
 	stored, err := r.stores[0].Scan(ctx, "p", "q")
-	return []string{outage, formatNumber(float64(sent) / float64(2*stored*valueBytes))}, err
+	needed := 2 * stored * valueBytes
+	return []sample{{"outage in s", outage}, {"bytes sent per byte needed", float64(sent) / float64(needed)}}, err
 }
 
-func (r *regionRun) join(ctx context.Context) ([]string, error) {
-	if err := r.fill(ctx, putLoad{valueBytes: 20_000, putCount: 10_000}); err != nil {
+func (r *regionRun) join(ctx context.Context) ([]sample, error) {
+	if err := r.fill(ctx, 10_000, put(newKeys(), 20_000)); err != nil {
 		return nil, err
 	}
 	r.awaitCaughtUp(ctx, 2)
@@ -196,44 +137,38 @@ func (r *regionRun) join(ctx context.Context) ([]string, error) {
 	if err := r.addLearner(ctx); err != nil {
 		return nil, err
 	}
-	return []string{r.awaitCaughtUp(ctx, 3)}, nil
+	return []sample{{"s", r.awaitCaughtUp(ctx, 3)}}, nil
 }
 
-func (r *regionRun) catchUp(ctx context.Context) ([]string, error) {
+func (r *regionRun) catchUp(ctx context.Context) ([]sample, error) {
 	r.members[2].kill()
-	err := r.fill(ctx, putLoad{valueBytes: 4096, putCount: 10_000})
+	err := r.fill(ctx, 10_000, put(newKeys(), 4096))
 	if err = errors.Join(err, r.router.SetLinks(wan.Link{Loss: 0.001})); err != nil {
 		return nil, err
 	}
-	var running sync.WaitGroup
-	defer running.Wait()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	running.Go(func() {
-		r.put(ctx, putLoad{Load: workload.Load{Rate: 50}, regionCount: 2, valueBytes: 4096, duration: fillTimeout})
-	})
+	defer load{operation: put(newKeys(), 4096), rate: 50}.start(ctx, r.stores[:2])()
 	time.Sleep(3 * time.Second)
 	if err := r.start(2); err != nil {
 		return nil, err
 	}
-	return []string{r.awaitCaughtUp(ctx, 2)}, nil
+	return []sample{{"s", r.awaitCaughtUp(ctx, 2)}}, nil
 }
 
-func (r *regionRun) overwrite(ctx context.Context) ([]string, error) {
+func (r *regionRun) overwrite(ctx context.Context) ([]sample, error) {
 	r.members[2].kill()
-	err := r.fill(ctx, putLoad{valueBytes: 20_000, putCount: 25_000, keyCount: 1000})
+	err := r.fill(ctx, 25_000, put(func(n int) string { return seedKey(n % 1000) }, 20_000))
 	peak := max(r.members[0].memoryBytes("VmHWM"), r.members[1].memoryBytes("VmHWM"))
-	return []string{formatNumber(peak / (1 << 20))}, err
+	return []sample{{"peak memory in MiB", peak / (1 << 20)}}, err
 }
 
 // awaitCaughtUp returns the seconds until a member applies a put of the first member within a second.
-func (r *regionRun) awaitCaughtUp(ctx context.Context, member int) (seconds string) {
+func (r *regionRun) awaitCaughtUp(ctx context.Context, member int) (seconds float64) {
 	return timeUntil(ctx, func(ctx context.Context) bool {
 		key := fmt.Sprint("marker", rand.Uint64())
 		if r.stores[0].Put(ctx, key, nil) != nil {
 			return false
 		}
-		s, err := r.connect(ctx, member, true)
+		s, err := r.connect(ctx, member)
 		if err != nil {
 			return false
 		}
@@ -245,8 +180,8 @@ func (r *regionRun) awaitCaughtUp(ctx context.Context, member int) (seconds stri
 	})
 }
 
-// timeUntil makes one attempt per second, and returns the seconds until one has succeeded.
-func timeUntil(ctx context.Context, attempt func(context.Context) bool) (seconds string) {
+// timeUntil makes one attempt per second, and returns the seconds until one has succeeded, or infinity.
+func timeUntil(ctx context.Context, attempt func(context.Context) bool) (seconds float64) {
 	for start := time.Now(); time.Since(start) < waitLimit && ctx.Err() == nil; {
 		limited, cancel := context.WithTimeout(ctx, time.Second)
 		succeeded := attempt(limited)
@@ -254,8 +189,8 @@ func timeUntil(ctx context.Context, attempt func(context.Context) bool) (seconds
 			<-limited.Done()
 		}
 		if cancel(); succeeded {
-			return formatNumber(time.Since(start).Seconds())
+			return time.Since(start).Seconds()
 		}
 	}
-	return fmt.Sprint("over ", waitLimit.Seconds())
+	return math.Inf(1)
 }

@@ -4,72 +4,88 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"slices"
-	"strings"
-	"time"
 )
 
-// columns are the measures of the table. If a measure does not exist, it is NaN.
-var columns = []struct {
-	name string
-	of   func(measurement) float64
-}{
-	{"per second", func(m measurement) float64 { return m.operations() / m.seconds }},
-	{"p50 ms", func(m measurement) float64 { return m.orNaN(m.latency.P50) }},
-	{"p99 ms", func(m measurement) float64 { return m.orNaN(m.latency.P99) }},
-	{"CPU s per 1,000", func(m measurement) float64 { return m.usage.cpuSeconds / m.operations() * 1000 }},
-	{"% of a core", func(m measurement) float64 { return m.usage.cpuSeconds / m.seconds / m.memberCount * 100 }},
-	{"memory MiB", func(m measurement) float64 { return m.usage.residentBytes / m.memberCount / (1 << 20) }},
-	{"KiB written", func(m measurement) float64 {
-		return m.usage.deviceWrittenBytes / m.memberCount / m.operations() / 1024
-	}},
+// A table collects measurements. Its first side is ours.
+type table struct {
+	title string
+	sides []side
+	rows  []*row
 }
 
-func (m measurement) operations() float64 { return m.orNaN(float64(m.succeededCount)) }
-
-// orNaN returns value, or NaN if no operation succeeded.
-func (m measurement) orNaN(value float64) float64 {
-	if m.succeededCount == 0 {
-		return math.NaN()
-	}
-	return value
+// A row is one quantity of one load.
+type row struct {
+	load, unit string
+	samples    [][]float64 // for each side, one in each round
 }
 
-func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
+// A sample is a measured value.
+type sample struct {
+	unit  string
+	value float64
+}
 
-// printTable writes three lines for each scenario, in Markdown.
-func printTable(to io.Writer, scenarios []*scenario, other string) {
-	rows := [][]string{{"scenario", ""}, {"---", "---"}}
-	for _, column := range columns {
-		rows[0] = append(rows[0], column.name)
-		rows[1] = append(rows[1], "--:")
-	}
-	var failures []string
-	for _, s := range scenarios {
-		lines := [][]string{{s.name, "epaxos"}, {"", other}, {"", "ratio"}}
-		for _, column := range columns {
-			ours, theirs := median(s.results[0], column.of), median(s.results[1], column.of)
-			for i, value := range []float64{ours, theirs, ours / theirs} {
-				lines[i] = append(lines[i], formatNumber(value))
-			}
+func (s sample) String() string { return formatNumber(s.value) + " " + s.unit }
+
+// measureRound measures a load once on each side. The side that begins changes with each round.
+func (t *table) measureRound(load string, round int, measure func(side int) ([]sample, error)) error {
+	all := make([][]sample, len(t.sides))
+	for turn := range t.sides {
+		i := (round + turn) % len(t.sides)
+		var err error
+		if all[i], err = measure(i); err != nil {
+			return fmt.Errorf("%s, %s: %w", t.sides[i].name, load, err)
 		}
-		rows = append(rows, lines...)
-		for i, side := range s.results {
-			for _, m := range side {
-				if m.failedCount > 0 {
-					failures = append(failures, fmt.Sprintf("%s, %s: %d operations failed; the first one: %s",
-						lines[i][1], s.name, m.failedCount, m.firstFailure))
-				}
-			}
+		fmt.Fprintf(os.Stderr, "round %d, %s, %s: %v\n", round+1, load, t.sides[i].name, all[i])
+	}
+	for i, samples := range all {
+		for _, s := range samples {
+			r := t.row(load, s.unit)
+			r.samples[i] = append(r.samples[i], s.value)
 		}
 	}
-	printRows(to, rows)
-	fmt.Fprintln(to, "\nCPU time per 1,000 operations is that of all members together. "+
-		"The columns behind it are for each member.\n"+
-		"KiB written are those of the disk per operation, so other programs must not write much.")
-	if len(failures) > 0 {
-		fmt.Fprintf(to, "\n%s\n", strings.Join(failures, "\n"))
+	return nil
+}
+
+func (t *table) row(load, unit string) *row {
+	for _, r := range t.rows {
+		if r.load == load && r.unit == unit {
+			return r
+		}
 	}
+	r := &row{load: load, unit: unit, samples: make([][]float64, len(t.sides))}
+	t.rows = append(t.rows, r)
+	return r
+}
+
+// print writes the median of each side in Markdown, with the median and range of the ratios within a round.
+func (t *table) print(to io.Writer) {
+	if len(t.rows) == 0 {
+		return
+	}
+	lines := [][]string{{t.title, "", t.sides[0].name}, {"---", "---", "--:"}}
+	for _, other := range t.sides[1:] {
+		lines[0], lines[1] = append(lines[0], other.name, "ratio"), append(lines[1], "--:", "--:")
+	}
+	for i, r := range t.rows {
+		line := []string{r.load, r.unit, formatNumber(median(r.samples[0]))}
+		if i > 0 && t.rows[i-1].load == r.load {
+			line[0] = ""
+		}
+		for _, theirs := range r.samples[1:] {
+			ratios := make([]float64, len(theirs))
+			for round := range theirs {
+				ratios[round] = r.samples[0][round] / theirs[round]
+			}
+			line = append(line, formatNumber(median(theirs)),
+				fmt.Sprintf("%.2f (%.2f-%.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios)))
+		}
+		lines = append(lines, line)
+	}
+	fmt.Fprintln(to)
+	printRows(to, lines)
 }
 
 // printRows writes a table in Markdown. The first two columns are aligned to the left.
@@ -92,30 +108,20 @@ func printRows(to io.Writer, rows [][]string) {
 	}
 }
 
-func median(side []measurement, of func(measurement) float64) float64 {
-	var values []float64
-	for _, m := range side {
-		values = append(values, of(m))
-	}
-	slices.Sort(values)
-	n := len(values)
-	if n == 0 {
-		return math.NaN()
-	}
-	return (values[(n-1)/2] + values[n/2]) / 2
+func median(values []float64) float64 {
+	values = slices.Sorted(slices.Values(values))
+	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
 // formatNumber shows three digits.
 func formatNumber(value float64) string {
 	switch {
-	case math.IsNaN(value) || math.IsInf(value, 0):
-		return "-"
+	case math.IsInf(value, 1):
+		return "never"
 	case value >= 100:
 		return fmt.Sprintf("%.0f", value)
 	case value >= 10:
 		return fmt.Sprintf("%.1f", value)
-	case value > 0 && value < 0.1:
-		return fmt.Sprintf("%.4f", value)
 	default:
 		return fmt.Sprintf("%.2f", value)
 	}
