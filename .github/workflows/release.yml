@@ -28,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version-file: go.mod
           check-latest: true
           cache: false
       - uses: goreleaser/goreleaser-action@v6

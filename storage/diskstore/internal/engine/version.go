@@ -14,7 +14,7 @@ const (
 )
 
 var errBadgerVersion = errors.New("storage: this version of Badger is not supported: build the program with " +
-	badgerModule + " " + badgerVersion + " and ristretto v2.2.0")
+	badgerModule + " " + badgerVersion + " and ristretto v2.4.2")
 
 // ReadBuildInfo is replaced by tests.
 var ReadBuildInfo = debug.ReadBuildInfo
