@@ -192,7 +192,7 @@ func (s *search) runPrefixStep(line string) {
 		s.applyPrefixInput(line, s.localInputs.recover[at][command])
 	default:
 		from, to, _ := strings.Cut(words[1], "->")
-		for _, receiver := range strings.Split(to, ",") {
+		for receiver := range strings.SplitSeq(to, ",") {
 			s.applyPrefixInput(line, s.findInFlight(words[0], from, receiver, command))
 		}
 	}

@@ -185,7 +185,7 @@ var fiveVoterExplorations = []exploration{
 
 func TestExplore(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(*exploreCPUs))
-	for _, suite := range strings.Split(*explore, ",") {
+	for suite := range strings.SplitSeq(*explore, ",") {
 		all, known := explorations[suite]
 		if !known {
 			t.Fatalf("-explore=%s: nothing of this name", suite)
@@ -279,8 +279,8 @@ func TestExploreFindsLostDisk(t *testing.T) {
 // different states for the same one.
 func TestDigestCoversEveryField(t *testing.T) {
 	for _, typ := range epaxos.DigestedTypes {
-		for i := range typ.NumField() {
-			name := typ.Name() + "." + typ.Field(i).Name
+		for field := range typ.Fields() {
+			name := typ.Name() + "." + field.Name
 			_, ignored := epaxos.IgnoredFields[name]
 			if digested := slices.Contains(epaxos.DigestedFields, name); digested == ignored {
 				t.Errorf("%s: put it into AppendDigest and DigestedFields, or into IgnoredFields with the reason", name)

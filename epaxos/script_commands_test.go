@@ -412,7 +412,7 @@ func (p *scriptedCluster) parseReplicas(args []string) ([]epaxos.ReplicaID, erro
 		return p.members.Voters, nil
 	}
 	var ids []epaxos.ReplicaID
-	for _, text := range strings.Split(args[0], ",") {
+	for text := range strings.SplitSeq(args[0], ",") {
 		id, err := p.parseReplica(text)
 		if err != nil {
 			return nil, err

@@ -233,7 +233,7 @@ func (c comparison) table(title, labelName string, labelOf label, columns []colu
 // regionTable returns a table with one column for each site.
 func (c comparison) regionTable(title, labelName string, labelOf label, of func(*measure.Region) float64) report.Table {
 	var columns []column
-	for _, site := range strings.Fields(c.first().Sites) {
+	for site := range strings.FieldsSeq(c.first().Sites) {
 		columns = append(columns, column{site, regionMetric(site, of), "%.0f"})
 	}
 	return c.table(title, labelName, labelOf, columns)

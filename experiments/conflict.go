@@ -284,7 +284,7 @@ func (s *sweep) regionFigure() report.Figure {
 	values := shown.split(s.number)
 	for _, i := range slices.Compact([]int{0, len(values) / 2, len(values) - 1}) {
 		bars := &report.Bars{Title: s.phrase(values[i].first()), XLabel: barsAxis}
-		for _, site := range strings.Fields(s.first().Sites) {
+		for site := range strings.FieldsSeq(s.first().Sites) {
 			bars.Groups = append(bars.Groups, report.BarGroup{
 				Name: siteName(site), Bars: values[i].latencyBars(keys, latencyAt(site)),
 			})

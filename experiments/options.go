@@ -56,7 +56,7 @@ func DefaultEmulation() measure.Emulation {
 // ParseNumbers parses a list such as 0,2,10.
 func ParseNumbers(text string) ([]float64, error) {
 	var numbers []float64
-	for _, part := range strings.Split(text, ",") {
+	for part := range strings.SplitSeq(text, ",") {
 		v, err := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(part), "%"), 64)
 		if err != nil {
 			return nil, fmt.Errorf("%q is not a number", part)

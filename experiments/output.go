@@ -78,8 +78,7 @@ func CSV(results []measure.Result) string {
 // their struct.
 func columnNames(t reflect.Type, prefix string) []string {
 	var names []string
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
 		case !f.IsExported() || f.Type.Kind() == reflect.Slice:

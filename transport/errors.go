@@ -111,8 +111,7 @@ func closeCause(conn *quic.Conn, err error) error {
 // asProtocolError returns err if the peer violated the protocol. Other errors are just consequences of the end of the
 // connection.
 func asProtocolError(err error) error {
-	var broken protocolError
-	if errors.As(err, &broken) {
+	if broken, ok := errors.AsType[protocolError](err); ok {
 		return broken
 	}
 	return nil

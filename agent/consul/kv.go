@@ -83,7 +83,7 @@ func (r *request) executeSingle(op kvOp) error {
 // because the write then does not depend on the old value. If done is false and there is no error, nothing was written,
 // and the caller must use a transaction.
 func (r *request) writeBlind(op *kvOp) (done bool, err error) {
-	e := entry{header: header{Flags: op.Flags}, value: op.Value}
+	e := entry{Flags: op.Flags, value: op.Value}
 	txn, write := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.encode())
 	if strings.HasPrefix(op.Verb, "delete") {
 		write = clients.OpDelete(op.Key)

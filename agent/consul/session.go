@@ -130,7 +130,7 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 		session
 		scope
 		Checks []string
-	}{session: session{LockDelay: lockDelay(lockDelayDefault)}}
+	}{LockDelay: lockDelay(lockDelayDefault)}
 	if len(r.body) > sessionBytesMax {
 		return s, 0, errorf(http.StatusRequestEntityTooLarge, "Session too large, max size: %d bytes", sessionBytesMax)
 	}

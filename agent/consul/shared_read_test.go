@@ -45,8 +45,7 @@ func TestRequestsShareOnlyLaterReads(t *testing.T) {
 				require.LessOrEqual(t, time.Since(arrived), 2*testRoundTrip)
 			}()
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.LessOrEqual(t, len(reads), (roundTrips+1)*readsPerQueryMax)
 		require.Empty(t, reg.groups)
 		require.Zero(t, reg.memoryPool.Total())
@@ -83,8 +82,7 @@ func TestBurstSharesOneLargeRead(t *testing.T) {
 				reg.leave(read)
 			}()
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Len(t, reads, 1)
 	})
 }

@@ -31,7 +31,7 @@ func (t *transaction) stage(key string) *stagedEntry {
 	if d != nil {
 		return d
 	}
-	d = &stagedEntry{entry: entry{key: key}}
+	d = &stagedEntry{key: key}
 	if !slices.ContainsFunc(t.deletedPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
 		result := t.readGuarded(key)
 		if d.entry = parseEntry(key, result.Value, result.Version); d.usesLockMarker() {

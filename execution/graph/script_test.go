@@ -85,7 +85,7 @@ func commandsOf(d *datadriven.TestData) [][]string {
 		first = append(first, text)
 	}
 	all := [][]string{first}
-	for _, line := range strings.Split(d.Input, "\n") {
+	for line := range strings.SplitSeq(d.Input, "\n") {
 		command, _, _ := strings.Cut(line, "#")
 		if words := strings.Fields(command); len(words) > 0 {
 			all = append(all, words)
@@ -146,7 +146,7 @@ func (p *scriptRunner) commit(args []string) ([]string, error) {
 		return nil, errors.New("want deps=[..]")
 	}
 	deps := make(epaxos.Dependencies, 3)
-	for _, name := range strings.Fields(strings.TrimSuffix(text, "]")) {
+	for name := range strings.FieldsSeq(strings.TrimSuffix(text, "]")) {
 		dependency, err := parseInstance(name)
 		if err != nil {
 			return nil, err
@@ -387,7 +387,7 @@ func parseInstance(text string) (epaxos.InstanceID, error) {
 func parseCommand(text string) (*epaxos.Command, error) {
 	modes := map[string]epaxos.Mode{"r": epaxos.Read, "w": epaxos.Write, "a": epaxos.Add}
 	command := &epaxos.Command{}
-	for _, part := range strings.Split(text, ",") {
+	for part := range strings.SplitSeq(text, ",") {
 		name, key, _ := strings.Cut(part, ":")
 		switch mode, known := modes[name]; {
 		case part == "everything":

@@ -132,7 +132,7 @@ func (b *blockingTarget) Start(ctx context.Context, op *wire.Op, done func(Answe
 // client had to wait before it could be sent.
 func TestLatencyIncludesBlockedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &blockingTarget{fakeTarget: fakeTarget{latency: time.Millisecond}, until: time.Now().Add(4 * time.Second)}
+		b := &blockingTarget{latency: time.Millisecond, until: time.Now().Add(4 * time.Second)}
 		o := Run(context.Background(), newConfig(workload.Load{Rate: 100}, b))
 		checkRange(t, "90th percentile", o.Total.Summary().P90, 1700, 2300) // three of ten seconds were delayed, by up to three seconds
 		checkRange(t, "sent late", o.SendDelay.Max, 2900, 3010)

@@ -48,7 +48,7 @@ var protocolPattern = regexp.MustCompile(`^([a-z-]+?)(?:-f(\d+)e(\d+)|-q(\d+)|-(
 // epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q3 has phase-2 quorums of 3.
 func ParseProtocols(list string, n int) ([]Protocol, error) {
 	var protocols []Protocol
-	for _, text := range strings.Split(list, ",") {
+	for text := range strings.SplitSeq(list, ",") {
 		parsed, err := parseProtocol(strings.TrimSpace(text), n)
 		if err != nil {
 			return nil, fmt.Errorf("protocol %q: %w", text, err)

@@ -78,7 +78,7 @@ func (r *Report) Print(out io.Writer) {
 // wrap breaks a text into lines of at most this many characters, unless a word is longer.
 func wrap(text string, columns int) []string {
 	var lines []string
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		last := len(lines) - 1
 		if last >= 0 && (word == "%" || word == "ms" || utf8.RuneCountInString(lines[last]+word) < columns) {
 			lines[last] += " " + word // a unit stays with its number

@@ -72,7 +72,7 @@ func (r *replica) run(d time.Duration) {
 				arrivals = admission.Window/u.cost + 1 - u.waiting
 			}
 			for range arrivals {
-				q := &request{Ticket: admission.Ticket{User: u.name, Lane: u.lane, Cost: u.cost}, user: u, arrivedAt: r.now}
+				q := &request{User: u.name, Lane: u.lane, Cost: u.cost, user: u, arrivedAt: r.now}
 				r.queue.Push(&q.Ticket, q)
 				u.waiting++
 			}
@@ -208,7 +208,7 @@ func TestCostFollowsTheWork(t *testing.T) {
 
 func TestRequestAboveTheWindowStartsAlone(t *testing.T) {
 	queue := newReplica().queue
-	small, large := &request{Ticket: admission.Ticket{Cost: 1}}, &request{Ticket: admission.Ticket{Cost: admission.Window}}
+	small, large := &request{Cost: 1}, &request{Cost: admission.Window}
 	queue.Push(&small.Ticket, small)
 	queue.Push(&large.Ticket, large)
 	started, _ := queue.Pop()

@@ -251,8 +251,7 @@ func TestKeysMatchStructFields(t *testing.T) {
 
 func leafKeys(typ reflect.Type, path string) []string {
 	var names []string
-	for i := range typ.NumField() {
-		field := typ.Field(i)
+	for field := range typ.Fields() {
 		name := strings.TrimPrefix(path+"."+field.Tag.Get("mapstructure"), ".")
 		if field.Type.Kind() == reflect.Struct {
 			names = append(names, leafKeys(field.Type, name)...)

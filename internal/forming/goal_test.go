@@ -71,7 +71,7 @@ func (m *model) wipe(r *machine) {
 }
 
 func (m *model) goal(backup string) *Goal {
-	return &Goal{F: Auto, E: Auto, Origin: Origin{Backup: backup, Admin: "admin"}, Now: time.Now, NewHistory: func(_ time.Time, after epaxos.HistoryID) epaxos.HistoryID {
+	return &Goal{F: Auto, E: Auto, Backup: backup, Admin: "admin", Now: time.Now, NewHistory: func(_ time.Time, after epaxos.HistoryID) epaxos.HistoryID {
 		return after + 1 + epaxos.HistoryID(m.rand.IntN(2)) // commands often choose the same one
 	}}
 }

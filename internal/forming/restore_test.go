@@ -62,7 +62,7 @@ func TestRestoreIsRepeatedUntilItIsComplete(t *testing.T) {
 	d, err := OpenDirectory(path, [16]byte{})
 	require.NoError(t, err)
 	defer d.Unlock()
-	plan := &Plan{Members: members, Origin: Origin{Backup: digest}}
+	plan := &Plan{Members: members, Backup: digest}
 	require.NoError(t, d.Save(Record{Replica: 1, Name: "a", Plan: plan}))
 	require.ErrorIs(t, d.WriteFirstState(nil), storage.ErrFormat, "an earlier version has begun the restore")
 	plan.Admin = "admin"

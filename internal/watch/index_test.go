@@ -14,7 +14,7 @@ func TestIndexFindsAllPolls(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x, waiting := new(pollIndex), []*poll(nil)
 		for range 30 {
-			p := &poll{Poll: Poll{From: keys.Draw(t, "from"), End: keys.Draw(t, "end")}}
+			p := &poll{From: keys.Draw(t, "from"), End: keys.Draw(t, "end")}
 			x.add(p)
 			waiting = append(waiting, p)
 		}
@@ -57,7 +57,7 @@ func TestIndexHasALimitedDepth(t *testing.T) {
 	x := new(pollIndex)
 	for n := range 4 * prefixBytesMax {
 		prefix := strings.Repeat("a", n+1)
-		x.add(&poll{Poll: Poll{From: prefix, End: prefix + "z"}})
+		x.add(&poll{From: prefix, End: prefix + "z"})
 	}
 	for key, want := range map[string]int{strings.Repeat("a", 4*prefixBytesMax): prefixBytesMax, "a" + strings.Repeat("b", 999): 1} {
 		depth := 0

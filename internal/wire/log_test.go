@@ -30,8 +30,8 @@ var groupCodec = codec[Group]{
 			},
 			Executed: []epaxos.InstanceID{instanceID(3, 40), instanceID(3, 41)},
 			PeerPositions: []PeerLogPosition{
-				{Replica: 1, Incarnation: math.MaxUint64, LogPosition: LogPosition{Group: 17, Signature: 1 << 60}},
-				{Replica: 2, LogPosition: LogPosition{Group: 300}},
+				{Replica: 1, Incarnation: math.MaxUint64, Group: 17, Signature: 1 << 60},
+				{Replica: 2, Group: 300},
 			},
 		}},
 		{"a turn that deletes older ones", Group{
@@ -42,7 +42,7 @@ var groupCodec = codec[Group]{
 			Executed: []epaxos.InstanceID{instanceID(1, 7)}, ComponentRest: []epaxos.InstanceID{instanceID(2, 7)},
 		}},
 		{"a state taken over", Group{
-			PeerPositions: []PeerLogPosition{{Replica: 1, Incarnation: 5, LogPosition: LogPosition{Group: 17}}}, Epoch: 2,
+			PeerPositions: []PeerLogPosition{{Replica: 1, Incarnation: 5, Group: 17}}, Epoch: 2,
 			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, OnProbation: true},
 		}},
 	},

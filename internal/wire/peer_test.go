@@ -25,7 +25,7 @@ var helloCodec = codec[Hello]{
 		{"first", Hello{Cluster: clusterID, Replica: 1, FormatMin: 1, FormatMax: 1}},
 		{"later", Hello{
 			Cluster: clusterID, Replica: 300, Incarnation: math.MaxUint64, FormatMin: 1, FormatMax: 2,
-			LogPosition: LogPosition{Group: 70000, Signature: math.MaxUint64}, PeerIncarnation: 1 << 40,
+			Group: 70000, Signature: math.MaxUint64, PeerIncarnation: 1 << 40,
 			PeerLogPosition: LogPosition{Group: 200, Signature: 1 << 63},
 			Members:         &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
 			HistoryID:       0x694427c1a1b2c3d4,

@@ -6,8 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
-
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // The tree must find what a search through all timers finds, and stay balanced.
@@ -19,7 +17,7 @@ func TestTreeEqualsAMap(t *testing.T) {
 		for range 100 {
 			switch key := keys.Draw(t, "key"); {
 			case model[key] == nil || rapid.Bool().Draw(t, "replace"):
-				model[key] = &timer{Timer: wire.Timer{Key: key}, expiresAt: time.Duration(times.Draw(t, "end"))}
+				model[key] = &timer{Key: key, expiresAt: time.Duration(times.Draw(t, "end"))}
 				root = root.put(model[key])
 			case rapid.Bool().Draw(t, "batch"):
 				model[key].batched = !model[key].batched

@@ -54,7 +54,7 @@ func (l *Log) makeSpare(sequence uint64, unused *segment) spareSegment {
 	if err != nil {
 		return spareSegment{err: err}
 	}
-	s := spareSegment{segment: segment{sequence: sequence}, file: file}
+	s := spareSegment{sequence: sequence, file: file}
 	s.size, err = file.Seek(0, io.SeekEnd)
 	if err = errors.Join(err, SyncDir(l.options.Dir)); err != nil {
 		return spareSegment{err: errors.Join(err, file.Close())}

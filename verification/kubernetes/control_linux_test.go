@@ -185,7 +185,7 @@ func issue(issuer *keyPair, template *x509.Certificate) keyPair {
 	template.NotBefore, template.NotAfter = time.Now(), time.Now().AddDate(0, 0, 90)
 	if issuer == nil {
 		template.NotAfter = time.Now().AddDate(10, 0, 0)
-		issuer = &keyPair{Certificate: tls.Certificate{Leaf: template, PrivateKey: key}}
+		issuer = &keyPair{Leaf: template, PrivateKey: key}
 	}
 	der := must(x509.CreateCertificate(rand.Reader, template, issuer.Leaf, key.Public(), issuer.PrivateKey))
 	certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})

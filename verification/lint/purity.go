@@ -183,8 +183,8 @@ func isMapType(typ types.Type) bool {
 		typ = parameter.Constraint()
 	}
 	if union, ok := typ.Underlying().(*types.Interface); ok {
-		for i := range union.NumEmbeddeds() {
-			if strings.Contains(union.EmbeddedType(i).String(), "map[") {
+		for etyp := range union.EmbeddedTypes() {
+			if strings.Contains(etyp.String(), "map[") {
 				return true
 			}
 		}

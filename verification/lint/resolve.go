@@ -28,7 +28,7 @@ func NewResolver(root string, packages ...string) (Resolver, error) {
 		return nil, fmt.Errorf("list compiled packages: %w: %s", err, strings.TrimSpace(stderr.String()))
 	}
 	files := map[string]string{}
-	for _, line := range strings.Split(string(out), "\n") {
+	for line := range strings.SplitSeq(string(out), "\n") {
 		if name, file, ok := strings.Cut(line, "\t"); ok && file != "" {
 			files[name] = file
 		}

@@ -56,7 +56,7 @@ func parseMutant(text string) (mutant, error) {
 	var m mutant
 	head, body, _ := strings.Cut(text, "\n--- file ")
 	var fields []string
-	for _, line := range strings.Split(strings.TrimSpace(head), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(head), "\n") {
 		if continued, found := strings.CutPrefix(line, " "); found && len(fields) > 0 {
 			fields[len(fields)-1] += " " + strings.TrimSpace(continued)
 		} else {
@@ -68,7 +68,7 @@ func parseMutant(text string) (mutant, error) {
 			return m, err
 		}
 	}
-	for _, part := range strings.Split(body, "\n--- file ") {
+	for part := range strings.SplitSeq(body, "\n--- file ") {
 		file, rest, _ := strings.Cut(part, "\n--- old\n")
 		old, replacement, found := strings.Cut(rest, "--- new\n")
 		if !found || strings.ContainsAny(file, " \n") || strings.Contains(replacement, "\n--- ") {

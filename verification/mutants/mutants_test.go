@@ -104,7 +104,7 @@ func newTypeChecker(t *testing.T, root string) *typeChecker {
 	list, err := command.Output()
 	require.NoError(t, err)
 	compiled := map[string]string{}
-	for _, line := range strings.Split(string(list), "\n") {
+	for line := range strings.SplitSeq(string(list), "\n") {
 		path, file, _ := strings.Cut(line, " ")
 		compiled[path] = file
 	}

@@ -314,7 +314,7 @@ func TestReadWaitsForNextEpoch(t *testing.T) {
 	})
 	s.await(t, "it is decided", func() bool { return s.checker.decisions[end] != nil })
 	for _, other := range []int{1, 2} {
-		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, HostA: 0, HostB: other}})
+		s.networkFaults = append(s.networkFaults, &activeFault{Kind: CutBothWays, HostA: 0, HostB: other})
 	}
 	s.await(t, "three of four have begun", s.inEpoch(2, 0, 3, 4))
 	s.await(t, "one of them is admitted", func() bool { return s.hosts[3].node.ProbationOver() })
@@ -341,7 +341,7 @@ func TestLearnerReplacesOutdatedSource(t *testing.T) {
 	s.reconfigure(t, 1, func(m *wire.Members) { s.addMachine(m, &m.Learners) })
 	s.await(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
 	for _, other := range []int{1, 2} {
-		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, HostA: 0, HostB: other}})
+		s.networkFaults = append(s.networkFaults, &activeFault{Kind: CutBothWays, HostA: 0, HostB: other})
 	}
 	s.reconfigure(t, 1, removeVoter(0))
 	s.await(t, "two have gone on", s.inEpoch(3, 1, 2))
@@ -359,7 +359,7 @@ func TestBurstCrossesNarrowLinksOnce(t *testing.T) {
 	s := newMembershipScenario(t, 3, func(s *setup) {
 		s.paddingBytes, s.limits, s.timing, s.budgets = valueBytes, epaxos.DefaultLimits(), epaxos.DefaultTiming(), state.DefaultBudgets()
 	})
-	s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: NarrowLinks}})
+	s.networkFaults = append(s.networkFaults, &activeFault{Kind: NarrowLinks})
 	var all []*operation
 	for k := range 3 * puts {
 		c := s.newClient(randomStream(s.options.Seed, streamWorkload, k+8))

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -64,12 +65,7 @@ func TestKeyHistoryValueAt(t *testing.T) {
 		},
 	} {
 		p := historyWithTwoAdds.positionOf(func(id epaxos.InstanceID) bool {
-			for _, known := range test.executed {
-				if id == known {
-					return true
-				}
-			}
-			return false
+			return slices.Contains(test.executed, id)
 		})
 		if value, version, found := historyWithTwoAdds.valueAt(&p); value != test.value || version != test.version ||
 			found != test.found {

@@ -93,7 +93,7 @@ func (s *scenario) propose(knowA, knowB []int, lost ...messageFilter) {
 
 // suspect makes a replica suspect another one.
 func (s *scenario) suspect(host, other int) {
-	s.suspicions = append(s.suspicions, &activeFault{Fault: Fault{Kind: WrongSuspicion, HostA: host, HostB: other}})
+	s.suspicions = append(s.suspicions, &activeFault{Kind: WrongSuspicion, HostA: host, HostB: other})
 }
 
 // finish ends all faults and checks that the cluster recovers.

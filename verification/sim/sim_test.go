@@ -126,7 +126,7 @@ func keptFaults(t *testing.T) []int {
 	if *keep == "none" {
 		return indices
 	}
-	for _, text := range strings.Split(*keep, ",") {
+	for text := range strings.SplitSeq(*keep, ",") {
 		index, err := strconv.Atoi(text)
 		if err != nil {
 			t.Fatalf("-keep=%s: %v", *keep, err)

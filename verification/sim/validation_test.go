@@ -108,8 +108,8 @@ func TestRefusedRequests(t *testing.T) {
 		"a long key":      wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: large[:wire.KeyMax+1]}),
 		"a large value":   wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: key, Value: large}),
 		"no comparison":   wire.AppendOp(nil, &wire.Op{Kind: wire.OpCompareAndSet, Key: key}),
-		"no relation":     wire.AppendOp(nil, ptr(compare(wire.Compare{Target: wire.CompareValue}))),
-		"a large operand": wire.AppendOp(nil, ptr(compare(wire.Compare{Target: wire.CompareValue, Relation: wire.Equal,
+		"no relation":     wire.AppendOp(nil, new(compare(wire.Compare{Target: wire.CompareValue}))),
+		"a large operand": wire.AppendOp(nil, new(compare(wire.Compare{Target: wire.CompareValue, Relation: wire.Equal,
 			Value: large}))),
 		"nested": wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn,
 			Then: []wire.Op{{Kind: wire.OpTxn, Then: []wire.Op{get}}}}),
@@ -125,8 +125,6 @@ func TestRefusedRequests(t *testing.T) {
 		})
 	}
 }
-
-func ptr(op wire.Op) *wire.Op { return &op }
 
 // mapReader is a saved state.
 type mapReader map[string][]byte

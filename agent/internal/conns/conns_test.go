@@ -31,8 +31,7 @@ func TestStrangersAreLimited(t *testing.T) {
 				time.AfterFunc(200*time.Millisecond, func() { p.Assign(&all[i], "user") })
 			}
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		strangers := 0
 		for i := range all {
 			require.False(t, i%2 == 0 && all[i].closed, "a program had no time to log in")

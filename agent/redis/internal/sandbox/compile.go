@@ -117,8 +117,8 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 		if v.Type() == reflect.TypeFor[ast.FunctionExpr]() {
 			w.functionCount++
 		}
-		for i := range v.NumField() {
-			w.walk(v.Field(i), depth)
+		for _, field := range v.Fields() {
+			w.walk(field, depth)
 		}
 	case reflect.Interface:
 		if w.tooDeep = w.tooDeep || depth > syntaxDepthMax; !w.tooDeep && !v.IsNil() {

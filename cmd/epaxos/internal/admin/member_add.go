@@ -13,7 +13,7 @@ import (
 )
 
 func memberAddCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	var asLearner bool
 	cmd := &cobra.Command{
 		Use:   "add NAME",
@@ -50,7 +50,7 @@ If the command is interrupted, run it again.` + cli.ExitHelpSuffix,
 }
 
 func memberReplaceCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	cmd := &cobra.Command{
 		Use:   "replace NAME",
 		Short: "Replace a replica that has lost its disk",

@@ -12,7 +12,7 @@ import (
 )
 
 func memberRemoveCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a replica",
@@ -62,7 +62,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 }
 
 func memberPromoteCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	cmd := &cobra.Command{
 		Use:   "promote NAME",
 		Short: "Make a learner a voter",
@@ -89,7 +89,7 @@ func memberPromoteCommand(env *cli.Env) *cobra.Command {
 }
 
 func memberSetCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	cmd := &cobra.Command{
 		Use:   "set --f N --e N",
 		Short: "Change how many replicas may fail",
@@ -116,7 +116,7 @@ slowing writes down. Slow quorums have n-f voters, and fast quorums have n-e.` +
 }
 
 func memberRaiseFormatCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	cmd := &cobra.Command{
 		Use:   "raise-format",
 		Short: "Enable new features after an upgrade",
@@ -149,7 +149,7 @@ it.` + cli.ExitHelpSuffix,
 }
 
 func memberUpdateCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	var addr string
 	cmd := &cobra.Command{
 		Use:   "update NAME --addr HOST:PORT",

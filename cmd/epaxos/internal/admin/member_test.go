@@ -14,7 +14,7 @@ import (
 // TestSecondChangeOfAnEpochIsSuperseded checks that the second of two changes to the same epoch has no effect and
 // returns the right exit code.
 func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: &cli.Env{Stdout: new(strings.Builder)}, Profile: servertest.StartCluster(t, 1)}}
+	c := &memberChange{Env: &cli.Env{Stdout: new(strings.Builder)}, Profile: servertest.StartCluster(t, 1)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	c.Formats, c.Output, c.Timeout, c.fFlag, c.eFlag = []string{cli.FormatTable, cli.FormatJSON}, cli.FormatTable, changeTimeout, "auto", "auto"

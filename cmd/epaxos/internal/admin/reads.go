@@ -65,7 +65,7 @@ func readsListCommand(env *cli.Env) *cobra.Command {
 }
 
 func readsSetCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	var at []string
 	cmd := &cobra.Command{
 		Use:   "set PREFIX --at REPLICAS",
@@ -104,7 +104,7 @@ Like a change of the members, this begins a new epoch.` + cli.ExitHelpSuffix,
 }
 
 func readsRemoveCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	c := &memberChange{Env: env}
 	cmd := &cobra.Command{
 		Use:   "remove PREFIX",
 		Short: "End the local reads of a prefix",

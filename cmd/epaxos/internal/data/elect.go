@@ -28,7 +28,7 @@ The exit code is 7 if the leadership was lost, because the cluster did not hear 
 this process for --ttl.`
 
 func electCommand(env *cli.Env) *cobra.Command {
-	r := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}}
+	r := &lockRunner{Env: env, Formats: cli.AllFormats}
 	observe := false
 	cmd := &cobra.Command{
 		Use: "elect NAME [VALUE]", Short: "Take part in a leader election, or observe it", GroupID: cli.GroupCoordination,

@@ -24,7 +24,7 @@ type keyCommand struct {
 }
 
 func newKeyCommand(env *cli.Env, cmd *cobra.Command) *keyCommand {
-	c := &keyCommand{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}, cmd: cmd}
+	c := &keyCommand{Env: env, Formats: cli.AllFormats, cmd: cmd}
 	cmd.GroupID = cli.GroupData
 	cmd.Long += cli.ExitHelpSuffix
 	c.AddFlags(cmd, cli.TimeoutDefault)

@@ -65,7 +65,7 @@ func (r *lockRunner) addLockFlags(cmd *cobra.Command) {
 }
 
 func lockCommand(env *cli.Env) *cobra.Command {
-	r := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}}
+	r := &lockRunner{Env: env, Formats: cli.AllFormats}
 	cmd := &cobra.Command{
 		Use: "lock NAME [-- COMMAND…]", Short: "Run a command while holding a lock", GroupID: cli.GroupCoordination,
 		Example: "  epaxos lock reports -- ./nightly.sh\n" +

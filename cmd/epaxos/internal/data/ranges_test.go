@@ -15,7 +15,7 @@ import (
 // TestPartlyDeletedPrefixIsNotReportedAsUnchanged loses the quorum before the first step of a deletion, or after it.
 func TestPartlyDeletedPrefixIsNotReportedAsUnchanged(t *testing.T) {
 	for steps, want := range []int{cli.ExitUnavailable, cli.ExitOutcomeUnknown} {
-		c := &keyCommand{ClientFlags: cli.ClientFlags{Env: &cli.Env{Stdout: io.Discard}, Output: cli.FormatTable}}
+		c := &keyCommand{Env: &cli.Env{Stdout: io.Discard}, Output: cli.FormatTable}
 		run := func(context.Context, []string) error {
 			return c.deletePrefix("k", func(clients.Span) (clients.Page, error) {
 				if steps--; steps >= 0 {

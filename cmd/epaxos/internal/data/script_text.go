@@ -98,7 +98,7 @@ func parseCondition(words []string) (condition, error) {
 	case err != nil:
 		return condition{}, syntaxErrorf(3, "%s %q is not a whole number", strings.TrimPrefix(words[0], "if-"), words[3])
 	case words[0] == "if-count":
-		return condition{keyRange: keyRange{Prefix: &words[1]}, Relation: words[2], Count: &number}, nil
+		return condition{Prefix: &words[1], Relation: words[2], Count: &number}, nil
 	default:
 		return condition{Key: words[1], Relation: words[2], Version: &number}, nil
 	}

@@ -54,7 +54,7 @@ type eventJSON struct {
 }
 
 func watchCommand(env *cli.Env) *cobra.Command {
-	w := &watchRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}}
+	w := &watchRunner{Env: env, Formats: cli.AllFormats}
 	cmd := &cobra.Command{
 		Use: "watch [KEY | FROM TO]", Short: "Print changes of keys as they happen", GroupID: cli.GroupCoordination,
 		Example: "  epaxos watch colour\n" +

@@ -55,7 +55,7 @@ type benchRegion struct {
 }
 
 func benchCommand(env *cli.Env) *cobra.Command {
-	b := &benchmark{ClientFlags: cli.ClientFlags{Env: env}}
+	b := &benchmark{Env: env}
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Benchmark a running cluster",
@@ -259,7 +259,7 @@ func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) err
 		}
 		return nil
 	}
-	for _, wanted := range strings.Split(b.targetReplicas, ",") {
+	for wanted := range strings.SplitSeq(b.targetReplicas, ",") {
 		i := slices.IndexFunc(voters, func(m clients.Member) bool {
 			return m.Name == wanted || strconv.FormatUint(uint64(m.Replica), 10) == wanted
 		})
