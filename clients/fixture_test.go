@@ -54,11 +54,11 @@ var serverTLS, clientTLS = func() (*tls.Config, *tls.Config) {
 	pool := x509.NewCertPool()
 	pool.AddCert(certificate)
 	return &tls.Config{
-			Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}},
-			NextProtos:   []string{alpn},
-		}, &tls.Config{
-			RootCAs: pool, ServerName: "replica.test", NextProtos: []string{alpn},
-		}
+		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}},
+		NextProtos:   []string{alpn},
+	}, &tls.Config{
+		RootCAs: pool, ServerName: "replica.test", NextProtos: []string{alpn},
+	}
 }()
 
 // fakeProposer is a fake replica. The test can change its responses while it is running.
