@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"io"
 	"net"
 	"net/url"
 	"slices"
@@ -53,10 +54,18 @@ func forge(t *testing.T, c *Cluster, name string) *Credential {
 	return issueReplica(t, &Cluster{Authority: forger}, name)
 }
 
-// handshake runs a TLS handshake over a pipe. With TLS 1.3, the caller's handshake ends before the server has checked
+// handshake runs a TLS handshake over pipes. With TLS 1.3, the caller's handshake ends before the server has checked
 // its certificate, so we also must wait for a byte.
 func handshake(caller, server *tls.Config) (callerErr, serverErr error) {
-	near, far := net.Pipe()
+	// The copies buffer, as a network does. A server may write its alert while the caller still writes.
+	near, nearRelay := net.Pipe()
+	far, farRelay := net.Pipe()
+	relay := func(to, from net.Conn) {
+		io.Copy(to, from)
+		to.Close()
+	}
+	go relay(farRelay, nearRelay)
+	go relay(nearRelay, farRelay)
 	done := make(chan error, 1)
 	go func() {
 		conn := tls.Server(far, server)
