@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -187,9 +186,9 @@ func parseJSON(name string, content []byte) (script, error) {
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(&s)
 	if err == nil {
-		if _, err := decoder.Token(); err != io.EOF {
+		if rest := bytes.TrimLeft(content[decoder.InputOffset():], " \t\r\n"); len(rest) > 0 {
 			return script{}, cli.UsageErrorf("%s:%s: unexpected data after the closing brace", name,
-				positionOf(content, decoder.InputOffset()))
+				positionOf(content, int64(len(content)-len(rest)+1)))
 		}
 		return s, s.validate(name)
 	}

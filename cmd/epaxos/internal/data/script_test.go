@@ -81,7 +81,7 @@ func TestParseScriptRefused(t *testing.T) {
 		{`then put "a b`, "x:1:10: \"a b is not a valid quoted string"},
 		{`then put "a"b c`, "missing space"},
 		{`then put "\q" c`, "is not a valid quoted string"},
-		{"{\"then\": [{\"op\": \"get\",\n\"key\": \"a\"}]} x", "x:2:14: unexpected data after"},
+		{"{\"then\": [{\"op\": \"get\",\n\"key\": \"a\"}]} x", "x:2:15: unexpected data after"},
 		{"{\n \"unless\": []}", "x:2:14: invalid JSON: json: unknown field"},
 		{`{"then": [{"op": "get", "key": "a", "value": "b"}]}`, "get does not support a value"},
 		{`{"then": [{"op": "put", "key": "a"}]}`, "requires either value or value_base64"},
