@@ -105,7 +105,7 @@ func (l *lane) run() {
 		// The peer closes the connection when it has handled all frames. If the connection fails before that, the peer ends
 		// the group.
 		if err = l.stream.Close(); err == nil {
-			_ = <-echoes // its reader has closed the connection for this error
+			<-echoes //nolint:errcheck // its reader has closed the connection for this error
 			return
 		}
 	}
