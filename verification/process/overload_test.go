@@ -166,7 +166,27 @@ func (o *overload) runUsers() {
 	for _, p := range processes {
 		o.heavy.add(p.stop(o.T))
 	}
-	_, err := heavy.dialOnly(o.Context(), replicas[0])
+	o.checkRemoved(heavy, replicas[0])
+}
+
+// checkRemoved checks that a removed user has no access. A replica may still accept its connection until it has executed
+// the removal, but no write.
+func (o *overload) checkRemoved(removed user, r *cluster.Replica) {
+	ctx, cancel := context.WithTimeout(o.Context(), time.Minute)
+	defer cancel()
+	const key = "heavy/after-removal"
+	if client, err := removed.dialOnly(ctx, r); err == nil {
+		_, err = client.Put(ctx, key, nil)
+		client.Close()
+		assert.Error(o, err, "promise 4: the removed user writes")
+	}
+	admin, err := user{o.cluster.ClientProfile, o.cluster}.dialOnly(ctx, r)
+	require.NoError(o, err)
+	defer admin.Close()
+	result, err := admin.Get(ctx, key) // this waits for the removal
+	require.NoError(o, err)
+	assert.Zero(o, result.Version, "promise 4: the removed user writes")
+	_, err = removed.dialOnly(ctx, r)
 	assert.ErrorIs(o, err, clients.ErrForbidden, "promise 4: the removed user connects")
 }
 
