@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/freeport"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -39,7 +40,9 @@ func newTestCluster(t testing.TB, n int) *testCluster {
 	for range n {
 		// startReplica binds the same port again. This works because a port that was just released is not given to the next
 		// caller that requests any port.
-		conn := listen(t, "127.0.0.1:0")
+		addr, err := freeport.Addr()
+		require.NoError(t, err)
+		conn := listen(t, addr)
 		addrs = append(addrs, conn.LocalAddr().String())
 		defer conn.Close()
 	}

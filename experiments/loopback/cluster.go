@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/freeport"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/server"
 )
@@ -94,7 +95,11 @@ func (c *Cluster) open(replicas int) error {
 	}()
 	var addrs, names []string
 	for i := range replicas {
-		conn, err := c.listen(i, listenAddr)
+		addr, err := freeport.Addr() // it stays free while the replica has crashed
+		if err != nil {
+			return err
+		}
+		conn, err := c.listen(i, addr)
 		if err != nil {
 			return fmt.Errorf("open a socket for replica %d: %w", i+1, err)
 		}

@@ -1,4 +1,8 @@
-// Package freeport finds ports on the loopback interface for tests that must know an address before they listen on it.
+// Package freeport finds ports on the loopback interface for tests that must know an address before they listen on it,
+// or that stop a server and start it again.
+//
+// Nothing else takes such a port while its server is stopped. The ports are below those that the system assigns, and
+// processes that use this package keep apart: each reserves blocks of ports, by listening on the first one until it exits.
 package freeport
 
 import (
@@ -9,11 +13,17 @@ import (
 	"sync"
 )
 
-// The ports are below the ephemeral ones, so no outgoing connection takes one while its server is stopped.
-const first, count = 10_000, 20_000
+const (
+	firstPort = 10_000
+	blockSize = 50
+	blocks    = 400
+)
 
-// tried contains the ports that this process has tried. Their servers may not be listening yet.
-var tried sync.Map
+var (
+	mu        sync.Mutex
+	reserved  []net.Listener // the garbage collector would close them
+	next, end int            // the unused ports of the latest block
+)
 
 // Addr returns an address that is free for UDP and for TCP. A replica needs both.
 func Addr() (string, error) {
@@ -21,24 +31,35 @@ func Addr() (string, error) {
 	return addr(port), err
 }
 
-// Range returns the first of n consecutive ports that are free for UDP and for TCP.
+// Range returns the first of n consecutive ports that are free for UDP and for TCP. n must be less than 50.
 func Range(n int) (int, error) {
+	mu.Lock()
+	defer mu.Unlock()
 	for range 1000 {
-		port, free := first+rand.IntN(count-n), 0
-		for free < n && claim(port+free) {
-			free++
+		if next+n > end {
+			reserveBlock()
+			continue
 		}
-		if free == n {
-			return port, nil
+		port, free := next, true
+		for next += n; port < next; port++ {
+			free = free && isFree(port)
+		}
+		if free {
+			return next - n, nil
 		}
 	}
 	return 0, errors.New("find a free port: all that we tried are in use")
 }
 
-func claim(port int) bool {
-	if _, used := tried.LoadOrStore(port, true); used {
-		return false
+// reserveBlock tries a random block. It does nothing if that one is taken.
+func reserveBlock() {
+	port := firstPort + blockSize*rand.IntN(blocks)
+	if listener, err := net.Listen("tcp", addr(port)); err == nil {
+		reserved, next, end = append(reserved, listener), port+1, port+blockSize
 	}
+}
+
+func isFree(port int) bool {
 	udp, err := net.ListenPacket("udp", addr(port))
 	if err != nil {
 		return false

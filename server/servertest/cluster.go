@@ -3,7 +3,6 @@ package servertest
 import (
 	"context"
 	"fmt"
-	"net"
 	"path/filepath"
 	"testing"
 
@@ -28,33 +27,28 @@ type Cluster struct {
 	// Machine is the state machine for the following starts. The default is kv.Machine.
 	Machine execution.StateMachine
 
-	t     testing.TB
-	conns map[int]net.PacketConn // reserve the address of each replica until its first start
+	t testing.TB
 }
 
 // NewCluster creates a cluster in a temporary directory. It starts no replica.
 func NewCluster(t testing.TB, replicas int) *Cluster {
 	t.Helper()
-	conns, addrs := map[int]net.PacketConn{}, make([]string, replicas)
+	addrs := make([]string, replicas)
 	for i := range addrs {
-		conn := listen(t)
-		t.Cleanup(func() { _ = conn.Close() }) // usually its replica has closed it
-		conns[i], addrs[i] = conn, conn.LocalAddr().String()
+		addrs[i] = FreeAddr(t)
 	}
 	dir := filepath.Join(t.TempDir(), "cluster")
 	if _, err := server.Init(dir, addrs...); err != nil {
 		t.Fatalf("create a cluster: %v", err)
 	}
-	c := OpenCluster(t, dir, replicas)
-	c.conns = conns
-	return c
+	return OpenCluster(t, dir, replicas)
 }
 
 // OpenCluster is like NewCluster for a directory that server.Init has created.
 func OpenCluster(t testing.TB, dir string, replicas int) *Cluster {
 	c := &Cluster{
 		Dir: dir, Profile: filepath.Join(dir, "client.yaml"), Servers: make([]*server.Server, replicas),
-		Machine: kv.Machine{}, t: t, conns: map[int]net.PacketConn{},
+		Machine: kv.Machine{}, t: t,
 	}
 	t.Cleanup(func() {
 		for _, s := range c.Servers {
@@ -104,10 +98,7 @@ func (c *Cluster) Start(i int) *server.Server {
 // TryStart is like Start, but returns the error of server.Open.
 func (c *Cluster) TryStart(i int) error {
 	c.t.Helper()
-	config := c.Config(i)
-	config.Conn = c.conns[i]
-	delete(c.conns, i)
-	s, err := server.Open(config, c.Machine)
+	s, err := server.Open(c.Config(i), c.Machine)
 	if err != nil {
 		return err
 	}
@@ -152,13 +143,4 @@ func FreeAddr(t testing.TB) string {
 		t.Fatal(err)
 	}
 	return addr
-}
-
-func listen(t testing.TB) net.PacketConn {
-	t.Helper()
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatalf("open a socket: %v", err)
-	}
-	return conn
 }

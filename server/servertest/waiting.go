@@ -14,12 +14,11 @@ import (
 // it with StartEmpty.
 func (c *Cluster) NewReplica(name string) int {
 	c.t.Helper()
-	i, conn := len(c.Servers), listen(c.t)
-	c.t.Cleanup(func() { _ = conn.Close() }) // usually its replica has closed it
-	if _, err := bootstrap.NewReplica(c.Dir, fmt.Sprintf("n%d", i+1), name, conn.LocalAddr().String()); err != nil {
+	i := len(c.Servers)
+	if _, err := bootstrap.NewReplica(c.Dir, fmt.Sprintf("n%d", i+1), name, FreeAddr(c.t)); err != nil {
 		c.t.Fatalf("create the replica %s: %v", name, err)
 	}
-	c.Servers, c.conns[i] = append(c.Servers, nil), conn
+	c.Servers = append(c.Servers, nil)
 	return i
 }
 
@@ -47,8 +46,6 @@ type EmptyReplica struct {
 func (c *Cluster) StartEmpty(i int) *EmptyReplica {
 	c.t.Helper()
 	config, machine := c.Config(i), c.Machine
-	config.Conn = c.conns[i]
-	delete(c.conns, i)
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &EmptyReplica{cluster: c, index: i, cancel: cancel, done: make(chan struct{})}
 	r.reason.Store(new(""))
