@@ -47,6 +47,7 @@ linters:
           allow:
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/execution
+            - github.com/epaxos/epaxos/internal/panics
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/wire
         no-users: # agreement and ordering never schedule by user
@@ -75,6 +76,7 @@ linters:
             - github.com/epaxos/epaxos/execution
             - github.com/epaxos/epaxos/internal/admission
             - github.com/epaxos/epaxos/internal/events
+            - github.com/epaxos/epaxos/internal/panics
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/watch
             - github.com/epaxos/epaxos/internal/wire

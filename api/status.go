@@ -15,11 +15,12 @@ type Status struct {
 	Time       time.Time `json:"time"`    // clock of the replica, when it created this status
 	Role       Role      `json:"role"`
 	Members    Members   `json:"members"`
-	Formats    []uint32  `json:"formats"`           // lowest and highest supported format level
-	Admitted   bool      `json:"admitted"`          // whether the probation after its start has ended
-	Isolated   bool      `json:"isolated"`          // whether no quorum replies, so it refuses requests that need one
-	Rejoining  bool      `json:"rejoining"`         // whether it refuses these requests until it has caught up
-	DiskFull   string    `json:"no_room,omitempty"` // why the replica rejects writes
+	Formats    []uint32  `json:"formats"`            // lowest and highest supported format level
+	Commands   []string  `json:"commands,omitempty"` // the application's commands that can be called
+	Admitted   bool      `json:"admitted"`           // whether the probation after its start has ended
+	Isolated   bool      `json:"isolated"`           // whether no quorum replies, so it refuses requests that need one
+	Rejoining  bool      `json:"rejoining"`          // whether it refuses these requests until it has caught up
+	DiskFull   string    `json:"no_room,omitempty"`  // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
 	SlownessMS int64     `json:"slowness_ms"` // delay of each write due to being much slower than its peers, or 0
 	FastQuorum int       `json:"fast_quorum"`

@@ -42,6 +42,8 @@ const (
 
 	CodeIsolated = Code(wire.CodeIsolated) // no replica that the client reaches has a quorum; matches ErrUnavailable
 
+	CodeFailed = Code(wire.CodeFailed) // a command or a state machine of the application has failed the request
+
 	CodeCanceled Code = 128 // the caller's context was cancelled
 	CodeClosed   Code = 129 // the client was closed
 	CodeProtocol Code = 130 // the response is malformed
@@ -88,6 +90,8 @@ type Error struct {
 	Request RequestID
 	// Detail is an explanation for humans. Programs must not parse it.
 	Detail string
+	// Refusal is the text of the commands.Error or execution.Refusal that has caused CodeFailed, if there is one.
+	Refusal string
 
 	causes []error
 }
@@ -114,6 +118,9 @@ var (
 	// ErrOverBudget means that the request had no effect, because it would read, write and return more than 8 MiB of
 	// keys and values. Split it. Such an error also matches ErrInvalid.
 	ErrOverBudget = errors.New("over budget")
+	// ErrFailed means that the request had no effect, because a command or a state machine of the application has returned
+	// an error or has a bug.
+	ErrFailed = errors.New("failed")
 	// ErrClosed means that the client was closed.
 	ErrClosed = errors.New("client closed")
 	// ErrSessionExpired means that the session ended before the operation did.
@@ -169,6 +176,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == CodeInvalid || e.Code == CodeOverBudget
 	case ErrOverBudget:
 		return e.Code == CodeOverBudget
+	case ErrFailed:
+		return e.Code == CodeFailed
 	case ErrClosed:
 		return e.Code == CodeClosed
 	case ErrSessionExpired:

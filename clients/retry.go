@@ -75,6 +75,11 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 		Code: Code(response.Code), Outcome: Outcome(response.Outcome), Retryable: response.Retryable,
 		Replica: response.Replica, Request: f.RequestID(), Detail: response.Detail,
 	}
+	if err.Code == CodeFailed { // all copies have this outcome
+		err.Refusal = string(response.Result)
+		f.finish(stateSent, Reply{}, err)
+		return
+	}
 	if err.Code == CodeSnapshotGone && f.request.ReadOnly {
 		c.retrySnapshotRead(f, err)
 		return

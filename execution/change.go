@@ -26,8 +26,8 @@ func (c *Change) Size() int { return len(c.Key) + len(c.Value) }
 type Watchable interface {
 	StateMachine
 	// Event converts a change to the event that clients receive. It returns false to hide the change from them. It must be
-	// pure. To report the current value of a key, the replica calls it with a ChangePut of the saved value. An error stops
-	// the replica.
+	// pure. To report the current value of a key, the replica calls it with a ChangePut of the saved value. An error or a
+	// panic hides the change, too.
 	Event(c *Change) (e Event, ok bool, err error)
 }
 

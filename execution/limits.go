@@ -12,6 +12,8 @@ const (
 	KeyBytesMax = 16 << 10
 	// ValueBytesMax limits a value that a request writes, and its result.
 	ValueBytesMax = 2<<20 - 1<<10
+	// RefusalBytesMax limits a Refusal. A longer one counts as any other error.
+	RefusalBytesMax = 256
 	// HeadBytes is the length of the beginning of a value that View.Head returns.
 	HeadBytes = 64
 )

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"errors"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -26,13 +27,32 @@ import (
 type StateMachine interface {
 	// Footprint returns the keys that the request may access, and how. If it returns an error, the request is rejected
 	// before it is proposed, and the text is returned to the client. Concurrency is reduced if a footprint is larger than
-	// necessary. If Apply accesses other keys, the replica stops. Replicas also call it when they execute a request, so
-	// all of them must accept the same payloads, including those that an earlier version has committed.
+	// necessary. If Apply accesses other keys, the request fails. Replicas also call it when they execute a request, so
+	// all of them must accept the same payloads, including those that an earlier version has committed. A replica stops
+	// if it finds that it does not.
 	Footprint(payload []byte) (epaxos.Footprint, error)
-	// Apply executes a request. It must only return an error for a problem with this replica, never for one with the
-	// request. An error stops the replica, so that its state does not diverge, and a restart executes the same request
-	// again. If the request causes the error, all replicas stop, and cannot start until the state machine is corrected.
+	// Apply executes a request. If it returns an error or panics, the request fails: its writes are undone, its client
+	// gets the text, and the replica continues. So all replicas must fail the same requests, although their texts may
+	// differ. See also Refusal and ErrReplica.
 	Apply(view View, payload []byte) (result []byte, err error)
+}
+
+// ErrReplica, if an error of a state machine wraps it, means that only this replica has the problem. The replica stops,
+// so that its state does not diverge, and a restart executes the same request again.
+var ErrReplica = errors.New("a problem of this replica")
+
+// Refusal is an error of Apply that clients can recognize, in clients.Error.Refusal. If the error of a request is one,
+// or wraps one, the replicas record it, so it must be the same on all of them.
+type Refusal string
+
+func (r Refusal) Error() string { return string(r) }
+
+// Namer is a StateMachine with a name. A replica refuses data that a state machine with another name has written. All
+// state machines without this interface are called "unnamed".
+type Namer interface {
+	StateMachine
+	// MachineName returns a name of up to 64 bytes. It must never change.
+	MachineName() string
 }
 
 // Merger is a StateMachine with changes that commute, such as adding to a counter. The footprint must contain such a
@@ -43,8 +63,8 @@ type Merger interface {
 	// Merge returns the value of a key after a change. It returns false if the change is impossible and the value stays as
 	// it is. It must be pure. Any two changes must commute, i.e. both orders must result in the same value and the same
 	// two values of ok. Therefore, if one change of a key is impossible, all others must be impossible as well, until the
-	// key is written. No budget covers the value, so Merge must keep it small: an error, or a value above ValueBytesMax,
-	// stops the replica.
+	// key is written. No budget covers the value, so Merge must keep it small: a value above ValueBytesMax stops the
+	// replica. An error or a panic fails the request, so these must not depend on the order either.
 	Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error)
 }
 
@@ -62,7 +82,7 @@ type Leaser interface {
 	StateMachine
 	// LeaseEnded is called for each key of a lease that ends. It returns the tombstone of the key, see
 	// View.DeleteWithTombstone. If the key is no longer attached to this lease, it must return false, which keeps the key.
-	// It must be pure. An error stops the replica.
+	// It must be pure. An error or a panic keeps the key, too.
 	LeaseEnded(head []byte, lease epaxos.SessionID) (tombstone []byte, attached bool, err error)
 }
 
@@ -73,7 +93,7 @@ type Expirer interface {
 	// Expiry returns the expiry in a value.
 	Expiry(head []byte) Expiry
 	// Expired is called when the TTL of a value has passed. It returns the tombstone of the key, see
-	// View.DeleteWithTombstone.
+	// View.DeleteWithTombstone. If it panics, the key is deleted without one.
 	Expired(head []byte) (tombstone []byte)
 	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
 	// have one.
@@ -138,8 +158,8 @@ const (
 
 // View is the state that can be read and changed by a request. It includes the writes of all earlier requests. It is
 // only valid during the call to Apply. The following accesses are errors: a key outside of the footprint, a write if
-// the mode is Read, and anything except Merge if the mode is Add. They have no effect, and the replica stops when Apply
-// returns.
+// the mode is Read, and anything except Merge if the mode is Add. They end Apply with a panic, and the request
+// fails.
 type View interface {
 	// Get returns the value of a key and whether it exists. The value must not be modified. If the key was removed with
 	// DeleteWithTombstone, Get returns its tombstone, or a greater tombstone of another key. In byte order, this value

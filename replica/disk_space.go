@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/panics"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
@@ -138,7 +139,7 @@ func (n *Node) checkStorage(u *wire.User, level diskLevel, payload []byte, f epa
 // mayGrow reports whether a write counts as adding data. If the state machine cannot tell, we trust administrators.
 func (n *Node) mayGrow(u *wire.User, payload []byte) bool {
 	if m, knows := n.config.Machine.(execution.Grower); knows {
-		return m.Grows(payload)
+		return panics.Or(true, func() bool { return m.Grows(payload) })
 	}
 	return !u.Admin
 }

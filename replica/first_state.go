@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -19,9 +20,10 @@ import (
 type FirstState struct {
 	raiser   versionRaiser
 	access   FirstAccess
-	admin    wire.User // the record of access.Admin in the backup
-	hasFirst bool      // whether the backup has a record of wire.FirstUser
-	restores bool      // whether there is a backup
+	program  wire.Program // names the state machine, but has no commands yet
+	admin    wire.User    // the record of access.Admin in the backup
+	hasFirst bool         // whether the backup has a record of wire.FirstUser
+	restores bool         // whether there is a backup
 }
 
 // FirstAccess determines who may use a cluster that has just been formed.
@@ -33,15 +35,23 @@ type FirstAccess struct {
 
 // NewFirstState returns a writer for the first state of a history.
 func NewFirstState(store storage.Store, m execution.StateMachine, history epaxos.HistoryID, a FirstAccess) *FirstState {
-	return &FirstState{raiser: newVersionRaiser(store, m, history), access: a, admin: wire.User{Name: a.Admin}}
+	own, _ := ProgramOf(m)
+	return &FirstState{
+		raiser: newVersionRaiser(store, m, history), access: a, admin: wire.User{Name: a.Admin},
+		program: wire.Program{Machine: own.Machine},
+	}
 }
 
-// Add writes an entry of a backup, and keeps its slices. It skips the members. Sessions and leases expire soon after
-// the start (rule O8).
+// Add writes an entry of a backup, and keeps its slices. It skips the members and the commands. Sessions and leases
+// expire soon after the start (rule O8).
 func (f *FirstState) Add(key, value []byte) error {
 	f.restores = true
 	if epaxos.Space(key[0]) != epaxos.SpaceControl {
 		return f.raiser.add(key, value)
+	}
+	if string(key[1:]) == wire.ProgramKey {
+		saved, err := wire.DecodeProgram(value)
+		return cmp.Or(err, checkMachine(&f.program, &saved))
 	}
 	if !strings.HasPrefix(string(key[1:]), wire.UserPrefix) {
 		return nil
@@ -65,7 +75,7 @@ func (f *FirstState) addUser(u wire.User, unconfirmedBefore uint64) error {
 	return f.raiser.add(controlKey(wire.UserPrefix+u.Name), wire.AppendUser(nil, &u))
 }
 
-// Finish writes the administrator, and saves the rest.
+// Finish writes the administrator and the name of the state machine, and saves the rest.
 func (f *FirstState) Finish() error {
 	if !f.hasFirst && f.access.Admin != wire.FirstUser { // without a record, this user is an administrator
 		if err := f.addUser(wire.User{Name: wire.FirstUser, Admin: f.restores}, wire.AllCertificates); err != nil {
@@ -74,6 +84,9 @@ func (f *FirstState) Finish() error {
 	}
 	f.admin.Admin, f.admin.Quota = true, 0
 	if err := f.addUser(f.admin, f.access.AdminIssuedAt); err != nil {
+		return err
+	}
+	if err := f.raiser.add(controlKey(wire.ProgramKey), wire.AppendProgram(nil, &f.program)); err != nil {
 		return err
 	}
 	return f.raiser.finish(storage.HoldKeep)

@@ -134,3 +134,7 @@ const (
 	// storePollInterval is the time between two questions to the store, which are too expensive for each tick.
 	storePollInterval = 100 * time.Millisecond
 )
+
+// programRetryDelay is how long a voter waits for a change of the commands before it proposes it, too, or again. It
+// exceeds the two round trips of such a change between any regions.
+const programRetryDelay = time.Second

@@ -53,7 +53,7 @@ func (n *Node) signPosition(group uint64) uint64 {
 func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	hello := wire.Hello{
 		Cluster: n.config.Cluster, HistoryID: n.members.HistoryID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
-		FormatMin: wire.FormatMin, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(),
+		FormatMin: wire.FormatMin, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(), Program: n.programs.own,
 	}
 	if n.role != Joining {
 		members := n.members // another goroutine encodes the hello
@@ -84,7 +84,8 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	}
 	n.peers.NotePosition(h.Replica, h.Incarnation, h.LogPosition)
 	p := n.peers.Find(h.Replica)
-	p.HelloAccepted, p.ReportsUsRemoved = true, false
+	p.HelloAccepted, p.ReportsUsRemoved, p.Program = true, false, h.Program
+	n.programs.hasNewHello = len(h.Program.Commands) > 0 || n.programs.hasNewHello
 	n.peers.NoteEpoch(p, h.Epoch())
 	n.maybeEndProbation()
 	if n.core != nil && n.probationOver && n.nextMembers == nil && n.diskFullErr == nil {
@@ -139,6 +140,9 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
 		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+
 			"directory, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
+	case h.Program.Machine != "" && h.Program.Machine != n.programs.own.Machine:
+		return fmt.Errorf("replica %d has the state machine %q, and this one %q: run the cluster's program on both",
+			h.Replica, h.Program.Machine, n.programs.own.Machine)
 	case h.FormatMin > n.config.FormatMax || h.FormatMax < wire.FormatMin:
 		return fmt.Errorf("replica %d supports formats %d to %d, this one %d to %d: upgrade the older of the two",
 			h.Replica, h.FormatMin, h.FormatMax, wire.FormatMin, n.config.FormatMax)

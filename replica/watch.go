@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/panics"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -155,7 +156,11 @@ func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
 type watchSource struct{ n *Node }
 
 func (s watchSource) Event(c *execution.Change) (e execution.Event, ok bool, err error) {
-	return s.n.watchedMachine.Event(c)
+	e, err = panics.Catch(func() (e execution.Event, err error) {
+		e, ok, err = s.n.watchedMachine.Event(c)
+		return e, err
+	})
+	return e, ok && err == nil, state.ReplicaError(err)
 }
 
 func (s watchSource) Scan(from, to string, visit func(key string, value []byte) bool) (string, error) {

@@ -131,6 +131,8 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 		return Applied, nil
 	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget:
 		return NotApplied, a.Status
+	case state.Failed:
+		return NotApplied, a.Failure
 	case state.SessionGone:
 		if !c.request.Session.InHistory(a.Token.HistoryID) {
 			return Unknown, fmt.Errorf("%w: %w", a.Status, replica.ErrOtherHistory)

@@ -61,6 +61,7 @@ func (l *loop) respond(answers []replica.Answer) {
 		}
 		l.calls.remove(c.id)
 		outcome, err := c.outcome(a)
+		l.logFailure(c, err)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}
 		if a.Local && err == nil {
 			l.localReadCount++

@@ -35,6 +35,8 @@ var (
 	ErrForeign = storage.ErrForeign
 	// ErrFormat means that this program doesn't support the format of the directory.
 	ErrFormat = storage.ErrFormat
+	// ErrProgram means that this program has another state machine than its cluster, or lacks one of its commands.
+	ErrProgram = state.ErrProgram
 	// ErrEmpty means that there is no member in the directory.
 	ErrEmpty = storage.ErrEmpty
 	// ErrRemoved means that the replica was removed from its cluster. It can never return.
@@ -46,6 +48,9 @@ var (
 var (
 	// ErrInvalid means that the state machine rejected the request.
 	ErrInvalid = errors.New("the request is invalid")
+	// ErrFailed means that the request had no effect, because Apply returned an error, panicked or left its footprint. The
+	// error also matches the execution.Refusal that Apply has returned, if any.
+	ErrFailed error = state.Failed
 	// ErrDeadline means that the deadline passed before the request was proposed. The request had no effect.
 	ErrDeadline = errors.New("the deadline passed before the request was proposed")
 )
@@ -67,6 +72,7 @@ var errorCodes = []struct {
 	code  wire.Code
 	retry bool
 }{
+	{state.Failed, wire.CodeFailed, false},
 	{state.SessionGone, wire.CodeSessionGone, false},
 	{state.BelowFloor, wire.CodeBelowCheckpoint, false},
 	{state.BeyondWindow, wire.CodeAboveWindow, false},
@@ -102,6 +108,7 @@ var errorCodes = []struct {
 	{replica.ErrCatchingUp, wire.CodeUnavailable, true},
 	{replica.ErrBehind, wire.CodeUnavailable, true},
 	{errNoAgreedTime, wire.CodeUnavailable, true},
+	{errNotEnabledYet, wire.CodeUnavailable, true},
 	{errAborted, wire.CodeUnavailable, true},
 	{errDraining, wire.CodeUnavailable, true},
 	{errWatchAborted, wire.CodeUnavailable, true},

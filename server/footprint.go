@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -15,7 +16,7 @@ func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 	if len(payload) > PayloadBytesMax {
 		return nil, fmt.Errorf("the request has %d bytes, and the limit is %d", len(payload), PayloadBytesMax)
 	}
-	footprint, err := s.machine.Footprint(payload)
+	footprint, err := state.Footprint(s.machine, payload)
 	if err != nil {
 		return nil, err
 	}

@@ -157,7 +157,8 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply Reply) {
 		result, err := l.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		if reply.Result = result; err != nil {
-			c.refuse(queryError(err, c))
+			l.logFailure(c, err)
+			c.done(Reply{Outcome: NotApplied, token: reply.token}, queryError(err, c)) // a failure may show the state
 		} else {
 			c.done(reply, nil)
 		}
@@ -181,6 +182,8 @@ func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([
 // queryError converts the error of a long read to the error for the client, see errorCodes.
 func queryError(err error, c *call) error {
 	switch {
+	case errors.Is(err, state.Failed):
+		return err
 	case errors.Is(err, errClientNotReading):
 		return c.abortReason()
 	case errors.Is(err, errReadTooSlow):

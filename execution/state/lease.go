@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/panics"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -35,15 +36,16 @@ func listWeight(keyCount, keyBytes uint64) uint64 { return keyCount + keyBytes/1
 
 // Attach implements execution.View.
 func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
+	defer v.leave()
 	if !v.checkAccess(key, epaxos.Write) {
 		return execution.LeaseGone
 	}
 	if _, implements := v.machine.(execution.Leaser); !implements {
-		v.err = fmt.Errorf("attach key %q: the state machine cannot end a lease", key)
+		v.fail("attach key %q: the state machine cannot end a lease", key)
 		return execution.LeaseGone
 	}
 	if !v.index.Allows(epaxos.Write, epaxos.SpaceSession, lease.Key()) {
-		v.err = fmt.Errorf("attach key %q to lease %v: %w", key, lease, ErrFootprint)
+		v.fail("attach key %q to lease %v: it is outside the footprint", key, lease)
 		return execution.LeaseGone
 	}
 	attachment, err := v.state.attach(lease, key)
@@ -103,7 +105,7 @@ func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (co
 		c, err := s.load(epaxos.SpaceState, key)
 		attached := false
 		if err == nil && c.found && implements {
-			_, attached, err = leaser.LeaseEnded(headOf(c.value), id)
+			_, attached, err = leaseEnded(leaser, headOf(c.value), id)
 		}
 		if err != nil {
 			return 0, 0, fmt.Errorf("key %q of lease %v: %w", key, id, err)
@@ -256,8 +258,17 @@ func (o *sessionOperation) checkAttached(key string) (after []byte, isAttached b
 	if !found {
 		return nil, false, nil
 	}
-	if after, isAttached, err = m.LeaseEnded(head, o.id); err != nil {
+	if after, isAttached, err = leaseEnded(m, head, o.id); err != nil {
 		return nil, false, fmt.Errorf("end lease %v of key %q: %w", o.id, key, err)
 	}
 	return after, isAttached, nil
+}
+
+// leaseEnded is m.LeaseEnded. If that fails, the key stays.
+func leaseEnded(m execution.Leaser, head []byte, id epaxos.SessionID) (tombstone []byte, attached bool, err error) {
+	tombstone, err = panics.Catch(func() (tombstone []byte, err error) {
+		tombstone, attached, err = m.LeaseEnded(head, id)
+		return tombstone, err
+	})
+	return tombstone, attached && err == nil, ReplicaError(err)
 }

@@ -38,7 +38,8 @@ func (u Unsaved) Bytes() (bytes int) {
 
 // Query executes a read request on an immutable saved state, such as a storage.Snapshot, together with later writes.
 // The footprint must be the one that the state machine returned for this payload. Other goroutines may use the state
-// machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax.
+// machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax, and
+// a *Failure if it fails.
 func Query(
 	saved Reader, unsaved Unsaved, m execution.StateMachine, footprint epaxos.Footprint, payload []byte,
 ) (result []byte, err error) {

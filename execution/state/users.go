@@ -170,7 +170,7 @@ func (s *State) DeniesRequest(m execution.StateMachine, user string, payload []b
 	if err != nil || u.Admin {
 		return false, err
 	}
-	footprint, err := m.Footprint(payload)
+	footprint, err := Footprint(m, payload)
 	if err != nil {
 		return true, nil
 	}
@@ -180,16 +180,20 @@ func (s *State) DeniesRequest(m execution.StateMachine, user string, payload []b
 // senderLacksRights is like DeniesRequest. If the user may access the footprint of the whole command, it need not
 // compute that of the request, which is a part of it.
 func (s *State) senderLacksRights(m execution.StateMachine, a attempt) (bool, error) {
+	u, err := s.User(a.User)
+	if err != nil || u.Admin {
+		return false, err
+	}
 	if a.alone {
-		u, err := s.User(a.User)
-		if err != nil {
-			return false, err
-		}
 		if denied, err := s.DeniesFootprint(u, a.footprint); err != nil || !denied {
 			return false, err
 		}
 	}
-	return s.DeniesRequest(m, a.User, a.Payload)
+	footprint, err := committedFootprint(m, a.Payload)
+	if err != nil {
+		return false, err
+	}
+	return s.DeniesFootprint(u, footprint)
 }
 
 // DeniesFootprint reports whether a footprint contains a key, a lease or a session that a user may not access.

@@ -24,6 +24,7 @@ var codeTexts = map[wire.Code]string{
 	wire.CodeTooManyRecords:  "too many records",
 	wire.CodeQuota:           "quota exceeded",
 	wire.CodeIsolated:        "no quorum",
+	wire.CodeFailed:          "failed",
 }
 
 // CodeText describes why a replica has not served a request, in errors and in the labels of metrics.

@@ -131,6 +131,10 @@ const (
 	CodeTooManyRecords // the sessions of the user hold too many results; the client must make a checkpoint
 
 	CodeIsolated // the replica has not reached a quorum for seconds (rule L16)
+
+	// CodeFailed means that the state machine has failed the request, and that no copy of it takes effect (rule X5).
+	// ClientResponse.Result is its refusal, if it has one.
+	CodeFailed
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to

@@ -29,6 +29,8 @@ const (
 	ControlExpire
 	// ControlConfirmUsers gives the users of a restored backup their access, and returns all users (rule J10).
 	ControlConfirmUsers
+	// ControlProgram changes the commands that are enabled (rule Y2). Only replicas may propose it.
+	ControlProgram
 )
 
 // SnapshotTTLMillisMax is the longest time to keep a snapshot, in milliseconds: one hour.
@@ -44,6 +46,7 @@ type Control struct {
 	End          []byte   // end of the range for ControlCollectTombstones; no upper bound if empty
 	User         *User    // the new rights for ControlUser; nil changes nothing
 	Timers       []Timer  // the expiries that have ended, for ControlExpire
+	Program      *Program // the next revision, for ControlProgram
 }
 
 // FloorBytesMax is the maximum length of Control.VersionFloor.
@@ -74,7 +77,8 @@ func (c *Control) Footprint() epaxos.Footprint {
 }
 
 // AppendControl appends [kind, members or nil], or for a snapshot [kind, ttl], for a raise [kind, floor], for a
-// collection [kind, [floor, from, end]], for a user [kind, user or nil], and for an expiry [kind, [timer...]].
+// collection [kind, [floor, from, end]], for a user [kind, user or nil], for an expiry [kind, [timer...]], and for a
+// program [kind, program].
 func AppendControl(dst []byte, c *Control) []byte {
 	e := newEncoder(dst)
 	e.array(2)
@@ -94,6 +98,8 @@ func AppendControl(dst []byte, c *Control) []byte {
 		for i := range c.Timers {
 			e.encodeTimer(&c.Timers[i])
 		}
+	case c.Program != nil:
+		e.encodeProgram(c.Program)
 	case c.User != nil:
 		e.encodeUser(c.User)
 	case c.Members == nil:
@@ -111,7 +117,7 @@ func DecodeControl(body []byte) (Control, error) {
 
 func (d *decoder) decodeControl() Control {
 	d.exactFields("array", 2)
-	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlConfirmUsers)))}
+	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlProgram)))}
 	switch c.Kind {
 	case ControlSnapshot:
 		c.TTLMillis = d.uint("ttl", 1, SnapshotTTLMillisMax)
@@ -125,6 +131,9 @@ func (d *decoder) decodeControl() Control {
 		return c
 	case ControlExpire:
 		c.Timers = d.decodeTimers()
+		return c
+	case ControlProgram:
+		c.Program = new(d.decodeProgram())
 		return c
 	case ControlUser:
 		if !d.skipNil("user") {

@@ -28,6 +28,7 @@ type Peer struct {
 	LogPosition      wire.LogPosition // the newest end of its log that we know; we send it back to reveal a loss
 	PositionUnsaved  bool             // whether LogPosition is newer than the one in our log
 	HelloAccepted    bool             // whether we have accepted its hello since this replica started
+	Program          wire.Program     // what it has offered in that hello
 
 	Suspected   bool
 	SilenceTime time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote

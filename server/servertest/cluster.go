@@ -98,7 +98,7 @@ func (c *Cluster) Start(i int) *server.Server {
 // TryStart is like Start, but returns the error of server.Open.
 func (c *Cluster) TryStart(i int) error {
 	c.t.Helper()
-	s, err := server.Open(c.Config(i), c.Machine)
+	s, err := server.Open(c.Config(i), c.machine())
 	if err != nil {
 		return err
 	}

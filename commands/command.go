@@ -1,0 +1,184 @@
+package commands
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	jsonv2 "encoding/json/v2"
+	"errors"
+	"fmt"
+	"reflect"
+	"regexp"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/panics"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Command is a Definition with any types.
+type Command interface {
+	// Name returns the name that was passed to Define.
+	Name() string
+	// CallJSON is Definition.Call with the arguments and the result in JSON. Empty arguments are the zero value. The
+	// error for arguments that do not fit the type matches clients.ErrInvalid.
+	CallJSON(ctx context.Context, client *clients.Client, args []byte, options ...clients.ReadOption) ([]byte, error)
+
+	identity() (id string, retired bool)
+	// keysOf decodes the arguments of a call, and returns its keys.
+	keysOf(args []byte) (Keys, error)
+	// run decodes the arguments of a call, runs its function, and returns the encoded result.
+	run(tx *Tx, args []byte) ([]byte, error)
+}
+
+// Error is an error that callers can recognize. If the function of a command returns one, or wraps it, then the error
+// of Call matches it with errors.Is. Its text is its identity, and has at most 256 bytes:
+//
+//	const ErrSoldOut = commands.Error("sold out")
+type Error = execution.Refusal
+
+// Definition is a command with arguments of type A and a result of type R. It is safe for concurrent use.
+type Definition[A, R any] struct {
+	name, id     string
+	retired      bool
+	args, result *wire.ValueCodec
+	keys         func(A) Keys
+	function     func(*Tx, A) (R, error)
+}
+
+var validName = regexp.MustCompile(`^[\pL\pN][\pL\pN_./@-]*$`)
+
+// Define defines a command. keys returns the keys that function may use with these arguments. Both must be
+// deterministic: see the package's documentation.
+//
+// A and R may consist of booleans, numbers, strings, pointers, slices, arrays, maps with strings or integers as keys,
+// structs with only exported fields, and types with MarshalText and UnmarshalText, such as time.Time. Define panics for
+// other types, and for an invalid name.
+func Define[A, R any](name string, keys func(A) Keys, function func(*Tx, A) (R, error)) *Definition[A, R] {
+	args, argsShape, argsErr := wire.NewValueCodec(reflect.TypeFor[A]())
+	result, resultShape, err := wire.NewValueCodec(reflect.TypeFor[R]())
+	if len(name) > wire.NameMax || !validName.MatchString(name) {
+		err = fmt.Errorf("a name has up to %d bytes of letters and digits, and of _./@- after the first", wire.NameMax)
+	}
+	if err := errors.Join(argsErr, err); err != nil {
+		panic(fmt.Sprintf("commands: define %q: %v", name, err))
+	}
+	hash := sha256.Sum256([]byte(argsShape + " " + resultShape))
+	return &Definition[A, R]{
+		name: name, id: fmt.Sprintf("%s#%x", name, hash[:4]), args: args, result: result, keys: keys, function: function,
+	}
+}
+
+// Name implements Command.
+func (d *Definition[A, R]) Name() string { return d.name }
+
+// Retired returns the command for a program that is about to drop it. When all members run such a program, the cluster
+// stops accepting the command, and later programs need not have it.
+func (d *Definition[A, R]) Retired() Command {
+	retired := *d
+	retired.retired = true
+	return &retired
+}
+
+// Call executes the command in the cluster, and returns its result. A command that may write takes effect once, however
+// often the client has to send it. One whose keys are only read is a read, and only such a command uses the options.
+//
+// If the function has returned an error or has a bug, the command has no effect, and the error matches
+// clients.ErrFailed. As for any request, clients.OutcomeOf tells whether it took effect after other errors.
+func (d *Definition[A, R]) Call(
+	ctx context.Context, client *clients.Client, args A, options ...clients.ReadOption,
+) (result R, err error) {
+	encoded, err := d.args.Append(make([]byte, 0, 64), &args)
+	if err != nil {
+		return result, d.invalid(err)
+	}
+	keys, err := panics.Catch(func() (Keys, error) { return d.keys(args), nil })
+	if err != nil {
+		return result, d.invalid(err)
+	}
+	var reply clients.Reply
+	if payload := wire.AppendCall(make([]byte, 0, 8+len(d.id)+len(encoded)), d.id, encoded); keys.accesses.ReadsOnly() {
+		reply, err = client.Raw().Query(ctx, payload, options...)
+	} else {
+		reply, err = client.Raw().Do(ctx, payload)
+	}
+	if e, ok := errors.AsType[*clients.Error](err); ok && e.Refusal != "" {
+		return result, refusedError{e}
+	} else if err != nil {
+		return result, err
+	}
+	if err := d.result.Decode(reply.Result, &result); err != nil {
+		return result, d.unreadable(err)
+	}
+	return result, nil
+}
+
+// CallJSON implements Command.
+func (d *Definition[A, R]) CallJSON(
+	ctx context.Context, client *clients.Client, args []byte, options ...clients.ReadOption,
+) ([]byte, error) {
+	var decoded A
+	if len(args) > 0 {
+		if err := jsonv2.Unmarshal(args, &decoded, json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true)); err != nil {
+			return nil, d.invalid(err)
+		}
+	}
+	result, err := d.Call(ctx, client, decoded, options...)
+	if err != nil {
+		return nil, err
+	}
+	encoded, err := json.Marshal(&result)
+	if err != nil {
+		return nil, d.unreadable(err)
+	}
+	return encoded, nil
+}
+
+// invalid returns the error for a call that is not sent.
+func (d *Definition[A, R]) invalid(cause error) error {
+	return &clients.Error{
+		Code: clients.CodeInvalid, Outcome: clients.NotApplied,
+		Detail: fmt.Sprintf("the arguments of command %q: %v", d.name, cause),
+	}
+}
+
+// unreadable returns the error for a call that has taken effect, but whose result cannot be converted.
+func (d *Definition[A, R]) unreadable(cause error) error {
+	return &clients.Error{
+		Code: clients.CodeProtocol, Outcome: clients.Applied,
+		Detail: fmt.Sprintf("the result of command %q: %v", d.name, cause),
+	}
+}
+
+// refusedError is the error of a call whose function has returned an Error.
+type refusedError struct{ cause *clients.Error }
+
+func (e refusedError) Error() string   { return e.cause.Detail }
+func (e refusedError) Unwrap() []error { return []error{Error(e.cause.Refusal), e.cause} }
+
+func (d *Definition[A, R]) identity() (string, bool) { return d.id, d.retired }
+
+func (d *Definition[A, R]) keysOf(encoded []byte) (Keys, error) {
+	var args A
+	if err := d.args.Decode(encoded, &args); err != nil {
+		return Keys{}, err
+	}
+	return d.keys(args), nil
+}
+
+func (d *Definition[A, R]) run(tx *Tx, encoded []byte) ([]byte, error) {
+	var args A
+	if err := d.args.Decode(encoded, &args); err != nil {
+		return nil, err
+	}
+	tx.keys = d.keys(args)
+	tx.index = tx.keys.accesses.Index()
+	result, err := d.function(tx, args)
+	if err != nil {
+		return nil, err
+	}
+	if encoded, err = d.result.Append(make([]byte, 0, 16), &result); err != nil {
+		return nil, fmt.Errorf("its result: %w", err)
+	}
+	return encoded, nil
+}

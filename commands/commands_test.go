@@ -1,0 +1,177 @@
+package commands_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/commands"
+	"github.com/epaxos/epaxos/server/servertest"
+)
+
+type order struct {
+	Item  string
+	Count int
+}
+
+const errSoldOut = commands.Error("sold out")
+
+func stockKey(o order) commands.Keys { return commands.Write("stock/" + o.Item) }
+
+// add writes before it checks, so its refusal must undo the write.
+func add(tx *commands.Tx, o order) (int, error) {
+	stock, _ := tx.GetJSON[int]("stock/" + o.Item)
+	tx.PutJSON("stock/"+o.Item, stock+o.Count)
+	if stock+o.Count < 0 {
+		return 0, fmt.Errorf("%w: %d left", errSoldOut, stock)
+	}
+	return stock + o.Count, nil
+}
+
+var (
+	restock = commands.Define("restock", stockKey, add)
+	list    = commands.Define("list", commands.ReadPrefix, func(tx *commands.Tx, prefix string) (map[string]string, error) {
+		all := map[string]string{}
+		for key, value := range tx.Scan(prefix) {
+			all[key] = string(value)
+		}
+		return all, nil
+	})
+)
+
+func start(t testing.TB, replicas int, all ...commands.Command) (*servertest.Cluster, *clients.Client) {
+	cluster := servertest.NewCluster(t, replicas)
+	cluster.Machine = commands.Machine(all...)
+	cluster.StartAll()
+	return cluster, cluster.Dial(t.Context())
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func wantError(t *testing.T, err, target error, parts ...string) {
+	t.Helper()
+	if !errors.Is(err, target) {
+		t.Fatalf("got %v, want %v", err, target)
+	}
+	for _, part := range parts {
+		if !strings.Contains(err.Error(), part) {
+			t.Errorf("%q lacks %q", err, part)
+		}
+	}
+}
+
+func TestCommandsShareTheKeysOfTheStore(t *testing.T) {
+	cluster, client := start(t, 3, restock, list)
+	ctx := t.Context()
+	first := must(client.Put(ctx, "stock/book", []byte("20")))
+	var callers sync.WaitGroup
+	for i := range cluster.Servers {
+		client := cluster.Dial(ctx)
+		callers.Go(func() {
+			for range 5 {
+				if _, err := restock.Call(ctx, client, order{"book", -1}); err != nil {
+					t.Errorf("caller %d: %v", i, err)
+				}
+			}
+		})
+	}
+	callers.Wait()
+
+	_, err := restock.Call(ctx, client, order{"book", -6})
+	wantError(t, err, errSoldOut, `command "restock": sold out`)
+	if !errors.Is(err, clients.ErrFailed) || clients.OutcomeOf(err) != clients.NotApplied || errors.Is(err, commands.Error("other")) {
+		t.Errorf("the refusal is %#v", err)
+	}
+	if got := must(client.Get(ctx, "stock/book")); string(got.Value) != "5" || got.Version != first.Version+15 {
+		t.Errorf("got %q in version %d, want 5 in version %d", got.Value, got.Version, first.Version+15)
+	}
+	for _, consistency := range []clients.Consistency{clients.Linearizable, clients.SessionConsistent} {
+		if got := must(list.Call(ctx, client, "stock/", consistency)); len(got) != 1 || got["stock/book"] != "5" {
+			t.Errorf("consistency %d: got %v", consistency, got)
+		}
+	}
+	if got := must(restock.CallJSON(ctx, client, []byte(`{"item": "book", "Count": 2}`))); string(got) != "7" {
+		t.Errorf("CallJSON returned %s", got)
+	}
+	_, err = restock.CallJSON(ctx, client, []byte(`{"Itme": "book"}`))
+	wantError(t, err, clients.ErrInvalid, "Itme")
+}
+
+func TestCopiesOfACallHaveOneOutcome(t *testing.T) {
+	_, client := start(t, 1, restock)
+	session := must(client.Raw().OpenSession(t.Context(), time.Minute))
+	call := func(number uint64, count int) (int, error) {
+		id := clients.RequestID{Session: session, Number: number}
+		return restock.Call(clients.WithRequestID(t.Context(), id), client, order{"book", count})
+	}
+	for range 2 { // the second time, there is enough in stock
+		_, err := call(1, -1)
+		wantError(t, err, errSoldOut)
+		if stock := must(call(2, 5)); stock != 5 {
+			t.Fatalf("the stock is %d", stock)
+		}
+	}
+	_, err := call(1, -2)
+	wantError(t, err, clients.ErrRequestIDReused)
+}
+
+func TestBugFailsOneCall(t *testing.T) {
+	bugs := map[string]struct {
+		run  func(*commands.Tx)
+		want string
+	}{
+		"read":    {func(tx *commands.Tx) { tx.Get("other") }, `reads the key "other"`},
+		"write":   {func(tx *commands.Tx) { tx.Delete("text") }, `writes the key "text"`},
+		"scan":    {func(tx *commands.Tx) { tx.Scan("t") }, `scans the prefix "t"`},
+		"panic":   {func(*commands.Tx) { map[int]int(nil)[0] = 1 }, "panic at commands_test.go:"},
+		"json":    {func(tx *commands.Tx) { tx.GetJSON[int]("text") }, `key "text"`},
+		"ttl":     {func(tx *commands.Tx) { tx.Put("key", nil, time.Hour) }, "WithTime"},
+		"large":   {func(tx *commands.Tx) { tx.Put("key", make([]byte, 1<<20+1)) }, "the limit is"},
+		"recover": {func(tx *commands.Tx) { defer func() { recover() }(); tx.Get("other") }, `"other"`},
+		"clock":   {func(tx *commands.Tx) { tx.PutJSON("key", time.Now()) }, "not deterministic"},
+		"map": {func(tx *commands.Tx) {
+			for key := range map[int]bool{1: true, 2: true, 3: true, 4: true, 5: true, 6: true, 7: true, 8: true} {
+				tx.PutJSON("key", key)
+			}
+		}, "not deterministic"},
+	}
+	buggy := commands.Define("buggy", func(bug string) commands.Keys {
+		if bug == "" {
+			return commands.Keys{}
+		}
+		return commands.Write("key").Read("text")
+	}, func(tx *commands.Tx, bug string) (struct{}, error) {
+		tx.Put("key", []byte("lost"))
+		bugs[bug].run(tx)
+		return struct{}{}, nil
+	})
+	cluster, client := start(t, 3, buggy)
+	ctx := t.Context()
+	must(client.Put(ctx, "text", []byte("words")))
+	for name, bug := range bugs {
+		_, err := buggy.Call(ctx, client, name)
+		if wantError(t, err, clients.ErrFailed, `command "buggy"`); !strings.Contains(err.Error(), "earlier copy") { // hedged
+			wantError(t, err, clients.ErrFailed, bug.want)
+		}
+	}
+	_, err := buggy.Call(ctx, client, "")
+	wantError(t, err, clients.ErrInvalid, `command "buggy": it has no keys`)
+	cluster.Restart(0)
+	if must(client.Get(ctx, "key")).Found {
+		t.Error("a write of a failed call has stayed")
+	}
+	for i, s := range cluster.Servers {
+		if s.Err() != nil {
+			t.Errorf("replica %d has stopped: %v", i+1, s.Err())
+		}
+	}
+}

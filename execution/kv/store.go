@@ -1,0 +1,72 @@
+package kv
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Store reads and writes the keys of Machine through a view, for the requests of a state machine that extends it. Such
+// a machine must not use the view directly, because each saved value begins with its version.
+type Store struct{ View execution.View }
+
+// KeepTTL, as the TTL of Store.Put, leaves the expiry of the key as it is.
+const KeepTTL time.Duration = -1
+
+// Get returns the value of a key, which must not be modified, and its version. That is 0 if the key does not exist.
+func (s Store) Get(key string) (value []byte, version uint64, err error) {
+	e := executor{view: s.View}
+	rec := e.get([]byte(key))
+	return rec.value, rec.visibleVersion(), e.err
+}
+
+// Put sets a key like the put of a client. With a ttl of 0, it does not expire.
+func (s Store) Put(key string, value []byte, ttl time.Duration) error {
+	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: value, Expiry: wire.Expiry{Keep: ttl == KeepTTL}}
+	switch {
+	case ttl < KeepTTL || ttl.Milliseconds() >= wire.TTLMillisMax:
+		return fmt.Errorf("key %q: the TTL %v is negative or too long", key, ttl)
+	case ttl > 0:
+		op.Expiry.TTLMillis = uint64((ttl-1)/time.Millisecond + 1)
+		if now := s.View.RequestTime(); now > 0 {
+			op.Expiry.AtUnixMillis = uint64(now.Milliseconds()) + op.Expiry.TTLMillis
+		}
+	}
+	if err := validateSingleOp(&op); err != nil {
+		return fmt.Errorf("key %.64q: %w", key, err)
+	}
+	e := executor{view: s.View}
+	e.set(&op, e.getHead(op.Key))
+	return e.err
+}
+
+// Delete removes a key, and reports whether it existed.
+func (s Store) Delete(key string) (found bool, err error) {
+	e := executor{view: s.View}
+	found = e.replace(&wire.Op{Kind: wire.OpDelete, Key: []byte(key)}).Found
+	return found, e.err
+}
+
+// Scan is View.Scan, with the values as clients see them.
+func (s Store) Scan(from, to string, visit func(key string, value []byte) bool) (err error) {
+	s.View.Scan(from, to, func(key string, saved []byte) bool {
+		var rec keyState
+		if rec, err = parseKeyState(saved); err != nil {
+			err = fmt.Errorf("key %q: %w", key, err)
+		}
+		return err == nil && visit(key, rec.value)
+	})
+	return err
+}
+
+// MachineName implements execution.Namer.
+func (Machine) MachineName() string { return wire.KeyValueMachine }
+
+// CommandOf returns the ID of the command that a payload calls, if it is such a call. Machine itself has no commands,
+// but replicas must recognize the calls of those that their program no longer has (rule Y3).
+func (Machine) CommandOf(payload []byte) (id string, isCall bool) {
+	name, _, isCall := wire.DecodeCall(payload)
+	return string(name), isCall
+}

@@ -1,0 +1,59 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// The state names its state machine, and the commands that are enabled (section Y of docs/internals/protocol.md).
+
+// ErrProgram means that this program cannot execute what its cluster has committed.
+var ErrProgram = errors.New("this program does not fit its cluster")
+
+// CommandOf returns the ID of the command that a payload calls, if it is such a call.
+func CommandOf(m execution.StateMachine, payload []byte) (id string, isCall bool) {
+	if m, ok := m.(interface{ CommandOf([]byte) (string, bool) }); ok {
+		return m.CommandOf(payload)
+	}
+	return "", false
+}
+
+// Program returns what each member must be able to execute. It must not be modified.
+func (s *State) Program() (*wire.Program, error) {
+	if s.program != nil {
+		return s.program, nil
+	}
+	var p wire.Program
+	body, found, err := s.Get(epaxos.SpaceControl, wire.ProgramKey)
+	if found && err == nil {
+		p, err = wire.DecodeProgram(body)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("saved commands: %w", err)
+	}
+	s.program = &p
+	return s.program, nil
+}
+
+// SetProgram changes the result of Program. The caller must not modify p afterwards.
+func (s *State) SetProgram(p *wire.Program) {
+	s.program = p
+	s.Put(epaxos.SpaceControl, wire.ProgramKey, wire.AppendProgram(nil, p))
+}
+
+// checkEnabled returns a failure if a payload calls a command that is not enabled (rule Y3).
+func (s *State) checkEnabled(m execution.StateMachine, payload []byte) (*Failure, error) {
+	id, isCall := CommandOf(m, payload)
+	if !isCall {
+		return nil, nil
+	}
+	p, err := s.Program()
+	if err != nil || p.Has(id) {
+		return nil, err
+	}
+	return newFailure(errors.New("it has been retired")).named(m, payload), nil
+}

@@ -1,0 +1,100 @@
+package wire
+
+import (
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+)
+
+// The commands of an application (section Y of docs/internals/protocol.md). The ID of a command is its name, "#", and a
+// hash of its types.
+
+const (
+	CommandsMax  = 256          // commands of one program
+	CommandIDMax = NameMax + 16 // bytes of the ID of a command
+
+	// ProgramKey is the key of the Program in epaxos.SpaceControl.
+	ProgramKey = "program"
+	// KeyValueMachine is the name of the built-in state machine.
+	KeyValueMachine = "key-value"
+)
+
+// CommandName returns the name in the ID of a command.
+func CommandName(id string) string {
+	name, _, _ := strings.Cut(id, "#")
+	return name
+}
+
+// Program is a state machine with its commands. In the state, it is what the program of each member must have. In a
+// hello, it is what the sender offers.
+type Program struct {
+	Revision uint64   // in the state: how often it has been changed
+	Machine  string   // the name of the state machine; empty if it is unknown
+	Commands []string // IDs, sorted
+}
+
+// Has reports whether a command is among those of the program.
+func (p *Program) Has(id string) bool {
+	_, found := slices.BinarySearch(p.Commands, id)
+	return found
+}
+
+// AppendProgram appends [revision, machine, [command...]].
+func AppendProgram(dst []byte, p *Program) []byte {
+	e := newEncoder(dst)
+	e.encodeProgram(p)
+	return e.finish()
+}
+
+// DecodeProgram decodes the output of AppendProgram.
+func DecodeProgram(body []byte) (Program, error) {
+	return decode("Program", body, (*decoder).decodeProgram)
+}
+
+func (e *encoder) encodeProgram(p *Program) {
+	e.array(3)
+	e.uint(p.Revision)
+	e.text(p.Machine)
+	e.array(len(p.Commands))
+	for _, id := range p.Commands {
+		e.text(id)
+	}
+}
+
+func (d *decoder) decodeProgram() Program {
+	d.exactFields("program", 3)
+	p := Program{Revision: d.uint64("revision"), Machine: d.text("machine", NameMax)}
+	for range d.array("commands", 1, 2*CommandsMax) { // while a program replaces another, the state may have both
+		p.Commands = append(p.Commands, d.text("command", CommandIDMax))
+	}
+	if !slices.IsSorted(p.Commands) {
+		d.fail("commands", "they are not sorted")
+	}
+	return p
+}
+
+// callKind takes the place of the OpKind in a call.
+const callKind = 127
+
+// AppendCall appends the payload that calls a command: [127, ID, arguments].
+func AppendCall(dst []byte, id string, args []byte) []byte {
+	e := newEncoder(dst)
+	e.array(3)
+	e.uint(callKind)
+	e.text(id)
+	e.bytes(args)
+	return e.finish()
+}
+
+// DecodeCall decodes the output of AppendCall. The results are parts of the payload. ok is false for anything else.
+func DecodeCall(payload []byte) (id, args []byte, ok bool) {
+	if len(payload) < 2 || payload[0] != msgpcode.FixedArrayLow|3 || payload[1] != callKind {
+		return nil, nil, false
+	}
+	parts, err := decode("call", payload[2:], func(d *decoder) [2][]byte {
+		return [2][]byte{d.bytesNoCopy("command", CommandIDMax), d.bytesNoCopy("arguments", math.MaxInt)}
+	})
+	return parts[0], parts[1], err == nil
+}
