@@ -1,6 +1,7 @@
 package commands_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -9,8 +10,11 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/commands"
+	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 type order struct {
@@ -174,4 +178,57 @@ func TestBugFailsOneCall(t *testing.T) {
 			t.Errorf("replica %d has stopped: %v", i+1, s.Err())
 		}
 	}
+}
+
+func TestRightsAndQuotasCoverTheKeysOfACall(t *testing.T) {
+	cluster, admin := start(t, 1, restock, list)
+	ctx := t.Context()
+	file, _, err := bootstrap.NewUser(cluster.Dir, "shop")
+	if err = cmp.Or(err, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"stock/b"}, Quota: 1})); err != nil {
+		t.Fatal(err)
+	}
+	shop := must(profile.Dial(ctx, file))
+	defer shop.Close()
+	_, err = restock.Call(ctx, shop, order{"pen", 1})
+	wantError(t, err, clients.ErrForbidden)
+	_, err = list.Call(ctx, shop, "stock/")
+	wantError(t, err, clients.ErrForbidden)
+	must(restock.Call(ctx, shop, order{"book", 1}))
+	wantError(t, poll.Until(t, "the quota", func() (error, bool) {
+		_, err := restock.Call(ctx, shop, order{"book", 1})
+		return err, err != nil
+	}), clients.ErrQuota)
+}
+
+// The first call moves more keys than its first budget allows, so it is deferred (rule X12).
+func TestCommandScansDeletesAndSetsTTLs(t *testing.T) {
+	expire := commands.Define("expire",
+		func(time.Duration) commands.Keys { return commands.WritePrefix("old/").Write("count").WithTime() },
+		func(tx *commands.Tx, ttl time.Duration) (end time.Time, err error) {
+			count := 0
+			for key := range tx.Scan("old/") {
+				if tx.Delete(key) {
+					count++
+				}
+			}
+			tx.Put("count", nil, ttl)
+			tx.PutJSON("count", count, commands.KeepTTL)
+			return tx.Now().Add(ttl), nil
+		})
+	_, client := start(t, 1, expire)
+	ctx := t.Context()
+	var puts []clients.Op
+	for i := range 300 {
+		puts = append(puts, clients.OpPut(fmt.Sprint("old/", i), nil))
+	}
+	must(client.Txn(ctx).Then(puts...).Commit())
+	end := must(expire.Call(ctx, client, time.Hour))
+	if got := must(client.Get(ctx, "count")); string(got.Value) != "300" || got.ExpiresAt.Sub(end).Abs() > time.Minute {
+		t.Errorf("got %q until %v, want 300 until %v", got.Value, got.ExpiresAt, end)
+	}
+	must(expire.Call(ctx, client, time.Millisecond))
+	poll.Until(t, "the expiry", func() (clients.Result, bool) {
+		got := must(client.Get(ctx, "count"))
+		return got, !got.Found
+	})
 }

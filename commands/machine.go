@@ -87,6 +87,11 @@ func (m *machine) keysOf(id, args []byte) (Keys, error) {
 	return keys, keys.check()
 }
 
+// IsDamage is that of kv.Machine alone, because a Tx only writes valid values.
+func (m *machine) IsDamage(_ execution.StateMachine, err error) bool {
+	return m.Machine.IsDamage(m.Machine, err)
+}
+
 // SetsTTL implements execution.Expirer.
 func (m *machine) SetsTTL(payload []byte) bool {
 	id, args, isCall := wire.DecodeCall(payload)

@@ -160,7 +160,7 @@ func (s watchSource) Event(c *execution.Change) (e execution.Event, ok bool, err
 		e, ok, err = s.n.watchedMachine.Event(c)
 		return e, err
 	})
-	return e, ok && err == nil, state.ReplicaError(err)
+	return e, ok && err == nil, state.ReplicaError(s.n.watchedMachine, err)
 }
 
 func (s watchSource) Scan(from, to string, visit func(key string, value []byte) bool) (string, error) {

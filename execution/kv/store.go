@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -63,6 +64,13 @@ func (s Store) Scan(from, to string, visit func(key string, value []byte) bool) 
 
 // MachineName implements execution.Namer.
 func (Machine) MachineName() string { return wire.KeyValueMachine }
+
+// IsDamage reports whether an error shows that the state of this replica is damaged, given the state machine that it
+// runs. One that embeds Machine may have written an invalid value itself, on all replicas.
+func (Machine) IsDamage(running execution.StateMachine, err error) bool {
+	_, isAlone := running.(Machine)
+	return isAlone && errors.Is(err, errMalformedValue)
+}
 
 // CommandOf returns the ID of the command that a payload calls, if it is such a call. Machine itself has no commands,
 // but replicas must recognize the calls of those that their program no longer has (rule Y3).

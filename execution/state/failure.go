@@ -71,8 +71,14 @@ func committedFootprint(m execution.StateMachine, payload []byte) (epaxos.Footpr
 }
 
 // ReplicaError returns an error of the state machine if it must stop the replica, and otherwise nil.
-func ReplicaError(err error) error {
-	if errors.Is(err, execution.ErrReplica) {
+func ReplicaError(m execution.StateMachine, err error) error {
+	if err == nil {
+		return nil
+	}
+	judge, knowsDamage := m.(interface {
+		IsDamage(execution.StateMachine, error) bool
+	})
+	if errors.Is(err, execution.ErrReplica) || knowsDamage && judge.IsDamage(m, err) {
 		return err
 	}
 	return nil
@@ -90,7 +96,7 @@ func (v *view) call(f func() error) {
 	}()
 	switch err := f(); {
 	case err == nil || v.err != nil || v.Remaining() < 0:
-	case ReplicaError(err) != nil:
+	case ReplicaError(v.machine, err) != nil:
 		v.err = fmt.Errorf("the state machine returned an error: %w", err)
 	default:
 		v.err = newFailure(err)

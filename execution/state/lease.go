@@ -270,5 +270,5 @@ func leaseEnded(m execution.Leaser, head []byte, id epaxos.SessionID) (tombstone
 		tombstone, attached, err = m.LeaseEnded(head, id)
 		return tombstone, err
 	})
-	return tombstone, attached && err == nil, ReplicaError(err)
+	return tombstone, attached && err == nil, ReplicaError(m, err)
 }

@@ -335,7 +335,7 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 	for name, c := range map[string]struct {
 		machine   execution.StateMachine
 		footprint epaxos.Footprint
-		stops     bool
+		fails     bool
 	}{
 		"all": {kv.Machine{}, full, false}, "no lease": {kv.Machine{}, full[:1], true},
 		"no key": {kv.Machine{}, full[1:], true}, "lease to be read": {kv.Machine{}, reading, true},
@@ -344,12 +344,10 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 		s := newSessionTest(t)
 		s.grantLease()
 		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: c.footprint}
-		_, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.nextInstance(), Command: command})
-		if (err != nil) != c.stops {
-			t.Errorf("violation of integrity: %s: %v", name, err)
-		}
-		if c.stops && c.machine == (kv.Machine{}) && !errors.Is(err, state.ErrFootprint) {
-			t.Errorf("%s: %v", name, err)
+		results, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.nextInstance(), Command: command})
+		require.NoError(t, err)
+		if (results[0].Status == state.Failed) != c.fails {
+			t.Errorf("violation of integrity: %s: %+v", name, results[0])
 		}
 	}
 }

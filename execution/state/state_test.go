@@ -169,7 +169,7 @@ func TestQueryReturnsTombstones(t *testing.T) {
 	get("2 true")
 }
 
-// An access outside of the footprint must stop the replica and must not have an effect.
+// An access outside of the footprint must fail the request and must not have an effect.
 func TestFootprintIsEnforced(t *testing.T) {
 	const write, read = epaxos.Write, epaxos.Read
 	many := accesses(write, "k")
@@ -221,7 +221,7 @@ func TestFootprintIsEnforced(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			s := New(newFakeStore())
 			_, err := s.Run(scriptMachine{}, test.footprint, []byte(test.script))
-			if test.allowed != (err == nil) || err != nil && !errors.Is(err, ErrFootprint) {
+			if test.allowed != (err == nil) || err != nil && !errors.Is(err, Failed) {
 				t.Fatalf("error %v, allowed %t", err, test.allowed)
 			}
 			if err != nil && s.PendingBytes() != 0 {
@@ -236,9 +236,9 @@ func TestApplyReturnsErrors(t *testing.T) {
 	broken := errors.New("broken disk")
 	store := newFakeStore()
 	store.err = broken
-	command := scriptCommand(accesses(epaxos.Write, "k"), "put k 1\nget k", "get j")
-	_, err := New(newFakeStore()).Execute(scriptMachine{}, &graph.Vertex{Command: command})
-	if !errors.Is(err, ErrFootprint) || !strings.Contains(err.Error(), "request 2 of 2") {
+	command := scriptCommand(accesses(epaxos.Write, "k"), "", "get k")
+	_, err := New(store).Execute(scriptMachine{}, &graph.Vertex{Command: command})
+	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "request 2 of 2") {
 		t.Errorf("got %v", err)
 	}
 	_, err = New(store).Run(scriptMachine{}, accesses(epaxos.Read, "k"), []byte("get k"))

@@ -54,6 +54,7 @@ var controlCodec = codec[Control]{
 		{"raise", Control{Kind: ControlRaiseFloor, VersionFloor: []byte{1, 2, 3}}},
 		{"user", Control{Kind: ControlUser, User: &User{Name: "shop", Write: []string{"shop/"}}}},
 		{"expire", Control{Kind: ControlExpire, Timers: []Timer{{Key: "a", Stamp: 7, TTLMillis: 300}}}},
+		{"program", Control{Kind: ControlProgram, Program: &Program{Revision: 3, Machine: "m", Commands: []string{"a#1"}}}},
 		{"users", Control{Kind: ControlUser}},
 		{"collect", Control{Kind: ControlCollectTombstones, VersionFloor: []byte{1}, From: []byte("a"), End: []byte("b")}},
 	},

@@ -29,6 +29,7 @@ var helloCodec = codec[Hello]{
 			PeerLogPosition: LogPosition{Group: 200, Signature: 1 << 63},
 			Members:         &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
 			HistoryID:       0x694427c1a1b2c3d4,
+			Program:         Program{Machine: KeyValueMachine, Commands: []string{"a#1", "b#2"}},
 		}},
 	},
 	generate: func(t *rapid.T) Hello {

@@ -73,7 +73,7 @@ func (sim *simulator) force(store *memstore.Store, history epaxos.HistoryID) (*m
 	s := sim.survivor
 	config := replica.Config{
 		ID: replicaOf(s.host), Incarnation: incarnation(s.host), Members: sim.hosts[s.host].initialMembers,
-		Machine: kv.Machine{}, Budgets: sim.setup.budgets,
+		Machine: sim.newMachine(0), Budgets: sim.setup.budgets,
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			return epaxos.New(epaxos.Config{
 				ID: replicaOf(s.host), Membership: m, Index: deps.New(m.N()), Limits: sim.setup.limits,

@@ -77,6 +77,7 @@ type setup struct {
 	tombstonesMax          int                // number of deleted keys that triggers a collection; 0 is the default
 	withExpiry             bool               // whether some keys have a TTL
 	withTenants            bool               // whether there are users and leases
+	withCommands           bool               // whether the program has buggyCommand
 	withLocalReads         bool               // whether there are local readers
 	localReads             []wire.LocalPrefix // those of epoch 1
 	turnWork               uint64             // limits the work of one turn; 0 is the default
@@ -165,6 +166,7 @@ func (o *Options) drawSetup() setup {
 	s.withExpiry = o.Seed%5 == 3 && o.protocol == nil
 	// Runs with tenants do not collect tombstones, because this changes the versions that accessModel predicts.
 	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
+	s.withCommands = o.Seed%11 == 6 && o.protocol == nil
 	s.drawExecution(o)
 	s.drawSpeeds(o, randomStream(o.Seed, streamSlowCommands, 0))
 	s.drawDiskReserve(o, randomStream(o.Seed, streamDiskSpace, 0))

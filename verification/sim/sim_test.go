@@ -68,6 +68,9 @@ func TestSeeds(t *testing.T) {
 	if (s.total.DeniedRequests == 0 || s.total.LeasedKeysDeleted == 0) && s.total.Seeds >= 200 {
 		t.Error("no request was denied, or no lease has deleted a key")
 	}
+	if s.total.FailedCalls == 0 && s.total.Seeds >= 200 {
+		t.Error("no call of the buggy command was run")
+	}
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}

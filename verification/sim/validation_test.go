@@ -184,7 +184,7 @@ func TestRefusedAccess(t *testing.T) {
 			for i := 0; i < 2 && err == nil; i++ { // the second request sees the effects of the first
 				_, err = st.Run(footprintViolator{apply: test.apply}, test.footprint, nil)
 			}
-			if (err == nil) != test.fine || err != nil && !errors.Is(err, state.ErrFootprint) {
+			if (err == nil) != test.fine || err != nil && !errors.Is(err, state.Failed) {
 				t.Errorf("Run returns %v", err)
 			}
 		})
