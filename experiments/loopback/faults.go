@@ -1,7 +1,6 @@
 package loopback
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -29,7 +28,7 @@ func (c *Cluster) Restart(id epaxos.ReplicaID) error {
 	if !c.killed[i] {
 		return nil
 	}
-	conn, err := c.listen(i, c.Layout.Addrs[i])
+	conn, err := c.Listen(i, c.Layout.Addrs[i])
 	if err != nil {
 		return fmt.Errorf("open a socket for replica %d: %w", id, err)
 	}
@@ -50,32 +49,14 @@ func (c *Cluster) setDown(site int, down bool) error {
 
 // SetCutOff separates a replica and the clients of its region from all other regions, or connects them again.
 func (c *Cluster) SetCutOff(id epaxos.ReplicaID, cutOff bool) error {
-	if c.Emulator == nil {
-		return errors.New("only a cluster with emulated round trips can cut a region off")
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.cutOff[id-1] = cutOff
-	n := len(c.Profile.Sites)
-	for a := range 2 * n {
-		for b := range a {
-			i, j := a%n, b%n
-			if i == j || max(i, j) >= len(c.cutOff) {
-				continue
-			}
-			if err := c.Emulator.Cut(a, b, c.cutOff[i] || c.cutOff[j]); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return c.Network.SetCutOff(int(id)-1, cutOff)
 }
 
 // Faults reports whether a replica is killed, and whether its region is cut off.
 func (c *Cluster) Faults(id epaxos.ReplicaID) (killed, cutOff bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.killed[id-1], c.cutOff[id-1]
+	return c.killed[id-1], c.isCutOff(int(id) - 1)
 }
 
 // Replica returns a replica, which may have been killed.

@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/internal/freeport"
 	"github.com/epaxos/epaxos/server"
 )
@@ -22,12 +23,14 @@ type Cluster struct {
 	Profile string           // path of the administrator's client profile
 	Servers []*server.Server // the latest start of each replica; nil before the first
 
-	// Configure changes the configuration of a replica before each start. It may be nil.
+	// Configure changes the configuration of a replica before each start. It may be nil. In a cluster with regions,
+	// Config.Conn is the socket in the replica's region, which it may wrap. Otherwise it is nil, and it may set one.
 	Configure func(*server.Config)
 	// Machine is the state machine for the following starts. The default is kv.Machine.
 	Machine execution.StateMachine
 
-	t testing.TB
+	t       testing.TB
+	network *loopback.Network // nil without regions
 }
 
 // NewCluster creates a cluster in a temporary directory. It starts no replica.
@@ -68,9 +71,20 @@ func (c *Cluster) ConfigFile(i int) string {
 // Config loads the configuration of a replica and applies Configure.
 func (c *Cluster) Config(i int) server.Config {
 	c.t.Helper()
+	return c.config(i, false)
+}
+
+// config is like Config. For a start, it also opens the socket of a replica in a region.
+func (c *Cluster) config(i int, starts bool) server.Config {
+	c.t.Helper()
 	config, err := server.Load(c.ConfigFile(i))
 	if err != nil {
 		c.t.Fatalf("load the configuration of replica %d: %v", i+1, err)
+	}
+	if starts && c.network != nil {
+		if config.Conn, err = c.network.Listen(i%len(c.network.Profile.Sites), config.Listen); err != nil {
+			c.t.Fatalf("open the socket of replica %d: %v", i+1, err)
+		}
 	}
 	if c.Configure != nil {
 		c.Configure(&config)
@@ -98,12 +112,21 @@ func (c *Cluster) Start(i int) *server.Server {
 // TryStart is like Start, but returns the error of server.Open.
 func (c *Cluster) TryStart(i int) error {
 	c.t.Helper()
-	s, err := server.Open(c.Config(i), c.Machine)
+	config := c.config(i, true)
+	s, err := server.Open(config, c.Machine)
 	if err != nil {
+		closeConn(config)
 		return err
 	}
 	c.Servers[i] = s
 	return nil
+}
+
+// closeConn frees the address of a replica that has failed to start.
+func closeConn(config server.Config) {
+	if config.Conn != nil {
+		_ = config.Conn.Close() // Open may have closed it
+	}
 }
 
 // Stop shuts a replica down cleanly.
@@ -124,7 +147,8 @@ func (c *Cluster) Restart(i int) {
 	c.Start(i)
 }
 
-// Dial connects a client with Profile, and closes it when the test ends.
+// Dial connects a client with Profile, and closes it when the test ends. It is in no region: nothing delays it or cuts
+// it off.
 func (c *Cluster) Dial(ctx context.Context, options ...clients.Option) *clients.Client {
 	c.t.Helper()
 	client, err := profile.Dial(ctx, c.Profile, options...)

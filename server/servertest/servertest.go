@@ -4,6 +4,17 @@
 //	_, err := client.Put(t.Context(), "colour", []byte("blue"))
 //
 // The replicas run in the process of the test and are stopped when the test ends.
+//
+// # Regions
+//
+// [NewRegions] puts real round trips between the replicas, so that a test sees what an application will see:
+//
+//	cluster := servertest.NewRegions(t, 3, 70*time.Millisecond)
+//	cluster.StartAll()
+//	regions := cluster.DialRegions(t.Context()) // a client in each region
+//
+//	cluster.CutOff(2) // regions[2] only reaches its own replica, until cluster.Reconnect(2)
+//	cluster.Crash(0)  // regions[0] moves to another replica, until cluster.Start(0)
 package servertest
 
 import (

@@ -11,7 +11,7 @@ import (
 )
 
 // NewReplica creates the certificate and the configuration of a replica at a new address, and returns its index. Start
-// it with StartEmpty.
+// it with StartEmpty. In a cluster with n regions, replica i is in region i%n.
 func (c *Cluster) NewReplica(name string) int {
 	c.t.Helper()
 	i := len(c.Servers)
@@ -45,7 +45,7 @@ type EmptyReplica struct {
 // StartEmpty starts a replica that is not a member yet. It does not wait.
 func (c *Cluster) StartEmpty(i int) *EmptyReplica {
 	c.t.Helper()
-	config, machine := c.Config(i), c.Machine
+	config, machine := c.config(i, true), c.Machine
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &EmptyReplica{cluster: c, index: i, cancel: cancel, done: make(chan struct{})}
 	r.reason.Store(new(""))
@@ -54,8 +54,8 @@ func (c *Cluster) StartEmpty(i int) *EmptyReplica {
 		if r.err = server.Join(ctx, config, func(reason string) { r.reason.Store(&reason) }); r.err == nil {
 			r.server, r.err = server.Open(config, machine)
 		}
-		if r.err != nil && config.Conn != nil {
-			_ = config.Conn.Close() // Open may have closed it
+		if r.err != nil {
+			closeConn(config)
 		}
 	}()
 	c.t.Cleanup(r.Crash)
