@@ -12,7 +12,7 @@
 // Where to find what:
 //
 //   - Keys: [Client.Put], [Client.Get], [Client.Delete], [Client.Range], [Client.Add].
-//   - Transactions: [Client.Txn], [Client.CompareAndSet].
+//   - Transactions: [Client.Update], [Client.Txn], [Client.CompareAndSet].
 //   - Watches: [Client.Watch].
 //   - Locks, elections, barriers and queues: package recipes.
 //   - Keys that expire: [WithTTL], [Client.GrantLease].
@@ -65,6 +65,9 @@
 //
 // Each key has a version that every change increments, even if the key is deleted and created again. Since a version is
 // never used twice, CompareVersionAndSet writes nothing if the key has been changed in the meantime.
+//
+// To compute new values from the current ones, use Update. It repeats your function after a conflict, and lets the
+// regions take turns, while a loop of Get and CompareAndSet never succeeds in a far region if a near one is busy.
 //
 // If the same key is written from several regions at the same time, one replica leads these writes (Result.Home), which
 // adds a round trip to it. A write and a range that contains the key wait for each other. Reads do not delay each

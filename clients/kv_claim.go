@@ -4,6 +4,7 @@ import "github.com/epaxos/epaxos/internal/wire"
 
 // OpClaim asks other writers of a key to wait. It is for optimistic transactions, which read a key and then write it if
 // its version has not changed. On a busy key, a client that is farther away than the others would lose every time.
+// Client.Update does all of the following for you.
 //
 // Each writer chooses a rank above 0, such as the time at which it began, and adds the condition Unclaimed. A writer
 // that has lost adds OpClaim and OpGet to its Else branch. The key keeps the claim with the lowest rank, so that this

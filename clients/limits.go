@@ -55,6 +55,8 @@ const (
 	// neither counts as wide (rule L10), nor is too large to be forwarded to a home (rule N2).
 	batchPutsMax  = 128
 	batchBytesMax = 24 << 10
+	// updateKeysMax leaves room in a transaction for two conditions and two operations on each key of an Update.
+	updateKeysMax = wire.OpsMax / 2
 	// valueReadsMax is the number of keys that a watch reads at the same time, so that it leaves room for other requests.
 	valueReadsMax = 64
 )

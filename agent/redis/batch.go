@@ -10,6 +10,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/claims"
 )
 
 const (
@@ -85,7 +86,7 @@ type batch struct {
 	hadSnapshot   bool // whether snapshot has ever been set
 	isUnconfirmed bool // whether it is only the state of the nearest replica
 
-	claims claims
+	claims claims.Writer[clients.Op]
 	// exact is set if the batch must only access what its steps need, so that a refusal is certainly their fault. It then
 	// neither guesses keys nor claims them.
 	exact bool
@@ -95,7 +96,8 @@ func newBatch(s *Server, user *userState, jobs []*job, shared bool) *batch {
 	b := &batch{
 		server: s, client: user.Client, jobs: jobs, shared: shared, declared: keySet{}, local: keySet{},
 		valueMemory: s.memory.Reserve(user.Name), resultMemory: s.memory.Reserve(user.Name),
-		keyMemory: s.memory.Reserve(user.Name), claims: newClaims(jobs[0].arrivedAt, s.options.Timeout),
+		keyMemory: s.memory.Reserve(user.Name),
+		claims:    claims.NewWriter(jobs[0].arrivedAt, s.options.Timeout, clients.OpClaim, clients.OpRelease),
 	}
 	for s := range b.steps() {
 		if s.usesCluster() {
@@ -159,10 +161,10 @@ func (b *batch) execute() error {
 	defer b.keyMemory.Set(0)
 	defer b.valueMemory.Set(0)
 	defer b.resultMemory.Set(0)
-	defer b.claims.releaseAll(b.server.ctx, b.client)
+	defer b.releaseClaims()
 	for ctx.Err() == nil {
 		done, err := b.attempt(ctx)
-		speculated := len(b.undeclared) > 0 || len(b.claims.busy) > 0
+		speculated := len(b.undeclared) > 0 || b.claims.HasBusyKeys()
 		switch {
 		case done:
 			return nil

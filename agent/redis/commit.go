@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -28,7 +27,7 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	for key, use := range e.plan.remote {
 		conditions := use.conditions(key)
 		if use.writes {
-			conditions = append(conditions, b.claims.condition(key))
+			conditions = append(conditions, clients.Unclaimed(key, b.claims.Rank))
 		}
 		if len(conditions) > 0 { // without any, additions commute
 			txn.If(conditions...)
@@ -36,13 +35,13 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 		}
 	}
 	if !b.exact {
-		txn.Then(b.claims.releaseOps()...)
+		txn.Then(b.claims.ReleaseOps()...)
 	}
-	claimOps, claimed := b.claims.ops(keys, !b.exact)
+	claimOps, claimed := b.claims.FailureOps(keys, !b.exact)
 	sentAt := time.Now()
 	result, err := txn.Else(claimOps...).Else(getOps(keys)...).Commit()
 	if !result.Succeeded && !isRefusal(err) {
-		b.claims.held.addAll(slices.Values(claimed))
+		b.claims.Hold(claimed)
 	}
 	if !e.writes() {
 		err = readError(err)
@@ -60,7 +59,7 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	}
 	e.setRemoteResults(result.Results)
 	if !b.exact {
-		clear(b.claims.held)
+		b.claims.Released()
 	}
 	return true, nil
 }
@@ -72,8 +71,8 @@ func (b *batch) addLocalKeys(txn *clients.Txn, v *view, missingWatched map[strin
 		if !e.written {
 			continue
 		}
-		b.claims.observe(key, b.snapshot[key], false, true)
-		if txn.If(b.claims.condition(key)); e.found {
+		b.claims.Observe(key, b.snapshot[key].Version, b.snapshot[key].Claim, false, true)
+		if txn.If(clients.Unclaimed(key, b.claims.Rank)); e.found {
 			txn.Then(clients.OpPut(key, e.value, e.expiry.putOptions()...))
 		} else {
 			txn.Then(clients.OpDelete(key))
@@ -93,12 +92,12 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 			_, known := e.view.snapshot[key]
 			changed := known && now.Version != entry.version
 			guessedWrong = guessedWrong || !known && now.Found
-			explained = b.claims.observe(key, now, changed, entry.written) || changed || explained
+			explained = b.claims.Observe(key, now.Version, now.Claim, changed, entry.written) || changed || explained
 		} else if use := e.plan.remote[key]; use != nil {
 			if !use.satisfiedBy(now) {
 				b.local[key], explained = true, true
 			}
-			explained = b.claims.observe(key, now, false, use.writes) || explained
+			explained = b.claims.Observe(key, now.Version, now.Claim, false, use.writes) || explained
 		}
 	}
 	switch {
@@ -108,9 +107,19 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 	default: // the same transaction could fail again
 		b.local.addAll(maps.Keys(e.plan.remote))
 	}
-	if b.claims.areIgnored() && b.canSplit() { // the other steps must not fail with those that use this key
+	if b.claims.IsIgnored() && b.canSplit() { // the other steps must not fail with those that use this key
 		return errSplit
 	}
-	b.claims.pause(ctx)
+	b.claims.Pause(ctx)
 	return nil
+}
+
+// releaseClaims removes the claims that no commit has removed. It must precede the replies, because a release is a new
+// version, which would fail the client's next WATCH.
+func (b *batch) releaseClaims() {
+	if ops := b.claims.ReleaseOps(); len(ops) > 0 {
+		ctx, cancel := context.WithTimeout(b.server.ctx, b.claims.Patience)
+		defer cancel()
+		_, _ = b.client.Txn(ctx).Then(ops...).Commit() // if it fails, others release the claims
+	}
 }

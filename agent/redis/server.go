@@ -15,7 +15,7 @@
 // All steps that a connection has received form a job (execute.go). Jobs that need the same keys on a view wait for
 // each other and then run together (queue.go). A batch executes its jobs with one transaction (batch.go): it decides
 // which operations the cluster can execute (plan.go), runs the rest on a view (evaluation.go), and commits both if the
-// view is still current (commit.go). Batches that conflict take turns (claims.go).
+// view is still current (commit.go). Batches that conflict take turns (internal/claims).
 package redis
 
 import (

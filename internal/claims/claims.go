@@ -1,0 +1,122 @@
+// Package claims makes optimistic writers take turns on busy keys, oldest first (clients.OpClaim). Without it, the
+// writer with the shortest round trip would always win. Claims only affect who commits next. So a wrong clock can keep
+// a writer from getting its turn, but cannot cause a wrong result.
+//
+// clients.Client.Update and the batches of the Redis agent are such writers.
+package claims
+
+import (
+	"context"
+	"time"
+)
+
+// Writer contains what one writer knows about claims, from its first attempt to its last. Op is clients.Op, which this
+// package cannot import.
+type Writer[Op any] struct {
+	Rank     uint64        // when it has arrived, in Unix microseconds; it only writes keys that are clients.Unclaimed
+	Patience time.Duration // how long a claim may block an unchanged key before we assume that its owner has crashed
+
+	claim, release func(key string, rank uint64) Op
+	busy           map[string]*busyKey
+	held           map[string]bool // the keys that may have our claim
+}
+
+// busyKey is a key that has made a commit fail, or that another writer has claimed.
+type busyKey struct {
+	version, claim uint64    // as we have seen them last
+	seenAt         time.Time // when we have first seen this version
+	blocked        bool      // whether an older claim keeps us from writing the key
+	ignoredCount   int       // how often it has changed although there was no older claim
+}
+
+// NewWriter returns a writer that gives up after timeout. claim and release are clients.OpClaim and clients.OpRelease.
+func NewWriter[Op any](arrivedAt time.Time, timeout time.Duration, claim, release func(string, uint64) Op) Writer[Op] {
+	return Writer[Op]{
+		Rank: uint64(max(arrivedAt.UnixMicro(), 1)), claim: claim, release: release, Patience: timeout / waitsPerTimeout,
+	}
+}
+
+func (w *Writer[Op]) isOlder(claim uint64) bool { return claim != 0 && claim < w.Rank }
+
+// Observe records the version and the claim of a key. changed is set if its version has made a commit fail, and writes
+// if the writer writes it. The result is whether an older claim prevents this write.
+func (w *Writer[Op]) Observe(key string, version, claim uint64, changed, writes bool) (blocked bool) {
+	k := w.busy[key]
+	switch {
+	case k == nil && !changed && (!writes || claim == 0):
+		return false
+	case k == nil:
+		if k = (&busyKey{}); w.busy == nil {
+			w.busy, w.held = map[string]*busyKey{}, map[string]bool{}
+		}
+		w.busy[key] = k
+	case changed && !w.isOlder(k.claim) && !w.isOlder(claim):
+		k.ignoredCount++
+	}
+	if k.version != version {
+		k.version, k.seenAt = version, time.Now()
+	}
+	k.claim, k.blocked = claim, writes && w.isOlder(claim)
+	return k.blocked
+}
+
+// HasBusyKeys reports whether FailureOps may return anything.
+func (w *Writer[Op]) HasBusyKeys() bool { return len(w.busy) > 0 }
+
+// FailureOps returns what a failed commit does with those of its keys that are busy: it removes an abandoned claim, or
+// else claims the key if mayClaim is set. It also returns the keys that it claims, for Hold.
+func (w *Writer[Op]) FailureOps(keys []string, mayClaim bool) (ops []Op, claimed []string) {
+	for _, key := range keys {
+		switch k := w.busy[key]; {
+		case k == nil:
+		case k.blocked && time.Since(k.seenAt) > w.Patience:
+			ops = append(ops, w.release(key, k.claim))
+		case mayClaim:
+			ops, claimed = append(ops, w.claim(key, w.Rank)), append(claimed, key)
+		}
+	}
+	return ops, claimed
+}
+
+// Hold records that the claims of FailureOps may have taken effect.
+func (w *Writer[Op]) Hold(claimed []string) {
+	for _, key := range claimed {
+		w.held[key] = true
+	}
+}
+
+// ReleaseOps returns the operations that remove all claims of the writer. They have no effect on other keys.
+func (w *Writer[Op]) ReleaseOps() (ops []Op) {
+	for key := range w.held {
+		ops = append(ops, w.release(key, w.Rank))
+	}
+	return ops
+}
+
+// Released records that ReleaseOps have taken effect.
+func (w *Writer[Op]) Released() { clear(w.held) }
+
+// IsIgnored reports whether claims do not protect one of the keys, as when additions or plain puts keep writing it.
+func (w *Writer[Op]) IsIgnored() bool {
+	for _, k := range w.busy {
+		if k.ignoredCount >= ignoredMax {
+			return true
+		}
+	}
+	return false
+}
+
+// Pause waits for a quarter of the time for which the same claim has blocked us. So if its owner is far away or has
+// crashed, we ask less and less often.
+func (w *Writer[Op]) Pause(ctx context.Context) {
+	var blockedFor time.Duration
+	for _, k := range w.busy {
+		if k.blocked {
+			blockedFor = max(blockedFor, time.Since(k.seenAt))
+		}
+	}
+	select {
+	case <-time.After(min(blockedFor, w.Patience) / 4):
+	case <-ctx.Done():
+	}
+}
