@@ -87,7 +87,8 @@ func (b *Batch) execute(requests []*batchRequest, results []BatchResult) (again 
 	for _, r := range requests {
 		op := b.opOf(r)
 		r.future = &Future{
-			client: b.client, ctx: b.ctx, kind: wire.RequestCommand, batch: b, request: requestFor(op, isReadOnly(op)),
+			client: b.client, ctx: b.ctx, kind: wire.RequestCommand, batch: b,
+			request: b.client.requestFor(op, isReadOnly(op)),
 		}
 		r.future.start()
 	}

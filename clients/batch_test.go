@@ -179,3 +179,29 @@ func TestObserver(t *testing.T) {
 		}
 	})
 }
+
+func TestObserverLearnsOperationAndKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, ctx := newFakeCluster(t, 10*ms), t.Context()
+		w.shareMachine(newMachine())
+		reports := make(chan string, 10)
+		c := w.dial(clients.WithObserver(func(context.Context, clients.Kind) func(clients.Report) {
+			return func(r clients.Report) { reports <- r.Operation + " " + r.Key }
+		}))
+		for want, call := range map[string]func(){
+			"put a":             func() { c.Put(ctx, "a", make([]byte, 2<<20)) }, // too large to be sent
+			"add b":             func() { c.Begin(ctx, clients.OpAdd("b", 1)) },
+			"delete c":          func() { c.Batch(ctx).Add(clients.OpDelete("c")).Do() },
+			"range d/":          func() { c.Range(ctx, clients.Prefix("d/")) },
+			"txn e":             func() { c.Txn(ctx).If(clients.Absent("e")).Then(clients.OpGet("x")).Commit() },
+			"txn f":             func() { c.Txn(ctx).Then(clients.OpGet("f")).Commit() },
+			"compare_and_set g": func() { c.PutIfAbsent(ctx, "g", nil) },
+			"watch h/":          func() { c.Watch(ctx, clients.Prefix("h/")) },
+			"reserve i":         func() { c.Raw().Start(ctx, clients.Request{Operation: "reserve", Key: "i"}) },
+			"command ":          func() { c.Raw().Do(ctx, nil) },
+		} {
+			call()
+			require.Equal(t, want, <-reports)
+		}
+	})
+}

@@ -258,21 +258,24 @@ func ExampleWithObserver() {
 	// 1 read
 }
 
-// span and tracer have the same methods as those of OpenTelemetry: tracer.Start(ctx, name) and span.End().
+// span and tracer have the same methods as those of OpenTelemetry.
 type span struct {
+	parent     string
 	name       string
 	attributes []string
 }
 
+func (s *span) SetName(name string) { s.name = name }
+
 func (s *span) SetAttributes(all ...string) { s.attributes = append(s.attributes, all...) }
 
-func (s *span) End() { fmt.Println(s.name, strings.Join(s.attributes, " ")) }
+func (s *span) End() { fmt.Println(s.parent+"/"+s.name, strings.Join(s.attributes, " ")) }
 
 type parentKey struct{}
 
 func startSpan(ctx context.Context, name string) *span {
 	parent, _ := ctx.Value(parentKey{}).(string)
-	return &span{name: parent + "/" + name}
+	return &span{parent: parent, name: name}
 }
 
 // This observer creates a tracing span for each operation, as a child of the span in the caller's context.
@@ -280,7 +283,8 @@ func ExampleWithObserver_tracing() {
 	observer := func(ctx context.Context, kind clients.Kind) func(clients.Report) {
 		span := startSpan(ctx, "epaxos."+kind.String())
 		return func(r clients.Report) {
-			span.SetAttributes(fmt.Sprintf("sent=%t", r.Copies > 0)) // or Reply.Fast, Reply.Replica, Took, …
+			span.SetName("epaxos." + r.Operation)
+			span.SetAttributes("key=" + r.Key) // or Copies, Reply.Fast, Reply.Replica, Took, …
 			if r.Err != nil {
 				span.SetAttributes("error=" + r.Err.Error())
 			}
@@ -293,6 +297,6 @@ func ExampleWithObserver_tracing() {
 	must(client.Put(ctx, "traced", []byte("x")))
 	must(client.Get(ctx, "traced"))
 	// Output:
-	// request 17/epaxos.command sent=true
-	// request 17/epaxos.read sent=true
+	// request 17/epaxos.put key=traced
+	// request 17/epaxos.get key=traced
 }

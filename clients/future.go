@@ -35,6 +35,8 @@ type Request struct {
 	// Done, if set, is called once with the result that Wait would return. Since it is called on a goroutine of the
 	// client and delays later responses, it must not block or call Start.
 	Done func(Reply, error)
+	// Operation and Key describe the request in its Report. They are optional, and are not sent.
+	Operation, Key string
 
 	tooLarge error // set instead of Payload for an operation that exceeds a limit
 }

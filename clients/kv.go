@@ -161,7 +161,7 @@ func (c *Client) applyOp(ctx context.Context, op wire.Op, options ...ReadOption)
 func (c *Client) execute(
 	ctx context.Context, op *wire.Op, readOnly bool, options ...ReadOption,
 ) (wire.Result, Reply, error) {
-	request := requestFor(op, readOnly)
+	request := c.requestFor(op, readOnly)
 	for _, option := range options {
 		option.applyRead(&request)
 	}
@@ -174,11 +174,15 @@ func (c *Client) execute(
 }
 
 // requestFor encodes an operation. If it exceeds a limit, the request fails when it is started.
-func requestFor(op *wire.Op, readOnly bool) Request {
-	if err := op.CheckLimits(); err != nil {
-		return Request{ReadOnly: readOnly, tooLarge: err}
+func (c *Client) requestFor(op *wire.Op, readOnly bool) Request {
+	request := Request{ReadOnly: readOnly, tooLarge: op.CheckLimits()}
+	if request.tooLarge == nil {
+		request.Payload = wire.AppendOp(nil, op)
 	}
-	return Request{Payload: wire.AppendOp(nil, op), ReadOnly: readOnly}
+	if c.observer != nil {
+		request.Operation, request.Key = operationNames[op.Kind], string(firstKey(op))
+	}
+	return request
 }
 
 // decodeResult decodes the response of the key-value machine. It also returns errors that the machine reported.

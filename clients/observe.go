@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -36,7 +37,13 @@ func (k Kind) String() string {
 
 // Report describes a finished operation.
 type Report struct {
-	Kind    Kind
+	Kind Kind
+	// Operation is a name for a span, such as "get", "put", "range", "txn" or "watch". For a raw request, it is
+	// Request.Operation. Where there is no such name, it is that of Kind.
+	Operation string
+	// Key is the key, the start of a range or a watch, or the first key of a transaction. Otherwise it is Request.Key.
+	Key string
+
 	Copies  int           // how often it was sent; 0 if it never was
 	Took    time.Duration // time from the call to the response
 	Request RequestID     // zero if there is no request ID
@@ -67,6 +74,25 @@ func kindOf(f *Future) Kind {
 	}
 }
 
+var operationNames = [wire.OpLast + 1]string{
+	wire.OpGet: "get", wire.OpPut: "put", wire.OpDelete: "delete", wire.OpCompareAndSet: "compare_and_set",
+	wire.OpIncrement: "increment", wire.OpTxn: "txn", wire.OpAppend: "append", wire.OpAdd: "add", wire.OpSwap: "swap",
+	wire.OpTake: "take", wire.OpRange: "range", wire.OpDeleteRange: "delete_range", wire.OpExpire: "expire",
+	wire.OpClaim: "claim", wire.OpRelease: "release", wire.OpLastVersion: "last_version",
+}
+
+// firstKey returns the key of an operation. For a transaction, it is that of its first condition or operation.
+func firstKey(op *wire.Op) []byte {
+	switch {
+	case len(op.Compares) > 0:
+		return op.Compares[0].Key
+	case len(op.Then) > 0:
+		return op.Then[0].Key
+	default:
+		return op.Key
+	}
+}
+
 // startObserver notifies the observer that the operation starts.
 func (f *Future) startObserver() {
 	if f.client.observer == nil {
@@ -79,7 +105,8 @@ func (f *Future) startObserver() {
 	}
 	f.notifyObserver = func() {
 		report := Report{
-			Kind: kind, Copies: int(f.copiesSent.Load()), Took: time.Since(began), Request: f.RequestID(), Reply: f.reply,
+			Kind: kind, Operation: cmp.Or(f.request.Operation, kind.String()), Key: f.request.Key,
+			Copies: int(f.copiesSent.Load()), Took: time.Since(began), Request: f.RequestID(), Reply: f.reply,
 		}
 		report.Reply.Result = nil
 		if f.err != nil {

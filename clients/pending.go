@@ -17,7 +17,7 @@ type Pending struct {
 //
 // Operations in flight may take effect in any order.
 func (c *Client) Begin(ctx context.Context, op Op, options ...ReadOption) *Pending {
-	request := requestFor(&op.op, isReadOnly(&op.op))
+	request := c.requestFor(&op.op, isReadOnly(&op.op))
 	if request.ReadOnly {
 		for _, option := range options {
 			option.applyRead(&request)
