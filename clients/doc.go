@@ -14,9 +14,10 @@
 //   - Keys: [Client.Put], [Client.Get], [Client.Delete], [Client.Range], [Client.Add].
 //   - Transactions: [Client.Update], [Client.Txn], [Client.CompareAndSet].
 //   - Watches: [Client.Watch].
-//   - Locks, elections, barriers and queues: package recipes.
+//   - Locks, elections, barriers, queues and local copies: package recipes.
 //   - Keys that expire: [WithTTL], [Client.GrantLease].
 //   - Members, users and diagnostics: [Client.Admin].
+//   - Tests with one replica or several regions: package servertest.
 //   - Your own state machine: [Client.Raw].
 //
 // # Getting started
@@ -140,8 +141,8 @@
 // different keys, unless they were made by the same transaction, and there is no revision number for the store as a
 // whole.
 //
-// To maintain a copy of the state, use WithState and WithValues. Without WithValues, the event of an addition
-// (Client.Add) only contains what was added.
+// To keep a copy of a span in memory, use recipes.NewMirror. To maintain one elsewhere, use WithState and WithValues.
+// Without WithValues, the event of an addition (Client.Add) only contains what was added.
 //
 // To continue a watch later, or in another process, save Watch.Token and pass it to FromToken. The replicas keep only
 // the most recent changes. If a watch is too far behind, it returns EventResync and then the current state.
@@ -183,5 +184,5 @@
 // # Logs, traces and metrics
 //
 // Use WithLogger to log connections and moves, and WithObserver to call a function when an operation begins and ends.
-// See its examples for a tracer and for metrics.
+// Its Report names the operation and its key. See its examples for a tracer and for metrics.
 package clients

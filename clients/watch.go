@@ -69,6 +69,8 @@ type Event struct {
 	Version uint64 // 0 for EventAdd, because additions have no agreed order
 	Delta   int64
 	Change  ChangeID // set for EventPut, EventDelete and EventAdd
+	// More is set if the next event is a change of the same command. With WithValues, that event may be skipped.
+	More bool
 }
 
 // WatchOption is an option of Client.Watch: WithState, FromToken, WithValues or AllowStale.
@@ -205,9 +207,11 @@ func (w *Watch) popEvent() (Event, bool) {
 		e := w.pendingEvents[0]
 		w.pendingEvents = w.pendingEvents[1:]
 		w.advanceToken(&e)
+		rest := w.token.token.Partial
 		return Event{
 			Type: EventType(e.Kind), Key: string(e.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
 			Change: ChangeID{HistoryID: w.endToken.token.HistoryID, Instance: e.Instance, Index: e.Index},
+			More:   rest != nil && rest.Replica == e.Instance.Replica && rest.Slot == e.Instance.Slot,
 		}, true
 	case w.pendingMarker != 0:
 		event := Event{Type: w.pendingMarker}
@@ -268,7 +272,7 @@ func (w *Watch) sendPoll(
 		From: []byte(w.span.From), End: []byte(w.span.End), WithState: w.withState,
 		WaitMillis: uint64(wait.Milliseconds()),
 	}
-	request := Request{ReadOnly: true, Replica: at}
+	request := Request{ReadOnly: true, Replica: at, Key: w.span.From}
 	if w.started {
 		poll.Token = wire.AppendWatchToken(nil, &w.token.token)
 	} else {

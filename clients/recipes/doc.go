@@ -1,5 +1,5 @@
-// Package recipes provides distributed locks, elections, barriers and queues. They are based on the
-// transactions, leases and watches of package clients.
+// Package recipes provides distributed locks, elections, barriers, queues and local copies of keys. They are based on
+// the transactions, leases and watches of package clients.
 //
 //	session, err := recipes.NewSession(ctx, client, 10*time.Second)
 //	...
@@ -11,6 +11,11 @@
 //
 // Mutex, RWMutex, Election, Barrier and Queue belong to a Session, which keeps a lease alive. If the process crashes,
 // its locks are free when the lease expires. A session can have any number of them.
+//
+// Two recipes need no session:
+//
+//   - [Lead] runs a function while this process is the leader, and campaigns again if it loses the leadership.
+//   - [NewMirror] keeps a copy of a prefix in memory, for example of a configuration, and a watch keeps it current.
 //
 // # What a lock guarantees
 //
@@ -46,7 +51,7 @@
 //
 // # Keys
 //
-// A recipe uses the keys that begin with its name and a slash. They are described in the documentation of each type,
+// A recipe with a name uses the keys that begin with its name and a slash. They are described in the documentation of each type,
 // and any client can read them. To find the process of a holder, pass the first part of the value, which is a lease
 // ID, to "epaxos lease show".
 //

@@ -38,6 +38,9 @@ func (l *Leadership) Token() uint64 { return l.lock.Token() }
 // Lost returns a channel that is closed when another candidate may be the leader, see Lock.Lost.
 func (l *Leadership) Lost() <-chan struct{} { return l.lock.Lost() }
 
+// Held returns a condition that is true during this term, see Lock.Held.
+func (l *Leadership) Held() clients.Compare { return l.lock.Held() }
+
 // Proclaim changes the value. If the term is over, the error matches ErrLost and the value is not changed.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	if err := l.proclaim(ctx, value); err != nil {

@@ -6,8 +6,8 @@ import "errors"
 var (
 	// ErrLost means that the lease of the session has ended or may have ended. The caller may have lost all its locks.
 	ErrLost = errors.New("the lease was lost")
-	// ErrClosed means that the session was closed.
-	ErrClosed = errors.New("the session was closed")
+	// ErrClosed means that the session or the mirror was closed.
+	ErrClosed = errors.New("it was closed")
 	// ErrHeld means that there is another holder, and the caller did not want to wait.
 	ErrHeld = errors.New("it is held by another session")
 	// ErrEmpty means that the queue is empty, and the caller did not want to wait.

@@ -7,6 +7,7 @@ import (
 	"log"
 	"time"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
 )
 
@@ -155,6 +156,56 @@ func ExampleElection() {
 	// Output:
 	// 10.0.0.7:5432 leads
 	// nobody leads
+}
+
+// Each instance of a service calls Lead, and one of them at a time runs the function.
+func ExampleLead() {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	client := connect(ctx)
+	defer client.Close()
+
+	candidate := recipes.Candidate{Election: "example/scheduler", Value: []byte("10.0.0.7:8080")}
+	err := recipes.Lead(ctx, client, candidate, func(ctx context.Context, term *recipes.Leadership) error {
+		for _, job := range []string{"backup", "report"} { // a real scheduler continues until ctx ends
+			result, err := client.Txn(ctx).If(term.Held()).Then(clients.OpPut("example/jobs/"+job, nil)).Commit()
+			if err != nil {
+				return err
+			}
+			if !result.Succeeded {
+				return recipes.ErrLost
+			}
+			fmt.Println("scheduled the", job)
+		}
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// scheduled the backup
+	// scheduled the report
+}
+
+func ExampleMirror() {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	client := connect(ctx)
+	defer client.Close()
+	config, err := recipes.NewMirror(ctx, client, clients.Prefix("example/config/"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer config.Close()
+
+	changed := config.Changed()
+	if _, err := client.Put(ctx, "example/config/colour", []byte("blue")); err != nil { // or any other process
+		log.Fatal(err)
+	}
+	<-changed
+	colour, _ := config.Get("example/config/colour") // from memory
+	fmt.Printf("%s\n", colour)
+	// Output: blue
 }
 
 func ExampleBarrier() {
