@@ -1,4 +1,4 @@
-package main
+package program
 
 import (
 	"bufio"
@@ -115,7 +115,7 @@ func TestAgentWithTLSPasswordAndMetrics(t *testing.T) {
 	} {
 		require.Contains(t, metrics, "\nepaxos_agent_"+line+"\n")
 	}
-	docs, err := os.ReadFile("../../docs/metrics.md")
+	docs, err := os.ReadFile("../../../docs/metrics.md")
 	require.NoError(t, err)
 	for _, match := range regexp.MustCompile(`# TYPE (epaxos_\w+)`).FindAllStringSubmatch(metrics, -1) {
 		require.Contains(t, string(docs), "| `"+match[1]+"` |")

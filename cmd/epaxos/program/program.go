@@ -1,6 +1,11 @@
-package main
+// Package program is the epaxos program. It only parses arguments and prints results: the replica is in package server,
+// and the client is in package clients.
+package program
 
 import (
+	"context"
+	"os"
+
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/admin"
@@ -9,6 +14,14 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/data"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/lab"
 )
+
+// Main runs the command line of this process, and exits.
+func Main() { os.Exit(run(context.Background(), cli.ProcessEnv(), os.Args[1:])) }
+
+// run runs a command line and returns the exit code of the process.
+func run(ctx context.Context, env *cli.Env, args []string) int {
+	return cli.Run(ctx, env, rootCommand, args)
+}
 
 func rootCommand(env *cli.Env) *cobra.Command {
 	root := &cobra.Command{
