@@ -80,7 +80,7 @@ func (l *loop) respond(answers []replica.Answer) {
 		if a.Snapshot != nil {
 			l.startQuery(c, a, reply)
 		} else {
-			if c.done(reply, err); c.id == a.Proposal { // otherwise, done has submitted it again
+			if c.done(reply, l.explainDenial(c, err)); c.id == a.Proposal { // otherwise, done has submitted it again
 				l.recordWriteMetrics(c, a, executed)
 			}
 		}

@@ -59,7 +59,7 @@ func (l *loop) start(now time.Duration, c *call) {
 	case !l.node.Forbids(&c.request, c.footprint):
 		err = l.node.Propose(now, c.id, c.request, c.footprint)
 	case c.rightsConfirmed:
-		err = state.Forbidden
+		err = l.explainDenial(c, state.Forbidden)
 	default:
 		l.confirmRights(l.calls.remove(c.id))
 	}

@@ -1,0 +1,44 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+)
+
+// explainDenial adds to state.Forbidden the first key of the call that its user may not access. It returns other errors
+// as they are.
+func (l *loop) explainDenial(c *call, err error) error {
+	if !errors.Is(err, state.Forbidden) {
+		return err
+	}
+	footprint, _ := c.footprintAndPayload()
+	user := c.request.User
+	if c.kind == kindRead {
+		user = c.read.User
+	}
+	for i := range footprint {
+		a, verb := &footprint[i], "read"
+		switch {
+		case a.Space != epaxos.SpaceState, a.Mode == epaxos.Read && l.node.MayRead(user, a):
+			continue
+		case a.Mode != epaxos.Read:
+			if verb = "write"; !l.node.Forbids(&c.request, footprint[i:i+1]) {
+				continue
+			}
+		}
+		keys := fmt.Sprintf("key %.200q", a.Key)
+		switch {
+		case a.Mode == epaxos.Everything:
+			keys = "all keys"
+		case a.Range && a.End == "":
+			keys = fmt.Sprintf("all keys from %.200q", a.Key)
+		case a.Range:
+			keys = fmt.Sprintf("all keys from %.200q to %.200q", a.Key, a.End)
+		}
+		return fmt.Errorf("user %q may not %s %s: %w", user, verb, keys, err)
+	}
+	return err
+}
