@@ -120,7 +120,8 @@ func readFile(v *viper.Viper, name string) error {
 	}
 	v.SetConfigType("yaml")
 	if err := v.ReadConfig(bytes.NewReader(data)); err != nil {
-		return fmt.Errorf("%s: %w", name, errors.Unwrap(err))
+		return fmt.Errorf("%s: %w; YAML is indented with plain spaces, not tabs, and has one after each colon", name,
+			errors.Unwrap(err))
 	}
 	return nil
 }
