@@ -35,3 +35,24 @@ func TestRevokedKeyStaysRevoked(t *testing.T) {
 	do(false, "revoked", "get", "shop/a", "--profile", filepath.Join(stolenDir, "shop.yaml"))
 	do(true, "ok", "put", "shop/a", "1", "--profile", filepath.Join(cluster, "shop.yaml"))
 }
+
+func TestDenialNamesTheKey(t *testing.T) {
+	t.Parallel()
+	admin := servertest.StartCluster(t, 1)
+	got := runCommand(t.Context(), "", nil, "access", "add", "web", "--write", "web/*", "--write", "own/", "--read", "a/,b/",
+		"--read", "all/", "--profile", admin)
+	require.Zero(t, got.exitCode, got)
+	require.Contains(t, got.stderr, `"web/*" is no pattern`)
+	require.Contains(t, got.stderr, `"a/,b/" is no list`)
+	vars := map[string]string{cli.ProfileEnv: filepath.Join(filepath.Dir(admin), "web.yaml")}
+	for _, c := range []struct{ in, args, says string }{
+		{"", "put web/home 1", `user "web" may not write key "web/home"`},
+		{"", "get a/1", `may not read key "a/1"`},
+		{"", "range --prefix b/", `may not read all keys from "b/" to "b0"`},
+		{"if all/1 = 1\nthen put own/1 1\nthen put all/2 1", "txn", `may not write key "all/2"`},
+	} {
+		got := runCommand(t.Context(), c.in, vars, strings.Fields(c.args)...)
+		require.Equal(t, cli.ExitFailed, got.exitCode, got)
+		require.Contains(t, got.stderr, c.says)
+	}
+}

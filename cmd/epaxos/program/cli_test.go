@@ -210,6 +210,13 @@ func TestUsage(t *testing.T) {
 		{"", "serve --limits-queue many", `"many" is not a whole number`},
 		{"", "serve here", "unknown command"},
 		{"", "status all", "unknown command"},
+		{"", "member add tokyo:7400", "invalid name"},
+		{"", "member replace a/b", "invalid name"},
+		{"", "member set --f many", `--f "many"`},
+		{"", "put a b --ttl 900000h", "at most 876000h"},
+		{"", "put a b --lease 7", "--lease"},
+		{"", "lock a --ttl 25h", "at most 24h"},
+		{"", "session open --ttl 25h", "at most 24h"},
 	} {
 		got := runCommand(t.Context(), c.in, profile, strings.Fields(c.args)...)
 		if got.exitCode != cli.ExitUsage || !strings.Contains(got.stderr, c.says) || got.stdout != "" {
@@ -223,8 +230,10 @@ func TestUsage(t *testing.T) {
 		!strings.Contains(got.stderr, "does-not-matter.yaml") {
 		t.Errorf("no such profile: %+v", got)
 	}
-	if got := runCommand(t.Context(), "", nil, "version"); got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "format levels") {
-		t.Errorf("version: %+v", got)
+	for _, arg := range []string{"version", "--version"} {
+		if got := runCommand(t.Context(), "", nil, arg); got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "format levels") {
+			t.Errorf("%s: %+v", arg, got)
+		}
 	}
 	if got := runCommand(t.Context(), "", nil); got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "Exit codes:") {
 		t.Errorf("no command: %+v", got)

@@ -32,7 +32,7 @@ func TestCompletions(t *testing.T) {
 		}
 		in += fmt.Sprintf("then put many/%03d/x 1\n", i)
 	}
-	if got := runCommand(t.Context(), in, vars, "shell"); got.exitCode != cli.ExitOK {
+	if got := runCommand(t.Context(), in+".", vars, "shell"); got.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	for _, c := range []struct {

@@ -38,7 +38,13 @@ to the same key is in progress.
 		Args:          cobra.NoArgs,
 		SilenceErrors: true, // cli.Run prints errors
 		SilenceUsage:  true,
-		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	printVersion := root.Flags().Bool("version", false, "print the version")
+	root.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *printVersion {
+			return versionCommand(env).RunE(cmd, nil)
+		}
+		return cmd.Help()
 	}
 	root.SetIn(env.Stdin)
 	root.SetOut(env.Stdout)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -42,7 +43,10 @@ The history file is ~/.local/state/epaxos/history (or in $XDG_STATE_HOME), and o
 can read it. Lines that begin with a space are not saved, and --history "" disables it.
 
 With FILE or a pipe, it stops at the first command that fails, and exits with its code.
-With --keep-going, it continues, and exits with the code of the first failure.`
+With --keep-going, it continues, and exits with the code of the first failure. With -o json,
+an error is also printed as a result: {"line": 3, "exit_code": 2, "error": "…"}. An input
+without its dot always ends the script, because its lines may be commands or data. To load
+many keys, use "epaxos import".`
 
 func shellCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env, Formats: cli.AllFormats}
@@ -107,16 +111,16 @@ func historyFile(lookupEnv func(string) (string, bool)) string {
 // openInput opens the source of the commands: a file, the terminal or a pipe.
 func (r *repl) openInput(args []string, history string) (closeInput func() error, err error) {
 	closeInput = func() error { return nil }
-	if len(args) == 1 {
+	if len(args) == 1 && args[0] != cli.Stdio {
 		file, err := os.Open(args[0])
 		if err != nil {
 			return nil, fmt.Errorf("read the commands: %w", err)
 		}
-		r.lineReader = prompt.NewPlainReader(file)
+		r.lineReader = prompt.NewPlainReader(cli.Text(file))
 		return file.Close, nil
 	}
 	if r.env.Stdin != os.Stdin || !prompt.IsTerminal(os.Stdin) || !prompt.IsTerminal(os.Stdout) {
-		r.lineReader = prompt.NewPlainReader(r.env.Stdin)
+		r.lineReader = prompt.NewPlainReader(cli.Text(r.env.Stdin))
 		return closeInput, nil
 	}
 	r.interactive, r.history = true, &prompt.History{}
@@ -168,6 +172,16 @@ type inlineInput struct {
 	unread []byte
 }
 
+const inputAdvice = ", so this command has not run. " +
+	"If its value is empty, begins with # or contains commands, put it in quotes"
+
+// mayHaveInput reports whether a line is a command that can have an inlineInput. The next dot may be the end of that
+// input, so the line must not become a part of an earlier one.
+func mayHaveInput(line string) bool {
+	words, _ := splitCommand(line)
+	return len(words) > 0 && slices.Contains([]string{"put", "append", "cas", "txn"}, words[0])
+}
+
 func (in *inlineInput) Read(p []byte) (int, error) {
 	for len(in.unread) == 0 {
 		if in.ended {
@@ -179,6 +193,16 @@ func (in *inlineInput) Read(p []byte) (int, error) {
 		line, err := in.repl.readLine(in.repl.lineReader.ReadContinuation, "... ")
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
+		}
+		switch {
+		case in.repl.interactive:
+		case err != nil:
+			in.repl.exited = true
+			return 0, cli.UsageErrorf("the script ends before a line with a single dot" + inputAdvice)
+		case mayHaveInput(line):
+			in.repl.exited = true
+			return 0, cli.UsageErrorf("line %d is a command, but no line with a single dot comes before it"+inputAdvice,
+				in.repl.lineNumber)
 		}
 		if in.ended = err != nil || line == "."; in.ended {
 			continue

@@ -34,7 +34,7 @@ type repl struct {
 	lineNumber       int          // number of the current line
 	lastExitCode     int          // exit code of the last command
 	firstFailureCode int          // first exit code that was not 0
-	exited           bool         // whether the user has entered "exit"
+	exited           bool         // whether no further line may run
 }
 
 // loop runs commands until the input ends. Unless the shell is interactive or --keep-going is set, it stops when a
@@ -114,24 +114,45 @@ func (r *repl) prompt() string {
 	return fmt.Sprintf("epaxos [%d]> ", r.lastExitCode)
 }
 
+// failureJSON is the result of a line of a script that ends with an error.
+type failureJSON struct {
+	Line     int    `json:"line"`
+	ExitCode int    `json:"exit_code"`
+	Error    string `json:"error"`
+}
+
+// splitCommand returns the words of a line, without the name of the program, which examples have.
+func splitCommand(line string) ([]string, error) {
+	words, err := prompt.Split(line)
+	if len(words) > 0 && words[0] == "epaxos" {
+		words = words[1:]
+	}
+	return words, err
+}
+
 // runLine runs one command and prints its error.
 func (r *repl) runLine(ctx context.Context, line string) {
 	at := r.lineNumber
-	words, err := prompt.Split(line)
-	if len(words) > 0 && words[0] == "epaxos" { // copied from an example
-		words = words[1:]
-	}
+	words, err := splitCommand(line)
+	output := r.settings["output"]
 	switch {
 	case err != nil:
 		r.lastExitCode = cli.ExitUsage
 	case len(words) == 0:
 		return
 	default:
+		root := r.rootCommand()
 		// Ctrl-C only cancels the context. The command decides whether that is an error, which it reports in err.
 		_ = r.runInterruptible(ctx, func(ctx context.Context) error {
-			r.lastExitCode, err = cli.Execute(ctx, r.rootCommand(), words)
+			r.lastExitCode, err = cli.Execute(ctx, root, words)
 			return nil
 		})
+		if cmd, _, _ := root.Find(words); cmd.Flags().Changed("output") {
+			output = cmd.Flag("output").Value.String()
+		}
+	}
+	if err != nil && output == cli.FormatJSON && !r.interactive {
+		_ = cli.PrintJSON(r.env.Stdout, failureJSON{at, r.lastExitCode, err.Error()}) // cli.Run reports lost output
 	}
 	switch {
 	case r.interactive && err != nil:

@@ -41,7 +41,12 @@ func TestShell(t *testing.T) {
 		{"get colour", "-o raw", 0, "dark blue", ""},
 		{"put shade 1\nset output raw\nget shade\nset output json\nget shade", "", 0, `1{ "op": "get"`, ""},
 		{"txn\nif colour = \"dark blue\"\nthen incr n 7\n.\nget n\n", "", 0, "n ok 7 1", ""},
-		{"txn\nthen incr n", "", 0, "incr n ok 8", ""},
+		{"txn\nthen incr n", "", cli.ExitUsage, "", "line 1: the script ends before a line with a single dot"},
+		{"put never #ff0000\nget n", "", cli.ExitUsage, "", "line 1: the script ends before"},
+		{"put never\nput text\nput never 1\n.", "-k", cli.ExitUsage, "", "line 1: line 2 is a command"},
+		{"\ufeffincr n\r\n", "-", 0, "n ok 8", ""},
+		{"paint\nget a b", "-k -o json", cli.ExitUsage, `"line": 2, "exit_code": 2, "error": "accepts 1 arg`, "line 1"},
+		{"\nincr colour -o json", "", cli.ExitFailed, `{ "line": 2, "exit_code": 1, "error": "invalid request`, "line 2"},
 		{"lock l -- cat\nget n -o raw", "", 0, "8", ""}, // the next line is not input of cat
 		{"put text\none\n\ntwo\n.\nget text", "", 0, `text ok "one\n\ntwo" 1`, ""},
 		{"put bytes \"\\xff\"\nget bytes", "", 0, `bytes ok "\xff" 1`, ""},

@@ -47,7 +47,7 @@ your profile is in a directory of "epaxos init", this command creates the certif
 profile there.` + cli.ExitHelpSuffix,
 		Example: "  epaxos access add shop --write shop/ --read config/\n" +
 			"  epaxos put shop/1 open --profile cluster/shop.yaml",
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg(identity.CheckName),
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	flags := cmd.Flags()
@@ -63,8 +63,8 @@ profile there.` + cli.ExitHelpSuffix,
 	cmd.MarkFlagsOneRequired("read", "write", "admin")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		user.Name = args[0]
-		if err := identity.CheckName(user.Name); err != nil {
-			return cli.UsageErrorf("%v", err)
+		for _, prefix := range slices.Concat(user.Read, user.Write) {
+			c.WarnAboutPrefix(prefix)
 		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			if dir := filepath.Dir(c.Profile); c.Profile != "" && bootstrap.IsClusterDir(dir) {
@@ -222,7 +222,7 @@ func accessRemoveCommand(env *cli.Env) *cobra.Command {
 revoked if the name is added again. Each replica disconnects the user as soon as it has
 executed the change. The user's sessions, leases and snapshots end, and its locks are
 free after about ten seconds.` + cli.ExitHelpSuffix,
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg(identity.CheckName),
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {

@@ -79,7 +79,7 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	if o.Backup == stdioFileName {
+	if o.Backup == cli.Stdio {
 		o.BackupReader = c.Env.Stdin
 	}
 	out := c.Env.Stdout

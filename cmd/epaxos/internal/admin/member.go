@@ -75,6 +75,9 @@ func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quoru
 // withMembers connects, fetches the members, and calls f. If f fails after it has changed the members, the exit code
 // does not claim that nothing was changed.
 func (c *memberChange) withMembers(ctx context.Context, f func(context.Context) error) error {
+	if err := c.applyQuorumFlags(&clients.Members{}); err != nil { // check them before anything waits or changes
+		return err
+	}
 	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 		c.client = client
 		if err := c.refreshStatuses(ctx); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/identity"
 )
 
 func memberAddCommand(env *cli.Env) *cobra.Command {
@@ -25,15 +26,12 @@ caught up.
 If the command is interrupted, run it again.` + cli.ExitHelpSuffix,
 		Example: "  epaxos member add tokyo\n" +
 			"  epaxos member add tokyo --learner",
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg(identity.CheckName),
 	}
 	c.addFlags(cmd, catchUpTimeout, true)
 	cmd.Flags().BoolVar(&asLearner, "learner", false, "do not make it a voter")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
-			if err := c.applyQuorumFlags(&clients.Members{}); err != nil { // check them before anything changes
-				return err
-			}
 			member, err := c.approve(ctx, args[0], c.client.Admin().AddMember)
 			if err != nil {
 				return err
@@ -62,7 +60,7 @@ Once it is a learner, the cluster finishes by itself. If the old member works ag
 that, it stays, and the new replica is removed. Certificates for NAME stay valid: if the key
 was stolen, use "epaxos member remove" and "epaxos member add" instead.` + cli.ExitHelpSuffix,
 		Example: "  epaxos member replace lima",
-		Args:    cobra.ExactArgs(1),
+		Args:    cli.OneArg(identity.CheckName),
 	}
 	c.addFlags(cmd, catchUpTimeout, false)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {

@@ -86,6 +86,7 @@ Like a change of the members, this begins a new epoch.` + cli.ExitHelpSuffix,
 		if len(args[0]) > clients.LocalPrefixBytesMax || !utf8.ValidString(args[0]) {
 			return cli.UsageErrorf("the prefix must be UTF-8, with at most %d bytes", clients.LocalPrefixBytesMax)
 		}
+		c.WarnAboutPrefix(args[0])
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			readers := make([]epaxos.ReplicaID, len(at))
 			for i, text := range at {

@@ -69,7 +69,7 @@ verify the copy with "epaxos snapshot verify".` +
 		if pipe != nil {
 			stream = pipe
 			defer pipe.Close() // it has no buffer
-		} else if args[0] == stdioFileName {
+		} else if args[0] == cli.Stdio {
 			stream = c.Env.Stdout
 		}
 		ctx, stop := cli.CancelOnSignal(ctx)
@@ -95,9 +95,6 @@ verify the copy with "epaxos snapshot verify".` +
 	})
 	return cmd
 }
-
-// stdioFileName is the file name that stands for standard input or output.
-const stdioFileName = "-"
 
 // openPipe opens a FIFO for writing, or a pipe such as /dev/fd/63. It returns nil if the path is something else.
 func openPipe(path string) (*os.File, error) {
@@ -165,15 +162,11 @@ if it cannot be restored. FILE can also be a pipe, or - for standard input.`,
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", cli.FormatTable, "output `format`: table or json")
 	cmd.RunE = cli.RunFunc(func(_ context.Context, args []string) error {
-		in := env.Stdin
-		if args[0] != stdioFileName {
-			file, err := os.Open(args[0])
-			if err != nil {
-				return fmt.Errorf("read the snapshot: %w", err)
-			}
-			defer file.Close() // read only
-			in = file
+		in, err := env.Open(args[0])
+		if err != nil {
+			return fmt.Errorf("read the snapshot: %w", err)
 		}
+		defer in.Close() // read only
 		info, err := backup.Check(in, nil)
 		if err != nil {
 			return fmt.Errorf("read the snapshot %s: %w", args[0], err)

@@ -41,7 +41,7 @@ func printSnapshotID(c *cli.ClientFlags, s *snapshotJSON) error {
 }
 
 func snapshotCreateCommand(env *cli.Env) *cobra.Command {
-	var ttl time.Duration
+	ttl := cli.TTLFlag{TTL: 10 * time.Minute, Min: time.Second, Max: clients.SnapshotTTLMax}
 	cmd := cli.ClientCommand(env, &cobra.Command{
 		Use: "create", Short: "Create a snapshot to read from", Args: cobra.NoArgs,
 		Long: snapshotCreateHelp,
@@ -49,18 +49,15 @@ func snapshotCreateCommand(env *cli.Env) *cobra.Command {
 			"  epaxos range --prefix orders/ --all --snapshot $S\n" +
 			"  epaxos snapshot release $S",
 	}, func(ctx context.Context, c *cli.ClientFlags, client *clients.Client, _ []string) error {
-		if ttl < time.Second || ttl > clients.SnapshotTTLMax {
-			return cli.UsageErrorf("--ttl %v: must be 1s to %v", ttl, clients.SnapshotTTLMax)
-		}
-		snapshot, err := client.CreateSnapshot(ctx, ttl)
+		snapshot, err := client.CreateSnapshot(ctx, ttl.TTL)
 		if err != nil {
 			return err
 		}
 		return printSnapshotID(c, &snapshotJSON{
-			Snapshot: snapshot.ID().String(), State: "kept", TTLMS: ttl.Milliseconds(),
+			Snapshot: snapshot.ID().String(), State: "kept", TTLMS: ttl.TTL.Milliseconds(),
 		})
 	})
-	cmd.Flags().DurationVar(&ttl, "ttl", 10*time.Minute, "`time` after which the replicas delete it")
+	cmd.Flags().Var(&ttl, "ttl", "`time` after which the replicas delete it")
 	return cmd
 }
 

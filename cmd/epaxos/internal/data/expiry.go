@@ -2,64 +2,58 @@ package data
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// ttlFlag is the time to live of a key. It is 0 if the flag is not set.
-type ttlFlag time.Duration
+// keyTTLFlag returns a flag for the time to live of a key, which is 0 until it is set.
+func keyTTLFlag() cli.TTLFlag {
+	return cli.TTLFlag{Min: time.Millisecond, Max: wire.TTLMillisMax * time.Millisecond}
+}
 
-func (f *ttlFlag) Type() string { return "duration" }
-
-func (f *ttlFlag) String() string { return cli.Choose(*f == 0, "", time.Duration(*f).String()) }
-
-func (f *ttlFlag) Set(text string) error {
-	ttl, err := time.ParseDuration(text)
-	if err != nil || ttl < time.Millisecond {
-		return errors.New("must be a duration of at least 1ms, such as 30s or 12h")
-	}
-	*f = ttlFlag(ttl)
-	return nil
+// leaseTTLFlag returns a flag for the time to live of a lease or a session.
+func leaseTTLFlag(initial time.Duration) cli.TTLFlag {
+	return cli.TTLFlag{TTL: initial, Min: time.Second, Max: clients.LeaseTTLMax}
 }
 
 // putFlags are the flags of all commands that put keys.
 type putFlags struct {
-	lease   string
-	ttl     ttlFlag
+	lease   clients.LeaseID
+	ttl     cli.TTLFlag
 	keepTTL bool
 }
 
 func (f *putFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.lease, "lease", "", "attach the key to this `lease`; see epaxos lease")
+	f.ttl = keyTTLFlag()
+	cmd.Flags().Func("lease", "attach the key to this `lease`; see epaxos lease", func(text string) (err error) {
+		if text != "" {
+			f.lease, err = clients.ParseLeaseID(text)
+		}
+		return err
+	})
 	cmd.Flags().Var(&f.ttl, "ttl", "delete the key after this time")
 	cmd.Flags().BoolVar(&f.keepTTL, "keep-ttl", false, "do not remove the expiry of the key")
 	cmd.MarkFlagsMutuallyExclusive("ttl", "keep-ttl")
 }
 
-func (f *putFlags) options() (options []clients.PutOption, err error) {
-	if f.lease != "" {
-		id, err := clients.ParseLeaseID(f.lease)
-		if err != nil {
-			return nil, cli.UsageErrorf("--lease: %v", err)
-		}
-		options = append(options, clients.WithLease(id))
-	}
-	if f.ttl > 0 {
-		options = append(options, clients.WithTTL(time.Duration(f.ttl)))
+func (f *putFlags) options() []clients.PutOption {
+	options := []clients.PutOption{clients.WithLease(f.lease)}
+	if f.ttl.TTL > 0 {
+		options = append(options, clients.WithTTL(f.ttl.TTL))
 	}
 	if f.keepTTL {
 		options = append(options, clients.KeepTTL())
 	}
-	return options, nil
+	return options
 }
 
 func expireCommand(env *cli.Env) *cobra.Command {
-	var ttl ttlFlag
+	ttl := keyTTLFlag()
 	c := newKeyCommand(env, &cobra.Command{
 		Use:   "expire KEY TTL|never",
 		Short: "Delete a key after some time",
@@ -77,8 +71,8 @@ func expireCommand(env *cli.Env) *cobra.Command {
 	}
 	c.run = func(ctx context.Context, client *clients.Client, args []string) (err error) {
 		var result clients.Result
-		if ttl > 0 {
-			result, err = client.Expire(ctx, args[0], time.Duration(ttl))
+		if ttl.TTL > 0 {
+			result, err = client.Expire(ctx, args[0], ttl.TTL)
 		} else {
 			result, err = client.Persist(ctx, args[0])
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -108,11 +107,7 @@ func putCommand(env *cli.Env) *cobra.Command {
 	c.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
 	value := c.valueArg()
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
-		options, err := opts.options()
-		if err != nil {
-			return err
-		}
-		put, op := client.Put, "put"
+		put, op, options := client.Put, "put", opts.options()
 		switch {
 		case absent:
 			put, options = client.PutIfAbsent, append(options, clients.WithCurrentValue())
@@ -200,11 +195,11 @@ func addCommand(env *cli.Env) *cobra.Command {
 		Example: "  epaxos add visits\n  epaxos add stock --by -3",
 		Args:    cobra.ExactArgs(1),
 	})
-	var ttl ttlFlag
+	ttl := keyTTLFlag()
 	c.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time; further adds with the same TTL do not postpone it")
 	add := func(client *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
-		if ttl > 0 {
-			return client.AddWithTTL(ctx, key, by, time.Duration(ttl))
+		if ttl.TTL > 0 {
+			return client.AddWithTTL(ctx, key, by, ttl.TTL)
 		}
 		return client.Add(ctx, key, by)
 	}
@@ -256,12 +251,9 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 		if flags.Changed("absent") && !absent {
 			return cli.UsageErrorf("--absent=false is not allowed: use --expect or --version")
 		}
-		options, err := opts.options()
-		if err != nil {
-			return err
-		}
-		options = append(options, clients.WithCurrentValue()) // printed if the comparison fails
+		options := append(opts.options(), clients.WithCurrentValue()) // printed if the comparison fails
 		var result clients.Result
+		var err error
 		if flags.Changed("expect") {
 			result, err = client.CompareAndSet(ctx, args[0], []byte(expect), *value, options...)
 		} else {

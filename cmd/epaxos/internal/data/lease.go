@@ -76,20 +76,17 @@ func formatTTL(ttl time.Duration) string {
 }
 
 func leaseGrantCommand(env *cli.Env) *cobra.Command {
-	var ttl time.Duration
+	ttl := leaseTTLFlag(time.Minute)
 	cmd := cli.ClientCommand(env, &cobra.Command{Use: "grant", Short: "Create a lease", Args: cobra.NoArgs},
 		func(ctx context.Context, c *cli.ClientFlags, client *clients.Client, _ []string) error {
-			if ttl < time.Second || ttl > clients.LeaseTTLMax {
-				return cli.UsageErrorf("--ttl %v: must be between 1s and %v", ttl, clients.LeaseTTLMax)
-			}
-			lease, err := client.GrantLease(ctx, ttl)
+			lease, err := client.GrantLease(ctx, ttl.TTL)
 			if err != nil {
 				return err
 			}
 			lease.Close() // it is kept alive by whoever gets its id
-			return printLease(c, lease.ID(), "granted", ttl)
+			return printLease(c, lease.ID(), "granted", ttl.TTL)
 		})
-	cmd.Flags().DurationVar(&ttl, "ttl", time.Minute, "the lease ends if it is not kept alive for this time")
+	cmd.Flags().Var(&ttl, "ttl", "the lease ends if it is not kept alive for this time")
 	return cmd
 }
 

@@ -50,7 +50,7 @@ const (
 // recipes.Session.
 type lockRunner struct {
 	cli.ClientFlags
-	ttl         time.Duration
+	ttl         cli.TTLFlag
 	waitTimeout time.Duration
 	readLock    bool // value of --read
 	writeLock   bool // value of --write
@@ -59,8 +59,8 @@ type lockRunner struct {
 func (r *lockRunner) addLockFlags(cmd *cobra.Command) {
 	r.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting and for each request"
-	cmd.Flags().DurationVar(&r.ttl, "ttl", recipes.TTLDefault,
-		"others can take over if the cluster does not hear from this process for this time")
+	r.ttl = leaseTTLFlag(recipes.TTLDefault)
+	cmd.Flags().Var(&r.ttl, "ttl", "others can take over if the cluster does not hear from this process for this time")
 	cmd.Flags().DurationVar(&r.waitTimeout, "wait", 0, "stop waiting after this time; 0 waits forever")
 }
 
@@ -88,9 +88,8 @@ func lockCommand(env *cli.Env) *cobra.Command {
 // withSession opens a session for f and closes it afterwards, which releases all locks that are still being held.
 // Signals cancel the context of f.
 func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
-	if r.ttl < time.Second || r.waitTimeout < 0 {
-		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", r.ttl,
-			r.waitTimeout)
+	if r.waitTimeout < 0 {
+		return cli.UsageErrorf("--wait %v: must not be negative", r.waitTimeout)
 	}
 	access, err := r.LoadProfile()
 	if err != nil {
@@ -103,7 +102,7 @@ func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 		return err
 	}
 	defer client.Close() // we have all responses
-	session, err := recipes.NewSession(dialCtx, client, r.ttl)
+	session, err := recipes.NewSession(dialCtx, client, r.ttl.TTL)
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, c
 	// The command must be killed before the lock has a new holder, which limits the time between SIGTERM and SIGKILL. The
 	// loss of a lock is noticed a tenth of its TTL before another process can acquire it. If this process crashes, there
 	// is at least half of the TTL left.
-	graceLost, graceDead := min(killDelay, r.ttl/20), min(killDelay, r.ttl/4)
+	graceLost, graceDead := min(killDelay, r.ttl.TTL/20), min(killDelay, r.ttl.TTL/4)
 	group, err := newProcessGroup(graceDead)
 	if err != nil {
 		return exitNotExecutable, err

@@ -28,8 +28,9 @@ type rangeFlags struct {
 	cmd    *cobra.Command
 }
 
-func (f *rangeFlags) register(cmd *cobra.Command) {
+func (f *rangeFlags) register(c *cli.ClientFlags, cmd *cobra.Command) {
 	f.cmd = cmd
+	cmd.PreRun = func(*cobra.Command, []string) { c.WarnAboutPrefix(f.prefix) }
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "use the keys that begin with this `prefix`")
 }
 
@@ -76,7 +77,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 			"  epaxos range --keys-only --all -o raw",
 		Args: cobra.MaximumNArgs(2),
 	})
-	flags.register(c.cmd)
+	flags.register(&c.ClientFlags, c.cmd)
 	opts.register(c.cmd)
 	c.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
 	c.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
@@ -200,7 +201,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		Example: "  epaxos del colour\n  epaxos del --prefix user/",
 		Args:    cobra.MaximumNArgs(1),
 	})
-	flags.register(c.cmd)
+	flags.register(&c.ClientFlags, c.cmd)
 	c.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
 	c.cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: delete all keys of the cluster")
 	c.cmd.MarkFlagsMutuallyExclusive("prefix", "previous")

@@ -65,7 +65,7 @@ func printSession(c *cli.ClientFlags, s *sessionJSON, word, state string) error 
 }
 
 func sessionOpenCommand(env *cli.Env) *cobra.Command {
-	var ttl time.Duration
+	ttl := leaseTTLFlag(10 * time.Minute)
 	cmd := cli.ClientCommand(env, &cobra.Command{
 		Use: "open", Short: "Open a session", Args: cobra.NoArgs,
 		Long: "Opens a session and prints its ID. Save the ID before the first request, because you need it\n" +
@@ -73,16 +73,13 @@ func sessionOpenCommand(env *cli.Env) *cobra.Command {
 		Example: "  S=$(epaxos session open --ttl 1h -o raw)",
 	},
 		func(ctx context.Context, c *cli.ClientFlags, client *clients.Client, _ []string) error {
-			if ttl < time.Second {
-				return cli.UsageErrorf("--ttl %v: must be at least 1s", ttl)
-			}
-			id, err := client.Raw().OpenSession(ctx, ttl)
+			id, err := client.Raw().OpenSession(ctx, ttl.TTL)
 			if err != nil {
 				return err
 			}
 			return printSession(c, &sessionJSON{Session: id.String()}, id.String(), "open")
 		})
-	cmd.Flags().DurationVar(&ttl, "ttl", 10*time.Minute, "the session expires if it is not used for this time")
+	cmd.Flags().Var(&ttl, "ttl", "the session expires if it is not used for this time")
 	return cmd
 }
 

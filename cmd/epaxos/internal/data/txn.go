@@ -100,7 +100,7 @@ func readScript(env *cli.Env, args []string) (script, error) {
 	} else {
 		in = env.PromptInput("the transaction")
 	}
-	content, err := io.ReadAll(io.LimitReader(in, scriptBytesMax+1))
+	content, err := io.ReadAll(io.LimitReader(cli.Text(in), scriptBytesMax+1))
 	if err != nil {
 		return script{}, fmt.Errorf("read the transaction: %w", err)
 	}

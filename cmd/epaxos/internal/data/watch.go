@@ -65,7 +65,7 @@ func watchCommand(env *cli.Env) *cobra.Command {
 	}
 	w.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting"
-	w.span.register(cmd)
+	w.span.register(&w.ClientFlags, cmd)
 	cmd.Flags().BoolVar(&w.withState, "state", false, "first print the current keys")
 	cmd.Flags().BoolVar(&w.withValues, "values", false, "after an add, print the new value")
 	cmd.Flags().BoolVar(&w.allowStale, "stale", false, "keep waiting while there is no quorum")
