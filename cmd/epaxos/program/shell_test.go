@@ -36,7 +36,7 @@ func TestShell(t *testing.T) {
 		{"", "", 0, "", ""},
 		{"# nothing\n\n  \n", "", 0, "", ""},
 		{"put colour 'dark blue'\nepaxos get colour", "", 0, "colour ok dark blue 1", ""},
-		{"set consistency session\nset replica 3\nget colour\nunset replica\nset", "", 0,
+		{"get colour\nset consistency session\nset replica 3\nget colour\nunset replica\nset", "", 0,
 			"colour ok dark blue 1 3 local set consistency session", ""},
 		{"get colour", "-o raw", 0, "dark blue", ""},
 		{"put shade 1\nset output raw\nget shade\nset output json\nget shade", "", 0, `1{ "op": "get"`, ""},
