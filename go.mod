@@ -12,6 +12,7 @@ require (
 	github.com/dgraph-io/ristretto/v2 v2.4.2
 	github.com/dustin/go-humanize v1.1.0
 	github.com/go-viper/mapstructure/v2 v2.6.0
+	github.com/gomodule/redigo v1.9.3
 	github.com/klauspost/compress v1.21.1
 	github.com/peterh/liner v1.2.3
 	github.com/prometheus/client_golang v1.25.0

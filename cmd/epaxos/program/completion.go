@@ -71,6 +71,7 @@ var flagCompleters = map[string]completer{
 	"profile": completeFiles, "config": completeFiles, "history": completeFiles,
 	"tls-ca": completeFiles, "tls-cert": completeFiles, "tls-key": completeFiles,
 	"file": completeFiles, "json": completeFiles, "trace": completeFiles, "restore": completeFiles,
+	"backup": completeFiles, "format": completeWords("epaxos", "etcd", "consul"),
 	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
 	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
 	"consistency": completeWords("linearizable\tevery write acknowledged before",

@@ -28,7 +28,7 @@ type ClientFlags struct {
 	CA, Cert, Key string
 	Timeout       time.Duration
 	Output        string
-	Formats       []string // possible values of Output
+	Formats       []string // possible values of Output; the first is the default
 	requestID     string   // ID of the write; may be empty
 
 	Log         *slog.Logger  // receives the warnings; if it is nil, they are printed
@@ -66,7 +66,7 @@ func (c *ClientFlags) AddFlags(cmd *cobra.Command, timeout time.Duration) {
 	flags := cmd.Flags()
 	c.AddSourceFlags(flags)
 	flags.DurationVar(&c.Timeout, "timeout", timeout, "time limit for the whole command")
-	flags.StringVarP(&c.Output, "output", "o", FormatTable, "output `format`: "+JoinChoices(c.Formats))
+	flags.StringVarP(&c.Output, "output", "o", c.Formats[0], "output `format`: "+JoinChoices(c.Formats))
 	_ = flags.SetAnnotation("output", formatsAnnotation, c.Formats) // the flag exists
 	SetFlagSection(flags, "Connection", "timeout")
 }
@@ -160,7 +160,7 @@ func (c *ClientFlags) Dial(
 ) (*clients.Client, error) {
 	client, err := Dial(ctx, access, options...)
 	if err == nil {
-		go certwatch.Run(client.Done(), access.CheckCertificate, access.Warnings, c.warn)
+		go certwatch.Run(client.Done(), access.CheckCertificate, access.Warnings, c.Warn)
 	}
 	return client, err
 }
@@ -212,12 +212,13 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 		return profile.Profile{}, err
 	}
 	for _, warning := range access.Warnings {
-		c.warn(warning)
+		c.Warn(warning)
 	}
 	return access, nil
 }
 
-func (c *ClientFlags) warn(text string) {
+// Warn prints or logs a warning.
+func (c *ClientFlags) Warn(text string) {
 	if c.Log != nil {
 		c.Log.Warn(text)
 	} else {

@@ -41,7 +41,7 @@ func (c *ClientFlags) fallBackToDev() (string, error) {
 	}
 	file := c.Env.devProfile()
 	if file != "" {
-		c.warn(fmt.Sprintf("no cluster is named, so this uses the development replica; %s=%s names it", ProfileEnv, file))
+		c.Warn(fmt.Sprintf("no cluster is named, so this uses the development replica; %s=%s names it", ProfileEnv, file))
 	}
 	return file, nil
 }

@@ -54,8 +54,8 @@ func OneArg(check func(string) error) cobra.PositionalArgs {
 func (c *ClientFlags) WarnAboutPrefix(prefix string) {
 	switch {
 	case strings.Contains(prefix, "*"):
-		c.warn(fmt.Sprintf("the prefix %q is no pattern: it only matches keys that contain this *", prefix))
+		c.Warn(fmt.Sprintf("the prefix %q is no pattern: it only matches keys that contain this *", prefix))
 	case strings.Contains(prefix, ","):
-		c.warn(fmt.Sprintf("the prefix %q is no list: it only matches keys that contain this comma", prefix))
+		c.Warn(fmt.Sprintf("the prefix %q is no list: it only matches keys that contain this comma", prefix))
 	}
 }

@@ -21,6 +21,8 @@ func Commands(env *cli.Env) []*cobra.Command {
 		expireCommand(env),
 		compareAndSetCommand(env),
 		txnCommand(env),
+		exportCommand(env),
+		importCommand(env),
 		sessionCommand(env),
 		watchCommand(env),
 		leaseCommand(env),

@@ -3,6 +3,8 @@ package data
 import (
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"time"
 	"unicode/utf8"
@@ -57,6 +59,19 @@ func (k keyJSON) MarshalJSON() ([]byte, error) {
 		return json.Marshal(string(k))
 	}
 	return json.Marshal(map[string][]byte{"base64": []byte(k)})
+}
+
+// UnmarshalJSONFrom is the inverse of MarshalJSON.
+func (k *keyJSON) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	if in.PeekKind() != '{' {
+		return jsonv2.UnmarshalDecode(in, (*string)(k))
+	}
+	var binary struct {
+		Bytes []byte `json:"base64"`
+	}
+	err := jsonv2.UnmarshalDecode(in, &binary)
+	*k = keyJSON(binary.Bytes)
+	return err
 }
 
 // resultJSON is the result of one operation, as JSON.

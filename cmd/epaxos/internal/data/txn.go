@@ -16,9 +16,6 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 )
 
-// scriptBytesMax limits the input of "epaxos txn". It is larger than any transaction that a replica would accept.
-const scriptBytesMax = 8 << 20
-
 const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations
 after "then", otherwise those after "else". It reads the transaction from FILE or from
 standard input, one line per condition or operation:

@@ -1,0 +1,101 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+// This file has what export and import share.
+
+// record is a key that is exported or imported.
+type record struct {
+	key     string
+	value   []byte
+	expires time.Time // zero if it has no TTL
+	leftOut string    // why it cannot be carried over, or ""
+}
+
+// source passes records to emit, until there are no more or emit returns an error.
+type source func(ctx context.Context, emit func(record) error) error
+
+// reasonLeased is why we leave out keys with a lease. Without their holder, locks would never be released.
+const reasonLeased = "attached to a lease"
+
+// recordJSON is a line of an export.
+type recordJSON struct {
+	Key keyJSON `json:"key"`
+	valueJSON
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// addBulkFlags adds the flags of the connection.
+func addBulkFlags(c *cli.ClientFlags, cmd *cobra.Command) {
+	c.AddFlags(cmd, bulkTimeout)
+	c.DialTimeout = cli.TimeoutDefault
+	cmd.Flags().Lookup("timeout").Usage = "time limit for each request"
+}
+
+// errOmitted means that the values of several keys did not fit into one response.
+var errOmitted = errors.New("the response is incomplete")
+
+// commitInParts commits a transaction with an operation for each record, and passes the results to visit. If the
+// cluster refuses it for its size or for one of its keys, or if visit returns errOmitted, the two halves follow as
+// transactions of their own. So an error names a single key, and all earlier records are done.
+func commitInParts(
+	ctx context.Context, timeout time.Duration, newTxn func(context.Context) *clients.Txn, records []record,
+	op func(*record) clients.Op, visit func([]record, []clients.Result) error,
+) error {
+	if len(records) == 0 {
+		return nil
+	}
+	requestCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	txn := newTxn(requestCtx)
+	for i := range records {
+		txn.Then(op(&records[i]))
+	}
+	result, err := txn.Commit()
+	if err == nil {
+		err = visit(records, result.Results)
+	}
+	switch {
+	case !errors.Is(err, errOmitted) && !errors.Is(err, clients.ErrInvalid) && !errors.Is(err, clients.ErrForbidden):
+		return err
+	case len(records) == 1:
+		return fmt.Errorf("key %s: %w", cli.Sanitize(records[0].key), err)
+	}
+	if err := commitInParts(ctx, timeout, newTxn, records[:len(records)/2], op, visit); err != nil {
+		return err
+	}
+	return commitInParts(ctx, timeout, newTxn, records[len(records)/2:], op, visit)
+}
+
+func opGet(r *record) clients.Op { return clients.OpGet(r.key) }
+
+// progress prints from time to time how many keys are done.
+type progress struct {
+	out              io.Writer
+	began, printedAt time.Time
+	keys             int
+}
+
+func newProgress(out io.Writer) *progress {
+	now := time.Now()
+	return &progress{out: out, began: now, printedAt: now}
+}
+
+func (p *progress) add(keys int) {
+	p.keys += keys
+	if now := time.Now(); now.Sub(p.printedAt) >= progressInterval {
+		fmt.Fprintf(p.out, "%s so far, %.0f per second\n", formatKeyCount(p.keys), float64(p.keys)/now.Sub(p.began).Seconds())
+		p.printedAt = now
+	}
+}

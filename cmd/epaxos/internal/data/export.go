@@ -1,0 +1,172 @@
+package data
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/backup"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+const exportHelp = `Prints the keys with a prefix, or all keys, for "epaxos import". They are from one snapshot
+of the cluster, or from a backup. Each key is a line of JSON:
+
+  {"key":"cart/7","value":"3 books","expires":"2030-01-02T15:04:05Z"}
+  {"key":{"base64":"/w=="},"value_base64":"AP8="}
+
+Keys with a lease, such as locks, are left out. The output is only complete if the exit code
+is 0. See docs/import-export.md.`
+
+type exporter struct {
+	cli.ClientFlags
+	prefix, backup string
+}
+
+func exportCommand(env *cli.Env) *cobra.Command {
+	e := &exporter{Env: env, Formats: []string{cli.FormatJSON}}
+	cmd := &cobra.Command{
+		Use: "export", Short: "Print keys with their values and TTLs as JSON Lines",
+		Long: exportHelp + cli.ExitHelpSuffix, GroupID: cli.GroupData, Args: cobra.NoArgs,
+		Example: "  epaxos export --prefix shop/ > shop.jsonl\n" +
+			"  epaxos export --prefix shop/ --backup monday.snapshot | epaxos import -",
+	}
+	addBulkFlags(&e.ClientFlags, cmd)
+	cmd.Flags().StringVar(&e.prefix, "prefix", "", "only export the keys that begin with this `prefix`")
+	cmd.Flags().StringVar(&e.backup, "backup", "", "read this `file` of \"epaxos snapshot save\", or - for standard input")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		e.WarnAboutPrefix(e.prefix)
+		if cmd.Flags().Changed("backup") {
+			return e.print(ctx, e.readBackup)
+		}
+		// A replica has room for few snapshots, so we also release ours after a signal, or if the reader has left.
+		ctx, stop := cli.CancelOnSignal(ctx)
+		defer stop()
+		ctx, restore := signal.NotifyContext(ctx, syscall.SIGPIPE)
+		defer restore()
+		return e.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+			return e.print(ctx, func(ctx context.Context, emit func(record) error) error {
+				return e.readCluster(ctx, client, emit)
+			})
+		})
+	})
+	return cmd
+}
+
+// print writes the records to standard output, and their number to standard error.
+func (e *exporter) print(ctx context.Context, read source) error {
+	out, done, leased := bufio.NewWriterSize(e.Env.Stdout, 64<<10), newProgress(e.Env.Stderr), 0
+	err := read(ctx, func(r record) error {
+		if r.leftOut != "" {
+			leased++
+			return nil
+		}
+		done.add(1)
+		return cli.PrintJSONLine(out, recordJSON{keyJSON(r.key), newValueJSON(r.value), r.expires.UTC()})
+	})
+	if err = cmp.Or(err, out.Flush()); err != nil {
+		return fmt.Errorf("the export is incomplete, and ends after %s: %w", formatKeyCount(done.keys), err)
+	}
+	fmt.Fprintf(e.Env.Stderr, "%s exported\n", formatKeyCount(done.keys))
+	if leased > 0 {
+		fmt.Fprintf(e.Env.Stderr, "%s left out: %s\n", formatKeyCount(leased), reasonLeased)
+	}
+	return nil
+}
+
+func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit func(record) error) error {
+	createCtx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	snapshot, err := client.CreateSnapshot(createCtx, exportSnapshotTTL)
+	if err != nil {
+		return err
+	}
+	defer keepSnapshot(ctx, snapshot)()
+	for span := clients.Prefix(e.prefix); ; {
+		pageCtx, cancel := context.WithTimeout(ctx, e.Timeout)
+		page, err := snapshot.Range(pageCtx, span, clients.Limit(pageKeysMax))
+		if cancel(); err != nil {
+			return err
+		}
+		records := make([]record, len(page.Pairs))
+		for i, pair := range page.Pairs {
+			records[i] = record{key: pair.Key, value: pair.Value}
+		}
+		// A range has neither expiries nor leases. A get has both, even if its value is omitted.
+		err = commitInParts(ctx, e.Timeout, snapshot.Txn, records, opGet, func(part []record, results []clients.Result) error {
+			for i, r := range part {
+				r.expires, r.leftOut = results[i].Expires, cli.Choose(results[i].Lease.IsZero(), "", reasonLeased)
+				if err := emit(r); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if span.From = page.Next; err != nil || !page.More() {
+			return err
+		}
+	}
+}
+
+// keepSnapshot extends a snapshot until release is called, however slowly the output is read. We ignore errors: reads
+// report them if they matter, and the snapshot expires by itself.
+func keepSnapshot(ctx context.Context, snapshot *clients.Snapshot) (release func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var extending sync.WaitGroup
+	extending.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				_ = snapshot.Release(context.WithoutCancel(ctx))
+				return
+			case <-time.After(exportSnapshotTTL / 6):
+				_ = snapshot.Extend(ctx, exportSnapshotTTL)
+			}
+		}
+	})
+	return func() { cancel(); extending.Wait() }
+}
+
+func (e *exporter) readBackup(_ context.Context, emit func(record) error) error {
+	in, err := e.Env.Open(e.backup)
+	if err != nil {
+		return err
+	}
+	defer in.Close() // read only
+	_, err = backup.Check(in, func(part *wire.SnapshotPart) error {
+		for _, entry := range part.Entries {
+			key := string(entry.Key[1:])
+			if epaxos.Space(entry.Key[0]) != epaxos.SpaceState || !strings.HasPrefix(key, e.prefix) {
+				continue
+			}
+			saved, err := kv.ParseSaved(entry.Value)
+			if err != nil {
+				return errors.New("the backup has values of another state machine")
+			}
+			r := record{key: key, value: saved.Value, leftOut: cli.Choose(saved.Leased, reasonLeased, "")}
+			if saved.ExpiresUnixMillis != 0 {
+				r.expires = time.UnixMilli(int64(saved.ExpiresUnixMillis))
+			}
+			if saved.Found {
+				if err := emit(r); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	return err
+}

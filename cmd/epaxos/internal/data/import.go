@@ -1,0 +1,149 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+const importHelp = `Writes the keys of FILE, or of standard input for -. --format says what has written it:
+
+  epaxos   epaxos export, or your own JSON Lines: {"key": "a", "value": "1", "ttl": "1h"}
+  etcd     etcdctl get --prefix PREFIX -w json
+  consul   consul kv export
+
+With redis://HOST:PORT/DATABASE, or rediss:// for TLS, it copies the strings of a running
+Redis with their TTLs. The password is in the URL or in $` + redisPasswordEnv + `. Unless you set
+--prefix, the keys get that of the agent, redis/DATABASE/, so that Redis clients find them.
+
+Keys that exist stay as they are, unless you set --overwrite. An import is not atomic. After
+an error or an interruption, run it again.
+
+It says how many keys it has left out, and why. The exit code is then 1, unless they have
+only expired. See docs/import-export.md.`
+
+func importCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	var options importOptions
+	var format string
+	cmd := &cobra.Command{
+		Use: "import FILE | - | REDIS-URL", Short: "Write many keys: from an export, etcd, Consul or Redis",
+		Long: importHelp + cli.ExitHelpSuffix, GroupID: cli.GroupData, Args: cobra.ExactArgs(1),
+		Example: "  epaxos import shop.jsonl --dry-run\n" +
+			"  etcdctl get --prefix '' -w json | epaxos import - --format etcd\n" +
+			"  epaxos import redis://cache.example:6379/0",
+	}
+	addBulkFlags(c, cmd)
+	flags := cmd.Flags()
+	formats := cli.JoinChoices(slices.Sorted(maps.Keys(importFormats)))
+	flags.StringVar(&format, "format", "epaxos", "`format` of the file: "+formats)
+	flags.StringVar(&options.prefix, "prefix", "", "put this `prefix` before each key")
+	flags.BoolVar(&options.overwrite, "overwrite", false, "replace keys that exist, with their TTLs")
+	flags.BoolVar(&options.dryRun, "dry-run", false, "read everything and compare it with the cluster, but write nothing")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		c.WarnAboutPrefix(options.prefix)
+		var read source
+		switch name := args[0]; {
+		case strings.Contains(name, "://"):
+			redis, err := newRedisSource(c, name)
+			if err != nil {
+				return err
+			}
+			if read = redis.read; !flags.Changed("prefix") {
+				options.prefix = redis.agentPrefix()
+			}
+		case importFormats[format] == nil:
+			return cli.UsageErrorf("--format %q: must be %s", format, formats)
+		case name == cli.Stdio && env.SharedClient != nil:
+			return cli.UsageErrorf("in the shell, import needs a file")
+		default:
+			in, err := env.Open(name)
+			if err != nil {
+				return err
+			}
+			defer in.Close() // read only
+			read = jsonSource(cli.Choose(name == cli.Stdio, "<stdin>", name), in, importFormats[format])
+		}
+		ctx, stop := cli.CancelOnSignal(ctx)
+		defer stop()
+		return c.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+			options.timeout = c.Timeout
+			summary, err := importRecords(ctx, client, options, read, newProgress(env.Stderr))
+			return cmp.Or(summary.print(c), summary.exitError(err))
+		})
+	})
+	return cmd
+}
+
+// importSummary says what has become of the keys of an import.
+type importSummary struct {
+	DryRun    bool                `json:"dry_run,omitempty"`
+	Prefix    keyJSON             `json:"prefix,omitempty"`
+	Written   int                 `json:"written"`
+	Unchanged int                 `json:"unchanged"`         // the cluster had them with the same value
+	Expired   int                 `json:"expired"`           // their TTL had ended
+	Unknown   int                 `json:"unknown,omitempty"` // they may have been written
+	LeftOut   map[string]*leftOut `json:"left_out"`          // by reason
+}
+
+type leftOut struct {
+	Keys  int     `json:"keys"`
+	First keyJSON `json:"first"`
+}
+
+func (s *importSummary) leaveOut(reason, key string) {
+	if s.LeftOut[reason] == nil {
+		s.LeftOut[reason] = &leftOut{First: keyJSON(key)}
+	}
+	s.LeftOut[reason].Keys++
+}
+
+func (s *importSummary) print(c *cli.ClientFlags) error {
+	if c.Output == cli.FormatJSON {
+		return cli.PrintJSON(c.Env.Stdout, s)
+	}
+	text := formatKeyCount(s.Written) + cli.Choose(s.DryRun, " would be written", " written")
+	if s.Prefix != "" {
+		text += ", with the prefix " + cli.Sanitize(string(s.Prefix))
+	}
+	add := func(keys int, what string) {
+		if keys > 0 {
+			text += "\n" + formatKeyCount(keys) + " " + what
+		}
+	}
+	add(s.Unknown, "may have been written")
+	add(s.Unchanged, "already had the same value")
+	add(s.Expired, "had expired")
+	for _, reason := range slices.Sorted(maps.Keys(s.LeftOut)) {
+		add(s.LeftOut[reason].Keys, fmt.Sprintf("left out, such as %.100s: %s", cli.Sanitize(string(s.LeftOut[reason].First)),
+			reason))
+	}
+	_, err := fmt.Fprintln(c.Env.Stdout, text)
+	return err
+}
+
+// exitError returns the error of the command, given the one that has ended the import, if any.
+func (s *importSummary) exitError(err error) error {
+	switch {
+	case err == nil:
+		return failUnless(len(s.LeftOut) == 0)
+	case s.DryRun || s.Written+s.Unknown == 0:
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+	// The exit code and the advice for the request that has failed would not be true for the earlier ones.
+	text := fmt.Sprintf("the import has stopped after it has written %s, and is safe to repeat: %v",
+		formatKeyCount(s.Written), err)
+	if s.Unknown > 0 || clients.IsRetryable(err) {
+		return &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: errors.New(text)}
+	}
+	return errors.New(text)
+}

@@ -1,0 +1,216 @@
+package data
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// An import has three stages. One goroutine reads the source and divides it into groups. Each group is written by a
+// goroutine of its own, with one request. importRecords starts these, and counts their results in the source's order.
+
+type importOptions struct {
+	prefix            string
+	overwrite, dryRun bool
+	timeout           time.Duration // of each request
+}
+
+// group contains consecutive records of the source.
+type group struct {
+	records []record // those to write
+	skipped []record // those that are left out, or have expired
+	bytes   int
+
+	// These are valid once done is closed.
+	done                        chan struct{}
+	written, unchanged, unknown int
+	conflicts                   []string
+	err                         error
+}
+
+const reasonConflict = "the cluster has another value, which --overwrite replaces"
+
+// importRecords writes the records of a source. After an error of the source, all earlier records are written. If ctx
+// ends, it awaits the open requests, so that the summary is exact.
+func importRecords(
+	ctx context.Context, client *clients.Client, o importOptions, read source, done *progress,
+) (*importSummary, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	groups, readErr := make(chan *group), make(chan error, 1)
+	go func() { readErr <- readGroups(ctx, read, o.prefix, groups) }() // we do not await it: a pipe may block for ever
+
+	summary := &importSummary{DryRun: o.dryRun, Prefix: keyJSON(o.prefix), LeftOut: map[string]*leftOut{}}
+	var open []*group
+	openKeys, openBytes := map[string]bool{}, 0
+	finishOldest := func() {
+		g := open[0]
+		<-g.done
+		open[0], open, openBytes = nil, open[1:], openBytes-g.bytes
+		for i := range g.records {
+			delete(openKeys, g.records[i].key)
+		}
+		if summary.add(g); g.err != nil {
+			cancel(g.err)
+		}
+		done.add(len(g.records) + len(g.skipped))
+	}
+	isOpen := func(r record) bool { return openKeys[r.key] }
+	for ctx.Err() == nil {
+		var oldestDone chan struct{}
+		if len(open) > 0 {
+			oldestDone = open[0].done
+		}
+		select {
+		case <-ctx.Done():
+		case <-oldestDone:
+			finishOldest()
+		case err := <-readErr:
+			for len(open) > 0 {
+				finishOldest()
+			}
+			return summary, cmp.Or(context.Cause(ctx), err)
+		case g := <-groups:
+			// A key that appears again waits for its earlier record, so that the order of the source decides.
+			for len(open) == importGroupsMax || openBytes >= importBytesMax || slices.ContainsFunc(g.records, isOpen) {
+				finishOldest()
+			}
+			if ctx.Err() != nil {
+				break
+			}
+			open, openBytes, g.done = append(open, g), openBytes+g.bytes, make(chan struct{})
+			for i := range g.records {
+				openKeys[g.records[i].key] = true
+			}
+			go func() {
+				g.err = g.write(context.WithoutCancel(ctx), client, o)
+				close(g.done)
+			}()
+		}
+	}
+	for len(open) > 0 {
+		finishOldest()
+	}
+	return summary, context.Cause(ctx)
+}
+
+// readGroups sends the records of a source in groups, also those right before an error.
+func readGroups(ctx context.Context, read source, prefix string, groups chan<- *group) error {
+	g := new(group)
+	send := func() error {
+		select {
+		case groups <- g:
+			g = &group{records: make([]record, 0, len(g.records))}
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	err := read(ctx, func(r record) error {
+		r.key = prefix + r.key
+		if r.leftOut = cmp.Or(r.leftOut, exceededLimit(len(r.key), len(r.value))); r.leftOut != "" {
+			r.value = nil
+		}
+		size := len(r.key) + len(r.value)
+		if len(g.records)+len(g.skipped) == groupKeysMax || g.bytes > 0 && g.bytes+size > groupBytesMax {
+			if err := send(); err != nil {
+				return err
+			}
+		}
+		if g.bytes += size; r.leftOut != "" || !r.expires.IsZero() && time.Until(r.expires) <= 0 {
+			g.skipped = append(g.skipped, r)
+		} else {
+			g.records = append(g.records, r)
+		}
+		return nil
+	})
+	return cmp.Or(send(), err)
+}
+
+// exceededLimit returns why the cluster cannot store a key and a value of these sizes, or "".
+func exceededLimit(keyBytes, valueBytes int) string {
+	switch {
+	case keyBytes == 0:
+		return "the key is empty"
+	case keyBytes > wire.KeyMax:
+		return fmt.Sprintf("the key is longer than %d bytes", wire.KeyMax)
+	case valueBytes > wire.ValueMax:
+		return fmt.Sprintf("the value is longer than %d bytes", wire.ValueMax)
+	}
+	return ""
+}
+
+// write writes the records, and then compares those that the cluster already had. A dry run compares all of them.
+func (g *group) write(ctx context.Context, client *clients.Client, o importOptions) error {
+	if o.dryRun {
+		return g.compare(ctx, client, o, g.records)
+	}
+	newOp := clients.OpPutIfAbsent
+	if o.overwrite {
+		newOp = clients.OpPut
+	}
+	put := func(r *record) clients.Op {
+		if r.expires.IsZero() {
+			return newOp(r.key, r.value)
+		}
+		return newOp(r.key, r.value, clients.WithExpiry(r.expires))
+	}
+	var existing []record
+	err := commitInParts(ctx, o.timeout, client.Txn, g.records, put, func(part []record, results []clients.Result) error {
+		for i := range results {
+			if results[i].Succeeded {
+				g.written++
+			} else {
+				existing = append(existing, part[i])
+			}
+		}
+		return nil
+	})
+	if errors.Is(err, clients.ErrOutcomeUnknown) {
+		g.unknown = len(g.records) - g.written - len(existing)
+	}
+	if err != nil {
+		return err
+	}
+	return g.compare(ctx, client, o, existing)
+}
+
+func (g *group) compare(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
+	return commitInParts(ctx, o.timeout, client.Txn, records, opGet, func(part []record, results []clients.Result) error {
+		if slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted }) {
+			return errOmitted
+		}
+		for i := range results {
+			switch current := &results[i]; {
+			case o.dryRun && (o.overwrite || !current.Found):
+				g.written++
+			case current.Found && bytes.Equal(current.Value, part[i].value):
+				g.unchanged++
+			default:
+				g.conflicts = append(g.conflicts, part[i].key)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *importSummary) add(g *group) {
+	s.Written, s.Unchanged, s.Unknown = s.Written+g.written, s.Unchanged+g.unchanged, s.Unknown+g.unknown
+	for _, r := range g.skipped {
+		if r.leftOut == "" {
+			s.Expired++
+		} else {
+			s.leaveOut(r.leftOut, r.key)
+		}
+	}
+	for _, key := range g.conflicts {
+		s.leaveOut(reasonConflict, key)
+	}
+}

@@ -1,0 +1,29 @@
+package data
+
+import "time"
+
+const (
+	// scriptBytesMax limits the input of "epaxos txn". It is larger than any transaction that a replica would accept.
+	scriptBytesMax = 8 << 20
+
+	// recordBytesMax limits the JSON of one key of an import. In the largest valid one, each byte is escaped as six.
+	recordBytesMax = 8 << 20
+	// groupKeysMax and groupBytesMax limit the keys that an import writes with one request. As for a clients.Batch, the
+	// request then does not count as wide (rule L10), and delays other clients little.
+	groupKeysMax  = 128
+	groupBytesMax = 24 << 10
+	// importGroupsMax and importBytesMax limit the open requests of an import, and thus its memory. At a round trip of
+	// 70 ms, they allow 230,000 keys or 60 MB per second.
+	importGroupsMax = 128
+	importBytesMax  = 4 << 20
+	// pageKeysMax is the number of keys that an export reads at a time, and an import from Redis.
+	pageKeysMax = 2048
+
+	// bulkTimeout is the default time limit for one request of an export or import. On a slow link, it waits for
+	// importBytesMax of others.
+	bulkTimeout = time.Minute
+	// exportSnapshotTTL is how long replicas keep the snapshot of an export that was killed.
+	exportSnapshotTTL = time.Minute
+	// progressInterval is the time between two lines about the progress.
+	progressInterval = 2 * time.Second
+)
