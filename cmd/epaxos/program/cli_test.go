@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
 )
@@ -25,8 +26,13 @@ type commandResult struct {
 
 // runCommand runs a command line in this process. The environment only contains vars.
 func runCommand(ctx context.Context, in string, vars map[string]string, args ...string) commandResult {
+	return runWithCommands(ctx, nil, in, vars, args...)
+}
+
+// runWithCommands is runCommand for the program of an application.
+func runWithCommands(ctx context.Context, own []commands.Command, in string, vars map[string]string, args ...string) commandResult {
 	var out, errs bytes.Buffer
-	env := &cli.Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute}
+	env := &cli.Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute, Commands: own}
 	env.LookupEnv = func(name string) (string, bool) {
 		value, found := vars[name]
 		return value, found

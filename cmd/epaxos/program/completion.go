@@ -63,7 +63,7 @@ var argumentCompleters = map[string]completer{
 	"remove NAME": completeMembers, "replace NAME": completeMembers, "promote NAME": completeMembers,
 	"update NAME": completeMembers,
 	"FILE":        completeFiles, "DIR": completeDirs,
-	"SETTING": completeWords(settingNames()...),
+	"SETTING": completeWords(settingNames()...), "COMMAND": completeCommands,
 }
 
 // flagCompleters contains the completions for flag values, by the names of the flags.
@@ -279,6 +279,10 @@ func completeEndpoints(req *completionRequest, _ string) ([]cobra.Completion, co
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	return access.Endpoints, cobra.ShellCompDirectiveNoFileComp
+}
+
+func completeCommands(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return req.env.CommandNames(), cobra.ShellCompDirectiveNoFileComp
 }
 
 func completeFormats(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {

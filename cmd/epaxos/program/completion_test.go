@@ -114,7 +114,7 @@ func TestUnsafeKeysAreNotOffered(t *testing.T) {
 // TestEveryArgumentHasACompleter checks that every argument in a usage line has a completion, or is known to be free
 // text. So no new command can lack its completions.
 func TestEveryArgumentHasACompleter(t *testing.T) {
-	free := []string{"SNAPSHOT", "FILE...", "LEASE", "VALUE", "NAME", "NUMBER", "SESSION", "SESSION/NUMBER",
+	free := []string{"JSON", "SNAPSHOT", "FILE...", "LEASE", "VALUE", "NAME", "NUMBER", "SESSION", "SESSION/NUMBER",
 		"bash|zsh|fish|powershell", "TTL|never"}
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {

@@ -14,15 +14,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // startDev runs "serve --dev" until stop is called, and returns its addresses for Consul and Redis clients.
-func startDev(t *testing.T, vars map[string]string, flags ...string) (consul, redis string, stop func()) {
+func startDev(t *testing.T, own []commands.Command, vars map[string]string, flags ...string) (consul, redis string, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	out, in := io.Pipe()
-	env := &cli.Env{Stdout: in, Stderr: t.Output(), LookupEnv: func(name string) (string, bool) {
+	env := &cli.Env{Stdout: in, Stderr: t.Output(), Commands: own, LookupEnv: func(name string) (string, bool) {
 		value, found := vars[name]
 		return value, found
 	}}
@@ -51,7 +52,7 @@ func TestDevServesAllClientsAndKeepsItsData(t *testing.T) {
 	home := map[string]string{"HOME": t.TempDir()}
 	// These variables are meant for another cluster.
 	vars := map[string]string{"HOME": home["HOME"], "EPAXOS_LISTEN": ":1", "EPAXOS_TLS_CERT": "other.pem"}
-	consul, redis, stop := startDev(t, vars, "--listen", servertest.FreeAddr(t))
+	consul, redis, stop := startDev(t, nil, vars, "--listen", servertest.FreeAddr(t))
 	got := runCommand(t.Context(), "", home, "put", "colour", "blue")
 	require.Equal(t, cli.ExitOK, got.exitCode, got)
 	require.Contains(t, got.stderr, "this uses the development replica")
@@ -90,7 +91,7 @@ func TestDevServesAllClientsAndKeepsItsData(t *testing.T) {
 	got = runCommand(t.Context(), "", home, "serve", "--dev", "--listen=127.0.0.1:1")
 	require.Contains(t, got.stderr, "omit --listen")
 
-	_, _, stop = startDev(t, home)
+	_, _, stop = startDev(t, nil, home)
 	defer stop()
 	require.Equal(t, "blue", runCommand(t.Context(), "", home, "get", "colour", "-o", "raw").stdout)
 }

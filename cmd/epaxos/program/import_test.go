@@ -11,15 +11,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // expecting returns a function that runs a command line, and checks its exit code and a part of its output.
-func expecting(t *testing.T, vars map[string]string) func(code int, says, in, args string) string {
+func expecting(t *testing.T, vars map[string]string, own ...commands.Command) func(code int, says, in, args string) string {
 	return func(code int, says, in, args string) string {
 		t.Helper()
-		got := runCommand(t.Context(), in, vars, strings.Fields(args)...)
+		got := runWithCommands(t.Context(), own, in, vars, strings.Fields(args)...)
 		if got.exitCode != code || !strings.Contains(collapseSpaces(got.stdout+got.stderr), says) {
 			t.Fatalf("epaxos %s: code %d, %.1000s%s, want %d and %q", args, got.exitCode, got.stdout, got.stderr, code, says)
 		}

@@ -35,7 +35,7 @@ func TestDevOnlyServesItsOwnAndTheNamedUsers(t *testing.T) {
 	t.Parallel()
 	const own, named, other = 0, 4242, 4243
 	replica := servertest.FreeAddr(t)
-	consul, redis, stop := startDev(t, nil, "--dir", filepath.Join(t.TempDir(), "dev"), "--listen", replica, "--os-users=4242")
+	consul, redis, stop := startDev(t, nil, nil, "--dir", filepath.Join(t.TempDir(), "dev"), "--listen", replica, "--os-users=4242")
 	defer stop()
 	get := func(uid int, address, path string) string {
 		return exchangeAs(t, uid, address, "GET "+path+" HTTP/1.0\r\n\r\n")

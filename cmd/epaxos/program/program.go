@@ -1,5 +1,9 @@
-// Package program is the epaxos program. It only parses arguments and prints results: the replica is in package server,
-// and the client is in package clients.
+// Package program is the epaxos program. An application builds it with commands of its own:
+//
+//	func main() { program.Main(Reserve, Release) }
+//
+// The result has serve, form, backups, the agent and all other subcommands, and its "call" calls these commands. See
+// docs/commands.md.
 package program
 
 import (
@@ -13,10 +17,16 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/daemon"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/data"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/lab"
+	"github.com/epaxos/epaxos/commands"
 )
 
-// Main runs the command line of this process, and exits.
-func Main() { os.Exit(run(context.Background(), cli.ProcessEnv(), os.Args[1:])) }
+// Main runs the command line of this process, and exits. Its replicas execute these commands beside the key-value
+// store. "serve" may start the process again, so whatever comes before Main can run twice.
+func Main(own ...commands.Command) {
+	env := cli.ProcessEnv()
+	env.Commands = own
+	os.Exit(run(context.Background(), env, os.Args[1:]))
+}
 
 // run runs a command line and returns the exit code of the process.
 func run(ctx context.Context, env *cli.Env, args []string) int {

@@ -179,7 +179,7 @@ const inputAdvice = ", so this command has not run. " +
 // input, so the line must not become a part of an earlier one.
 func mayHaveInput(line string) bool {
 	words, _ := splitCommand(line)
-	return len(words) > 0 && slices.Contains([]string{"put", "append", "cas", "txn"}, words[0])
+	return len(words) > 0 && slices.Contains([]string{"put", "append", "cas", "txn", "call"}, words[0])
 }
 
 func (in *inlineInput) Read(p []byte) (int, error) {

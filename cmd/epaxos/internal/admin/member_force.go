@@ -11,7 +11,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/daemon"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
@@ -42,7 +41,7 @@ no version is used twice. Other old replicas stop for good when they reach the s
 		if err != nil {
 			return fmt.Errorf("cannot use the configuration:\n%w", err)
 		}
-		survivor, err := server.OpenSurvivor(daemon.ServerConfig(settings), kv.Machine{})
+		survivor, err := server.OpenSurvivor(daemon.ServerConfig(settings), env.Machine())
 		if err != nil {
 			return daemon.WithAdvice(fmt.Errorf("recover the cluster with %s: %w", settings.Dir, err))
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -91,6 +92,9 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 	}
 	if err := t.Flush(); err != nil {
 		return err
+	}
+	if names := cli.NewestStatus(all).Commands; len(names) > 0 {
+		fmt.Fprintf(env.Stdout, "\ncommands: %s\n", cli.Sanitize(strings.Join(names, ", ")))
 	}
 	if err := printRoundTrips(env, all); err != nil {
 		return err

@@ -6,6 +6,9 @@ import (
 	"os"
 	"time"
 
+	"github.com/epaxos/epaxos/commands"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
@@ -20,6 +23,24 @@ type Env struct {
 	SharedClient      *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
 	CompletionTimeout time.Duration // timeout of completions
 	OwnsProcess       bool          // whether the command may execute the program again; false in tests
+
+	Commands []commands.Command // those of the application that has built this program
+}
+
+// Machine returns the state machine of this program.
+func (env *Env) Machine() execution.StateMachine {
+	if len(env.Commands) == 0 {
+		return kv.Machine{}
+	}
+	return commands.Machine(env.Commands...)
+}
+
+// CommandNames returns the name of each of Commands.
+func (env *Env) CommandNames() (names []string) {
+	for _, command := range env.Commands {
+		names = append(names, command.Name())
+	}
+	return names
 }
 
 // ChildStdin returns the input for a program that a command starts. In "epaxos shell", this must not include the lines

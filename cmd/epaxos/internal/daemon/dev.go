@@ -20,6 +20,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/server"
 )
 
 const devListenDefault = "127.0.0.1:7400"
@@ -109,7 +110,10 @@ func serveDev(ctx context.Context, env *cli.Env, flags *pflag.FlagSet, agent age
 		err = fmt.Errorf("%w\nWhat to do: set --redis or --http to another address, or to \"\" to disable it", err)
 	}
 	stopReplica()
-	return cmp.Or(<-replicaErr, err)
+	if err = cmp.Or(<-replicaErr, err); errors.Is(err, server.ErrProgram) {
+		return fmt.Errorf("%w\nTo develop with new data instead, delete %s or use another --dir", err, dir)
+	}
+	return err
 }
 
 func checkDevFlags(flags *pflag.FlagSet) (err error) {

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/server"
@@ -122,7 +121,7 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	var replica *server.Server
 	if err == nil {
 		web.setWaiting(startingReason)
-		replica, err = server.Open(configuration, kv.Machine{})
+		replica, err = server.Open(configuration, env.Machine())
 	}
 	if err != nil {
 		return WithAdvice(fmt.Errorf("start the replica: %w", err))
@@ -195,6 +194,7 @@ var adviceByError = []struct {
 	{server.ErrForeign, "What to do: correct dir, or tls.cert and tls.key. Each replica needs its own directory and " +
 		"certificate.", false},
 	{server.ErrFormat, "What to do: start the version of epaxos that wrote the directory. Nothing was changed.", false},
+	{server.ErrProgram, "What to do: keep the directory, and start a program that fits it: see docs/commands.md.", false},
 	{server.ErrRemoved, "What to do: this directory can never be used again, because its replica was removed or " +
 		"replaced. Delete it, or use the directory of the replica that has replaced it. To bring this machine back, " +
 		"start it with an empty directory (after a removal, also with a new certificate), and run the command that " +

@@ -21,6 +21,7 @@ func Commands(env *cli.Env) []*cobra.Command {
 		expireCommand(env),
 		compareAndSetCommand(env),
 		txnCommand(env),
+		callCommand(env),
 		exportCommand(env),
 		importCommand(env),
 		sessionCommand(env),

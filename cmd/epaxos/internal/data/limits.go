@@ -3,7 +3,7 @@ package data
 import "time"
 
 const (
-	// scriptBytesMax limits the input of "epaxos txn". It is larger than any transaction that a replica would accept.
+	// scriptBytesMax limits the input of txn and call. It is larger than any request that a replica would accept.
 	scriptBytesMax = 8 << 20
 
 	// recordBytesMax limits the JSON of one key of an import. In the largest valid one, each byte is escaped as six.
