@@ -16,9 +16,6 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 )
 
-// scriptBytesMax limits the input of "epaxos txn". It is larger than any transaction that a replica would accept.
-const scriptBytesMax = 8 << 20
-
 const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations
 after "then", otherwise those after "else". It reads the transaction from FILE or from
 standard input, one line per condition or operation:
@@ -100,7 +97,7 @@ func readScript(env *cli.Env, args []string) (script, error) {
 	} else {
 		in = env.PromptInput("the transaction")
 	}
-	content, err := io.ReadAll(io.LimitReader(in, scriptBytesMax+1))
+	content, err := io.ReadAll(io.LimitReader(cli.Text(in), scriptBytesMax+1))
 	if err != nil {
 		return script{}, fmt.Errorf("read the transaction: %w", err)
 	}
