@@ -18,7 +18,7 @@
 //   - Keys that expire: [WithTTL], [Client.GrantLease].
 //   - Members, users and diagnostics: [Client.Admin].
 //   - Tests with one replica or several regions: package servertest.
-//   - Your own state machine: [Client.Raw].
+//   - Your own commands: package commands. Your own state machine: [Client.Raw].
 //
 // # Getting started
 //

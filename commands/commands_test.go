@@ -223,8 +223,8 @@ func TestCommandScansDeletesAndSetsTTLs(t *testing.T) {
 	}
 	must(client.Txn(ctx).Then(puts...).Commit())
 	end := must(expire.Call(ctx, client, time.Hour))
-	if got := must(client.Get(ctx, "count")); string(got.Value) != "300" || got.ExpiresAt.Sub(end).Abs() > time.Minute {
-		t.Errorf("got %q until %v, want 300 until %v", got.Value, got.ExpiresAt, end)
+	if got := must(client.Get(ctx, "count")); string(got.Value) != "300" || got.Expires.Sub(end).Abs() > time.Minute {
+		t.Errorf("got %q until %v, want 300 until %v", got.Value, got.Expires, end)
 	}
 	must(expire.Call(ctx, client, time.Millisecond))
 	poll.Until(t, "the expiry", func() (clients.Result, bool) {

@@ -88,6 +88,7 @@
 //	first_state.go  the state with which a cluster is formed
 //	start.go        New, and the replay after a restart
 //	probation.go    hellos, and the detection of lost data
+//	program.go      the state machine and the commands that all members must have
 //	epoch.go        the current epoch, its beginning and its end
 //	transfer.go     what connects the node to package transfer
 //	install.go      installation of a received state

@@ -5,7 +5,7 @@
 //	config.CAFile, config.CertFile, config.KeyFile = "ca.pem", "cert.pem", "key.pem"
 //	err := server.Join(ctx, config, nil) // waits if the directory is empty
 //	...
-//	replica, err := server.Open(config, kv.Machine{}) // or any other execution.StateMachine
+//	replica, err := server.Open(config, kv.Machine{}) // or commands.Machine(...), or any execution.StateMachine
 //	...
 //	defer replica.Close()
 //
@@ -22,7 +22,7 @@
 //
 // Open returns before the replica has joined the cluster, which happens as soon as it has reached a quorum
 // (Status.Admitted). Done is closed when the replica has stopped. The cause is Close, or an error that Err returns: the
-// disk failed or lost data, or the state machine violated its contract. The program must then exit: the same process
+// disk failed or lost data, or the program does not fit its cluster. The program must then exit: the same process
 // must not open the directory again. A log is only written if Config.Logger is set.
 //
 // # Concurrency

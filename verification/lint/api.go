@@ -16,7 +16,7 @@ var apiPackages = []struct {
 	{"api", nil}, {"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
 	{"agent", nil}, {"agent/consul", nil}, {"agent/redis", nil}, {"cmd/epaxos/program", nil},
 	{"server", nil}, {"server/admin", nil}, {"server/servertest", nil},
-	{"execution", nil}, {"execution/kv", nil},
+	{"execution", nil}, {"execution/kv", nil}, {"commands", nil},
 }
 
 // CheckAPI reports exported declarations that mention a type of an unstable package. It may be impossible to name such
