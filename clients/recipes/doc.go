@@ -51,7 +51,7 @@
 //
 // # Keys
 //
-// A recipe with a name uses the keys that begin with its name and a slash. They are described in the documentation of each type,
+// A recipe uses the keys that begin with its name and a slash. They are described in the documentation of each type,
 // and any client can read them. To find the process of a holder, pass the first part of the value, which is a lease
 // ID, to "epaxos lease show".
 //

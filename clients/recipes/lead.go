@@ -23,7 +23,9 @@ type Candidate struct {
 //
 // If the function returns while it still leads, Lead resigns and returns its result. Lead also returns when ctx has
 // ended, and after errors that a retry cannot fix, such as clients.ErrForbidden or clients.ErrClosed.
-func Lead(ctx context.Context, client *clients.Client, c Candidate, run func(context.Context, *Leadership) error) error {
+func Lead(
+	ctx context.Context, client *clients.Client, c Candidate, run func(context.Context, *Leadership) error,
+) error {
 	return c.lead(ctx, clientStore{client}, run)
 }
 
