@@ -36,6 +36,8 @@ type Client struct {
 
 	changedEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun
 
+	polls sync.Map // *sharedPoll by the payload of its request
+
 	throttle throttle
 	hedger   hedger
 

@@ -262,8 +262,6 @@ func (w *Watch) poll(ctx context.Context) error {
 func (w *Watch) sendPoll(
 	ctx context.Context, at ReplicaID, wait, timeout time.Duration,
 ) (wire.WatchResult, ReplicaID, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
 	poll := wire.WatchRequest{
 		From: []byte(w.span.From), End: []byte(w.span.End), WithState: w.withState,
 		WaitMillis: uint64(wait.Milliseconds()),
@@ -275,14 +273,11 @@ func (w *Watch) sendPoll(
 		request.Consistency = SessionConsistent
 	}
 	request.Payload = wire.AppendWatchRequest(nil, &poll)
-	f := w.client.startOperation(ctx, request, wire.RequestWatch)
-	select {
-	case <-f.Done():
-	case <-ctx.Done():
-	case <-w.client.pool.quorumLost(): // there may be no replica that could refuse the poll
-		f.fail(CodeIsolated, "the client reaches no replica that has a quorum")
+	send := w.client.pollAlone
+	if w.started && at == 0 { // a new watch must begin after its call, and so cannot use an earlier poll
+		send = w.client.pollShared
 	}
-	reply, err := f.Wait()
+	reply, err := send(ctx, request, timeout)
 	if err != nil {
 		return wire.WatchResult{}, 0, err
 	}

@@ -465,3 +465,48 @@ func TestWatchErrors(t *testing.T) {
 		}
 	})
 }
+
+// watchInBackground reads events from a watch of its own until ctx ends, and returns them one by one.
+func watchInBackground(ctx context.Context, t *testing.T, c *clients.Client, span clients.Span) <-chan string {
+	t.Helper()
+	w, events := startWatch(t, c, span), make(chan string, 10)
+	go func() {
+		for e, err := range w.Events(ctx) {
+			if err == nil {
+				events <- formatEvent(e)
+				clear(e.Value) // each watch owns its values
+			}
+		}
+	}()
+	synctest.Wait()
+	return events
+}
+
+func TestWatchesOfTheSameKeysShareTheirPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
+		ownerCtx, endOwner := context.WithCancel(t.Context())
+		owner := watchInBackground(ownerCtx, t, c, clients.Prefix("a"))
+		var others []<-chan string
+		for range 5 {
+			others = append(others, watchInBackground(t.Context(), t, c, clients.Prefix("a")))
+		}
+		unrelated := watchInBackground(t.Context(), t, c, clients.Prefix("b"))
+		change := func(value, want string) (polls int) {
+			synctest.Sleep(100 * ms)
+			before := wc.pollCount()
+			wc.put("a", value)
+			for _, events := range others {
+				require.Equal(t, want, <-events)
+			}
+			synctest.Sleep(100 * ms)
+			return wc.pollCount() - before
+		}
+		endOwner() // its poll ends, but the other watches do not
+		require.Equal(t, 1, change("x", "put a=x@1"))
+		require.Equal(t, 1, change("y", "put a=y@2"))
+		require.Empty(t, owner)
+		require.Empty(t, unrelated)
+	})
+}
