@@ -198,10 +198,10 @@ func (in *inlineInput) Read(p []byte) (int, error) {
 		case in.repl.interactive:
 		case err != nil:
 			in.repl.exited = true
-			return 0, cli.UsageErrorf("the script ends before a line with a single dot" + inputAdvice)
+			return 0, cli.UsageErrorf("the script ends before a line with only a dot" + inputAdvice)
 		case mayHaveInput(line):
 			in.repl.exited = true
-			return 0, cli.UsageErrorf("line %d is a command, but no line with a single dot comes before it"+inputAdvice,
+			return 0, cli.UsageErrorf("line %d is a command, but no line with only a dot comes before it"+inputAdvice,
 				in.repl.lineNumber)
 		}
 		if in.ended = err != nil || line == "."; in.ended {

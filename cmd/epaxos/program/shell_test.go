@@ -41,7 +41,7 @@ func TestShell(t *testing.T) {
 		{"get colour", "-o raw", 0, "dark blue", ""},
 		{"put shade 1\nset output raw\nget shade\nset output json\nget shade", "", 0, `1{ "op": "get"`, ""},
 		{"txn\nif colour = \"dark blue\"\nthen incr n 7\n.\nget n\n", "", 0, "n ok 7 1", ""},
-		{"txn\nthen incr n", "", cli.ExitUsage, "", "line 1: the script ends before a line with a single dot"},
+		{"txn\nthen incr n", "", cli.ExitUsage, "", "line 1: the script ends before a line with only a dot"},
 		{"put never #ff0000\nget n", "", cli.ExitUsage, "", "line 1: the script ends before"},
 		{"put never\nput text\nput never 1\n.", "-k", cli.ExitUsage, "", "line 1: line 2 is a command"},
 		{"\ufeffincr n\r\n", "-", 0, "n ok 8", ""},

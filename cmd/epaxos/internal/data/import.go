@@ -141,7 +141,7 @@ func (s *importSummary) exitError(err error) error {
 	}
 	// The exit code and the advice for the request that has failed would not be true for the earlier ones.
 	text := fmt.Sprintf("the import has stopped after it has written %s, and is safe to repeat: %v",
-		formatKeyCount(s.Written), err)
+		formatKeyCount(s.Written), strings.Replace(err.Error(), "epaxos: ", "", 1))
 	if s.Unknown > 0 || clients.IsRetryable(err) {
 		return &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: errors.New(text)}
 	}

@@ -45,6 +45,8 @@ func explainJSONError(err error) error {
 			return fmt.Errorf("unknown field %.40q", field)
 		case field == "":
 			return errors.New("this is not a JSON object")
+		case field == "expires":
+			return errors.New(`the field "expires" must be a time in RFC 3339, such as "2030-01-02T15:04:05Z"`)
 		case wrong.Err == nil:
 			return fmt.Errorf("the field %q has the wrong type; keys and values are strings, in quotes", field)
 		}
