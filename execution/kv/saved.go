@@ -14,5 +14,7 @@ func ParseSaved(saved []byte) (Saved, error) {
 		return Saved{}, errMalformedValue
 	}
 	rec, err := parseKeyState(saved)
-	return Saved{Value: rec.value, Found: rec.found, Leased: !rec.lease.IsZero(), ExpiresUnixMillis: rec.expiry.deadline}, err
+	return Saved{
+		Value: rec.value, Found: rec.found, Leased: !rec.lease.IsZero(), ExpiresUnixMillis: rec.expiry.deadline,
+	}, err
 }

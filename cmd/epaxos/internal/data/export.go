@@ -106,9 +106,9 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 			records[i] = record{key: pair.Key, value: pair.Value}
 		}
 		// A range has neither expiries nor leases. A get has both, even if its value is omitted.
-		err = commitInParts(ctx, e.Timeout, snapshot.Txn, records, opGet, func(part []record, results []clients.Result) error {
+		err = commitInParts(ctx, e.Timeout, snapshot.Txn, records, opGet, func(part []record, gets []clients.Result) error {
 			for i, r := range part {
-				r.expires, r.leftOut = results[i].Expires, cli.Choose(results[i].Lease.IsZero(), "", reasonLeased)
+				r.expires, r.leftOut = gets[i].Expires, cli.Choose(gets[i].Lease.IsZero(), "", reasonLeased)
 				if err := emit(r); err != nil {
 					return err
 				}

@@ -91,7 +91,7 @@ func (s *redisSource) warnAboutOtherKeys(conn redis.Conn) {
 	}
 	for _, db := range redisDatabaseInfo.FindAllStringSubmatch(info, -1) {
 		if db[1] != fmt.Sprint(s.database) {
-			s.flags.Warn(fmt.Sprintf("database %s has keys, too (%s): import it with /%[1]s at the end of the URL", db[1], db[2]))
+			s.flags.Warn(fmt.Sprintf("database %s has keys, too (%s): to import it, end the URL with /%[1]s", db[1], db[2]))
 		}
 	}
 }
