@@ -79,7 +79,11 @@ func TestNewMemberNeedsTheCommands(t *testing.T) {
 	cluster.Machine = kv.Machine{}
 	i := cluster.NewReplica("late")
 	joining := cluster.StartEmpty(i)
-	must(client.Admin().AddMember(t.Context(), "late", nil))
+	added := make(chan error, 1)
+	go func() { // this only returns when the learner works
+		_, err := client.Admin().AddMember(t.Context(), "late", nil)
+		added <- err
+	}()
 	late := joining.Await()
 	poll.Until(t, "the learner stops", func() (server.Status, bool) { return late.Status(), late.Err() != nil })
 	wantError(t, late.Err(), server.ErrProgram, `"restock"`)
@@ -87,5 +91,8 @@ func TestNewMemberNeedsTheCommands(t *testing.T) {
 	cluster.Crash(i) // waits until it has released its directory
 	cluster.Machine = commands.Machine(restock)
 	cluster.Start(i)
+	if err := <-added; err != nil {
+		t.Fatal(err)
+	}
 	awaitCommands(t, cluster, "restock")
 }

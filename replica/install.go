@@ -103,5 +103,5 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 		n.previousEpoch.Announce(n.now)
 		n.deliverBuffered()
 	}
-	return answers, nil
+	return answers, n.fatalErr // set by openState, so that a replica with another program never reports that it is ready
 }
