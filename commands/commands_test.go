@@ -136,7 +136,7 @@ func TestBugFailsOneCall(t *testing.T) {
 		"read":    {func(tx *commands.Tx) { tx.Get("other") }, `reads the key "other"`},
 		"write":   {func(tx *commands.Tx) { tx.Delete("text") }, `writes the key "text"`},
 		"scan":    {func(tx *commands.Tx) { tx.Scan("t") }, `scans the prefix "t"`},
-		"panic":   {func(*commands.Tx) { map[int]int(nil)[0] = 1 }, "panic at commands_test.go:"},
+		"panic":   {func(*commands.Tx) { _ = strings.Fields("")[0] }, "panic at commands_test.go:"},
 		"json":    {func(tx *commands.Tx) { tx.GetJSON[int]("text") }, `key "text"`},
 		"ttl":     {func(tx *commands.Tx) { tx.Put("key", nil, time.Hour) }, "WithTime"},
 		"large":   {func(tx *commands.Tx) { tx.Put("key", make([]byte, 1<<20+1)) }, "the limit is"},

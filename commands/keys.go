@@ -43,8 +43,8 @@ func (k Keys) ReadPrefix(prefix string) Keys { return k.withPrefix(epaxos.Read, 
 // WritePrefix is Write for all keys with a prefix.
 func (k Keys) WritePrefix(prefix string) Keys { return k.withPrefix(epaxos.Write, prefix) }
 
-// WithTime allows Tx.Now and TTLs. Such a call waits briefly while the replicas do not agree on the time, and is refused
-// if too many keys have a TTL.
+// WithTime allows Tx.Now and TTLs. Such a call waits briefly while the replicas do not agree on the time, and is
+// refused if too many keys have a TTL.
 func (k Keys) WithTime() Keys {
 	k.usesTime = true
 	return k

@@ -29,8 +29,8 @@ func Machine(all ...Command) execution.StateMachine {
 	return &m
 }
 
-// machine executes calls, and leaves all other payloads to kv.Machine. That cannot decode a call, so it assumes that one
-// adds data, and takes the checksum of all its bytes.
+// machine executes calls, and leaves all other payloads to kv.Machine. That cannot decode a call, so it assumes that
+// one adds data, and has no deadlines to shift.
 type machine struct {
 	kv.Machine
 	byID       map[string]Command
@@ -90,6 +90,15 @@ func (m *machine) keysOf(id, args []byte) (Keys, error) {
 // IsDamage is that of kv.Machine alone, because a Tx only writes valid values.
 func (m *machine) IsDamage(_ execution.StateMachine, err error) bool {
 	return m.Machine.IsDamage(m.Machine, err)
+}
+
+// RequestChecksum implements execution.Checksummer. Each replica calls it for each write, and kv.Machine would take
+// long to describe why a call is no operation.
+func (m *machine) RequestChecksum(payload []byte) uint32 {
+	if _, _, isCall := wire.DecodeCall(payload); isCall {
+		return wire.PayloadChecksum(payload)
+	}
+	return m.Machine.RequestChecksum(payload)
 }
 
 // SetsTTL implements execution.Expirer.

@@ -38,6 +38,9 @@ func (Machine) Operations(payload []byte) int {
 
 // FormatLevel returns the format level that the cluster must have before a valid request may be sent to other replicas.
 func (Machine) FormatLevel(payload []byte) uint32 {
+	if _, _, isCall := wire.DecodeCall(payload); isCall {
+		return wire.FormatOfPrograms
+	}
 	if op, _ := wire.DecodeOp(payload); usesLastVersion(op) { // Footprint has accepted it
 		return 2
 	}

@@ -31,7 +31,7 @@ const (
 )
 
 // errMalformedValue is returned if the saved state contains a value that Machine did not write.
-var errMalformedValue = errors.New("kv: the saved value has no valid version: it is damaged, or was put without kv.Store")
+var errMalformedValue = errors.New("kv: the value has no valid version: it is damaged, or was put without kv.Store")
 
 // keyState is the current state of a key.
 type keyState struct {

@@ -278,7 +278,7 @@ func DecodeOp(payload []byte) (Op, error) {
 func IsTxn(payload []byte) bool {
 	txn, err := decode("Op", payload, func(d *decoder) bool {
 		d.array("op", 1, math.MaxInt)
-		kind := OpKind(d.uint("kind", uint64(OpGet), uint64(OpLast)))
+		kind := OpKind(d.uint("kind", uint64(OpGet), callKind))
 		d.in.offset = len(d.in.body)
 		return kind == OpTxn
 	})
