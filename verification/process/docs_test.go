@@ -245,23 +245,27 @@ var implicitImports = map[string]string{
 }
 
 // TestDocumentedGo compiles the Go code in all documents. Blocks without a package clause become the body of a function
-// that has a ctx and returns an error.
+// that has a ctx and returns an error. Those of one document that have a package clause form one package.
 func TestDocumentedGo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	replace := map[string]string{}
-	var places []string
-	for _, page := range documentPaths(t) {
+	var places, packages []string
+	for pageNumber, page := range documentPaths(t) {
 		for _, b := range codeBlocks(t, page) {
 			if b.language != "go" {
 				continue
 			}
 			file := filepath.Join(dir, fmt.Sprintf("%d.go", len(places)))
 			require.NoError(t, os.WriteFile(file, []byte(wrapInProgram(strings.Join(b.lines, "\n"))), 0o600))
-			packageDir, err := filepath.Abs(filepath.Join("documented", fmt.Sprint(len(places))))
+			name := fmt.Sprint("./documented/", len(places))
+			if strings.HasPrefix(b.lines[0], "package ") {
+				name = fmt.Sprint("./documented/page", pageNumber)
+			}
+			packageDir, err := filepath.Abs(name)
 			require.NoError(t, err)
-			replace[filepath.Join(packageDir, "block.go")] = file
-			places = append(places, fmt.Sprintf("./documented/%d is %v", len(places), &b))
+			replace[filepath.Join(packageDir, filepath.Base(file))] = file
+			places, packages = append(places, fmt.Sprintf("%s is %v", filepath.Base(file), &b)), append(packages, name)
 		}
 	}
 	if len(places) == 0 {
@@ -271,10 +275,7 @@ func TestDocumentedGo(t *testing.T) {
 	require.NoError(t, err)
 	file := filepath.Join(dir, "overlay.json")
 	require.NoError(t, os.WriteFile(file, overlay, 0o600))
-	args := []string{"build", "-overlay", file}
-	for i := range places {
-		args = append(args, fmt.Sprintf("./documented/%d", i))
-	}
+	args := append([]string{"build", "-overlay", file}, packages...)
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s\n%s", err, out, strings.Join(places, "\n"))
 	}

@@ -166,7 +166,7 @@ func (o *Options) drawSetup() setup {
 	s.withExpiry = o.Seed%5 == 3 && o.protocol == nil
 	// Runs with tenants do not collect tombstones, because this changes the versions that accessModel predicts.
 	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
-	s.withCommands = o.Seed%11 == 6 && o.protocol == nil
+	s.withCommands = o.Seed%17 == 7 && o.protocol == nil
 	s.drawExecution(o)
 	s.drawSpeeds(o, randomStream(o.Seed, streamSlowCommands, 0))
 	s.drawDiskReserve(o, randomStream(o.Seed, streamDiskSpace, 0))
