@@ -183,11 +183,13 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	addReplica(ctx, t, c, "epoch 4 of 2 voters", "add", "n4")
 	do(0, "ok", "put", "colour", "red")
-	// A quorum of the old cluster goes on, but a single replica must learn that it is no longer a member.
+	// Old replicas go on until they reach the survivor. They do not know n4.
+	c.Stop(1)
 	lost := c.Start(0)
 	c.Start(2)
-	do(1, "If n1 is left over", "check", "--endpoint", c.Config(0).Listen+","+c.Config(1).Listen)
+	do(1, "If n1 is left over", "check", "--endpoint", c.Config(0).Listen+","+c.Config(3).Listen)
 	c.Crash(2)
+	c.Start(1)
 	select {
 	case <-lost.Done():
 	case <-ctx.Done():
