@@ -1,0 +1,45 @@
+package program
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+// TestCheckCommand examines a machine and its cluster. There may be real problems on the machine that runs the test, so
+// we only look at checks that do not depend on it.
+func TestCheckCommand(t *testing.T) {
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
+	file := filepath.Join(filepath.Dir(profile), "n1", "config.yaml")
+	got := poll.Until(t, "the replicas to connect", func() (commandResult, bool) {
+		got := runCommand(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
+		return got, strings.Contains(collapseSpaces(got.stdout), "quorum ok 3")
+	})
+	for _, line := range []string{
+		"certificate ok valid until", "address ok", "so the replica seems to be running", "disk ",
+		"ok n2 is a member", "replica 2 ok ", "quorum ok 3 voters can serve writes, 2 are required", "version ok",
+	} {
+		if !strings.Contains(collapseSpaces(got.stdout), line) {
+			t.Errorf("the output lacks %q", line)
+		}
+	}
+	if t.Failed() {
+		t.Logf("%+v", got)
+	}
+}
+
+// TestCheckStoppedMachine examines a machine without a data directory while the cluster is not running.
+func TestCheckStoppedMachine(t *testing.T) {
+	layout := initCluster(t)
+	got := runCommand(t.Context(), "", nil, "check", "--config", layout.ConfigPaths[0], "--timeout", "1s")
+	for _, text := range []string{"certificate ok", "127.0.0.1:7402 FIX", "127.0.0.1:7403 FIX", "allow UDP to it"} {
+		if !strings.Contains(collapseSpaces(got.stdout), text) || got.exitCode != cli.ExitFailed {
+			t.Errorf("the output lacks %q: %+v", text, got)
+		}
+	}
+}
