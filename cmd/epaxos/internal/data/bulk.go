@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 // This file has what export and import share.
@@ -31,8 +32,8 @@ const reasonLeased = "attached to a lease"
 
 // recordJSON is a line of an export.
 type recordJSON struct {
-	Key keyJSON `json:"key"`
-	valueJSON
+	Key kvjson.Key `json:"key"`
+	kvjson.Value
 	Expires time.Time `json:"expires,omitzero"`
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/commands"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const callHelp = `Calls a command of your application, and prints its result as JSON. The arguments are JSON,
@@ -29,16 +30,6 @@ commands.Error.
 %s
 
 The flags for reads only apply to a command that writes no key. Any other runs as usual.`
-
-// callJSON is the result of "epaxos call", as JSON.
-type callJSON struct {
-	Command   string          `json:"command"`
-	Succeeded bool            `json:"succeeded"`
-	Result    json.RawMessage `json:"result,omitempty"`
-	Error     string          `json:"error,omitempty"`
-	Refusal   string          `json:"refusal,omitempty"` // the declared error, for programs
-	Token     string          `json:"token,omitempty"`   // read token, for later session reads
-}
 
 func callCommand(env *cli.Env) *cobra.Command {
 	names := env.CommandNames()
@@ -69,7 +60,7 @@ func callCommand(env *cli.Env) *cobra.Command {
 			return err
 		}
 		result, err := command.CallJSON(ctx, client, arguments, opts.options...)
-		s := callJSON{Command: command.Name(), Succeeded: err == nil, Result: result, Token: c.readToken().String()}
+		s := kvjson.Call{Command: command.Name(), Succeeded: err == nil, Result: result, Token: c.readToken().String()}
 		switch e, ok := errors.AsType[*clients.Error](err); {
 		case err == nil:
 			return c.printCall(&s)
@@ -104,7 +95,7 @@ func readArguments(env *cli.Env, arg string) (arguments []byte, err error) {
 	return arguments, nil
 }
 
-func (c *keyCommand) printCall(s *callJSON) error {
+func (c *keyCommand) printCall(s *kvjson.Call) error {
 	var text string
 	switch {
 	case c.Output == cli.FormatJSON:

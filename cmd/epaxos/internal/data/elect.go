@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const electHelp = `Takes part in a leader election. VALUE is public, for example the address of this
@@ -63,7 +64,7 @@ func (r *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, 
 	if err != nil {
 		return r.acquireError(ctx, err)
 	}
-	if err := r.print(&lockJSON{Name: name, Token: leadership.Token(), valueJSON: newValueJSON(value)}); err != nil {
+	if err := r.print(&kvjson.Lock{Name: name, Token: leadership.Token(), Value: kvjson.NewValue(value)}); err != nil {
 		return err
 	}
 	return r.holdUntilSignal(ctx, leadership.Lost(), leadership.Resign)
@@ -87,7 +88,8 @@ func (r *lockRunner) printLeaders(ctx context.Context, client *clients.Client, n
 			return err
 		}
 		if r.Output == cli.FormatJSON {
-			err = cli.PrintJSON(r.Env.Stdout, &lockJSON{Name: name, Token: leader.Token, valueJSON: newValueJSON(leader.Value)})
+			err = cli.PrintJSON(r.Env.Stdout,
+				&kvjson.Lock{Name: name, Token: leader.Token, Value: kvjson.NewValue(leader.Value)})
 		} else { // one line each, so that scripts can read them as they appear
 			value := ""
 			if leader.Token != 0 {

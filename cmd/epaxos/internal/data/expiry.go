@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -79,7 +80,7 @@ func expireCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.printResult(newResultJSON("expire", args[0], result)); err != nil {
+		if err := c.printResult(kvjson.NewResult("expire", args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Found)

@@ -19,6 +19,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/backup"
+	"github.com/epaxos/epaxos/internal/kvjson"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -75,7 +76,7 @@ func (e *exporter) print(ctx context.Context, read source) error {
 			return nil
 		}
 		done.add(1)
-		return cli.PrintJSONLine(out, recordJSON{keyJSON(r.key), newValueJSON(r.value), r.expires.UTC()})
+		return cli.PrintJSONLine(out, recordJSON{kvjson.Key(r.key), kvjson.NewValue(r.value), r.expires.UTC()})
 	})
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return fmt.Errorf("the export is incomplete, and ends after %s: %w", formatKeyCount(done.keys), err)

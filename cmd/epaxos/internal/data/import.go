@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const importHelp = `Writes the keys of FILE, or of standard input for -. --format says what has written it:
@@ -87,7 +88,7 @@ func importCommand(env *cli.Env) *cobra.Command {
 // importSummary says what has become of the keys of an import.
 type importSummary struct {
 	DryRun    bool                `json:"dry_run,omitempty"`
-	Prefix    keyJSON             `json:"prefix,omitempty"`
+	Prefix    kvjson.Key          `json:"prefix,omitempty"`
 	Written   int                 `json:"written"`
 	Unchanged int                 `json:"unchanged"`         // the cluster had them with the same value
 	Expired   int                 `json:"expired"`           // their TTL had ended
@@ -96,13 +97,13 @@ type importSummary struct {
 }
 
 type leftOut struct {
-	Keys  int     `json:"keys"`
-	First keyJSON `json:"first"`
+	Keys  int        `json:"keys"`
+	First kvjson.Key `json:"first"`
 }
 
 func (s *importSummary) leaveOut(reason, key string) {
 	if s.LeftOut[reason] == nil {
-		s.LeftOut[reason] = &leftOut{First: keyJSON(key)}
+		s.LeftOut[reason] = &leftOut{First: kvjson.Key(key)}
 	}
 	s.LeftOut[reason].Keys++
 }

@@ -171,8 +171,8 @@ func readEpaxos(r *jsonReader) error {
 }
 
 func (e epaxosEntry) record() (record, error) {
-	r := record{key: string(e.Key), value: e.bytes(), expires: e.Expires}
-	if e.fieldsSet() != 1 {
+	r := record{key: string(e.Key), value: e.Data(), expires: e.Expires}
+	if e.FieldsSet() != 1 {
 		return r, errors.New(`it must have either "value" or "value_base64"`)
 	}
 	if e.TTL == "" {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/kvjson"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -47,7 +48,7 @@ func importRecords(
 	groups, readErr := make(chan *group), make(chan error, 1)
 	go func() { readErr <- readGroups(ctx, read, o.prefix, groups) }() // we do not await it: a pipe may block for ever
 
-	summary := &importSummary{DryRun: o.dryRun, Prefix: keyJSON(o.prefix), LeftOut: map[string]*leftOut{}}
+	summary := &importSummary{DryRun: o.dryRun, Prefix: kvjson.Key(o.prefix), LeftOut: map[string]*leftOut{}}
 	var open []*group
 	openKeys, openBytes := map[string]bool{}, 0
 	finishOldest := func() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -68,9 +69,9 @@ func getCommand(env *cli.Env) *cobra.Command {
 		if c.Output == cli.FormatRaw {
 			return c.printRawValue(args[0], result)
 		}
-		s := newResultJSON("get", args[0], result)
-		s.pathLabel, s.AgeMS = opts.keySource(&result), opts.ageMillis(result.Age)
-		if err := c.printResult(s); err != nil {
+		s := kvjson.NewResult("get", args[0], result)
+		s.AgeMS = opts.ageMillis(result.Age)
+		if err := c.printResultWithPath(s, opts.keySource(&result)); err != nil {
 			return err
 		}
 		return failUnless(result.Found)
@@ -118,7 +119,7 @@ func putCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.printResult(newResultJSON(op, args[0], result)); err != nil {
+		if err := c.printResult(kvjson.NewResult(op, args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Succeeded)
@@ -141,7 +142,7 @@ func appendCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return c.printResult(newResultJSON("append", args[0], result))
+		return c.printResult(kvjson.NewResult("append", args[0], result))
 	}
 	return c.cmd
 }
@@ -217,7 +218,7 @@ func (c *keyCommand) counterCommand(name string, add counterFunc) *cobra.Command
 		if err != nil {
 			return err
 		}
-		return c.printResult(newResultJSON(name, args[0], result))
+		return c.printResult(kvjson.NewResult(name, args[0], result))
 	}
 	return c.cmd
 }
@@ -262,7 +263,7 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.printResult(newResultJSON("cas", args[0], result)); err != nil {
+		if err := c.printResult(kvjson.NewResult("cas", args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Succeeded)

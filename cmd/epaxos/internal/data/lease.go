@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const leaseHelp = `Keys that are attached to a lease are deleted when the lease ends. Use it to announce
@@ -34,14 +35,6 @@ func leaseCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// leaseJSON is the JSON output of "lease grant", "keep", "show" and "revoke".
-type leaseJSON struct {
-	Lease string    `json:"lease"`
-	State string    `json:"state"` // granted, alive or revoked
-	TTL   float64   `json:"ttl_s,omitempty"`
-	Keys  []keyJSON `json:"keys,omitempty"`
-}
-
 func printLease(c *cli.ClientFlags, id clients.LeaseID, state string, ttl time.Duration) error {
 	return printLeases(c, []clients.LeaseID{id}, state, ttl)
 }
@@ -52,7 +45,7 @@ func printLeases(c *cli.ClientFlags, ids []clients.LeaseID, state string, ttl ti
 		err := error(nil)
 		switch c.Output {
 		case cli.FormatJSON:
-			err = cli.PrintJSON(c.Env.Stdout, leaseJSON{Lease: id.String(), State: state, TTL: ttl.Seconds()})
+			err = cli.PrintJSON(c.Env.Stdout, kvjson.Lease{Lease: id.String(), State: state, TTL: ttl.Seconds()})
 		case cli.FormatRaw:
 			_, err = fmt.Fprintln(c.Env.Stdout, id)
 		default:
@@ -209,9 +202,9 @@ func leaseShowCommand(env *cli.Env) *cobra.Command {
 			return err
 		}
 		if c.Output == cli.FormatJSON {
-			s := leaseJSON{Lease: args[0], State: "alive", TTL: info.TTL.Seconds()}
+			s := kvjson.Lease{Lease: args[0], State: "alive", TTL: info.TTL.Seconds()}
 			for _, key := range info.Keys {
-				s.Keys = append(s.Keys, keyJSON(key))
+				s.Keys = append(s.Keys, kvjson.Key(key))
 			}
 			return cli.PrintJSON(c.Env.Stdout, s)
 		}
@@ -265,18 +258,4 @@ func leaseRevokeCommand(env *cli.Env) *cobra.Command {
 		}
 		return errors.Join(failed, printLeases(c, revoked, "revoked", 0))
 	})
-}
-
-var errInvalidLease = errors.New("must be 32 hexadecimal digits, or - for none")
-
-// parseLease parses a lease ID in a transaction. "-" means no lease.
-func parseLease(text string) (clients.LeaseID, error) {
-	if text == "-" {
-		return clients.LeaseID{}, nil
-	}
-	id, err := clients.ParseLeaseID(text)
-	if err != nil {
-		return id, fmt.Errorf("lease %q: %w", text, errInvalidLease)
-	}
-	return id, nil
 }

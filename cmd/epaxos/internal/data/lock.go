@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const lockHelp = `Waits for the lock, runs the command, and releases the lock. Without a command, it
@@ -127,7 +128,7 @@ func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, 
 		return r.acquireError(ctx, err)
 	}
 	if len(command) == 0 {
-		if err := r.print(&lockJSON{Name: name, Token: lock.Token()}); err != nil {
+		if err := r.print(&kvjson.Lock{Name: name, Token: lock.Token()}); err != nil {
 			return err
 		}
 		return r.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
@@ -197,14 +198,7 @@ func (r *lockRunner) holdUntilSignal(
 	return err
 }
 
-// lockJSON is the JSON output of lock and elect.
-type lockJSON struct {
-	Name  string `json:"name"`
-	Token uint64 `json:"token"` // 0 if there is no leader
-	valueJSON
-}
-
-func (r *lockRunner) print(s *lockJSON) error {
+func (r *lockRunner) print(s *kvjson.Lock) error {
 	switch r.Output {
 	case cli.FormatJSON:
 		return cli.PrintJSON(r.Env.Stdout, s)

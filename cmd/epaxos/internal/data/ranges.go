@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const rangeHelp = `Reads the keys with a prefix, the keys from FROM up to but not including TO, or all keys.
@@ -54,9 +55,9 @@ func (f *rangeFlags) span(args []string) (clients.Span, error) {
 
 // pageJSON is a part of a range, as JSON.
 type pageJSON struct {
-	Pairs   []pairJSON       `json:"pairs,omitempty"`
+	Pairs   []kvjson.Pair    `json:"pairs,omitempty"`
 	Count   int              `json:"count"`
-	Next    keyJSON          `json:"next,omitempty"`
+	Next    kvjson.Key       `json:"next,omitempty"`
 	Replica epaxos.ReplicaID `json:"replica"`
 	Fast    bool             `json:"fast"`
 	Local   bool             `json:"local,omitempty"`  // whether a local reader has served a linearizable read
@@ -135,7 +136,8 @@ func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Pag
 
 func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
 	s := pageJSON{
-		Pairs: newPairsJSON(page.Pairs), Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
+		Pairs: kvjson.NewPairs(page.Pairs), Count: page.Count, Next: kvjson.Key(page.Next),
+		Replica: page.Replica, Fast: page.Fast,
 		Local: page.Local, AgeMS: opts.ageMillis(page.Age),
 	}
 	if page.Replica == 0 { // there was no response
@@ -151,7 +153,7 @@ func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) e
 		t := cli.NewTable(c.Env.Stdout, "KEY", "VALUE", "VERSION")
 		for i := range s.Pairs {
 			p := &s.Pairs[i]
-			t.AddRow(cli.Printable([]byte(p.Key)), p.printable(), p.Version)
+			t.AddRow(cli.Printable([]byte(p.Key)), printable(p.Value), p.Version)
 		}
 		if err := t.Flush(); err != nil {
 			return err
@@ -229,7 +231,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.printResult(newResultJSON(op, args[0], result)); err != nil {
+		if err := c.printResult(kvjson.NewResult(op, args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Found)
@@ -257,7 +259,7 @@ func (c *keyCommand) printCount(done string, page clients.Page, err error) error
 		return err
 	case c.Output == cli.FormatJSON:
 		err = errors.Join(cli.PrintJSON(c.Env.Stdout, pageJSON{
-			Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
+			Count: page.Count, Next: kvjson.Key(page.Next), Replica: page.Replica, Fast: page.Fast,
 		}), err)
 	case c.Output == cli.FormatRaw:
 		err = errors.Join(c.printRaw(fmt.Appendln(nil, page.Count)), err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 // readFlags contains the flags of commands that read keys.
@@ -116,8 +117,8 @@ func (r *readFlags) ageSuffix(age time.Duration) string {
 
 // ageMillis returns the age of a stale read in milliseconds, or nil if it is unknown or the read was not stale.
 func (r *readFlags) ageMillis(age time.Duration) *float64 {
-	if r.consistency != "stale" || age < 0 {
+	if r.consistency != "stale" {
 		return nil
 	}
-	return new(float64(age.Microseconds()) / 1000)
+	return kvjson.AgeMillis(age)
 }

@@ -3,11 +3,13 @@ package data
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
@@ -68,7 +70,7 @@ func TestParseScriptRefused(t *testing.T) {
 		{"put a b", `x:1:1: unknown word "put"`},
 		{"then put a 1\nor", "x:2:1: unknown word"},
 		{"then", "missing operation"},
-		{"then paint a", `x:1:6: unknown operation "paint": must be one of add, append, del, del-range, get`},
+		{"then paint a", `x:1:6: unknown operation "paint": must be one of add, append, del, del-range, expire, get`},
 		{"then put a", "x:1:11: wrong number of arguments for put"},
 		{"then put a two words", "x:1:16: wrong number of arguments for put: see"},
 		{"then get a b", "wrong number of arguments for get"},
@@ -144,27 +146,24 @@ func FuzzParseScript(f *testing.F) {
 			}
 			return
 		}
-		for i := range s.If {
-			if c := &s.If[i]; relations[c.Relation] == 0 ||
-				c.fieldsSet()+countTrue(c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
+		for _, c := range s.If {
+			others := []bool{c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != ""}
+			if kvjson.Relations[c.Relation] == 0 || c.FieldsSet()+len(slices.DeleteFunc(others, func(set bool) bool { return !set })) != 1 {
 				t.Errorf("violation of integrity: accepted %+v", c)
 			}
-			s.If[i].toCompare()
 		}
-		for _, one := range append(s.Then, s.Else...) {
-			one.operation()
-		}
+		s.Build(new(clients.Client).Txn(t.Context()))
 	})
 }
 
 // TestParseLease parses lease IDs.
 func TestParseLease(t *testing.T) {
 	for text, want := range map[string]clients.LeaseID{"-": {}, strings.Repeat("0a", 16): {10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10}} {
-		if got, err := parseLease(text); err != nil || got != want {
+		if got, err := kvjson.ParseLease(text); err != nil || got != want {
 			t.Errorf("%q is lease %v, %v", text, got, err)
 		}
 	}
-	if _, err := parseLease("none"); !errors.Is(err, errInvalidLease) {
+	if _, err := kvjson.ParseLease("none"); !errors.Is(err, kvjson.ErrInvalidLease) {
 		t.Errorf("no lease: %v", err)
 	}
 }

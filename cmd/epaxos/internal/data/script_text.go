@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 // syntaxError is an error in one word of a line, or at the end of the line if there is no such word.
@@ -25,10 +26,10 @@ func syntaxErrorf(word int, format string, args ...any) error {
 
 // parseLine adds the condition or operation in a line to s. If it fails, column is the position of the error, counted
 // from 1.
-func (s *script) parseLine(line string) (column int, err error) {
+func parseLine(s *kvjson.Txn, line string) (column int, err error) {
 	words, columns, err := splitWords(line)
 	if err == nil && len(words) > 0 {
-		err = s.parseWords(words)
+		err = parseWords(s, words)
 	}
 	if err == nil {
 		return 0, nil
@@ -39,7 +40,7 @@ func (s *script) parseLine(line string) (column int, err error) {
 	return utf8.RuneCountInString(strings.TrimRightFunc(line, unicode.IsSpace)) + 1, err
 }
 
-func (s *script) parseWords(words []string) error {
+func parseWords(s *kvjson.Txn, words []string) error {
 	switch words[0] {
 	case "then", "else":
 		one, err := parseStep(words)
@@ -60,89 +61,98 @@ func (s *script) parseWords(words []string) error {
 	return err
 }
 
-func parseCondition(words []string) (condition, error) {
+func parseCondition(words []string) (kvjson.Condition, error) {
 	need := 4
 	switch words[0] {
 	case "if", "if-version", "if-count", "if-lease":
 	case "if-exists", "if-absent":
 		need = 2
 	default:
-		return condition{}, syntaxErrorf(0, "unknown word %q: must be then, else, if, if-version, if-exists, if-absent, "+
-			"if-count or if-lease", words[0])
+		return kvjson.Condition{}, syntaxErrorf(0,
+			"unknown word %q: must be then, else, if, if-version, if-exists, if-absent, "+
+				"if-count or if-lease", words[0])
 	}
 	if len(words) != need {
-		return condition{}, syntaxErrorf(min(need, len(words)), "wrong number of arguments: %s requires %s; quote words "+
-			"that contain spaces", words[0], cli.Choose(need == 2, "a key", "a key, a relation and a value"))
+		return kvjson.Condition{}, syntaxErrorf(min(need, len(words)),
+			"wrong number of arguments: %s requires %s; quote words "+
+				"that contain spaces", words[0], cli.Choose(need == 2, "a key", "a key, a relation and a value"))
 	}
+	key := kvjson.Key(words[1])
 	switch words[0] {
 	case "if-exists":
-		return condition{Key: words[1], Exists: new(true)}, nil
+		return kvjson.Condition{Key: key, Exists: new(true)}, nil
 	case "if-absent":
-		return condition{Key: words[1], Exists: new(false)}, nil
+		return kvjson.Condition{Key: key, Exists: new(false)}, nil
 	}
-	if _, known := relations[words[2]]; !known {
-		return condition{}, syntaxErrorf(2, "relation %q: must be =, !=, <, <=, > or >=", words[2])
+	if _, known := kvjson.Relations[words[2]]; !known {
+		return kvjson.Condition{}, syntaxErrorf(2, "relation %q: must be =, !=, <, <=, > or >=", words[2])
 	}
 	switch words[0] {
 	case "if-lease":
-		return condition{Key: words[1], Relation: words[2], Lease: words[3]}, nil
+		return kvjson.Condition{Key: key, Relation: words[2], Lease: words[3]}, nil
 	case "if":
 		number, err := strconv.ParseInt(words[3], 10, 64)
 		if err == nil && words[2] != "=" && words[2] != "!=" {
-			return condition{Key: words[1], Relation: words[2], Number: &number}, nil
+			return kvjson.Condition{Key: key, Relation: words[2], Number: &number}, nil
 		}
-		return condition{Key: words[1], Relation: words[2], valueJSON: newValueJSON([]byte(words[3]))}, nil
+		return kvjson.Condition{Key: key, Relation: words[2], Value: kvjson.NewValue([]byte(words[3]))}, nil
 	}
 	number, err := strconv.ParseUint(words[3], 10, 64)
 	switch {
 	case err != nil:
-		return condition{}, syntaxErrorf(3, "%s %q is not a whole number", strings.TrimPrefix(words[0], "if-"), words[3])
+		return kvjson.Condition{}, syntaxErrorf(3, "%s %q is not a whole number", strings.TrimPrefix(words[0],
+			"if-"), words[3])
 	case words[0] == "if-count":
-		return condition{Prefix: &words[1], Relation: words[2], Count: &number}, nil
+		return kvjson.Condition{Prefix: &key, Relation: words[2], Count: &number}, nil
 	default:
-		return condition{Key: words[1], Relation: words[2], Version: &number}, nil
+		return kvjson.Condition{Key: key, Relation: words[2], Version: &number}, nil
 	}
 }
 
 // parseStep parses an operation, which begins with "then" or "else".
-func parseStep(words []string) (step, error) {
+func parseStep(words []string) (kvjson.Step, error) {
 	if len(words) == 1 {
-		return step{}, syntaxErrorf(1, "missing operation: must be one of %s", stepNames())
+		return kvjson.Step{}, syntaxErrorf(1, "missing operation: must be one of %s", kvjson.StepNames())
 	}
-	s := step{Op: words[1]}
-	kind, known := stepKinds[s.Op]
+	s := kvjson.Step{Op: words[1]}
+	kind, known := kvjson.StepKinds[s.Op]
 	if !known {
-		return step{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Op, stepNames())
+		return kvjson.Step{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Op, kvjson.StepNames())
 	}
-	if kind.allowsLease && len(words) == 6 && words[4] == "under" {
+	if kind.AllowsLease && len(words) == 6 && words[4] == "under" {
 		s.Lease, words = words[5], words[:4]
 	}
-	least := 3 + countTrue(kind.needsValue)
-	most := least + countTrue(kind.allowsDelta, kind.allowsLimit)
-	if len(words) < least || len(words) > most {
-		return step{}, syntaxErrorf(min(most, len(words)), "wrong number of arguments for %s: see \"epaxos txn --help\"; "+
-			"quote words that contain spaces", s.Op)
+	least, most := 3, 3
+	if kind.NeedsValue {
+		least, most = 4, 4
+	} else if kind.AllowsDelta || kind.AllowsLimit {
+		most = 4
 	}
-	if kind.usesRange {
-		s.Prefix = &words[2]
+	if len(words) < least || len(words) > most {
+		return kvjson.Step{}, syntaxErrorf(min(most, len(words)),
+			"wrong number of arguments for %s: see \"epaxos txn --help\"; "+
+				"quote words that contain spaces", s.Op)
+	}
+	if kind.UsesRange {
+		s.Prefix = new(kvjson.Key(words[2]))
 	} else {
-		s.Key = words[2]
+		s.Key = kvjson.Key(words[2])
 	}
 	if len(words) == 3 {
 		return s, nil
 	}
-	if kind.needsValue {
-		s.valueJSON = newValueJSON([]byte(words[3]))
+	if kind.NeedsValue {
+		s.Value = kvjson.NewValue([]byte(words[3]))
 		return s, nil
 	}
 	number, err := strconv.ParseInt(words[3], 10, 64)
 	switch {
 	case err != nil:
-		return step{}, syntaxErrorf(3, "%q is not a whole number", words[3])
-	case kind.allowsDelta:
+		return kvjson.Step{}, syntaxErrorf(3, "%q is not a whole number", words[3])
+	case kind.AllowsDelta:
 		s.Delta = &number
 	case number < 0:
-		return step{}, syntaxErrorf(3, "%s does not support limit %d", s.Op, number)
+		return kvjson.Step{}, syntaxErrorf(3, "%s does not support limit %d", s.Op, number)
 	default:
 		s.Limit = int(number)
 	}

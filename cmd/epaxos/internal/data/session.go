@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const sessionHelp = `Use a session to repeat writes safely. Open a session, and give each write its own
@@ -47,7 +48,7 @@ type sessionJSON struct {
 	Session string `json:"session,omitempty"`
 	Request string `json:"request,omitempty"`
 	Outcome string `json:"outcome,omitempty"` // applied, not applied or unknown
-	*resultJSON
+	*kvjson.Result
 }
 
 func printSession(c *cli.ClientFlags, s *sessionJSON, word, state string) error {
@@ -169,7 +170,7 @@ func settleRequest(ctx context.Context, c *cli.ClientFlags, client *clients.Clie
 	s := &sessionJSON{Session: id.Session.String(), Request: id.String(), Outcome: r.Outcome.String()}
 	if r.Outcome == clients.Applied && r.Result != nil {
 		if value, err := r.Value(); err == nil {
-			s.resultJSON = new(newResultJSON("", "", value))
+			s.Result = new(kvjson.NewResult("", "", value))
 		}
 	}
 	if err := printSession(c, s, args[0], s.Outcome); err != nil {

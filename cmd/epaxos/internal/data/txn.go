@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations
@@ -42,7 +43,8 @@ standard input, one line per condition or operation:
 Quote words that contain spaces or binary data like Go strings: "two words\x00".
 
 The transaction can also be a JSON object. Use value_base64 for binary values, and from
-and to instead of prefix for other ranges. The default relation is "=":
+and to instead of prefix for other ranges. A put, swap or add can have "ttl_s", in seconds, and
+"expire" sets or removes it. The default relation is "=":
 
   {"if":   [{"key": "a", "relation": ">", "number": 5}, {"key": "b", "version": 0}, {"key": "c", "exists": true},
             {"prefix": "q/", "relation": "<", "count": 9}],
@@ -84,13 +86,13 @@ func txnCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func readScript(env *cli.Env, args []string) (script, error) {
+func readScript(env *cli.Env, args []string) (kvjson.Txn, error) {
 	name, in := "<stdin>", io.Reader(nil)
 	if len(args) == 1 && args[0] != "-" {
 		name = args[0]
 		file, err := os.Open(args[0])
 		if err != nil {
-			return script{}, fmt.Errorf("read the transaction: %w", err)
+			return kvjson.Txn{}, fmt.Errorf("read the transaction: %w", err)
 		}
 		defer file.Close()
 		in = file
@@ -99,68 +101,51 @@ func readScript(env *cli.Env, args []string) (script, error) {
 	}
 	content, err := io.ReadAll(io.LimitReader(cli.Text(in), scriptBytesMax+1))
 	if err != nil {
-		return script{}, fmt.Errorf("read the transaction: %w", err)
+		return kvjson.Txn{}, fmt.Errorf("read the transaction: %w", err)
 	}
 	if len(content) > scriptBytesMax {
-		return script{}, fmt.Errorf("the transaction is longer than %d bytes", scriptBytesMax)
+		return kvjson.Txn{}, fmt.Errorf("the transaction is longer than %d bytes", scriptBytesMax)
 	}
 	return parseScript(name, content)
 }
 
-func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s script) error {
-	txn := s.buildTxn(client.Txn(ctx))
+func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s kvjson.Txn) error {
+	txn := s.Build(client.Txn(ctx))
 	result, err := txn.Commit()
 	if err != nil {
 		return err
 	}
-	steps := s.Then
-	if !result.Succeeded {
-		steps = s.Else
-	}
 	footprint, _ := kv.Machine{}.Footprint(txn.Payload()) // the replica has accepted the payload
-	if err := printTxn(c, steps, result, footprint.ReadsOnly()); err != nil {
+	if err := printTxn(c, kvjson.NewTxnResult(&s, result), footprint.ReadsOnly()); err != nil {
 		return err
 	}
 	return failUnless(result.Succeeded)
 }
 
-func (s *script) buildTxn(txn *clients.Txn) *clients.Txn {
-	for _, condition := range s.If {
-		txn.If(condition.toCompare())
-	}
-	for _, step := range s.Then {
-		txn.Then(step.operation())
-	}
-	for _, step := range s.Else {
-		txn.Else(step.operation())
-	}
-	return txn
-}
-
 // accessJSON is one key or range of a footprint, as JSON.
 type accessJSON struct {
-	Access string   `json:"access"` // read, write or add
-	Key    keyJSON  `json:"key,omitempty"`
-	From   *keyJSON `json:"from,omitempty"` // start of a range; it ends before To, or at the last key if To is empty
-	To     keyJSON  `json:"to,omitempty"`
+	Access string      `json:"access"` // read, write or add
+	Key    kvjson.Key  `json:"key,omitempty"`
+	From   *kvjson.Key `json:"from,omitempty"` // start of a range; it ends before To, or at the last key if To is empty
+	To     kvjson.Key  `json:"to,omitempty"`
 }
 
 var accessModeNames = map[epaxos.Mode]string{epaxos.Read: "read", epaxos.Write: "write", epaxos.Add: "add"}
 
 // printFootprint validates a transaction in the same way as a replica, and prints its footprint.
-func printFootprint(c *cli.ClientFlags, s script) error {
+func printFootprint(c *cli.ClientFlags, s kvjson.Txn) error {
 	if !slices.Contains(c.Formats, c.Output) {
 		return cli.UsageErrorf("--output %q: must be %s", c.Output, cli.JoinChoices(c.Formats))
 	}
-	footprint, err := kv.Machine{}.Footprint(s.buildTxn(new(clients.Client).Txn(context.Background())).Payload())
+	footprint, err := kv.Machine{}.Footprint(s.Build(new(clients.Client).Txn(context.Background())).Payload())
 	if err != nil {
 		return err
 	}
 	all := make([]accessJSON, len(footprint))
 	for i, a := range footprint {
-		all[i] = accessJSON{Access: accessModeNames[a.Mode], Key: keyJSON(a.Key)}
+		all[i] = accessJSON{Access: accessModeNames[a.Mode], Key: kvjson.Key(a.Key)}
 		if a.Range {
-			all[i] = accessJSON{Access: accessModeNames[a.Mode], From: new(keyJSON(a.Key)), To: keyJSON(a.End)}
+			all[i] = accessJSON{Access: accessModeNames[a.Mode], From: new(kvjson.Key(a.Key)), To: kvjson.Key(a.End)}
 		}
 	}
 	if c.Output == cli.FormatJSON {
@@ -182,24 +167,7 @@ func printFootprint(c *cli.ClientFlags, s script) error {
 	return t.Flush()
 }
 
-// txnJSON is the result of a transaction, as JSON.
-type txnJSON struct {
-	Succeeded bool             `json:"succeeded"`
-	Replica   epaxos.ReplicaID `json:"replica"`
-	Fast      bool             `json:"fast"`
-	Local     bool             `json:"local,omitempty"` // whether a local reader has served a linearizable read
-	Home      epaxos.ReplicaID `json:"home,omitempty"`
-	Results   []resultJSON     `json:"results"`
-}
-
-func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult, readsOnly bool) error {
-	s := txnJSON{
-		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Local: result.Local, Home: result.Home,
-		Results: []resultJSON{},
-	}
-	for i, r := range result.Results {
-		s.Results = append(s.Results, newResultJSON(steps[i].Op, steps[i].displayKey(), r))
-	}
+func printTxn(c *cli.ClientFlags, s kvjson.TxnResult, readsOnly bool) error {
 	if c.Output == cli.FormatJSON {
 		return cli.PrintJSON(c.Env.Stdout, s)
 	}
@@ -215,10 +183,10 @@ func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult, readsO
 	t := cli.NewTable(c.Env.Stdout, "OP", "KEY", "RESULT", "VALUE", "VERSION")
 	for i := range s.Results {
 		r := &s.Results[i]
-		t.AddRow(r.Op, cli.Printable([]byte(r.Key)), r.resultCell(), r.valueCell(), r.Version)
+		t.AddRow(r.Op, cli.Printable([]byte(r.Key)), resultCell(r), valueCell(r), r.Version)
 		for j := range r.Pairs {
 			p := &r.Pairs[j]
-			t.AddRow("", cli.Printable([]byte(p.Key)), "", p.printable(), p.Version)
+			t.AddRow("", cli.Printable([]byte(p.Key)), "", printable(p.Value), p.Version)
 		}
 	}
 	return t.Flush()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
 const watchHelp = `Prints each change of a key, of all keys with a prefix, of the keys from FROM up to but
@@ -40,17 +41,6 @@ type watchRunner struct {
 	allowStale bool
 	token      string
 	lineLimit  int
-}
-
-// eventJSON is one line of watch, as JSON.
-type eventJSON struct {
-	Type string  `json:"type"`
-	Key  keyJSON `json:"key,omitempty"`
-	valueJSON
-	Version uint64 `json:"version,omitempty"`
-	Delta   *int64 `json:"delta,omitempty"`
-	Change  string `json:"change,omitempty"` // identifies the change, the same at every replica
-	Token   string `json:"token"`            // another watch can continue from here
 }
 
 func watchCommand(env *cli.Env) *cobra.Command {
@@ -143,7 +133,7 @@ func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) err
 
 func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
 	if w.Output == cli.FormatJSON {
-		return cli.PrintJSONLine(w.Env.Stdout, newEventJSON(e, watch.Token()))
+		return cli.PrintJSONLine(w.Env.Stdout, kvjson.NewEvent(e, watch.Token()))
 	}
 	version, value := fmt.Sprint(e.Version), ""
 	switch e.Type {
@@ -164,19 +154,4 @@ func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
 	}
 	_, err := fmt.Fprintf(w.Env.Stdout, "%v\t%s\t%s\t%s\n", e.Type, key, version, value)
 	return err
-}
-
-func newEventJSON(e *clients.Event, token clients.WatchToken) *eventJSON {
-	s := &eventJSON{Type: e.Type.String(), Key: keyJSON(e.Key), Version: e.Version, Token: token.String()}
-	switch e.Type {
-	case clients.EventPut, clients.EventState:
-		s.valueJSON = newValueJSON(e.Value)
-	case clients.EventAdd:
-		s.Delta = &e.Delta
-	default:
-	}
-	if !e.Change.Instance.IsZero() {
-		s.Change = fmt.Sprintf("%v/%d", e.Change.Instance, e.Change.Index)
-	}
-	return s
 }
