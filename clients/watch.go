@@ -338,8 +338,19 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	case len(result.Events) == 0 && w.pendingMarker == 0:
 		w.token = w.endToken
 	case !w.started: // the watch begins with the state, of which no event has been returned yet
-		w.token = WatchToken{wire.WatchToken{RangeHash: token.RangeHash, Cursor: []byte(w.span.From)}}
+		w.token = WatchToken{wire.WatchToken{
+			HistoryID: token.HistoryID, RangeHash: token.RangeHash, Cursor: []byte(w.span.From),
+		}}
 	}
 	w.started = true
 	return nil
+}
+
+// Buffered returns the number of events that the watch has received, and that Next has not returned yet. Unless
+// WithValues is used, Next returns them without waiting.
+func (w *Watch) Buffered() int {
+	if w.pendingMarker != 0 {
+		return len(w.pendingEvents) + 1
+	}
+	return len(w.pendingEvents)
 }

@@ -12,7 +12,7 @@
 // Mutex, RWMutex, Election, Barrier and Queue belong to a Session, which keeps a lease alive. If the process crashes,
 // its locks are free when the lease expires. A session can have any number of them.
 //
-// Two recipes need no session:
+// Two recipes need no session, and neither does [LockFor], which is for proxies:
 //
 //   - [Lead] runs a function while this process is the leader, and campaigns again if it loses the leadership.
 //   - [NewMirror] keeps a copy of a prefix in memory, for example of a configuration, and a watch keeps it current.

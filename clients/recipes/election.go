@@ -103,7 +103,7 @@ type observer struct {
 // readLeader returns the leader and the version of its value.
 func (o observer) readLeader(ctx context.Context) (Leader, keyVersion, error) {
 	r, err := commit(ctx, o.store, txn{endsIfIsolated: true, then: []clients.Op{
-		clients.OpGet(o.name + "/holder"), clients.OpGet(o.name + "/value"),
+		clients.OpGet(holderKey(o.name)), clients.OpGet(o.name + "/value"),
 	}})
 	if err != nil {
 		return Leader{}, keyVersion{}, fmt.Errorf("read the leader of %q: %w", o.name, err)

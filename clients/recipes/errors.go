@@ -8,6 +8,8 @@ var (
 	ErrLost = errors.New("the lease was lost")
 	// ErrClosed means that the session or the mirror was closed.
 	ErrClosed = errors.New("it was closed")
+	// ErrName means that the name of a recipe is empty or too long.
+	ErrName = errors.New("invalid name")
 	// ErrHeld means that there is another holder, and the caller did not want to wait.
 	ErrHeld = errors.New("it is held by another session")
 	// ErrEmpty means that the queue is empty, and the caller did not want to wait.

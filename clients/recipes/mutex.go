@@ -35,8 +35,10 @@ func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
 	return m.newAcquisition().lock(ctx, "try to lock", false)
 }
 
+func holderKey(name string) string { return name + "/holder" }
+
 func (m *Mutex) newAcquisition(extra ...keyValue) *acquisition {
-	holder := m.name + "/holder"
+	holder := holderKey(m.name)
 	return &acquisition{
 		session: m.session, name: m.name, id: m.session.newID(), holderKey: holder, extraKeys: extra,
 		blockers: []blocker{{key: holder}}, blockingQueues: []string{"waiters"}, ownQueue: "waiters",

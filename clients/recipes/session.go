@@ -77,7 +77,7 @@ const nameBytesMax = 3 << 10
 // checkUsable returns an error if the name of a recipe is empty or too long, or if the session or ctx has ended.
 func (s *Session) checkUsable(ctx context.Context, name string) error {
 	if name == "" || len(name) > nameBytesMax {
-		return fmt.Errorf("name of %d bytes: need 1 to %d", len(name), nameBytesMax)
+		return fmt.Errorf("%w of %d bytes: need 1 to %d", ErrName, len(name), nameBytesMax)
 	}
 	return cmp.Or(s.Err(), context.Cause(ctx))
 }
