@@ -11,8 +11,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -25,18 +23,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/httpgate"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/agent/internal/metrics"
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/httpguard"
 )
 
 const (
 	// bufferCopies is the number of copies of the data in the agent's memory: one as received, and one converted for the
 	// other side.
 	bufferCopies = 2
-	// fieldOverheadBytes is the memory that we count for a header or query parameter, in addition to its length.
-	fieldOverheadBytes = 48
 	// goroutineBytes is the memory that we count for a goroutine that waits for the cluster.
 	goroutineBytes = 8 << 10
 )
@@ -94,6 +90,14 @@ func NewHandlerWithOptions(users *agent.Users, options Options) *Handler {
 // Close ends all blocking queries and their watches. Other requests are not affected.
 func (h *Handler) Close() { h.watches.close() }
 
+// LimitConnections limits and counts the open connections of the handler's server. A user may have three quarters of
+// what the others have left, and gets status 429 above that. It also limits the headers that they are sending, and
+// the time for a request to arrive. It changes the server, and returns the listener that the server must serve. l must
+// not offer HTTP/2.
+func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit int) net.Listener {
+	return httpgate.LimitConnections(server, l, limit, h.users, h.metrics.Connections)
+}
+
 // Collector returns the metrics of the handler, see docs/metrics.md.
 func (h *Handler) Collector() prometheus.Collector { return h.metrics }
 
@@ -116,11 +120,15 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("X-Consul-KnownLeader", "true")
 	w.Header().Set("X-Consul-LastContact", "0")
-	err := r.authenticate(req)
+	var err error
+	if r.user, r.query, err = httpgate.Admit(h.users, w, req, token); errors.Is(err, httpgate.ErrUnknownSecret) {
+		err = errorf(http.StatusForbidden, "ACL not found") // some clients match Consul's texts
+	}
 	if err == nil {
 		r.memory = h.memoryPool.Reserve(r.user.Name)
 		defer r.memory.Set(0)
-		err = cmp.Or(r.readBody(req), r.checkScope(req.Header))
+		r.body, err = httpgate.ReadBody(w, req, r.query, r.memory, valueBytesMax, bufferCopies)
+		err = cmp.Or(err, r.checkScope(req.Header))
 	}
 	if err == nil {
 		err = r.route(req.Method, req.URL.Path)
@@ -128,38 +136,15 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if err != nil {
 		e := statusOf(err)
 		if r.ctx.Err() == nil { // it is normal that a program abandons a blocking query
-			h.metrics.Errors.WithLabelValues(strconv.Itoa(e.code)).Inc()
+			h.metrics.Errors.WithLabelValues(strconv.Itoa(e.Status)).Inc()
 		}
-		r.send(e.code, "text/plain; charset=utf-8", []byte(e.text))
+		httpgate.Send(w, e.Status, "text/plain; charset=utf-8", []byte(e.Text))
 	}
 }
 
-// authenticate checks the Host, parses the query, sets r.user from the token, and counts the connection for this user.
-// Without a token, the agent's own user applies, if the program needs no secret.
-func (r *request) authenticate(req *http.Request) (err error) {
-	if !r.users.RequiresSecret() && isDNSRebinding(req) { // a web page does not know the secret
-		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
-	}
-	if strings.Count(req.URL.RawQuery, "&") >= queryParamsMax {
-		return errorf(http.StatusBadRequest, "Invalid query: more than %d parameters", queryParamsMax)
-	}
-	if r.query, err = url.ParseQuery(req.URL.RawQuery); err != nil {
-		return errorf(http.StatusBadRequest, "Invalid query: %v", err)
-	}
-	r.user = r.users.Default()
-	token := cmp.Or(r.query.Get("token"), req.Header.Get("X-Consul-Token"))
-	if scheme, bearer, _ := strings.Cut(req.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		token = cmp.Or(token, bearer)
-	}
-	if token != "" && r.users.HasSecrets() { // Consul also ignores tokens unless it has ACLs
-		var known bool
-		if r.user, known = r.users.Login(token); !known {
-			return errorf(http.StatusForbidden, "ACL not found")
-		}
-	} else if err := r.checkAnonymous(); err != nil {
-		return errorf(http.StatusForbidden, "Permission denied: %v", err)
-	}
-	return r.countConnection()
+// token returns the token of a request. Consul also ignores tokens unless it has ACLs.
+func token(req *http.Request, query url.Values) string {
+	return cmp.Or(query.Get("token"), req.Header.Get("X-Consul-Token"), httpgate.Bearer(req, query))
 }
 
 // reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.
@@ -170,44 +155,7 @@ func (r *request) reserveMemory(bytes int) error {
 	return nil
 }
 
-var errOutOfMemory = errorf(http.StatusTooManyRequests,
-	"This user holds too much of the agent's memory, so nothing was written: try again later")
-
-func (r *request) readBody(req *http.Request) (err error) {
-	size := int(min(req.ContentLength, valueBytesMax))
-	if size < 0 {
-		size = valueBytesMax
-	}
-	size += len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(r.query)
-	if err := r.reserveMemory(bufferCopies * size); err != nil {
-		return err
-	}
-	r.body, err = io.ReadAll(http.MaxBytesReader(r.w, req.Body, valueBytesMax))
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return errorf(http.StatusRequestEntityTooLarge, "Request body too large, max size: %d bytes", valueBytesMax)
-	} else if err != nil {
-		return errorf(http.StatusBadRequest, "Failed to read the body: %v", err)
-	}
-	r.releaseHeaders()
-	return nil
-}
-
-// fieldsSize returns the memory for headers or query parameters.
-func fieldsSize(fields map[string][]string) (size int) {
-	for name, values := range fields {
-		for _, value := range values {
-			size += len(name) + len(value) + fieldOverheadBytes
-		}
-	}
-	return size
-}
-
-// isDNSRebinding reports whether a request reached loopback under a foreign name. A web page can do this with DNS
-// rebinding.
-func isDNSRebinding(req *http.Request) bool {
-	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	return ok && local.IP.IsLoopback() && httpguard.HasForeignHost(req)
-}
+var errOutOfMemory = httpgate.ErrOutOfMemory
 
 // routes lists the endpoints. If a path ends with a slash, the rest of the URL's path is passed to serve.
 var routes = []struct {
@@ -316,48 +264,30 @@ func (r *request) replyWithStatus(code int, value any) error {
 	body, err := marshal(value, r.query.Has("pretty"))
 	if err == nil {
 		r.memory.Set(r.memory.Held()/bufferCopies + len(body)) // JSON may be larger than we have estimated
-		r.send(code, "application/json", body)
+		httpgate.Send(r.w, code, "application/json", body)
 	}
 	return err
 }
 
-func (r *request) send(code int, contentType string, body []byte) {
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout)) // best effort
-	r.w.Header().Set("Content-Type", contentType)
-	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	r.w.WriteHeader(code)
-	_, _ = r.w.Write(body) // an error only means that the program has gone away
-}
+var errorf = httpgate.Errorf
 
-// statusError is an error with an HTTP status. Some clients match Consul's texts, so we keep their spelling.
-type statusError struct {
-	code int
-	text string
-}
-
-func (e *statusError) Error() string { return e.text }
-
-func errorf(code int, format string, args ...any) error {
-	return &statusError{code, fmt.Sprintf(format, args...)}
-}
-
-func statusOf(err error) statusError {
-	if e, ok := errors.AsType[*statusError](err); ok {
+func statusOf(err error) httpgate.Error {
+	if e, ok := errors.AsType[*httpgate.Error](err); ok {
 		return *e
 	}
 	switch {
 	case errors.Is(err, clients.ErrOutcomeUnknown):
-		return statusError{http.StatusInternalServerError, "The write may or may not take effect. Read the key, or pass " +
-			"the request ID to \"epaxos session settle\": " + err.Error()}
+		return httpgate.Error{Status: http.StatusInternalServerError, Text: "The write may or may not take effect. " +
+			"Read the key, or pass the request ID to \"epaxos session settle\": " + err.Error()}
 	case errors.Is(err, clients.ErrForbidden):
-		return statusError{http.StatusForbidden, "Permission denied: " + err.Error()}
+		return httpgate.Error{Status: http.StatusForbidden, Text: "Permission denied: " + err.Error()}
 	case errors.Is(err, clients.ErrQuota):
-		return statusError{http.StatusInsufficientStorage, err.Error()}
+		return httpgate.Error{Status: http.StatusInsufficientStorage, Text: err.Error()}
 	case errors.Is(err, clients.ErrOverloaded):
-		return statusError{http.StatusTooManyRequests, err.Error()}
+		return httpgate.Error{Status: http.StatusTooManyRequests, Text: err.Error()}
 	case errors.Is(err, clients.ErrInvalid):
-		return statusError{http.StatusBadRequest, err.Error()}
+		return httpgate.Error{Status: http.StatusBadRequest, Text: err.Error()}
 	default: // Consul also uses this status when it has no quorum, and clients retry it
-		return statusError{http.StatusInternalServerError, err.Error()}
+		return httpgate.Error{Status: http.StatusInternalServerError, Text: err.Error()}
 	}
 }

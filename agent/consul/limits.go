@@ -23,8 +23,6 @@ const (
 	readBytesMax = 64 << 20
 	// waitMax is Consul's limit for a blocking query.
 	waitMax = 10 * time.Minute
-	// transferTimeout limits how long a program may take to send a request or to read a response, which hold memory.
-	transferTimeout = 30 * time.Second
 )
 
 // Limits of a session.
@@ -39,17 +37,6 @@ const (
 	storedSessionBytesMax = (escapeBytes + 1) * sessionBytesMax
 )
 
-// Headers and parameters are parsed before we know the user. Short lines take far more memory than their bytes suggest.
-// So we limit the lines, and the connections with long headers that no user's memory counts yet.
-const (
-	queryParamsMax = 32
-	headerLinesMax = 128
-	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
-	readLinesMax     = 32
-	shortHeaderBytes = 4 << 10
-	longHeadersMax   = 512
-)
-
 // Limits of a user.
 const (
 	// snapshotsPerUserMax limits the reads that have a snapshot, because a cluster can only have a few.
@@ -60,8 +47,4 @@ const (
 	// one, the second of two requests would always need two round trips. Reads with a snapshot are large, so they do run
 	// one at a time.
 	readsPerQueryMax = 4
-	// sharedWatchesMax is below the number of watches that a replica allows for one user by default.
-	sharedWatchesMax = 12_000
-	// watchesPerClient is well below the number of open requests that a replica allows on one connection by default.
-	watchesPerClient = 1500
 )

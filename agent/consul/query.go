@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/httpgate"
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -129,11 +130,11 @@ func (r *request) sendAnswer(kind queryKind, a answer) {
 	r.w.Header().Set("X-Consul-Index", strconv.FormatUint(a.index, 10))
 	switch {
 	case a.body == nil:
-		r.send(http.StatusNotFound, "text/plain; charset=utf-8", nil)
+		httpgate.Send(r.w, http.StatusNotFound, "text/plain; charset=utf-8", nil)
 	case kind == queryRawValue:
 		r.w.Header().Set("Content-Security-Policy", "sandbox")
-		r.send(http.StatusOK, "text/plain", a.body)
+		httpgate.Send(r.w, http.StatusOK, "text/plain", a.body)
 	default:
-		r.send(http.StatusOK, "application/json", a.body)
+		httpgate.Send(r.w, http.StatusOK, "application/json", a.body)
 	}
 }

@@ -12,8 +12,8 @@ func TestStatusOfQuotaErrors(t *testing.T) {
 		clients.NotApplied: http.StatusInsufficientStorage,
 		clients.Unknown:    http.StatusInternalServerError, // an earlier copy may take effect
 	} {
-		if got := statusOf(&clients.Error{Code: clients.CodeQuota, Outcome: outcome}); got.code != want {
-			t.Errorf("outcome %v: got status %d, want %d", outcome, got.code, want)
+		if got := statusOf(&clients.Error{Code: clients.CodeQuota, Outcome: outcome}); got.Status != want {
+			t.Errorf("outcome %v: got status %d, want %d", outcome, got.Status, want)
 		}
 	}
 }

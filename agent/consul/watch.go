@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/agent/internal/waiters"
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -64,29 +63,23 @@ func (sw *sharedWatch) publishChanges(ctx context.Context, client *clients.Clien
 	return err
 }
 
-// watchClient is a client for watches. They stay open for long, and must not use up the requests of the user's main
-// client.
-type watchClient struct {
-	user       *agent.User
-	dial       func() (*clients.Client, error) // dials once, and caches the result
-	watchCount int
-}
-
 // watchRegistry contains the shared watches of a handler.
 type watchRegistry struct {
 	ctx        context.Context
 	stop       context.CancelFunc
 	wg         sync.WaitGroup
 	memoryPool *memory.Pool
+	clients    *waiters.Pool
 
 	mu      sync.Mutex
 	byQuery map[query]*sharedWatch
-	clients []*watchClient
 }
 
 func newWatchRegistry(pool *memory.Pool) *watchRegistry {
 	ctx, stop := context.WithCancel(context.Background())
-	return &watchRegistry{ctx: ctx, stop: stop, memoryPool: pool, byQuery: map[query]*sharedWatch{}}
+	return &watchRegistry{
+		ctx: ctx, stop: stop, memoryPool: pool, clients: waiters.NewPool(), byQuery: map[query]*sharedWatch{},
+	}
 }
 
 // acquire returns the shared watch for a query. The caller must pass it to release.
@@ -101,16 +94,19 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	switch {
 	case reg.ctx.Err() != nil:
 		return nil, errClosed
-	case reg.countWatches(q.user) >= sharedWatchesMax:
-		return nil, errorf(http.StatusTooManyRequests,
-			"Blocking queries are waiting for %d different keys: watch a common prefix instead", sharedWatchesMax)
 	// Add AllowanceBytes to cancel the free allowance, which is only meant for connections.
 	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
 		return nil, errOutOfMemory
 	}
 	q.span.From, q.separator = strings.Clone(q.span.From), strings.Clone(q.separator) // the watch outlives the request
+	l, ok := reg.clients.Reserve(q.user)
+	if !ok {
+		reserved.Set(0)
+		return nil, errorf(http.StatusTooManyRequests,
+			"Blocking queries are waiting for %d different keys: watch a common prefix instead", waiters.PerUserMax)
+	}
 	ctx, stop := context.WithCancel(reg.ctx)
-	f, l := &sharedWatch{query: q, stop: stop, queryCount: 1}, reg.clientFor(q.user)
+	f := &sharedWatch{query: q, stop: stop, queryCount: 1}
 	f.idleTimer = time.AfterFunc(watchIdleTimeout, func() {
 		reg.mu.Lock()
 		defer reg.mu.Unlock()
@@ -120,7 +116,6 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	})
 	f.publish(&watchState{})
 	reg.byQuery[q] = f
-	l.watchCount++
 	reg.wg.Go(func() {
 		defer reserved.Set(0)
 		reg.runWatch(ctx, f, l)
@@ -136,28 +131,6 @@ func (reg *watchRegistry) release(f *sharedWatch) {
 	}
 }
 
-// countWatches returns the number of shared watches of a user. The caller must hold mu.
-func (reg *watchRegistry) countWatches(user *agent.User) (n int) {
-	for _, l := range reg.clients {
-		if l.user == user {
-			n += l.watchCount
-		}
-	}
-	return n
-}
-
-// clientFor returns a client with room for another shared watch. The caller must hold mu.
-func (reg *watchRegistry) clientFor(user *agent.User) *watchClient {
-	for _, l := range reg.clients {
-		if l.user == user && l.watchCount < watchesPerClient {
-			return l
-		}
-	}
-	l := &watchClient{user: user, dial: sync.OnceValues(func() (*clients.Client, error) { return user.Dial(reg.ctx) })}
-	reg.clients = append(reg.clients, l)
-	return l
-}
-
 // remove stops a shared watch. The caller must hold mu.
 func (reg *watchRegistry) remove(f *sharedWatch) {
 	f.stop()
@@ -168,8 +141,9 @@ func (reg *watchRegistry) remove(f *sharedWatch) {
 }
 
 // runWatch runs a shared watch until it fails or is stopped.
-func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *watchClient) {
-	client, err := l.dial()
+func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *waiters.Place) {
+	defer l.Release()
+	client, err := l.Client()
 	if err == nil {
 		err = f.publishChanges(ctx, client)
 	}
@@ -179,22 +153,13 @@ func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *watch
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	reg.remove(f)
-	if l.watchCount--; client == nil {
-		reg.clients = slices.DeleteFunc(reg.clients, func(other *watchClient) bool { return other == l })
-	}
 	f.publish(&watchState{err: err})
 }
 
 func (reg *watchRegistry) close() {
 	reg.mu.Lock()
 	reg.stop()
-	watchClients := reg.clients
-	reg.clients = nil
 	reg.mu.Unlock()
+	reg.clients.Close() // this ends a dial
 	reg.wg.Wait()
-	for _, l := range watchClients {
-		if client, err := l.dial(); err == nil {
-			_ = client.Close() // the client has only read, so an error loses nothing
-		}
-	}
 }

@@ -1,0 +1,17 @@
+package httpgate
+
+import "time"
+
+// TransferTimeout limits how long a program may take to send a request or to read a response, which hold memory.
+const TransferTimeout = 30 * time.Second
+
+// Headers and parameters are parsed before we know the user. Short lines take far more memory than their bytes suggest.
+// So we limit the lines, and the connections with long headers that no user's memory counts yet.
+const (
+	queryParamsMax = 32
+	headerLinesMax = 128
+	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
+	readLinesMax     = 32
+	shortHeaderBytes = 4 << 10
+	longHeadersMax   = 512
+)
