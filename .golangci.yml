@@ -99,6 +99,7 @@ linters:
             - github.com/epaxos/epaxos/agent
             - github.com/epaxos/epaxos/api
             - github.com/epaxos/epaxos/clients
+            - github.com/epaxos/epaxos/commands
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/internal/
         server: # it shares package api with the client
@@ -126,6 +127,9 @@ linters:
         viper:
           files: [$all, "!$test", "!**/config/*"]
           deny: [{pkg: github.com/spf13/viper, desc: "use config.Config, which is validated"}]
+        huma:
+          files: [$all, "!$test", "!**/httpapi/*"]
+          deny: [{pkg: github.com/danielgtaylor/huma, desc: "only the HTTP API uses it"}]
         lua:
           files: [$all, "!$test", "!**/redis/*", "!**/sandbox/*"]
           deny: [{pkg: github.com/yuin/gopher-lua, desc: "it has no limits: use the sandbox"}]

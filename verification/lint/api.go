@@ -14,7 +14,7 @@ var apiPackages = []struct {
 	names []string
 }{
 	{"api", nil}, {"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
-	{"agent", nil}, {"agent/consul", nil}, {"agent/redis", nil}, {"cmd/epaxos/program", nil},
+	{"agent", nil}, {"agent/consul", nil}, {"agent/httpapi", nil}, {"agent/redis", nil}, {"cmd/epaxos/program", nil},
 	{"server", nil}, {"server/admin", nil}, {"server/servertest", nil},
 	{"execution", nil}, {"execution/kv", nil}, {"commands", nil},
 }

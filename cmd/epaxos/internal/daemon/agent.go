@@ -19,6 +19,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
+	"github.com/epaxos/epaxos/agent/httpapi"
 	"github.com/epaxos/epaxos/agent/redis"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
@@ -47,14 +48,15 @@ func agentCommand(env *cli.Env) *cobra.Command {
 	var f agentFlags
 	cmd := &cobra.Command{
 		Use:   "agent",
-		Short: "Serve programs that speak to Consul or Redis",
-		Long: `Runs next to an application, and lets it use the cluster with a Consul or Redis client.
+		Short: "Serve programs over HTTP and JSON, or as Consul or Redis",
+		Long: `Runs next to an application, and lets it use the cluster over HTTP and JSON
+(docs/http.md), or with a Consul or Redis client.
 The agent finds the nearest replica, fails over to others, and makes each write take effect
 once. It keeps no data, so all agents show the same. See docs/agent.md.
 
 Programs act as the user of the certificate, who should only have the rights that they
 need ("epaxos access"). To act as another user, a program sends the secret of a --user as
-its Consul token or Redis password. With --password-file, all programs need a secret.
+its bearer token, Consul token or Redis password. With --password-file, all programs need a secret.
 Without it, on Linux, those of other users of the system do, except for --os-users.
 
 Addresses other than loopback require --password-file, and --listen-cert for TLS.`,
@@ -69,7 +71,7 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 	f.addOSUsersFlag(flags)
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
-	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
+	flags.StringVar(&f.httpAddr, "http", "", "serve our own and Consul's HTTP API at this `host:port`")
 	f.addConsulFlags(flags)
 	flags.StringVar(&f.redisAddr, "redis", "", "serve the Redis protocol at this `host:port`")
 	flags.StringVar(&f.redisPrefix, "redis-prefix", redis.DefaultPrefix,
@@ -151,7 +153,9 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 		name, address string
 		server        protocolServer
 	}{
-		{"Consul's HTTP API", f.httpAddr, newConsulServer(users, f.consul, log)},
+		{"our own and Consul's HTTP API", f.httpAddr, newHTTPServer(
+			httpapi.NewHandler(users, httpapi.Options{Commands: env.Commands, Timeout: f.timeout}),
+			consul.NewHandlerWithOptions(users, f.consul), log)},
 		{"the Redis protocol", f.redisAddr,
 			redis.NewServer(users, redis.Options{Prefix: f.redisPrefix, Timeout: f.timeout, Logger: log})},
 	}
@@ -273,24 +277,44 @@ func readSecret(name string) (string, error) {
 	return strings.TrimSpace(string(secret)), err
 }
 
-// consulServer is the protocolServer for Consul's API.
-type consulServer struct {
+// httpServer is the protocolServer for our own API and Consul's, which share an address.
+type httpServer struct {
 	*http.Server
-	handler *consul.Handler
+	own    *httpapi.Handler
+	consul *consul.Handler
 }
 
-func newConsulServer(users *agent.Users, options consul.Options, log *slog.Logger) consulServer {
-	handler := consul.NewHandlerWithOptions(users, options)
-	web := &http.Server{
-		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
-		ErrorLog: stdlog.New(httpErrorLog{loglimit.New(log)}, "", 0),
+func newHTTPServer(own *httpapi.Handler, consul *consul.Handler, log *slog.Logger) httpServer {
+	route := func(w http.ResponseWriter, r *http.Request) { // a ServeMux would redirect some keys of Consul
+		if strings.HasPrefix(r.URL.Path, httpapi.Prefix) {
+			own.ServeHTTP(w, r)
+		} else {
+			consul.ServeHTTP(w, r)
+		}
 	}
-	return consulServer{web, handler}
+	web := &http.Server{
+		Handler: http.HandlerFunc(route), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute,
+		MaxHeaderBytes: 32 << 10, ErrorLog: stdlog.New(httpErrorLog{loglimit.New(log)}, "", 0),
+	}
+	return httpServer{web, own, consul}
 }
 
-func (s consulServer) Serve(l net.Listener) error {
-	s.handler.ResumeSessions()
-	return s.Server.Serve(s.handler.LimitConnections(s.Server, l, httpConnectionsMax))
+func (s httpServer) Serve(l net.Listener) error {
+	s.consul.ResumeSessions()
+	return s.Server.Serve(s.consul.LimitConnections(s.Server, l, httpConnectionsMax))
+}
+
+func (s httpServer) Shutdown(drain context.Context) error {
+	s.consul.Close()
+	s.own.Close()
+	return cmp.Or(s.Server.Shutdown(drain), s.Close()) // Close ends the connections that are left
+}
+
+func (s httpServer) Collector() prometheus.Collector {
+	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		s.consul.Collector().Collect(to)
+		s.own.Collector().Collect(to)
+	})
 }
 
 // httpErrorLog logs the errors of net/http under one message, so that the limit of the log applies to them.
@@ -299,11 +323,4 @@ type httpErrorLog struct{ log *slog.Logger }
 func (l httpErrorLog) Write(text []byte) (int, error) {
 	l.log.Warn("an HTTP connection has failed", "error", strings.TrimSpace(string(text)))
 	return len(text), nil
-}
-
-func (s consulServer) Collector() prometheus.Collector { return s.handler.Collector() }
-
-func (s consulServer) Shutdown(drain context.Context) error {
-	s.handler.Close()
-	return cmp.Or(s.Server.Shutdown(drain), s.Close()) // Close ends the connections that are left
 }

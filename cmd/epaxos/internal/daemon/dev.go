@@ -26,8 +26,8 @@ import (
 const devListenDefault = "127.0.0.1:7400"
 
 const devHelp = `With --dev, it runs a cluster of one replica for application development, which
-needs no configuration and only listens on loopback. It also serves Redis and
-Consul clients, and other commands find it without flags. The data stays in
+needs no configuration and only listens on loopback. It also serves HTTP, Redis
+and Consul clients, and other commands find it without flags. The data stays in
 ~/.local/share/epaxos/dev, or in --dir. Settings in the environment are ignored.
 On Linux, only you and the users in --os-users can use these ports. Elsewhere,
 every user of the machine can.`
@@ -44,7 +44,7 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 	agent := agentFlags{redisPrefix: redis.DefaultPrefix, timeout: cli.TimeoutDefault}
 	flags := cmd.Flags()
 	flags.BoolVar(&dev, "dev", false, "run one replica for application development, without any set-up")
-	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for Consul's HTTP API; empty disables it")
+	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for the HTTP APIs; empty disables it")
 	flags.StringVar(&agent.redisAddr, "redis", "127.0.0.1:6379", "`host:port` for the Redis protocol; empty disables it")
 	agent.addOSUsersFlag(flags)
 	agent.addConsulFlags(flags)

@@ -1,0 +1,123 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/epaxos/epaxos/agent/internal/httpgate"
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/recipes"
+)
+
+// failure is the body of each response whose status is not 200.
+type failure struct {
+	Text      string `json:"error" doc:"An explanation for humans."`
+	Code      string `json:"code" doc:"The reason, for programs."`
+	Outcome   string `json:"outcome" enum:"applied,not applied,unknown" doc:"Whether the request has taken effect."`
+	Retryable bool   `json:"retryable" doc:"Whether it is safe to repeat the request, and may help."`
+	Request   string `json:"request,omitempty" doc:"If the outcome is unknown, pass this to session/settle."`
+	Refusal   string `json:"refusal,omitempty" doc:"The declared error that a command has returned."`
+
+	status int
+}
+
+func (f *failure) Error() string  { return f.Text }
+func (f *failure) GetStatus() int { return f.status }
+
+var errResultDropped = errors.New("the request has taken effect, but its result is dropped, because this user holds " +
+	"too much of the agent's memory")
+
+// reasons lists the status and the code for each error. The first match applies.
+var reasons = []struct {
+	err    error
+	status int
+	code   string
+}{
+	{clients.ErrForbidden, http.StatusForbidden, "forbidden"},
+	{clients.ErrFailed, http.StatusUnprocessableEntity, "failed"},
+	{clients.ErrQuota, http.StatusInsufficientStorage, "quota"},
+	{recipes.ErrHeld, http.StatusConflict, "held"},
+	{clients.ErrRequestIDReused, http.StatusConflict, "key_reused"},
+	{clients.ErrWrongType, http.StatusConflict, "not_a_number"},
+	{clients.ErrLeaseGone, http.StatusGone, "lease_gone"},
+	{recipes.ErrLost, http.StatusGone, "lease_gone"},
+	{clients.ErrSessionExpired, http.StatusGone, "session_gone"},
+	{clients.ErrOutcomeForgotten, http.StatusGone, "forgotten"},
+	{clients.ErrSnapshotGone, http.StatusGone, "snapshot_gone"},
+	{clients.ErrHistory, http.StatusGone, "other_history"},
+	{clients.ErrInvalid, http.StatusBadRequest, "invalid"},
+	{clients.ErrLimit, http.StatusBadRequest, "invalid"},
+	{recipes.ErrName, http.StatusBadRequest, "invalid"},
+	{clients.ErrOverloaded, http.StatusTooManyRequests, "overloaded"},
+	{errResultDropped, http.StatusTooManyRequests, "overloaded"},
+	{context.DeadlineExceeded, http.StatusGatewayTimeout, "timeout"},
+}
+
+// codesOfStatus has the code for the errors of the agent itself.
+var codesOfStatus = map[int]string{
+	http.StatusBadRequest: "invalid", http.StatusUnprocessableEntity: "invalid",
+	http.StatusRequestEntityTooLarge: "invalid", http.StatusNotFound: "not_found", http.StatusForbidden: "forbidden",
+	http.StatusTooManyRequests: "overloaded", http.StatusServiceUnavailable: "unavailable",
+}
+
+// newError converts an error. One that is not of package clients, and does not wrap one, has had no effect.
+func (r *request) newError(err error) *failure {
+	if own, ok := errors.AsType[*httpgate.Error](err); ok {
+		return refusal(own.Status, own.Text)
+	}
+	f := refusal(http.StatusServiceUnavailable, strings.TrimPrefix(err.Error(), "epaxos: "))
+	for _, reason := range reasons {
+		if errors.Is(err, reason.err) {
+			f = refusal(reason.status, f.Text)
+			f.Code, f.Retryable = reason.code, f.Retryable || reason.code == "held" || reason.code == "timeout"
+			break
+		}
+	}
+	outcome := clients.NotApplied
+	if e, ok := errors.AsType[*clients.Error](err); ok {
+		outcome, f.Retryable, f.Refusal = e.Outcome, e.Retryable, e.Refusal
+		if e.Outcome == clients.Unknown && !e.Request.IsZero() {
+			f.Request = e.Request.String()
+		}
+		if e.Code == clients.CodeSettled {
+			f.status, f.Code = http.StatusConflict, "settled"
+		}
+	}
+	switch {
+	case !r.mayWrite:
+		outcome = clients.NotApplied
+	case errors.Is(err, errResultDropped):
+		outcome, f.Retryable = clients.Applied, false
+	case outcome != clients.Unknown && errors.Is(err, clients.ErrOutcomeUnknown):
+		outcome, f.Retryable = clients.Unknown, false
+	}
+	f.Outcome = strings.TrimPrefix(outcome.String(), "outcome ")
+	return f
+}
+
+// refusal returns the error for a request that has had no effect.
+func refusal(status int, text string) *failure {
+	return &failure{
+		status: status, Text: text, Code: codesOfStatus[status], Outcome: clients.NotApplied.String(),
+		Retryable: status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable,
+	}
+}
+
+func invalid(err error) error { return httpgate.Errorf(http.StatusBadRequest, "%v", err) }
+
+// convertHumaError gives the errors with which huma refuses a request the form of ours.
+func convertHumaError(_ huma.Context, _ string, body any) (any, error) {
+	model, ok := body.(*huma.ErrorModel)
+	if !ok {
+		return body, nil
+	}
+	text := model.Detail
+	if len(model.Errors) > 0 {
+		text = model.Errors[0].Location + ": " + model.Errors[0].Message
+	}
+	return refusal(model.Status, text), nil
+}
