@@ -100,8 +100,8 @@ func parseCondition(words []string) (kvjson.Condition, error) {
 	number, err := strconv.ParseUint(words[3], 10, 64)
 	switch {
 	case err != nil:
-		return kvjson.Condition{}, syntaxErrorf(3, "%s %q is not a whole number", strings.TrimPrefix(words[0],
-			"if-"), words[3])
+		return kvjson.Condition{}, syntaxErrorf(3, "%s %q is not a whole number",
+			strings.TrimPrefix(words[0], "if-"), words[3])
 	case words[0] == "if-count":
 		return kvjson.Condition{Prefix: &key, Relation: words[2], Count: &number}, nil
 	default:
