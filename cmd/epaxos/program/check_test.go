@@ -18,7 +18,8 @@ func TestCheckCommand(t *testing.T) {
 	file := filepath.Join(filepath.Dir(profile), "n1", "config.yaml")
 	got := poll.Until(t, "the replicas to connect", func() (commandResult, bool) {
 		got := runCommand(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
-		return got, strings.Contains(collapseSpaces(got.stdout), "quorum ok 3")
+		output := collapseSpaces(got.stdout)
+		return got, strings.Contains(output, "quorum ok 3") && strings.Contains(output, "replica 2 ok ")
 	})
 	for _, line := range []string{
 		"certificate ok valid until", "address ok", "so the replica seems to be running", "disk ",
