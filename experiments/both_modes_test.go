@@ -23,7 +23,7 @@ func TestModesMustAgree(t *testing.T) {
 		{"local reads 11 ms slower", func(r *measure.Result) { r.ReadLatency.P50 += 11 }, false},
 		{"writes 9 % slower", func(r *measure.Result) { r.WriteLatency.P50 *= 1.09 }, true},
 		{"writes 15 % faster", func(r *measure.Result) { r.WriteLatency.P50 *= 0.85 }, false},
-		{"no writes", func(r *measure.Result) { r.Answered = r.Reads }, false},
+		{"no writes", func(r *measure.Result) { r.WriteLatency = measure.Latency{} }, false},
 	} {
 		o, err := Defaults("workloads")
 		require.NoError(t, err)

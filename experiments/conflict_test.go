@@ -18,7 +18,7 @@ func madeUpReport(t *testing.T, o Options, medians ...float64) report.Report {
 	var results []measure.Result
 	for i, median := range medians {
 		r := measure.NewMeter(&points[i]).Result()
-		r.Answered, r.ExecLatency = int(median), measure.Latency{P50: median, P99: 400}
+		r.Answered, r.ExecLatency = int(median), measure.Latency{Count: int(median), P50: median, P99: 400}
 		r.WriteLatency = r.ExecLatency
 		results = append(results, r)
 	}

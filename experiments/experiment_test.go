@@ -218,7 +218,7 @@ func TestProcessorTimeRaisesLatency(t *testing.T) {
 		if r.ExecLatency.P50 <= f.ExecLatency.P50 {
 			t.Errorf("%s: processor time for messages has no effect: %.2f and %.2f ms", name, r.ExecLatency.P50, f.ExecLatency.P50)
 		}
-		rate[name] = r.BusiestMessages
+		rate[name] = *r.BusiestMessages
 	}
 	if rate["multipaxos"] <= rate["epaxos"] {
 		t.Errorf("messages at the busiest replica: leader %.2f, without leader %.2f", rate["multipaxos"], rate["epaxos"])
@@ -295,4 +295,31 @@ func TestCSVKeepsTextsAsText(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"Ashburn, \"VA\"\r", "'@x"}, []string{rows[2][0], rows[3][0]})
 	require.Equal(t, "'=1+1", rows[1][slices.Index(rows[0], "sites")])
+}
+
+// readCSV returns the cells of each row by the names of their columns.
+func readCSV(t *testing.T, text string) []map[string]string {
+	t.Helper()
+	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+	require.NoError(t, err)
+	return mapSlice(rows[1:], func(row []string) map[string]string {
+		cells := map[string]string{}
+		for i, name := range rows[0] {
+			cells[name] = row[i]
+		}
+		return cells
+	})
+}
+
+func TestCSVHasOnlyOwnValuesInTheRowOfARegion(t *testing.T) {
+	o := shortOptions(t, "conflict-rate")
+	o.Protocols, o.ConflictPercents, o.ZipfExponents = "epaxos", []float64{0}, nil
+	rows := readCSV(t, runToFiles(t, o)["results.csv"])
+	require.Len(t, rows, 6)
+	for _, row := range rows {
+		require.Equal(t, row["execution_p50_ms"], row["write_p50_ms"], row["region"])
+		require.Empty(t, row["read_p50_ms"], "there are no reads")
+		require.Equal(t, row["region"] == "all", row["fast_path_share"] != "", row["region"])
+		require.Equal(t, "epaxos", row["protocol"])
+	}
 }

@@ -98,10 +98,10 @@ func worstGap(r *measure.Result) float64 {
 }
 
 // latencyOf selects a distribution of a result. Its methods are metrics, which return NaN if it is empty.
-type latencyOf func(*measure.Result) (l measure.Latency, count int)
+type latencyOf func(*measure.Result) measure.Latency
 
 func (of latencyOf) pick(r *measure.Result, field func(measure.Latency) float64) float64 {
-	if l, count := of(r); count > 0 {
+	if l := of(r); l.Count > 0 {
 		return field(l)
 	}
 	return math.NaN()
@@ -133,21 +133,21 @@ func (of latencyOf) max(r *measure.Result) float64 {
 
 // latencyAt selects the response times of one site.
 func latencyAt(site string) latencyOf {
-	return func(r *measure.Result) (measure.Latency, int) {
+	return func(r *measure.Result) measure.Latency {
 		for i := range r.Regions {
 			if r.Regions[i].Site == site {
-				return r.Regions[i].ExecLatency, r.Regions[i].Answered
+				return r.Regions[i].ExecLatency
 			}
 		}
-		return measure.Latency{}, 0
+		return measure.Latency{}
 	}
 }
 
 var (
-	allRequests = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.ExecLatency, r.Answered })
-	commits     = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.CommitLatency, r.Answered })
-	reads       = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.ReadLatency, r.Reads })
-	writes      = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.WriteLatency, r.Answered - r.Reads })
+	allRequests = latencyOf(func(r *measure.Result) measure.Latency { return r.ExecLatency })
+	commits     = latencyOf(func(r *measure.Result) measure.Latency { return r.CommitLatency })
+	reads       = latencyOf(func(r *measure.Result) measure.Latency { return r.ReadLatency })
+	writes      = latencyOf(func(r *measure.Result) measure.Latency { return r.WriteLatency })
 
 	execP50, execP99 = metric(allRequests.p50), metric(allRequests.p99)
 )
@@ -159,7 +159,7 @@ var requestKinds = []struct {
 }{{"reads", reads}, {"writes", writes}}
 
 func throughput(r *measure.Result) float64       { return r.Throughput }
-func busiestMessages(r *measure.Result) float64  { return r.BusiestMessages }
+func busiestMessages(r *measure.Result) float64  { return valueOrNaN(r.BusiestMessages) }
 func fastPercent(r *measure.Result) float64      { return 100 * valueOrNaN(r.FastShare) }
 func slowPercent(r *measure.Result) float64      { return 100 * valueOrNaN(r.SlowShare) }
 func forwardedPercent(r *measure.Result) float64 { return 100 * valueOrNaN(r.ForwardedShare) }
@@ -186,10 +186,10 @@ var (
 		{"largest cycle", func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMax) }, "%.0f"},
 	}
 	costColumns = []column{
-		{"messages", func(r *measure.Result) float64 { return r.MessagesPerCommand }, "%.1f"},
+		{"messages", func(r *measure.Result) float64 { return valueOrNaN(r.MessagesPerCommand) }, "%.1f"},
 		{"at the busiest", busiestMessages, "%.1f"},
-		{"bytes", func(r *measure.Result) float64 { return r.BytesPerCommand }, "%.0f"},
-		{"syncs", func(r *measure.Result) float64 { return r.SyncsPerCommand }, "%.2f"},
+		{"bytes", func(r *measure.Result) float64 { return valueOrNaN(r.BytesPerCommand) }, "%.0f"},
+		{"syncs", func(r *measure.Result) float64 { return valueOrNaN(r.SyncsPerCommand) }, "%.2f"},
 	}
 )
 

@@ -1,15 +1,12 @@
 package experiments
 
 import (
-	"encoding/csv"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"reflect"
 	"runtime"
-	"strconv"
 	"strings"
 	"time"
 
@@ -49,90 +46,6 @@ func (o *Options) WriteFiles(page report.Report, results []measure.Result, wall 
 	}
 	return nil
 }
-
-// CSV returns one line for each run and region, and one with region "all" for each run. The columns are those of the
-// JSON, without distributions and time lines.
-func CSV(results []measure.Result) string {
-	header := append([]string{"region"}, columnNames(reflect.TypeFor[measure.Result](), "")...)
-	rows := [][]string{append(header, "longest_gap_ms")}
-	for i := range results {
-		r := results[i]
-		line := func(region string, gap float64) {
-			cells := append([]string{csvText(region)}, csvCells(reflect.ValueOf(r))...)
-			rows = append(rows, append(cells, formatFloat(gap)))
-		}
-		line("all", worstGap(&r))
-		for _, region := range results[i].Regions {
-			r.Begun, r.Answered, r.Refused, r.Unanswered = region.Begun, region.Answered, region.Refused, region.Unanswered
-			r.CommitLatency, r.ExecLatency = region.CommitLatency, region.ExecLatency
-			r.Throughput = region.Throughput
-			line(region.Site, region.LongestGapMS)
-		}
-	}
-	var b strings.Builder
-	_ = csv.NewWriter(&b).WriteAll(rows) // a Builder never fails
-	return b.String()
-}
-
-// columnNames returns the JSON names of all fields that are not lists. Nested fields are prefixed with the name of
-// their struct.
-func columnNames(t reflect.Type, prefix string) []string {
-	var names []string
-	for f := range t.Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		switch {
-		case !f.IsExported() || f.Type.Kind() == reflect.Slice:
-		case f.Type == reflect.TypeFor[measure.Latency]():
-			names = append(names, columnNames(f.Type, strings.TrimSuffix(name, "_ms")+"_")...)
-		case prefix != "":
-			names = append(names, prefix+name+"_ms")
-		default:
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-func csvCells(v reflect.Value) []string {
-	var cells []string
-	for i := range v.NumField() {
-		f := v.Type().Field(i)
-		switch value := v.Field(i); {
-		case !f.IsExported() || f.Type.Kind() == reflect.Slice:
-		case f.Type == reflect.TypeFor[measure.Latency]():
-			cells = append(cells, csvCells(value)...)
-		default:
-			cells = append(cells, csvCell(value))
-		}
-	}
-	return cells
-}
-
-func csvCell(v reflect.Value) string {
-	switch v.Kind() {
-	case reflect.Pointer:
-		if v.IsNil() {
-			return ""
-		}
-		return csvCell(v.Elem())
-	case reflect.Float64:
-		return formatFloat(v.Float())
-	case reflect.String:
-		return csvText(v.String())
-	default:
-		return fmt.Sprint(v.Interface())
-	}
-}
-
-// csvText keeps spreadsheets from taking a text for a formula, which quotes do not prevent.
-func csvText(text string) string {
-	if strings.IndexAny(strings.TrimSpace(text), "=+-@") == 0 {
-		return "'" + text
-	}
-	return text
-}
-
-func formatFloat(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
 // progressBar shows on the terminal how many runs have finished.
 type progressBar struct {

@@ -1,8 +1,6 @@
 package bench
 
 import (
-	"time"
-
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/epaxos/epaxos/experiments/measure"
@@ -13,24 +11,27 @@ import (
 // left empty, because clients cannot measure them, for example when an operation was chosen.
 func (o *Outcome) FillResult(r *measure.Result) {
 	t := &o.Total
-	r.Begun, r.Answered, r.Refused, r.Unanswered = t.Begun, t.Answered, t.Refused, t.AppliedUnanswered+t.Unknown
-	r.DurationS = round(o.MeasuredTime.Seconds())
-	r.ExecLatency, r.Throughput = t.Summary(), round(o.Rate(t))
+	r.Totals, r.DurationS = o.totals(t), measure.Round(o.MeasuredTime.Seconds())
 	if t.Commands > 0 {
-		r.FastShare = new(round(float64(t.FastCommands) / float64(t.Commands)))
+		r.FastShare = new(measure.Round(float64(t.FastCommands) / float64(t.Commands)))
 	}
 	for i := range o.Regions {
 		p := &o.Regions[i]
 		if p.Begun == 0 {
 			continue
 		}
-		r.Regions = append(r.Regions, measure.Region{
-			Site: p.Name, Begun: p.Begun, Answered: p.Answered, Refused: p.Refused, Unanswered: p.AppliedUnanswered + p.Unknown,
-			ExecLatency: p.Summary(), Throughput: round(o.Rate(p)), LongestGapMS: millis(p.LongestGap),
-		})
+		r.Regions = append(r.Regions, measure.Region{Site: p.Name, Totals: o.totals(p), LongestGapMS: measure.Millis(p.LongestGap)})
 	}
 	for _, q := range measure.Quantiles {
 		r.ExecCDF = append(r.ExecCDF, float64(quantile(t.Latency, q))/1000)
+	}
+}
+
+func (o *Outcome) totals(p *Stats) measure.Totals {
+	return measure.Totals{
+		Begun: p.Begun, Answered: p.Answered, Reads: int(p.reads.TotalCount()), Refused: p.Refused,
+		Unanswered: p.AppliedUnanswered + p.Unknown, Throughput: measure.Round(o.Rate(p)),
+		ExecLatency: p.Summary(), ReadLatency: summarize(p.reads), WriteLatency: summarize(p.writes),
 	}
 }
 
@@ -42,10 +43,6 @@ func quantile(h *hdrhistogram.Histogram, q float64) int64 {
 	return h.ValueAtQuantile(100 * q)
 }
 
-func round(v float64) float64 { return float64(int64(v*1000+0.5)) / 1000 }
-
-func millis(d time.Duration) float64 { return round(float64(d) / float64(time.Millisecond)) }
-
 // TailSeries returns the distribution as a line of a chart: the percentage of operations that take longer than a given
 // number of milliseconds.
 func (p *Stats) TailSeries(style report.Style) report.Series {
@@ -55,7 +52,7 @@ func (p *Stats) TailSeries(style report.Style) report.Series {
 	}
 	for _, q := range measure.Quantiles {
 		if q < 1 {
-			s.X, s.Y = append(s.X, float64(quantile(p.Latency, q))/1000), append(s.Y, round(100*(1-q)))
+			s.X, s.Y = append(s.X, float64(quantile(p.Latency, q))/1000), append(s.Y, measure.Round(100*(1-q)))
 		}
 	}
 	return s

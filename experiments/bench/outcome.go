@@ -40,6 +40,12 @@ type Stats struct {
 	LongestGap        time.Duration           // longest time without a response in the measured time
 	LongestGapAt      time.Duration           // start of that gap, relative to the start of the measured time
 	Latency           *hdrhistogram.Histogram // response times in microseconds
+
+	reads, writes *hdrhistogram.Histogram // the parts of Latency
+}
+
+func newStats(name string) Stats {
+	return Stats{Name: name, Latency: newHistogram(), reads: newHistogram(), writes: newHistogram()}
 }
 
 // add merges the counts and latencies of other into p.
@@ -54,6 +60,8 @@ func (p *Stats) add(other *Stats) {
 	p.FastCommands += other.FastCommands
 	p.LongestGap = max(p.LongestGap, other.LongestGap)
 	p.Latency.Merge(other.Latency)
+	p.reads.Merge(other.reads)
+	p.writes.Merge(other.writes)
 }
 
 // Errors returns the number of operations without a response.
@@ -68,15 +76,16 @@ func summarize(h *hdrhistogram.Histogram) measure.Latency {
 	}
 	ms := func(micros int64) float64 { return float64(micros) / 1000 }
 	return measure.Latency{
-		P50: ms(h.ValueAtPercentile(50)), P90: ms(h.ValueAtPercentile(90)), P99: ms(h.ValueAtPercentile(99)),
-		P999: ms(h.ValueAtPercentile(99.9)), Max: ms(h.Max()), Mean: float64(int64(h.Mean())) / 1000,
+		Count: int(h.TotalCount()), P50: ms(h.ValueAtPercentile(50)), P90: ms(h.ValueAtPercentile(90)),
+		P99: ms(h.ValueAtPercentile(99)), P999: ms(h.ValueAtPercentile(99.9)), Max: ms(h.Max()),
+		Mean: float64(int64(h.Mean())) / 1000,
 	}
 }
 
 // outcome combines the measurements of all regions.
 func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 	o := &Outcome{
-		Interrupted: interrupted, PerSecond: seconds, Total: Stats{Name: "all", Latency: newHistogram()},
+		Interrupted: interrupted, PerSecond: seconds, Total: newStats("all"),
 		ByKind: map[string]Stats{}, Failures: map[Failure]int{},
 	}
 	sendDelay := newHistogram()
@@ -88,14 +97,20 @@ func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 		stats := Stats{
 			Name: g.Name, Begun: rec.begunCount, Answered: rec.answeredCount, ResponsesInWindow: rec.responsesInWindow,
 			Commands: rec.commandCount, FastCommands: rec.fastCount,
-			LongestGap: rec.longestGap, LongestGapAt: rec.longestGapAt, Latency: newHistogram(),
+			LongestGap: rec.longestGap, LongestGapAt: rec.longestGapAt,
+			Latency: newHistogram(), reads: newHistogram(), writes: newHistogram(),
 		}
 		sendDelay.Merge(rec.sendDelay)
 		for name, h := range rec.latencyByKind {
 			stats.Latency.Merge(h)
+			if name == "get" {
+				stats.reads.Merge(h)
+			} else {
+				stats.writes.Merge(h)
+			}
 			kind, known := o.ByKind[name]
 			if !known {
-				kind = Stats{Name: name, Latency: newHistogram()}
+				kind = newStats(name)
 			}
 			kind.Latency.Merge(h)
 			kind.Answered += int(h.TotalCount())

@@ -48,7 +48,7 @@ func TestEveryProtocolAnswersAllRequests(t *testing.T) {
 			if r.CommitLatency.P50 <= 0 || r.CommitLatency.P50 > r.ExecLatency.P50 || r.CommitLatency.Max > r.ExecLatency.Max {
 				t.Errorf("chosen %+v, answered %+v", r.CommitLatency, r.ExecLatency)
 			}
-			if r.MessagesPerCommand <= 0 || r.BytesPerCommand <= 0 || r.SyncsPerCommand <= 0 || r.CPUMicrosPerCommand == nil || r.WallS == nil || *r.WallS <= 0 {
+			if *r.MessagesPerCommand <= 0 || *r.BytesPerCommand <= 0 || *r.SyncsPerCommand <= 0 || r.CPUMicrosPerCommand == nil || r.WallS == nil || *r.WallS <= 0 {
 				t.Errorf("costs are missing: %+v", r)
 			}
 			if r.SyncMS != nil || r.CPUMicrosPerMessage != nil || r.SavedBytesPerCommand != nil {

@@ -14,31 +14,29 @@ type Meter struct {
 	crashAt                time.Duration
 	crashedColumn          int // column of the crashed site, or -1
 
-	regions                       []regionMeter
-	readLatencies, writeLatencies []time.Duration
-	pathCounts                    [pathCount]int // writes by their path
-	depsSum                       int
-	waitingCommits                int // writes that had to wait for dependencies
-	depsMax                       int
-	componentCount                int // components that the first replica has executed
-	componentSizeSum              int
-	componentSizeMax              int
-	messageCount                  int
-	frameBytes                    int
-	syncCount                     int
-	syncBytes                     int
-	messagesByReplica             []int // messages sent and received, by replica
-	responseCount                 int   // responses in the measured time
-	buckets                       [][]bucket
+	regions           []regionMeter
+	requests          []Request      // those that are measured
+	pathCounts        [pathCount]int // writes by their path
+	depsSum           int
+	waitingCommits    int // writes that had to wait for dependencies
+	depsMax           int
+	componentCount    int // components that the first replica has executed
+	componentSizeSum  int
+	componentSizeMax  int
+	messageCount      int
+	frameBytes        int
+	syncCount         int
+	syncBytes         int
+	messagesByReplica []int // messages sent and received, by replica
+	responseCount     int   // responses in the measured time
+	buckets           [][]bucket
 }
 
 // regionMeter contains the measurements of one region's clients.
 type regionMeter struct {
-	begun, unanswered, refused          int
-	commitLatencies, executionLatencies []time.Duration
-	responseCount                       int // responses in the measured time
-	lastResponseAt                      time.Duration
-	longestGap                          time.Duration // longest time between responses
+	responseCount  int // responses in the measured time
+	lastResponseAt time.Duration
+	longestGap     time.Duration // longest time between responses
 }
 
 // Call is a request in progress.
@@ -48,6 +46,7 @@ type Call struct {
 	Measured bool
 	IsRead   bool
 
+	index       int           // in Meter.requests, if it is measured
 	committedAt time.Duration // when the client's replica has committed the last command; 0 if it has led none
 	commit      Commit
 }
@@ -112,7 +111,10 @@ func (m *Meter) inWindow(now time.Duration) bool { return now >= m.windowStart &
 func (m *Meter) Begin(now time.Duration, column int, isRead bool) Call {
 	c := Call{Column: column, SentAt: now, Measured: m.inWindow(now), IsRead: isRead}
 	if c.Measured {
-		m.regions[column].begun++
+		c.index = len(m.requests)
+		m.requests = append(m.requests, Request{
+			Site: m.point.Profile.Sites[column], IsRead: isRead, SentAt: now - m.windowStart,
+		})
 	}
 	return c
 }
@@ -120,14 +122,14 @@ func (m *Meter) Begin(now time.Duration, column int, isRead bool) Call {
 // Abandon removes a request because its client has been stopped.
 func (m *Meter) Abandon(c *Call) {
 	if c.Measured {
-		m.regions[c.Column].begun--
+		m.requests[c.index].Outcome = abandoned
 	}
 }
 
 // RecordRefusal counts a rejected request.
 func (m *Meter) RecordRefusal(c *Call) {
 	if c.Measured {
-		m.regions[c.Column].refused++
+		m.requests[c.index].Outcome = Refused
 	}
 }
 
@@ -135,9 +137,11 @@ func (m *Meter) RecordRefusal(c *Call) {
 func (m *Meter) RecordResponse(now time.Duration, c *Call, path Path) {
 	r := &m.regions[c.Column]
 	if c.Measured {
-		r.commitLatencies = append(r.commitLatencies, cmp.Or(c.committedAt, now)-c.SentAt)
-		r.executionLatencies = append(r.executionLatencies, now-c.SentAt)
-		m.recordByKind(now-c.SentAt, c, path)
+		request := &m.requests[c.index]
+		request.Outcome, request.Latency, request.commitLatency = Answered, now-c.SentAt, cmp.Or(c.committedAt, now)-c.SentAt
+		if !c.IsRead {
+			m.recordWrite(c, path)
+		}
 	}
 	if !m.inWindow(now) {
 		return
@@ -153,12 +157,7 @@ func (m *Meter) RecordResponse(now time.Duration, c *Call, path Path) {
 	}
 }
 
-func (m *Meter) recordByKind(latency time.Duration, c *Call, path Path) {
-	if c.IsRead {
-		m.readLatencies = append(m.readLatencies, latency)
-		return
-	}
-	m.writeLatencies = append(m.writeLatencies, latency)
+func (m *Meter) recordWrite(c *Call, path Path) {
 	m.pathCounts[path]++
 	m.depsSum += c.commit.UnexecutedDepCount
 	m.depsMax = max(m.depsMax, c.commit.UnexecutedDepCount)
@@ -210,15 +209,11 @@ func (m *Meter) RecordCrash(column int) { m.crashedColumn = column }
 
 // Finish completes the measurement. The time since the last response of each region also counts as a gap.
 func (m *Meter) Finish() {
-	slices.Sort(m.readLatencies)
-	slices.Sort(m.writeLatencies)
+	m.requests = slices.DeleteFunc(m.requests, func(r Request) bool { return r.Outcome == abandoned })
 	for i := range m.regions {
 		r := &m.regions[i]
 		if slices.Contains(m.point.Regions(), i) && i != m.crashedColumn {
 			r.longestGap = max(r.longestGap, m.windowEnd-max(r.lastResponseAt, m.windowStart))
 		}
-		r.unanswered = r.begun - len(r.executionLatencies) - r.refused
-		slices.Sort(r.commitLatencies)
-		slices.Sort(r.executionLatencies)
 	}
 }

@@ -46,16 +46,7 @@ type Result struct {
 	FastWaitMS          float64  `json:"epaxos_fast_path_wait_ms"`
 	Fault               string   `json:"fault"`
 
-	Begun                int        `json:"begun"`
-	Answered             int        `json:"answered"`
-	Reads                int        `json:"answered_reads"` // the other answered requests are writes
-	Refused              int        `json:"refused"`
-	Unanswered           int        `json:"unanswered"`
-	CommitLatency        Latency    `json:"commit_ms"`
-	ExecLatency          Latency    `json:"execution_ms"`
-	ReadLatency          Latency    `json:"read_ms"`
-	WriteLatency         Latency    `json:"write_ms"`
-	Throughput           float64    `json:"answers_per_s"`
+	Totals
 	FastShare            *float64   `json:"fast_path_share"` // of writes; nil without writes or without a fast path
 	SlowShare            *float64   `json:"slow_path_share"`
 	ForwardedShare       *float64   `json:"forwarded_share"`
@@ -64,11 +55,11 @@ type Result struct {
 	WaitingShare         *float64   `json:"share_that_waits"`
 	ComponentSizeMean    *float64   `json:"component_mean"`
 	ComponentSizeMax     *int       `json:"component_max"`
-	MessagesPerCommand   float64    `json:"messages_per_command"`
-	BytesPerCommand      float64    `json:"bytes_per_command"`
-	SyncsPerCommand      float64    `json:"syncs_per_command"`
+	MessagesPerCommand   *float64   `json:"messages_per_command"`
+	BytesPerCommand      *float64   `json:"bytes_per_command"`
+	SyncsPerCommand      *float64   `json:"syncs_per_command"`
 	SavedBytesPerCommand *float64   `json:"saved_bytes_per_command"` // only in virtual time
-	BusiestMessages      float64    `json:"busiest_replica_messages_per_command"`
+	BusiestMessages      *float64   `json:"busiest_replica_messages_per_command"`
 	Regions              []Region   `json:"regions"`
 	CommitCDF            []float64  `json:"commit_cdf_ms"`    // latencies at the Quantiles
 	ExecCDF              []float64  `json:"execution_cdf_ms"` // latencies at the Quantiles
@@ -77,7 +68,24 @@ type Result struct {
 	CPUMicrosPerCommand  *float64   `json:"cpu_us_per_command"` // only on real replicas; includes clients and network
 	WallS                *float64   `json:"wall_s"`             // only on real replicas
 
+	// Requests contains the measured requests in the order in which they were sent. It can be large.
+	Requests []Request `json:"-"`
+
 	point Point
+}
+
+// Totals describes the requests of a run, or of one of its regions.
+type Totals struct {
+	Begun         int     `json:"begun"`
+	Answered      int     `json:"answered"`
+	Reads         int     `json:"answered_reads"` // the other answered requests are writes
+	Refused       int     `json:"refused"`
+	Unanswered    int     `json:"unanswered"`
+	CommitLatency Latency `json:"commit_ms"`
+	ExecLatency   Latency `json:"execution_ms"`
+	ReadLatency   Latency `json:"read_ms"`
+	WriteLatency  Latency `json:"write_ms"`
+	Throughput    float64 `json:"answers_per_s"`
 }
 
 // Point returns the parameters of the run.
@@ -85,25 +93,20 @@ func (r *Result) Point() Point { return r.point }
 
 // Latency is a distribution in milliseconds. All values are zero if nothing was measured.
 type Latency struct {
-	Mean float64 `json:"mean"`
-	P50  float64 `json:"p50"`
-	P90  float64 `json:"p90"`
-	P99  float64 `json:"p99"`
-	P999 float64 `json:"p99.9"`
-	Max  float64 `json:"max"`
+	Count int     `json:"-"`
+	Mean  float64 `json:"mean"`
+	P50   float64 `json:"p50"`
+	P90   float64 `json:"p90"`
+	P99   float64 `json:"p99"`
+	P999  float64 `json:"p99.9"`
+	Max   float64 `json:"max"`
 }
 
 // Region contains the measurements of one site's clients.
 type Region struct {
-	Site          string  `json:"site"`
-	Begun         int     `json:"begun"`
-	Answered      int     `json:"answered"`
-	Refused       int     `json:"refused"`
-	Unanswered    int     `json:"unanswered"`
-	CommitLatency Latency `json:"commit_ms"`
-	ExecLatency   Latency `json:"execution_ms"`
-	Throughput    float64 `json:"answers_per_s"`
-	LongestGapMS  float64 `json:"longest_gap_ms"` // longest time between two responses
+	Site string `json:"site"`
+	Totals
+	LongestGapMS float64 `json:"longest_gap_ms"` // longest time between two responses
 }
 
 // TimeLine is the time line of a region, in intervals of TimeLineStepSeconds.
@@ -150,7 +153,7 @@ func Summarize(sorted []time.Duration) Latency {
 		sum += d
 	}
 	l := Latency{
-		P50: quantile(sorted, 0.5), P90: quantile(sorted, 0.9), P99: quantile(sorted, 0.99),
+		Count: len(sorted), P50: quantile(sorted, 0.5), P90: quantile(sorted, 0.9), P99: quantile(sorted, 0.99),
 		P999: quantile(sorted, 0.999), Max: quantile(sorted, 1),
 	}
 	if len(sorted) > 0 {

@@ -11,30 +11,14 @@ import (
 func (m *Meter) Result() Result {
 	p := m.point
 	r := newResult(p)
-	var commits, executions []time.Duration
-	for i := range m.regions {
-		region := &m.regions[i]
-		commits = append(commits, region.commitLatencies...)
-		executions = append(executions, region.executionLatencies...)
-		r.Begun += region.begun
-		r.Answered += len(region.executionLatencies)
-		r.Refused += region.refused
-		r.Unanswered += region.unanswered
-		if !slices.Contains(p.Regions(), i) {
-			continue
-		}
-		r.Regions = append(r.Regions, Region{
-			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.executionLatencies), Refused: region.refused,
-			Unanswered:    region.unanswered,
-			CommitLatency: Summarize(region.commitLatencies), ExecLatency: Summarize(region.executionLatencies),
-			Throughput: Ratio(float64(region.responseCount), p.Duration.Seconds()), LongestGapMS: Millis(region.longestGap),
-		})
+	r.Requests = m.requests
+	r.Totals, r.Regions = m.totals(m.requests, p.Duration)
+	for i, column := range p.Regions() {
+		// The throughput of a run also counts responses to the requests of the warm-up, and none after the end.
+		r.Regions[i].Throughput = Ratio(float64(m.regions[column].responseCount), p.Duration.Seconds())
+		r.Regions[i].LongestGapMS = Millis(m.regions[column].longestGap)
 	}
-	slices.Sort(commits)
-	slices.Sort(executions)
-	r.CommitLatency, r.ExecLatency = Summarize(commits), Summarize(executions)
-	r.ReadLatency, r.WriteLatency = Summarize(m.readLatencies), Summarize(m.writeLatencies)
-	r.Reads = len(m.readLatencies)
+	commits, executions := sortedLatencies(m.requests, commitLatency), sortedLatencies(m.requests, execLatency)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
@@ -48,15 +32,27 @@ func (m *Meter) Result() Result {
 	return r
 }
 
+// totals returns the totals of requests that were sent within a time, and those of each region with clients.
+func (m *Meter) totals(requests []Request, length time.Duration) (Totals, []Region) {
+	var regions []Region
+	for _, column := range m.point.Regions() {
+		site := m.point.Profile.Sites[column]
+		own := filter(requests, func(r Request) bool { return r.Site == site })
+		regions = append(regions, Region{Site: site, Totals: newTotals(own, length)})
+	}
+	return newTotals(requests, length), regions
+}
+
 // fillCosts sets the throughput, the costs per command, and the statistics of the fast path and of dependencies.
 func (m *Meter) fillCosts(r *Result) {
 	p := m.point
 	done := float64(m.responseCount)
 	r.Throughput = Ratio(done, p.Duration.Seconds())
-	r.MessagesPerCommand, r.BytesPerCommand = Ratio(float64(m.messageCount), done), Ratio(float64(m.frameBytes), done)
-	r.SyncsPerCommand, r.SavedBytesPerCommand = Ratio(float64(m.syncCount), done), new(Ratio(float64(m.syncBytes), done))
-	r.BusiestMessages = Ratio(float64(slices.Max(m.messagesByReplica)), done)
-	writes := float64(len(m.writeLatencies))
+	each := func(n int) *float64 { return new(Ratio(float64(n), done)) }
+	r.MessagesPerCommand, r.BytesPerCommand = each(m.messageCount), each(m.frameBytes)
+	r.SyncsPerCommand, r.SavedBytesPerCommand = each(m.syncCount), each(m.syncBytes)
+	r.BusiestMessages = each(slices.Max(m.messagesByReplica))
+	writes := float64(r.WriteLatency.Count)
 	if writes > 0 && (p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos") {
 		share := func(path Path) *float64 { return new(Ratio(float64(m.pathCounts[path]), writes)) }
 		r.FastShare, r.SlowShare, r.ForwardedShare = share(FastPath), share(SlowPath), share(Forwarded)
@@ -122,7 +118,7 @@ func (m *Meter) RealResult(c Cost) Result {
 	r := m.Result()
 	done := float64(m.responseCount)
 	r.Mode, r.SyncMS, r.CPUMicrosPerMessage, r.SavedBytesPerCommand = "real", nil, nil, nil
-	r.BytesPerCommand, r.SyncsPerCommand = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
+	r.BytesPerCommand, r.SyncsPerCommand = new(Ratio(float64(c.Bytes), done)), new(Ratio(float64(c.Syncs), done))
 	r.CPUMicrosPerCommand = new(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
 	r.WallS = new(Round(c.Wall.Seconds()))
 	return r

@@ -64,6 +64,11 @@ func TestBenchOutputFormatsAgree(t *testing.T) {
 	if r.Answered != answered || r.Begun != answered || len(r.Regions) != 3 || r.ReplicaCount != 3 || r.FastQuorum != 2 {
 		t.Errorf("%d of %d answered, by operation %d; %+v", r.Answered, r.Begun, answered, r)
 	}
+	for _, region := range r.Regions {
+		if region.Reads == 0 || region.Reads >= r.Reads || region.ReadLatency.P50 == 0 || region.WriteLatency.P50 == 0 {
+			t.Errorf("reads and writes of %+v", region)
+		}
+	}
 	for _, name := range []string{hdr, filepath.Join(out, "results.csv"), filepath.Join(out, "results.json"),
 		filepath.Join(out, "report.html"), filepath.Join(out, "run.json")} {
 		if content, err := os.ReadFile(name); err != nil || len(content) == 0 {
