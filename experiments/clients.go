@@ -40,7 +40,7 @@ func skewReport(c comparison) report.Report {
 			if r.ClientRegions == r.Sites {
 				return "Clients everywhere"
 			}
-			return "Only in " + siteName(r.ClientRegions)
+			return "Only in " + c.siteName(r.Regions[0].Site)
 		})
 }
 

@@ -59,6 +59,8 @@ func appendReport(page *report.Report, part report.Report) {
 
 func (c comparison) first() *measure.Result { return &c.groups[0][0] }
 
+func (c comparison) sites() []string { return c.first().Point().Profile.Sites }
+
 // label names one of the parts into which runs can be split.
 type label func(*measure.Result) string
 
@@ -102,7 +104,7 @@ func (c comparison) leaderNote() string {
 	if !found {
 		return ""
 	}
-	return fmt.Sprintf("The leader of %s is in %s.", leader.first().Title, siteName(leader.first().Leader))
+	return fmt.Sprintf("The leader of %s is in %s.", leader.first().Title, c.siteName(leader.first().Leader))
 }
 
 // unansweredFindings reports the protocols whose latencies look better than they are.
@@ -181,7 +183,7 @@ func (c comparison) sourceText() string {
 func (c comparison) subtitle(more string) string {
 	r := c.first()
 	return strings.TrimSpace(fmt.Sprintf("%s: %d replicas (%s), %s. %s", c.sourceText(), r.ReplicaCount,
-		strings.Join(mapSlice(strings.Fields(r.Sites), siteName), ", "), loadText(r.Point().Workload.Load), more))
+		listSites(mapSlice(c.sites(), c.siteName)), loadText(r.Point().Workload.Load), more))
 }
 
 // casesReport compares the response times of the protocols in each of some cases.
@@ -209,7 +211,8 @@ func (c comparison) caseFinding(name string) report.Finding {
 		millis(g.mean(execP50)), millis(g.mean(execP99)))}
 	if leader, found := c.leaderFor(c.protocol()); found {
 		g = leader.groups[0]
-		f.Evidence = fmt.Sprintf("%s has %s and %s.", leaderText(&g[0]), millis(g.mean(execP50)), millis(g.mean(execP99)))
+		f.Evidence = fmt.Sprintf("%s has %s and %s.", c.leaderText(&g[0]), millis(g.mean(execP50)),
+			millis(g.mean(execP99)))
 	}
 	return f
 }
@@ -233,7 +236,7 @@ func (c comparison) table(title, labelName string, labelOf label, columns []colu
 // regionTable returns a table with one column for each site.
 func (c comparison) regionTable(title, labelName string, labelOf label, of func(*measure.Region) float64) report.Table {
 	var columns []column
-	for site := range strings.FieldsSeq(c.first().Sites) {
+	for _, site := range c.sites() {
 		columns = append(columns, column{site, regionMetric(site, of), "%.0f"})
 	}
 	return c.table(title, labelName, labelOf, columns)

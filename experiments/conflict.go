@@ -284,9 +284,9 @@ func (s *sweep) regionFigure() report.Figure {
 	values := shown.split(s.number)
 	for _, i := range slices.Compact([]int{0, len(values) / 2, len(values) - 1}) {
 		bars := &report.Bars{Title: s.phrase(values[i].first()), XLabel: barsAxis}
-		for site := range strings.FieldsSeq(s.first().Sites) {
+		for _, site := range s.sites() {
 			bars.Groups = append(bars.Groups, report.BarGroup{
-				Name: siteName(site), Bars: values[i].latencyBars(keys, latencyAt(site)),
+				Name: s.siteName(site), Bars: values[i].latencyBars(keys, latencyAt(site)),
 			})
 		}
 		f.Panels = append(f.Panels, bars)

@@ -6,6 +6,7 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"encoding/xml"
+	"html"
 	"io"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -321,5 +323,32 @@ func TestCSVHasOnlyOwnValuesInTheRowOfARegion(t *testing.T) {
 		require.Empty(t, row["read_p50_ms"], "there are no reads")
 		require.Equal(t, row["region"] == "all", row["fast_path_share"] != "", row["region"])
 		require.Equal(t, "epaxos", row["protocol"])
+	}
+}
+
+func TestNamesOfSitesStayText(t *testing.T) {
+	sites := []string{"São Paulo, BR", `<b>"x"&amp;%d`, "CA"}
+	profile := wan.Uniform(3, 40)
+	profile.Sites = sites
+	table, err := json.Marshal(profile)
+	require.NoError(t, err)
+	path := filepath.Join(t.TempDir(), "rtt.json")
+	require.NoError(t, os.WriteFile(path, table, 0o600))
+	for _, name := range []string{"conflict-rate", "read-modify-write", "skew", "plan"} {
+		o := shortOptions(t, name)
+		o.RTTProfile, o.ReplicaCounts, o.Protocols = path, []int{3}, `epaxos-plain,"multipaxos@São Paulo, BR"`
+		o.ZipfExponents, o.ClientCounts = nil, nil
+		files := runToFiles(t, o)
+		page := files["report.html"]
+		checkPage(t, page)
+		require.NotContains(t, page, "California", name)
+		require.NotContains(t, page, `<b>"x"`, name)
+		rows := readCSV(t, files["results.csv"])
+		require.Equal(t, `"São Paulo, BR" "<b>""x""&amp;%d" CA`, rows[0]["sites"])
+		for i, site := range sites {
+			require.Equal(t, site, rows[i+1]["region"])
+			require.Contains(t, html.UnescapeString(page), site, name)
+		}
+		require.NotContains(t, page, ">Paulo", name)
 	}
 }

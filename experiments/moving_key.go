@@ -92,7 +92,8 @@ func movingKeyReport(c comparison) report.Report {
 		settling := 0.0
 		for _, m := range demandMoves(r) {
 			t.Rows = append(t.Rows, append([]string{r.Title}, m.cells()...))
-			medians, settling = append(medians, millis(m.medianMillis)+" in "+siteName(m.site)), max(settling, m.settlingSeconds)
+			medians = append(medians, millis(m.medianMillis)+" in "+c.siteName(m.site))
+			settling = max(settling, m.settlingSeconds)
 		}
 		f := report.Finding{Claim: r.Title + " was not run long enough to show a move."}
 		if len(medians) > 0 {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/measure"
@@ -162,7 +161,7 @@ func planReport(c comparison) report.Report {
 		best, worst := ranked[0], ranked[len(ranked)-1]
 		findings = append(findings, report.Finding{
 			Claim: fmt.Sprintf("The best placement for %s is %s.", best.point.Protocol.Title,
-				enumerate(mapSlice(best.point.Profile.Sites, siteName))),
+				enumerate(mapSlice(best.point.Profile.Sites, c.siteName))),
 			Evidence: fmt.Sprintf("The predicted median of a region is %s on average, and %s in the worst placement.",
 				millis(best.meanP50), millis(worst.meanP50)),
 		})
@@ -175,7 +174,7 @@ func planReport(c comparison) report.Report {
 				leader = p.point.Profile.Sites[p.point.LeaderOrder()[0]]
 			}
 			table.Rows = append(table.Rows, []string{
-				p.point.Protocol.Title, strings.Join(p.point.Profile.Sites, " "), leader, fmt.Sprintf("%.1f", p.meanP50),
+				p.point.Protocol.Title, listSites(p.point.Profile.Sites), leader, fmt.Sprintf("%.1f", p.meanP50),
 				fmt.Sprintf("%.1f", slices.Max(p.p50)), fmt.Sprintf("%.1f", slices.Max(p.p99)),
 			})
 		}
@@ -193,13 +192,13 @@ func checkPredictions(c comparison) (report.Table, report.Finding) {
 	error50, error99 := 0.0, 0.0
 	for _, g := range c.groups {
 		p := predict(g[0].Point())
-		for i, site := range strings.Fields(g[0].Sites) {
+		for i, site := range p.point.Profile.Sites {
 			p50, p99 := g.mean(latencyAt(site).p50), g.mean(latencyAt(site).p99)
 			if math.IsNaN(p50) {
 				continue
 			}
 			t.Rows = append(t.Rows, []string{
-				g[0].Title, g[0].Sites, site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
+				g[0].Title, listSites(p.point.Profile.Sites), site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
 				fmt.Sprintf("%.1f", p.p99[i]), fmt.Sprintf("%.1f", p99),
 			})
 			error50, error99 = max(error50, math.Abs(p.p50[i]/p50-1)), max(error99, math.Abs(p.p99[i]/p99-1))

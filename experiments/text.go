@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
@@ -52,16 +53,30 @@ var siteNames = map[string]string{
 	"SP": "São Paulo",
 }
 
-func siteName(site string) string { return cmp.Or(siteNames[site], site) }
+// siteName spells out a site of our own profiles. In those of users, CA may be Canada.
+func (c comparison) siteName(site string) string {
+	if !slices.Contains(append(wan.Names(), wan.PublishedNames()...), c.options.RTTProfile) {
+		return site
+	}
+	return cmp.Or(siteNames[site], site)
+}
+
+// listSites separates names by commas, or by semicolons if they contain commas.
+func listSites(sites []string) string {
+	if strings.Contains(strings.Join(sites, ""), ",") {
+		return strings.Join(sites, "; ")
+	}
+	return strings.Join(sites, ", ")
+}
 
 func toleranceText(r *measure.Result) string { return "tolerates " + countOf(r.F, "failure") }
 
 // leaderText names a protocol with the site of its leader.
-func leaderText(r *measure.Result) string {
+func (c comparison) leaderText(r *measure.Result) string {
 	if r.Point().Protocol.LeaderSite != "" {
 		return r.Title
 	}
-	return fmt.Sprintf("%s (leader in %s)", r.Title, siteName(r.Leader))
+	return fmt.Sprintf("%s (leader in %s)", r.Title, c.siteName(r.Leader))
 }
 
 func loadText(l workload.Load) string {

@@ -40,7 +40,7 @@ func updatesPoints(o *Options) ([]measure.Point, error) {
 
 func updatesReport(c comparison) report.Report {
 	rate := func(r *measure.Region) float64 { return r.Throughput }
-	sites := strings.Fields(c.first().Sites)
+	sites := c.sites()
 	figure := report.Figure{
 		Name: "read-modify-write", Title: "Successful updates of one key, by region", Subtitle: c.subtitle(""),
 		Legend: c.keys(), Caption: "Higher is better. Each panel has its own scale.",
@@ -52,14 +52,14 @@ func updatesReport(c comparison) report.Report {
 			bar := func(g repetitions) report.Bar {
 				return report.Bar{Style: styleOf(figure.Legend, &g[0]), Value: g.mean(regionMetric(site, rate))}
 			}
-			bars.Groups = append(bars.Groups, report.BarGroup{Name: siteName(site), Bars: mapSlice(w.groups, bar)})
+			bars.Groups = append(bars.Groups, report.BarGroup{Name: c.siteName(site), Bars: mapSlice(w.groups, bar)})
 		}
 		figure.Panels = append(figure.Panels, bars)
 		sentences := mapSlice(w.groups, func(g repetitions) string {
 			count := func(site string) float64 { return g.mean(regionMetric(site, rate)) * g[0].DurationS }
 			last := slices.MinFunc(sites, func(a, b string) int { return cmp.Compare(count(a), count(b)) })
 			return fmt.Sprintf("%s makes %.1f updates per second, and %s gets %.0f of all %.0f.", g[0].Title,
-				g.mean(throughput), siteName(last), count(last), g.mean(throughput)*g[0].DurationS)
+				g.mean(throughput), c.siteName(last), count(last), g.mean(throughput)*g[0].DurationS)
 		})
 		findings = append(findings, report.Finding{
 			Claim: w.first().Workload + ": " + sentences[0], Evidence: strings.Join(sentences[1:], " "),

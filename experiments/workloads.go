@@ -107,8 +107,8 @@ func workloadsVerdict(runs, leader comparison) report.Finding {
 			f.Items = append(f.Items, ours[0].Workload+": "+strings.Join(lost, "; "))
 		}
 	}
-	f.Claim = fmt.Sprintf("On average, %s is faster than %s in %d of %s.", runs.first().Title, leaderText(leader.first()),
-		wins, countOf(len(runs.groups), "workload"))
+	f.Claim = fmt.Sprintf("On average, %s is faster than %s in %d of %s.", runs.first().Title,
+		leader.leaderText(leader.first()), wins, countOf(len(runs.groups), "workload"))
 	f.Evidence = fmt.Sprintf("Its median and its 99th percentile are never more than %d %% higher.", marginPercent)
 	if len(f.Items) > 0 {
 		f.Evidence = "This is where it loses:"

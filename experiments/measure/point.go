@@ -79,7 +79,7 @@ func (p *Point) Validate() error {
 		return fmt.Errorf("loss of %v %% and jitter of %v %%: need at most 50 and 1000", p.Emulation.LossPercent,
 			p.Emulation.JitterPercent)
 	case p.Protocol.LeaderSite != "" && !slices.Contains(p.Profile.Sites, p.Protocol.LeaderSite):
-		return fmt.Errorf("leader %s is at none of the sites %v", p.Protocol.LeaderSite, p.Profile.Sites)
+		return fmt.Errorf("leader %q is at none of the sites %q", p.Protocol.LeaderSite, p.Profile.Sites)
 	case p.Fault.CrashedReplica > p.ReplicaCount || p.Fault.SlowReplica > p.ReplicaCount:
 		return fmt.Errorf("replica %d does not exist", max(p.Fault.CrashedReplica, p.Fault.SlowReplica))
 	}

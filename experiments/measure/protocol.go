@@ -1,6 +1,7 @@
 package measure
 
 import (
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"regexp"
@@ -40,15 +41,22 @@ var Protocols = []Protocol{
 // ProtocolSyntax explains the entries of a list of protocols.
 const ProtocolSyntax = "epaxos, epaxos-plain (no homes), epaxos-local (local reads), multipaxos, multipaxos-lease, " +
 	"flexiblepaxos, fastpaxos or basicpaxos; other quorums: epaxos-f2e1, epaxos-all, flexiblepaxos-q3; " +
-	"another leader: multipaxos@SITE"
+	`another leader: multipaxos@SITE, or "multipaxos@SITE, WITH COMMA"`
 
-var protocolPattern = regexp.MustCompile(`^([a-z-]+?)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@([^,]+))?$`)
+var protocolPattern = regexp.MustCompile(`^([a-z-]+?)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@(.+))?$`)
 
 // ParseProtocols parses a list of protocols for n replicas, see ProtocolSyntax. epaxos-f2e1 sets f and e, and
-// epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q3 has phase-2 quorums of 3.
+// epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q3 has phase-2 quorums of 3. The list is a line
+// of CSV, so an entry whose site contains a comma needs double quotes.
 func ParseProtocols(list string, n int) ([]Protocol, error) {
+	reader := csv.NewReader(strings.NewReader(list))
+	reader.LazyQuotes, reader.TrimLeadingSpace = true, true
+	entries, err := reader.Read()
+	if err != nil {
+		return nil, errors.New("there are no protocols: use " + ProtocolSyntax)
+	}
 	var protocols []Protocol
-	for text := range strings.SplitSeq(list, ",") {
+	for _, text := range entries {
 		parsed, err := parseProtocol(strings.TrimSpace(text), n)
 		if err != nil {
 			return nil, fmt.Errorf("protocol %q: %w", text, err)

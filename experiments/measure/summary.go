@@ -1,6 +1,7 @@
 package measure
 
 import (
+	"encoding/csv"
 	"fmt"
 	"slices"
 	"strings"
@@ -79,7 +80,7 @@ func newResult(p *Point) Result {
 		Title: p.Protocol.Title, Workload: w.Name,
 		Family: p.Protocol.Family, ReplicaCount: p.ReplicaCount,
 		F: p.Protocol.F, E: p.Protocol.E, PrepareQuorum: q.Prepare, AcceptQuorum: q.Accept, FastQuorum: q.Fast,
-		Profile: p.Profile.Name, Sites: strings.Join(p.Profile.Sites, " "), ClientRegions: strings.Join(clients, " "),
+		Profile: p.Profile.Name, Sites: JoinSites(p.Profile.Sites), ClientRegions: JoinSites(clients),
 		Load: w.Load.String(), ConflictPercent: w.ConflictPercent, Zipf: w.ZipfExponent,
 		WritePercent: w.WritePercent, AddPercent: w.AddPercent, TxnPercent: w.TxnPercent,
 		ValueBytes: w.ValueBytes,
@@ -103,6 +104,15 @@ func newResult(p *Point) Result {
 		r.Fault = fmt.Sprintf("each turn of %s takes %v longer", p.Profile.Sites[p.Fault.SlowReplica-1], p.Fault.SlowBy)
 	}
 	return r
+}
+
+// JoinSites separates names by spaces. Those that contain a space or a quote are quoted as in CSV.
+func JoinSites(sites []string) string {
+	var b strings.Builder
+	w := csv.NewWriter(&b)
+	w.Comma = ' '
+	_ = w.WriteAll([][]string{sites}) // a Builder never fails
+	return strings.TrimSuffix(b.String(), "\n")
 }
 
 // Cost contains the resources that were used in the measured time by a run on real replicas.

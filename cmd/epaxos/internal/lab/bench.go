@@ -271,10 +271,8 @@ func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) err
 	return nil
 }
 
-// regionOf returns the region of a replica, with a name without spaces.
 func regionOf(m *clients.Member) benchRegion {
-	name := cmp.Or(m.Name, fmt.Sprintf("replica%d", m.Replica))
-	return benchRegion{name: strings.Join(strings.Fields(name), "_"), replica: m.Replica, addr: m.Addr}
+	return benchRegion{name: cmp.Or(m.Name, fmt.Sprintf("replica%d", m.Replica)), replica: m.Replica, addr: m.Addr}
 }
 
 // connect creates the clients of a region and waits until they are connected to its replica.

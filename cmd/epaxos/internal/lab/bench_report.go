@@ -131,7 +131,7 @@ func (b *benchmark) result(o *bench.Outcome, wall time.Duration) measure.Result 
 		Experiment: "bench", Mode: "bench", Protocol: "epaxos", Family: "epaxos", ReplicaCount: n,
 		F: b.status.Members.F, E: b.status.Members.E, PrepareQuorum: b.status.SlowQuorum, AcceptQuorum: b.status.SlowQuorum,
 		FastQuorum: b.status.FastQuorum, Profile: "cluster",
-		Sites: strings.Join(sites, " "), ClientRegions: strings.Join(at, " "),
+		Sites: measure.JoinSites(sites), ClientRegions: measure.JoinSites(at),
 		Load: s.Load.String(), ConflictPercent: s.ConflictPercent, Zipf: s.ZipfExponent,
 		WritePercent: s.WritePercent, AddPercent: s.AddPercent, TxnPercent: s.TxnPercent,
 		ReadMode: b.consistency, ValueBytes: max(s.ValueBytes, 16), WarmupS: b.warmup.Seconds(), Seed: b.seed,
