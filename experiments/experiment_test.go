@@ -330,13 +330,10 @@ func TestNamesOfSitesStayText(t *testing.T) {
 	sites := []string{"São Paulo, BR", `<b>"x"&amp;%d`, "CA"}
 	profile := wan.Uniform(3, 40)
 	profile.Sites = sites
-	table, err := json.Marshal(profile)
-	require.NoError(t, err)
-	path := filepath.Join(t.TempDir(), "rtt.json")
-	require.NoError(t, os.WriteFile(path, table, 0o600))
 	for _, name := range []string{"conflict-rate", "read-modify-write", "skew", "plan"} {
 		o := shortOptions(t, name)
-		o.RTTProfile, o.ReplicaCounts, o.Protocols = path, []int{3}, `epaxos-plain,"multipaxos@São Paulo, BR"`
+		o.RTTProfile, o.RoundTrips = "rtt.json", &profile
+		o.ReplicaCounts, o.Protocols = []int{3}, `epaxos-plain,"multipaxos@São Paulo, BR"`
 		o.ZipfExponents, o.ClientCounts = nil, nil
 		files := runToFiles(t, o)
 		page := files["report.html"]

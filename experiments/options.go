@@ -25,7 +25,8 @@ type Options struct {
 	AddPercent       float64
 	TxnPercent       float64
 	ValueBytes       int
-	RTTProfile       string // name of a profile, or a file
+	RTTProfile       string       // name of a profile, or a file
+	RoundTrips       *wan.Profile // the table of a file or of an earlier run; see LoadRoundTrips
 	Load             string
 	Warmup           time.Duration
 	Duration         time.Duration
@@ -64,45 +65,6 @@ func ParseNumbers(text string) ([]float64, error) {
 		numbers = append(numbers, v)
 	}
 	return numbers, nil
-}
-
-// profile returns a profile with n sites.
-func (o *Options) profile(n int) (wan.Profile, error) {
-	full, err := o.fullProfile(n)
-	if err != nil {
-		return full, err
-	}
-	if n > len(full.Sites) {
-		return full, fmt.Errorf("profile %q has %d sites, but there are %d replicas: choose another with --rtt, such as "+
-			"uniform:80 (milliseconds)", full.Name, len(full.Sites), n)
-	}
-	name := full.Name
-	full, err = full.FirstSites(n)
-	full.Name = name
-	return full, err
-}
-
-func (o *Options) fullProfile(n int) (wan.Profile, error) {
-	name := o.RTTProfile
-	if text, uniform := strings.CutPrefix(name, "uniform:"); uniform {
-		rtt, err := strconv.ParseFloat(text, 64)
-		if err != nil {
-			return wan.Profile{}, fmt.Errorf("profile %q: want uniform:MILLISECONDS", name)
-		}
-		p := wan.Uniform(n, rtt)
-		return p, p.Validate()
-	}
-	if p, err := wan.Published(name); err == nil {
-		return p, nil
-	}
-	if p, err := wan.Named(name); err == nil {
-		return p, nil
-	}
-	p, err := wan.Load(name)
-	if err != nil {
-		return p, fmt.Errorf("%w (or use one of %v, %v, uniform:MILLISECONDS)", err, wan.PublishedNames(), wan.Names())
-	}
-	return p, nil
 }
 
 // basePoint returns a point with the parameters that all points of an experiment share.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
-	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
@@ -55,7 +54,7 @@ var siteNames = map[string]string{
 
 // siteName spells out a site of our own profiles. In those of users, CA may be Canada.
 func (c comparison) siteName(site string) string {
-	if !slices.Contains(append(wan.Names(), wan.PublishedNames()...), c.options.RTTProfile) {
+	if !c.options.hasNamedProfile() {
 		return site
 	}
 	return cmp.Or(siteNames[site], site)

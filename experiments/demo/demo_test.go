@@ -102,7 +102,7 @@ func TestProfileTakesSitesFromOneTable(t *testing.T) {
 		{"wan3", 3, "VA CA OR"}, {"wan7", 7, "VA CA OR JP EU SP SG"}, {writeProfile(t, 7, 1), 5, "A B C D E"},
 	} {
 		o := Options{RTTProfile: c.rtt, ReplicaCount: c.replicas}
-		p, err := o.profile()
+		p, _, err := o.profile()
 		if err != nil || strings.Join(p.Sites, " ") != c.sites || p.Name != c.rtt {
 			t.Errorf("%s, %d replicas: %+v, %v", c.rtt, c.replicas, p, err)
 		}

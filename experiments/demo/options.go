@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/experiments/rtt"
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
@@ -35,7 +36,7 @@ type Options struct {
 	ClientsPerRegion int           // clients per region; may be 0 without a measurement
 	ConflictPercent  float64       // percentage of operations that use one key shared by all regions
 	WritePercent     float64       // percentage of puts; the other operations are gets
-	RTTProfile       string        // wan3, wan5, wan7, a file for wan.Load, or RTTNone
+	RTTProfile       string        // wan3, wan5, wan7, a file for rtt.Load, or RTTNone
 	Kill             *Kill         // the replica to crash, or nil
 	// Verify selects a check that the history is linearizable and that all replicas have the same state.
 	Verify      bool
@@ -93,35 +94,34 @@ func (o *Options) Validate() error {
 	case o.Kill != nil && o.Kill.At >= o.Duration:
 		return fmt.Errorf("kill %v: the run is over after %v", o.Kill, o.Duration)
 	}
-	_, err := o.profile()
+	_, _, err := o.profile()
 	return err
 }
 
 func isPercentage(p float64) bool { return p >= 0 && p <= 100 }
 
-// profile returns the round trips between the regions, or nil if nothing is emulated.
-func (o *Options) profile() (*wan.Profile, error) {
+// profile returns the round trips between the regions, or nil if nothing is emulated, and the notes of rtt.Load.
+func (o *Options) profile() (_ *wan.Profile, notes []string, err error) {
 	var p wan.Profile
-	var err error
 	switch {
 	case o.RTTProfile == RTTNone:
-		return nil, nil
+		return nil, nil, nil
 	case slices.Contains(wan.Names(), o.RTTProfile):
 		// All named tables begin with the same sites.
 		p, err = wan.Named("wan7")
 	default:
-		p, err = wan.Load(o.RTTProfile)
+		p, notes, err = rtt.Load(o.RTTProfile)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("round trips %q: there is no such file: use %s, %s, or a file with a table",
+			return nil, nil, fmt.Errorf("round trips %q: there is no such file: use %s, %s, or a file with a table",
 				o.RTTProfile, strings.Join(wan.Names(), ", "), RTTNone)
 		}
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if p, err = p.FirstSites(o.ReplicaCount); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	p.Name = o.RTTProfile
-	return &p, nil
+	return &p, notes, nil
 }

@@ -100,9 +100,12 @@ func (r *run) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	o := &r.options
-	profile, err := o.profile()
+	profile, notes, err := o.profile()
 	if err != nil {
 		return err
+	}
+	for _, note := range notes {
+		r.printf("note: %s\n", note)
 	}
 	if o.TracePath != "" {
 		if r.tracer, err = newTracer(o.TracePath, r.elapsed); err != nil {

@@ -28,7 +28,7 @@ crash and restart a region, cut it off, and change the share of conflicts. There
 measurement then, unless you set --duration, --kill, --verify or --json.
 
 --rtt selects the round-trip times between regions: wan3, wan5 or wan7, which were
-measured between regions of AWS; a JSON file such as
+measured between regions of AWS; a CSV file (see docs/experiments.md); a JSON file such as
 {"sites": ["A", "B", "C"], "rtt_ms": [[0, 80, 90], [80, 0, 40], [90, 40, 0]]};
 or none, to measure throughput.
 

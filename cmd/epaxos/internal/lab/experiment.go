@@ -66,8 +66,15 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 		if err := f.applyMode(cmd.Flags(), &o); err != nil {
 			return cli.UsageErrorf("%v", err)
 		}
+		notes, err := o.LoadRoundTrips()
+		if err != nil {
+			return cli.UsageErrorf("%v", err)
+		}
 		if err := o.Validate(); err != nil {
 			return cli.UsageErrorf("%v", err)
+		}
+		for _, note := range notes {
+			fmt.Fprintln(env.Stderr, "note:", note)
 		}
 		o.Version = version.String()
 		o.Terminal = env.Stdout
@@ -98,7 +105,7 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.StringVar(&f.replicas, "replicas", joinNumbers(o.ReplicaCounts), "numbers of replicas, such as 3,5,7")
 	flags.BoolVar(&o.MustAgree, "check", false, "with --mode both: fail if medians differ by more than 10 % and 10 ms")
 	flags.StringVar(&o.RTTProfile, "rtt", o.RTTProfile,
-		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a file")
+		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a CSV or JSON file")
 	flags.StringVar(&o.Load, "load", o.Load, "load in each region: open:RATE (requests per second) or closed:CLIENTS")
 	flags.IntVar(&o.ValueBytes, "value", o.ValueBytes, "size of a value in bytes")
 	flags.DurationVar(&o.Warmup, "warmup", o.Warmup, "time before the measurement")

@@ -1,0 +1,69 @@
+package experiments
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/epaxos/epaxos/experiments/rtt"
+	"github.com/epaxos/epaxos/experiments/wan"
+)
+
+const uniformPrefix = "uniform:"
+
+// hasNamedProfile reports whether the round trips are one of our own tables.
+func (o *Options) hasNamedProfile() bool {
+	return slices.Contains(append(wan.Names(), wan.PublishedNames()...), o.RTTProfile)
+}
+
+// LoadRoundTrips sets RoundTrips if RTTProfile is a file, and returns the notes of rtt.Load. All runs thus have the same
+// table, even if the file changes or is a pipe.
+func (o *Options) LoadRoundTrips() (notes []string, err error) {
+	if o.RoundTrips != nil || o.hasNamedProfile() || strings.HasPrefix(o.RTTProfile, uniformPrefix) {
+		return nil, nil
+	}
+	p, notes, err := rtt.Load(o.RTTProfile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w (or use one of %v, %v, uniform:MILLISECONDS)", err, wan.PublishedNames(), wan.Names())
+	} else if err != nil {
+		return nil, err
+	}
+	o.RoundTrips = &p
+	return notes, nil
+}
+
+// profile returns a profile with n sites.
+func (o *Options) profile(n int) (wan.Profile, error) {
+	full, err := o.fullProfile(n)
+	if err != nil {
+		return full, err
+	}
+	if n > len(full.Sites) {
+		return full, fmt.Errorf("profile %q has %d sites, but there are %d replicas: change --replicas, or choose another "+
+			"with --rtt, such as uniform:80 (milliseconds)", full.Name, len(full.Sites), n)
+	}
+	return full.FirstSites(n)
+}
+
+// fullProfile returns all sites that n replicas can choose from.
+func (o *Options) fullProfile(n int) (wan.Profile, error) {
+	name := o.RTTProfile
+	if text, uniform := strings.CutPrefix(name, uniformPrefix); uniform {
+		millis, err := strconv.ParseFloat(text, 64)
+		if err != nil {
+			return wan.Profile{}, fmt.Errorf("profile %q: want uniform:MILLISECONDS", name)
+		}
+		p := wan.Uniform(n, millis)
+		return p, p.Validate()
+	}
+	if o.RoundTrips != nil {
+		return wan.Profile{Name: name, Sites: o.RoundTrips.Sites, RTT: o.RoundTrips.RTT}, nil
+	}
+	if p, err := wan.Published(name); err == nil {
+		return p, nil
+	}
+	return wan.Named(name)
+}

@@ -1,0 +1,61 @@
+package rtt
+
+import (
+	"bytes"
+	"encoding/json/v2"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/epaxos/epaxos/experiments/wan"
+)
+
+// Load reads a table from a file, which is CSV if its name ends in .csv, and otherwise JSON. The path is the name of the
+// profile. The notes are those of Table.Profile.
+func Load(path string) (p wan.Profile, notes []string, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return p, nil, fmt.Errorf("round trips: %w", err)
+	}
+	defer f.Close()
+	parse := parseJSON
+	if strings.EqualFold(filepath.Ext(path), ".csv") {
+		parse = parseCSV
+	}
+	if p, notes, err = read(f, parse); err != nil {
+		return p, nil, fmt.Errorf("round trips in %s: %w", path, err)
+	}
+	p.Name = path
+	return p, notes, nil
+}
+
+func read(in io.Reader, parse func([]byte) (Table, error)) (p wan.Profile, notes []string, err error) {
+	text, err := io.ReadAll(io.LimitReader(transform.NewReader(in, unicode.BOMOverride(transform.Nop)), fileBytesMax+1))
+	switch {
+	case err != nil:
+		return p, nil, err
+	case len(text) > fileBytesMax:
+		return p, nil, fmt.Errorf("the file is larger than %d MiB", fileBytesMax>>20)
+	case !utf8.Valid(text) || bytes.Contains(text, []byte{0}):
+		return p, nil, errors.New("the file is not text in UTF-8: save it as CSV or JSON with this encoding")
+	}
+	t, err := parse(text)
+	if err != nil {
+		return p, nil, err
+	}
+	return t.Profile()
+}
+
+func parseJSON(text []byte) (t Table, err error) {
+	if err := json.Unmarshal(text, &t, json.RejectUnknownMembers(true), json.MatchCaseInsensitiveNames(true)); err != nil {
+		return t, fmt.Errorf(`%w: write {"sites": ["A", "B"], "rtt_ms": [[0, 80], [80, 0]]}, or CSV in a file named *.csv`, err)
+	}
+	return t, nil
+}

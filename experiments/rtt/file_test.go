@@ -1,0 +1,181 @@
+package rtt
+
+import (
+	"bytes"
+	"encoding/csv"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/verification/hostile"
+)
+
+var invalidTables = map[string]string{
+	`sites`:                    "there is no table",
+	`{"sites":[],"rtt_ms":[]}`: "0 sites",
+	`{"sites":["A"],"rtt_ms":[[0]],"unit":"s"}`:          `unknown object member name "unit"`,
+	`{"sites":["A"],"rtt_ms":[[0]]}{}`:                   "after top-level value",
+	"{\n'sites'}":                                        "invalid character",
+	`{"sites":"A"}`:                                      `write {"sites"`,
+	`{"sites":["A","A "],"rtt_ms":[[0,1],[1,0]]}`:        `two sites are named "A"`,
+	`{"sites":[""],"rtt_ms":[[0]]}`:                      `site 1 is named ""`,
+	`{"sites":["\u001b[2J"],"rtt_ms":[[0]]}`:             "printable",
+	`{"sites":["A","B"],"rtt_ms":[[0,1]]}`:               "1 rows of round trips for 2 sites",
+	`{"sites":["A","B"],"rtt_ms":[[0,1],[1]]}`:           `the row of "B" has 1 round trips`,
+	`{"sites":["A","B"],"rtt_ms":[[0,null],[null,0]]}`:   `between "A" and "B" is missing`,
+	`{"sites":["A","B"],"rtt_ms":[[0,92],[0,0]]}`:        "takes 92 ms, but back 0 ms",
+	`{"sites":["A","B"],"rtt_ms":[[0,-1],[2,0]]}`:        "must not be negative",
+	`{"sites":["A","B"],"rtt_ms":[[0,60001],[60001,0]]}`: "between 0 and 60000",
+	`{"sites":["A","B"],"rtt_ms":[[0,"1"],["1",0]]}`:     "/rtt_ms/0/1",
+	",A,B\nA,0,N/A\nB,NaN,0":                             `between "A" and "B" is missing`,
+	",A,B\nA,0,inf\nB,inf,0":                             "is missing",
+	",A,B\nA,0,\"1,200\"":                                `line 2: "A" to "B" is "1,200"`,
+	",A,B\nA,0,92,4":                                     `line 2: the row of "A" has 3 round trips`,
+	";A;B\nA;0;92,4\nB;92,4;0":                           "not by semicolons",
+	"\tA\tB\nA\t0\t9":                                    "or tabs",
+	",A,B\nA,0,9o":                                       `line 2: "A" to "B" is "9o"`,
+	",A,B\nA,0,1\nA,0,2":                                 `line 3: "A" has a second row`,
+	"from,to,ms\nA,B,80":                                 `line 2: "A" is none of the sites ["to" "ms"]`,
+	",A,S\xe3o Paulo":                                    "not text in UTF-8",
+	strings.Repeat(",A", wan.SitesMax+1):                 "65 sites",
+	",B," + strings.Repeat("A", nameRunesMax+1):          "1 to 64 printable",
+}
+
+// parse reads a text as JSON if it begins with a brace, and otherwise as CSV.
+func parse(text string) (wan.Profile, []string, error) {
+	if strings.HasPrefix(text, "{") {
+		return read(strings.NewReader(text), parseJSON)
+	}
+	return read(strings.NewReader(text), parseCSV)
+}
+
+func TestParseNamesTheCause(t *testing.T) {
+	for text, want := range invalidTables {
+		_, _, err := parse(text)
+		require.ErrorContains(t, err, want, text)
+	}
+}
+
+var validTables = []string{
+	`{"sites":["A","B, C"],"rtt_ms":[[2.1,80],[81,null]]}`,
+	"Round trips\n\nfrom, A, \"B, C\"\nA, -, 80.5 ms\n,,\n",
+	",A,\"B,\nC\",\r\n\"B, C\",80.5,<1,\r\nMeasured in May\r\n",
+}
+
+func TestParseReadsTypedTables(t *testing.T) {
+	for _, text := range validTables {
+		p, _, err := parse(text)
+		require.NoError(t, err, text)
+		require.Equal(t, []string{"A", "B, C"}, p.Sites)
+		require.Equal(t, [][]float64{{0, 80.5}, {80.5, 0}}, p.RTT)
+	}
+}
+
+func TestRoundTripOfZeroGetsANote(t *testing.T) {
+	_, notes, err := parse(",A,B\nA,0,0")
+	require.NoError(t, err)
+	require.Equal(t, []string{`the round trip between "A" and "B" takes 0 ms`}, notes)
+}
+
+func TestLoad(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "two.json")
+	_, _, err := Load(path)
+	require.ErrorIs(t, err, os.ErrNotExist)
+	require.NoError(t, os.WriteFile(path, []byte(validTables[0]), 0o600))
+	p, notes, err := Load(path)
+	require.NoError(t, err)
+	require.Equal(t, path, p.Name)
+	require.Len(t, notes, 2)
+	require.NoError(t, os.Truncate(path, 1<<32))
+	hostile.CheckAllocations(t, 8, fileBytesMax, func() { _, _, err = Load(path) })
+	require.ErrorContains(t, err, "larger than 1 MiB")
+}
+
+// TestEverySavedFormHasTheSameProfile measures random profiles with noise and gaps, and saves them in random ways.
+func TestEverySavedFormHasTheSameProfile(t *testing.T) {
+	words := []string{"São Paulo", "Ashburn, VA", `"x"`, "<b>&", "a;b", "東京", "=1+1", "7", "it's"}
+	for seed := range uint64(500) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		n := 2 + random.IntN(8)
+		want, measured := wan.Uniform(n, 0), make([][]*float64, n)
+		for i := range n {
+			want.Sites[i], measured[i] = fmt.Sprint(words[random.IntN(len(words))], i), make([]*float64, n)
+			measured[i][i] = new(float64(random.IntN(4)))
+			for j := range i {
+				rtt, noise := float64(8+random.IntN(1200))/4, float64(random.IntN(8))/4
+				want.RTT[i][j], want.RTT[j][i] = rtt, rtt
+				if measured[i][j], measured[j][i] = new(rtt+noise), new(rtt-noise); noise == 0 {
+					measured[i][j] = nil
+				}
+			}
+		}
+		got, _, err := read(saveTable(t, random, want.Sites, measured))
+		require.NoError(t, err, "seed %d", seed)
+		require.Equal(t, want.Sites, got.Sites, "seed %d", seed)
+		require.Equal(t, want.RTT, got.RTT, "seed %d", seed)
+
+		measured[0][n-1], measured[n-1][0] = nil, nil
+		_, _, err = read(saveTable(t, random, want.Sites, measured))
+		require.ErrorContains(t, err, fmt.Sprintf("%q and %q is missing", want.Sites[0], want.Sites[n-1]), "seed %d", seed)
+	}
+}
+
+func saveTable(t *testing.T, random *rand.Rand, sites []string, rtt [][]*float64) (io.Reader, func([]byte) (Table, error)) {
+	var b bytes.Buffer
+	parse := parseJSON
+	if random.IntN(2) == 0 {
+		require.NoError(t, json.NewEncoder(&b).Encode(map[string]any{"sites": sites, "rtt_ms": rtt}))
+	} else {
+		w := csv.NewWriter(&b)
+		parse, w.UseCRLF = parseCSV, random.IntN(2) == 0
+		rows := [][]string{append([]string{""}, sites...)}
+		for _, i := range random.Perm(len(sites)) {
+			row := append([]string{sites[i]}, make([]string, len(sites))...)
+			for j, v := range rtt[i] {
+				if v != nil {
+					row[j+1] = fmt.Sprint(*v)
+				}
+			}
+			rows = append(rows, row)
+		}
+		require.NoError(t, w.WriteAll(rows))
+	}
+	encodings := []encoding.Encoding{unicode.UTF8, unicode.UTF8BOM, unicode.UTF16(unicode.LittleEndian, unicode.UseBOM)}
+	content, err := encodings[random.IntN(len(encodings))].NewEncoder().Bytes(b.Bytes())
+	require.NoError(t, err)
+	return bytes.NewReader(content), parse
+}
+
+// FuzzParse checks that accepted profiles are valid, and remain the same when written and parsed again.
+func FuzzParse(f *testing.F) {
+	for text := range invalidTables {
+		f.Add(text)
+	}
+	for _, text := range validTables {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		// encoding/csv needs 40 bytes for an empty cell, and its slices grow in small steps.
+		hostile.CheckAllocations(t, 4*hostile.AllocFactor, len(text), func() { _, _, _ = parse(text) })
+		p, _, err := parse(text)
+		if err != nil {
+			return
+		}
+		require.NoError(t, p.Validate())
+		written, err := json.Marshal(TableOf(p))
+		require.NoError(t, err)
+		again, _, err := parse(string(written))
+		require.NoError(t, err)
+		require.Equal(t, p, again)
+	})
+}
