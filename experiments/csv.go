@@ -35,6 +35,30 @@ func CSV(results []measure.Result) string {
 	return b.String()
 }
 
+// requestsCSV returns one line for each measured request. Its run is that of the same column of CSV.
+func requestsCSV(results []measure.Result) string {
+	var b strings.Builder
+	w := csv.NewWriter(&b) // a Builder never fails
+	_ = w.Write([]string{"run", "protocol", "region", "kind", "sent_ms", "outcome", "latency_ms"})
+	for i := range results {
+		for _, r := range results[i].Requests {
+			kind, latency := "write", ""
+			if r.IsRead {
+				kind = "read"
+			}
+			if r.Outcome == measure.Answered {
+				latency = formatFloat(measure.Millis(r.Latency))
+			}
+			_ = w.Write([]string{
+				strconv.Itoa(i + 1), results[i].Protocol, csvText(r.Site), kind, formatFloat(measure.Millis(r.SentAt)),
+				r.Outcome.String(), latency,
+			})
+		}
+	}
+	w.Flush()
+	return b.String()
+}
+
 // csvCells returns the JSON names and the values of all fields of a struct that are not lists.
 func csvCells(record any) (names, cells []string) {
 	v := reflect.ValueOf(record)

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -323,6 +324,30 @@ func TestCSVHasOnlyOwnValuesInTheRowOfARegion(t *testing.T) {
 		require.Empty(t, row["read_p50_ms"], "there are no reads")
 		require.Equal(t, row["region"] == "all", row["fast_path_share"] != "", row["region"])
 		require.Equal(t, "epaxos", row["protocol"])
+	}
+}
+
+func TestRequestsAddUpToTheResults(t *testing.T) {
+	o := shortOptions(t, "failover")
+	o.Protocols, o.ConflictPercents, o.WritePercent, o.KeepRequests = "epaxos,multipaxos", []float64{50}, 50, true
+	files := runToFiles(t, o)
+	requests := readCSV(t, files["requests.csv"])
+	for _, row := range readCSV(t, files["results.csv"]) {
+		begun, writes := 0, []float64{}
+		for _, r := range requests {
+			if r["run"] != row["run"] || row["region"] != "all" && r["region"] != row["region"] {
+				continue
+			}
+			if begun++; r["kind"] == "write" && r["outcome"] == "answered" {
+				latency, err := strconv.ParseFloat(r["latency_ms"], 64)
+				require.NoError(t, err)
+				writes = append(writes, latency)
+			}
+		}
+		require.Equal(t, row["begun"], strconv.Itoa(begun))
+		if len(writes) > 0 {
+			require.Equal(t, row["write_max_ms"], formatFloat(slices.Max(writes)))
+		}
 	}
 }
 

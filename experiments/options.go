@@ -40,13 +40,15 @@ type Options struct {
 	// If RealRunner is set, each point is run on real replicas instead of in virtual time, one after the other. In this
 	// case, Emulation.SyncTime and Emulation.CPUPerMessage must be zero. If BothModes is set as well, each point is run in
 	// both modes.
-	RealRunner Runner
-	BothModes  bool
-	MustAgree  bool // whether Run fails if the medians of both modes differ
-	OutDir     string
-	Version    string
-	Progress   io.Writer // receives the progress bar; nil disables it
-	Terminal   io.Writer
+	RealRunner   Runner
+	BothModes    bool
+	MustAgree    bool // whether Run fails if the medians of both modes differ
+	OutDir       string
+	KeepRequests bool     // whether the results keep their Requests, and OutDir receives them
+	Command      []string // for run.json
+	Version      string
+	Progress     io.Writer // receives the progress bar; nil disables it
+	Terminal     io.Writer
 }
 
 // DefaultEmulation returns disks that sync in 1 ms, 2 % jitter, no loss, and infinitely fast processors.

@@ -97,6 +97,9 @@ func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure
 		wait.Go(func() {
 			for i := range next {
 				result, err := runPoint(ctx, points[i])
+				if !o.KeepRequests {
+					result.Requests = nil
+				}
 				mu.Lock()
 				if err == nil {
 					results[i] = result

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
@@ -29,6 +31,7 @@ func TestExperimentUsage(t *testing.T) {
 		{[]string{"plan", "--protocols", "fastpaxos"}, "plan supports"},
 		{[]string{"family", "--check"}, "--check requires --mode both"},
 		{[]string{"workloads", "--workloads", "g"}, "use each of a, b"},
+		{[]string{"family", "--requests"}, "--requests requires --out"},
 		{[]string{"family", "3"}, "unknown command"},
 	} {
 		end := runCommand(t.Context(), "", nil, append([]string{"experiment"}, c.args...)...)
@@ -49,5 +52,24 @@ func TestExperimentRuns(t *testing.T) {
 		if content, err := os.ReadFile(filepath.Join(out, name)); err != nil || len(content) == 0 {
 			t.Errorf("%s: %d bytes, %v", name, len(content), err)
 		}
+	}
+}
+
+func TestExperimentRunsAgainWithoutItsTable(t *testing.T) {
+	table, first, second := filepath.Join(t.TempDir(), "rtt.csv"), t.TempDir(), t.TempDir()
+	require.NoError(t, os.WriteFile(table, []byte(",A,B,C D\nA,1,20,30\nB,21,1,40\nC D,31,,1\n"), 0o600))
+	end := runCommand(t.Context(), "", nil, "experiment", "conflict-rate", "--replicas", "3", "--protocols", "epaxos",
+		"--conflicts", "50", "--duration", "500ms", "--warmup", "0s", "--seed", "7", "--rtt", table, "--out", first, "--requests")
+	require.Zero(t, end.exitCode, end.stderr)
+	require.Contains(t, end.stderr, "note: the directions of a round trip differ by up to 1 ms")
+	require.NoError(t, os.Remove(table))
+	end = runCommand(t.Context(), "", nil, "experiment", "rerun", filepath.Join(first, "run.json"), "--out", second, "--requests")
+	require.Zero(t, end.exitCode, end.stderr)
+	for _, name := range []string{"results.csv", "results.json", "requests.csv", "report.html"} {
+		want, err := os.ReadFile(filepath.Join(first, name))
+		require.NoError(t, err)
+		got, err := os.ReadFile(filepath.Join(second, name))
+		require.NoError(t, err)
+		require.Equal(t, string(want), string(got), name)
 	}
 }

@@ -39,6 +39,7 @@ type benchmark struct {
 	seed            uint64
 	quiet           bool
 	hdrFile, outDir string
+	command         []string // for run.json
 
 	readConsistency  clients.Consistency // parsed from consistency
 	initialEndpoints []string
@@ -81,7 +82,10 @@ stop at once.` + cli.ExitHelpSuffix,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	b.addBenchFlags(cmd)
-	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error { return b.run(ctx) })
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		b.command = commandLine(cmd.CommandPath(), cmd.Flags())
+		return b.run(ctx)
+	})
 	return cmd
 }
 

@@ -37,6 +37,7 @@ them. docs/experiments.md explains the method and the results.`,
 	for _, name := range experiments.Names() {
 		cmd.AddCommand(experimentSubcommand(env, name))
 	}
+	cmd.AddCommand(rerunCommand(env))
 	return cmd
 }
 
@@ -45,56 +46,95 @@ type experimentFlags struct {
 	mode, replicas, conflicts, zipf, clients string
 }
 
-func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
+// outputFlags contains the flags that have no effect on the results.
+type outputFlags struct {
+	dir             string
+	requests, quiet bool
+}
+
+func (f *outputFlags) define(flags *pflag.FlagSet) {
+	flags.StringVar(&f.dir, "out", "", "write report.html, its plots as SVG, and the raw results to this directory")
+	flags.BoolVar(&f.requests, "requests", false, "with --out: also write requests.csv, with the latency of every request")
+	flags.BoolVar(&f.quiet, "quiet", false, "do not print the progress")
+}
+
+// experiment is one run of `epaxos experiment`.
+type experiment struct {
+	flags   *pflag.FlagSet
+	options experiments.Options
+	texts   experimentFlags
+	output  outputFlags
+}
+
+// newExperiment returns an experiment with its defaults, and defines its flags.
+func newExperiment(name string, flags *pflag.FlagSet) (*experiment, error) {
 	o, err := experiments.Defaults(name)
 	if err != nil {
-		panic(err) // the name comes from the list of experiments
+		return nil, err
 	}
-	var f experimentFlags
+	e := &experiment{flags: flags, options: o}
+	defineExperimentFlags(flags, &e.options, &e.texts)
+	defineOwnFlags(flags, &e.options, &e.texts)
+	e.output.define(flags)
+	return e, nil
+}
+
+func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: name, Short: experiments.Describe(name), Args: cobra.NoArgs,
 		Example: fmt.Sprintf("  epaxos experiment %s --out results", name),
 	}
-	defineExperimentFlags(cmd.Flags(), &o, &f)
-	defineOwnFlags(cmd.Flags(), &o, &f)
-	var quiet bool
-	cmd.Flags().BoolVar(&quiet, "quiet", false, "do not print the progress")
-	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
-		if err := f.parseInto(&o); err != nil {
-			return cli.UsageErrorf("%v", err)
-		}
-		if err := f.applyMode(cmd.Flags(), &o); err != nil {
-			return cli.UsageErrorf("%v", err)
-		}
-		notes, err := o.LoadRoundTrips()
-		if err != nil {
-			return cli.UsageErrorf("%v", err)
-		}
-		if err := o.Validate(); err != nil {
-			return cli.UsageErrorf("%v", err)
-		}
-		for _, note := range notes {
-			fmt.Fprintln(env.Stderr, "note:", note)
-		}
-		o.Version = version.String()
-		o.Terminal = env.Stdout
-		if !quiet {
-			o.Progress = env.Stderr
-		}
-		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
-		defer stop()
-		if _, err := experiments.Run(ctx, o); err != nil {
-			return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("experiment %s: %w", name, err)}
-		}
-		if o.OutDir == "" {
-			fmt.Fprintln(env.Stdout, "\nAdd --out DIR for a report with plots.")
-		} else {
-			fmt.Fprintf(env.Stdout, "\nOpen %s. Its plots and the raw results are next to it.\n",
-				filepath.Join(o.OutDir, "report.html"))
-		}
-		return nil
-	})
+	e, err := newExperiment(name, cmd.Flags())
+	if err != nil {
+		panic(err) // the name comes from the list of experiments
+	}
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error { return e.run(ctx, env) })
 	return cmd
+}
+
+// validate completes the options from the flags, and returns the notes on the round trips.
+func (e *experiment) validate() (notes []string, err error) {
+	o := &e.options
+	if o.OutDir, o.KeepRequests = e.output.dir, e.output.requests; o.KeepRequests && o.OutDir == "" {
+		return nil, errors.New("--requests requires --out")
+	}
+	if err := e.texts.parseInto(o); err != nil {
+		return nil, err
+	}
+	if err := e.texts.applyMode(e.flags, o); err != nil {
+		return nil, err
+	}
+	if notes, err = o.LoadRoundTrips(); err != nil {
+		return nil, err
+	}
+	return notes, o.Validate()
+}
+
+func (e *experiment) run(ctx context.Context, env *cli.Env) error {
+	notes, err := e.validate()
+	if err != nil {
+		return cli.UsageErrorf("%v", err)
+	}
+	for _, note := range notes {
+		fmt.Fprintln(env.Stderr, "note:", note)
+	}
+	o := e.options
+	o.Command, o.Version, o.Terminal = commandLine("epaxos experiment "+o.Name, e.flags), version.String(), env.Stdout
+	if !e.output.quiet {
+		o.Progress = env.Stderr
+	}
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if _, err := experiments.Run(ctx, o); err != nil {
+		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("experiment %s: %w", o.Name, err)}
+	}
+	if o.OutDir == "" {
+		fmt.Fprintln(env.Stdout, "\nAdd --out DIR for a report with plots.")
+	} else {
+		fmt.Fprintf(env.Stdout, "\nOpen %s. Its plots and the raw results are next to it.\n",
+			filepath.Join(o.OutDir, "report.html"))
+	}
+	return nil
 }
 
 func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
@@ -124,7 +164,6 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.IntVar(&o.Tuning.Gather, "epaxos-gather", 0,
 		"EPaxos: requests for one key that are packed into one command; 0 is the default, 1 disables it")
 	flags.IntVar(&o.WorkerCount, "workers", 0, "parallel runs; 0 is one per CPU")
-	flags.StringVar(&o.OutDir, "out", "", "write report.html, its plots as SVG, and the raw results to this directory")
 }
 
 // defineOwnFlags defines the flags that only some experiments have.
