@@ -3,7 +3,6 @@ package experiments
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -34,7 +33,7 @@ func (o *Options) report(results []measure.Result) report.Report {
 		}
 		appendReport(&page, part)
 	}
-	page.Definitions = all.sourceText() + "." + definitionsText(page.Findings)
+	page.Definitions = all.sourceText() + "." + definitionsText(page.Findings) + " " + o.confidenceText()
 	return page
 }
 
@@ -126,14 +125,6 @@ func (c comparison) unansweredFindings() []report.Finding {
 	return findings
 }
 
-// marginPercent is how much slower than another a protocol must be to lose.
-const marginPercent = 5
-
-// loses reports whether a latency is clearly above another. NaN stands for no response at all.
-func loses(latency, other float64) bool {
-	return latency > other*(1+marginPercent/100.0) || math.IsNaN(latency) && !math.IsNaN(other)
-}
-
 // keys returns the legend, with one entry for each protocol. A protocol has the same style in all reports, unless a
 // variant of it comes first.
 func (c comparison) keys() []report.LegendEntry {
@@ -207,12 +198,13 @@ func (c comparison) casesReport(file, title string, caseOf label) report.Report 
 // caseFinding sets the first protocol against a leader.
 func (c comparison) caseFinding(name string) report.Finding {
 	g := c.groups[0]
-	f := report.Finding{Claim: fmt.Sprintf("%s: %s has a median of %s, and a 99th percentile of %s.", name, g[0].Title,
-		millis(g.mean(execP50)), millis(g.mean(execP99)))}
+	f := report.Finding{Claim: fmt.Sprintf("%s: with %s, the median is %s, and the 99th percentile %s.", name,
+		g[0].Title,
+		g.estimate(medianOfAll), g.estimate(p99OfAll))}
 	if leader, found := c.leaderFor(c.protocol()); found {
 		g = leader.groups[0]
-		f.Evidence = fmt.Sprintf("%s has %s and %s.", c.leaderText(&g[0]), millis(g.mean(execP50)),
-			millis(g.mean(execP99)))
+		f.Evidence = fmt.Sprintf("With %s, they are %s and %s.", c.leaderText(&g[0]), g.estimate(medianOfAll),
+			g.estimate(p99OfAll))
 	}
 	return f
 }

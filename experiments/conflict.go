@@ -104,7 +104,7 @@ func (s *sweep) findings() []report.Finding {
 	for _, runs := range s.split(protocolTitle) {
 		if r := runs.first(); !slices.Contains(mentioned, r.Title) {
 			medians := mapSlice(ends, func(i int) string {
-				return millis(runs.groups[i].mean(execP50)) + " at " + s.phrase(&runs.groups[i][0])
+				return runs.groups[i].estimate(medianOfAll) + " at " + s.phrase(&runs.groups[i][0])
 			})
 			others.Items = append(others.Items, fmt.Sprintf("%s (%s): %s.", r.Title, toleranceText(r), enumerate(medians)))
 		}
@@ -115,41 +115,46 @@ func (s *sweep) findings() []report.Finding {
 	return findings
 }
 
-// losses returns the indexes of the values at which a protocol loses to a leader.
-func losses(runs, leader comparison, m metric) []int {
-	var at []int
+// outcomes returns, for each outcome against a leader, the indexes of the values that have it.
+func outcomes(runs, leader comparison, of statistic) map[outcome][]int {
+	at := map[outcome][]int{}
 	for i, g := range runs.groups {
-		if loses(g.mean(m), leader.groups[i].mean(m)) {
-			at = append(at, i)
-		}
+		result := compare(g, leader.groups[i], of)
+		at[result] = append(at[result], i)
 	}
 	return at
 }
 
-// losesFrom reports whether a protocol loses from some value on, but not before.
-func losesFrom(at []int, runs comparison) bool {
-	return len(at) > 0 && at[0] > 0 && at[0]+len(at) == len(runs.groups)
+// losesFrom reports whether a protocol loses from some value on, and keeps up at all values before it.
+func losesFrom(at map[outcome][]int) bool {
+	return len(at[loses]) > 0 && len(at[undecided]) == 0 && at[loses][0] == len(at[keepsUp]) && at[loses][0] > 0
 }
 
-// lossText says at which of the values that were run a protocol loses to a leader.
-func (s *sweep) lossText(runs, leader comparison, m metric) string {
-	at, last, name := losses(runs, leader, m), len(runs.groups)-1, leader.first().Title
+// lossText says at which of the values that were run a protocol loses to a leader, and where we cannot tell.
+func (s *sweep) lossText(runs, leader comparison, of statistic) string {
+	at, last, name := outcomes(runs, leader, of), len(runs.groups)-1, leader.first().Title
 	phrase := func(i int) string { return s.phrase(&runs.groups[i][0]) }
-	where := "at " + enumerate(mapSlice(at, phrase))
-	switch {
-	case len(at) == 0 && last == 0:
-		return fmt.Sprintf("is at most %d %% slower than %s at %s", marginPercent, name, phrase(0))
-	case len(at) == 0:
-		return fmt.Sprintf("is never more than %d %% slower than %s, up to %s", marginPercent, name, phrase(last))
-	case losesFrom(at, runs):
-		if len(at) > 1 {
-			where = "at " + phrase(at[0]) + " and above"
+	where := func(o outcome) string { return enumerate(mapSlice(at[o], phrase)) }
+	text := fmt.Sprintf("loses to %s at %s", name, where(loses))
+	switch lost := at[loses]; {
+	case len(at[undecided]) > last:
+		return fmt.Sprintf("cannot be compared with %s: there are %s", name, tooFewSamples)
+	case len(at[keepsUp]) > last && last > 0:
+		text = fmt.Sprintf("is never more than %d %% slower than %s, up to %s", marginPercent, name, phrase(last))
+	case len(lost) == 0:
+		text = fmt.Sprintf("is at most %d %% slower than %s at %s", marginPercent, name, where(keepsUp))
+	case losesFrom(at):
+		if len(lost) > 1 {
+			text = fmt.Sprintf("loses to %s at %s and above", name, phrase(lost[0]))
 		}
-		where += ", but not yet at " + phrase(at[0]-1)
-	case len(at) == len(runs.groups) && len(at) > 1:
-		where = "at every " + s.parameter + " that was run"
+		text += ", but not yet at " + phrase(lost[0]-1)
+	case len(lost) > last && last > 0:
+		text = fmt.Sprintf("loses to %s at every %s that was run", name, s.parameter)
 	}
-	return "loses to " + name + " " + where
+	if len(at[undecided]) > 0 {
+		text += fmt.Sprintf("; at %s, there are %s to tell", where(undecided), tooFewSamples)
+	}
+	return text
 }
 
 // verdict says where a variant of EPaxos loses to a leader, and why.
@@ -157,17 +162,18 @@ func (s *sweep) verdict(runs, leader comparison) report.Finding {
 	last := len(runs.groups) - 1
 	f := report.Finding{
 		Claim: fmt.Sprintf("By the median, %s %s. By the 99th percentile, it %s.", runs.first().Title,
-			s.lossText(runs, leader, execP50), s.lossText(runs, leader, execP99)),
+			s.lossText(runs, leader, medianOfAll), s.lossText(runs, leader, p99OfAll)),
 		Evidence: s.cause(runs.groups[last]),
 	}
-	if slices.Contains(losses(runs, leader, execP99), last) && runs.groups[last].mean(forwardedPercent) > 0 {
+	if compare(runs.groups[last], leader.groups[last], p99OfAll) == loses &&
+		runs.groups[last].mean(forwardedPercent) > 0 {
 		f.Evidence += " Forwarded writes can still wait for commands that other replicas lead."
 	}
 	for _, i := range slices.Compact([]int{0, last}) {
 		ours, theirs := runs.groups[i], leader.groups[i]
 		f.Items = append(f.Items, fmt.Sprintf("At %s: median %s and p99 %s, against %s and %s for %s.", s.phrase(&ours[0]),
-			millis(ours.mean(execP50)), millis(ours.mean(execP99)), millis(theirs.mean(execP50)),
-			millis(theirs.mean(execP99)), theirs[0].Title))
+			ours.estimate(medianOfAll), ours.estimate(p99OfAll), theirs.estimate(medianOfAll),
+			theirs.estimate(p99OfAll), theirs[0].Title))
 	}
 	return f
 }
@@ -221,20 +227,20 @@ func (s *sweep) mixSubtitle(more string) string {
 
 func (s *sweep) latencyFigure() report.Figure {
 	shown, keys := s.drawable()
-	panel := func(title string, m metric) report.Panel {
+	panel := func(title string, of statistic) report.Panel {
 		lines := &report.Lines{Title: title, XLabel: s.axis, YLabel: "response time in ms", XNames: s.numbers()}
 		for _, runs := range shown.split(protocolTitle) {
 			series := report.Series{Style: styleOf(keys, runs.first())}
 			for i, g := range runs.groups {
-				series.X, series.Y = append(series.X, float64(i)), append(series.Y, g.mean(m))
+				series.X, series.Y = append(series.X, float64(i)), append(series.Y, g.mean(of.value))
 			}
 			lines.Series = append(lines.Series, series)
 			leader, found := s.leaderFor(runs.protocol())
 			if !found || !runs.protocol().NoHomes || len(lines.Marks) > 0 {
 				continue
 			}
-			if at := losses(runs, leader, m); losesFrom(at, runs) {
-				lines.Marks = []report.Mark{{X: float64(at[0]) - 0.5, Text: "plain EPaxos loses →"}}
+			if at := outcomes(runs, leader, of); losesFrom(at) {
+				lines.Marks = []report.Mark{{X: float64(at[loses][0]) - 0.5, Text: "plain EPaxos loses →"}}
 			}
 		}
 		return lines
@@ -243,7 +249,7 @@ func (s *sweep) latencyFigure() report.Figure {
 		Name: s.fileName + "-latency", Title: "Response time by " + s.parameter, Subtitle: s.mixSubtitle(s.leaderNote()),
 		Legend:  keys,
 		Caption: "Lower is better. The steps of the horizontal axis are the values that were run, and are not to scale.",
-		Panels:  []report.Panel{panel("Median", execP50), panel("99th percentile", execP99)},
+		Panels:  []report.Panel{panel("Median", medianOfAll), panel("99th percentile", p99OfAll)},
 	}
 }
 

@@ -1,6 +1,7 @@
 package experiments
 
 import (
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -9,7 +10,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// madeUpReport returns the report on runs with these medians, in the order of the points. 0 means no response.
+// madeUpReport returns the report on runs with these medians, in the order of the points. 0 means no response,
+// and a negative median has too few samples.
 func madeUpReport(t *testing.T, o Options, medians ...float64) report.Report {
 	t.Helper()
 	points, err := o.points()
@@ -18,7 +20,12 @@ func madeUpReport(t *testing.T, o Options, medians ...float64) report.Report {
 	var results []measure.Result
 	for i, median := range medians {
 		r := measure.NewMeter(&points[i]).Result()
-		r.Answered, r.ExecLatency = int(median), measure.Latency{Count: int(median), P50: median, P99: 400}
+		r.Begun, r.Answered = 1000, int(math.Abs(median))
+		r.ExecLatency = measure.Latency{Count: r.Answered, P50: math.Abs(median), P99: 400, Intervals: r.ExecLatency.Intervals}
+		if median > 0 {
+			r.ExecLatency.Intervals.P50 = measure.Interval{Low: median, High: median}
+			r.ExecLatency.Intervals.P99 = measure.Interval{Low: 400, High: 400}
+		}
 		r.WriteLatency = r.ExecLatency
 		results = append(results, r)
 	}
@@ -39,12 +46,15 @@ func conflictOptions(t *testing.T, protocols string, percents ...float64) Option
 func TestVerdictFollowsResults(t *testing.T) {
 	o := conflictOptions(t, "epaxos-plain,multipaxos", 100, 0, 10)
 	for want, medians := range map[string][]float64{
-		"never more than 5 % slower than Multi-Paxos, up to 100 % conflicts.": {50, 100, 105},
-		"at 10 % conflicts and above, but not yet at 0 % conflicts.":          {50, 106, 300},
-		"at 100 % conflicts, but not yet at 10 % conflicts.":                  {50, 50, 0},
-		"at 0 % conflicts and 10 % conflicts.":                                {200, 200, 50},
-		"at 0 % conflicts and 100 % conflicts.":                               {200, 50, 200},
-		"at every conflict rate that was run.":                                {200, 200, 200},
+		"never more than 5 % slower than Multi-Paxos, up to 100 % conflicts.":                            {50, 100, 105},
+		"at 10 % conflicts and above, but not yet at 0 % conflicts.":                                     {50, 106, 300},
+		"at 100 % conflicts, but not yet at 10 % conflicts.":                                             {50, 50, 0},
+		"at 0 % conflicts and 10 % conflicts.":                                                           {200, 200, 50},
+		"at 0 % conflicts and 100 % conflicts.":                                                          {200, 50, 200},
+		"at every conflict rate that was run.":                                                           {200, 200, 200},
+		"at 0 % conflicts and 10 % conflicts; at 100 % conflicts, there are too few samples to tell.":    {50, 50, -50},
+		"loses to Multi-Paxos at 100 % conflicts; at 10 % conflicts, there are too few samples to tell.": {50, -50, 200},
+		"cannot be compared with Multi-Paxos: there are too few samples.":                                {-50, -200, -200},
 	} {
 		page := madeUpReport(t, o, append(medians, 100, 100, 100)...)
 		require.Contains(t, page.Findings[0].Claim, want+" By the 99th")
@@ -59,7 +69,7 @@ func TestVerdictOnOneRateNamesIt(t *testing.T) {
 
 func TestReportWithoutLeaderHasFirstAndLastRate(t *testing.T) {
 	page := madeUpReport(t, conflictOptions(t, "epaxos", 0, 10, 100), 50, 60, 70)
-	require.Contains(t, page.Findings[0].Items[0], "50 ms at 0 % conflicts and 70 ms at 100 % conflicts")
+	require.Contains(t, page.Findings[0].Items[0], "50 ms [50–50] at 0 % conflicts and 70 ms [70–70] at 100 % conflicts")
 }
 
 // TestReadsTakeTheirRoundTrips checks the read path of each protocol, for clients in Europe and a leader in California.

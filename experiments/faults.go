@@ -63,16 +63,20 @@ func failoverReport(c comparison) report.Report {
 // same run has anyway, and is nil if that is unknown.
 func (c comparison) gapFinding(name string, withoutFailure metric) report.Finding {
 	gap := func(g repetitions) string {
-		if withoutFailure == nil {
-			return millis(g.mean(worstGap))
+		text := millis(g.mean(worstGap))
+		if len(g) > 1 {
+			text = formatEstimate(g.mean(worstGap), g.intervalOfMean(worstGap))
 		}
-		return fmt.Sprintf("%s (%s without a failure)", millis(g.mean(worstGap)), millis(g.mean(withoutFailure)))
+		if withoutFailure == nil {
+			return text
+		}
+		return fmt.Sprintf("%s (%s without a failure)", text, millis(g.mean(withoutFailure)))
 	}
 	g := c.groups[0]
-	f := report.Finding{Claim: fmt.Sprintf("%s: with %s, the other regions are without a response for at most %s.", name,
-		g[0].Title, gap(g))}
+	f := report.Finding{Claim: fmt.Sprintf("%s: with %s, the longest time without a response in another region was %s.",
+		name, g[0].Title, gap(g))}
 	if others := c.groups[1:]; len(others) > 0 {
-		f.Evidence = "It is " + enumerate(mapSlice(others, func(g repetitions) string {
+		f.Evidence = "It was " + enumerate(mapSlice(others, func(g repetitions) string {
 			return gap(g) + " with " + g[0].Title
 		})) + "."
 	}

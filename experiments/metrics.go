@@ -25,32 +25,13 @@ func groupRepetitions(results []measure.Result) []repetitions {
 
 type metric func(*measure.Result) float64
 
-// studentT contains the factors for 95 % confidence intervals, by degrees of freedom starting at 1.
-var studentT = []float64{12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23}
+// values returns a metric of each repetition.
+func (g repetitions) values(m metric) []float64 {
+	return mapSlice(g, func(r measure.Result) float64 { return m(&r) })
+}
 
 // mean returns the mean of a metric over the repetitions.
-func (g repetitions) mean(m metric) float64 {
-	sum := 0.0
-	for i := range g {
-		sum += m(&g[i])
-	}
-	return sum / float64(len(g))
-}
-
-// margin returns half the width of the confidence interval of a mean. There must be several repetitions.
-func (g repetitions) margin(m metric) float64 {
-	mean, n := g.mean(m), float64(len(g))
-	squares := 0.0
-	for i := range g {
-		d := m(&g[i]) - mean
-		squares += d * d
-	}
-	factor := 1.96
-	if len(g)-2 < len(studentT) {
-		factor = studentT[len(g)-2]
-	}
-	return factor * math.Sqrt(squares/(n-1)/n)
-}
+func (g repetitions) mean(m metric) float64 { return measure.Mean(g.values(m)) }
 
 // format formats a metric, with its confidence interval if there are repetitions.
 func (g repetitions) format(m metric, format string) string {
@@ -61,7 +42,7 @@ func (g repetitions) format(m metric, format string) string {
 	if len(g) < 2 {
 		return fmt.Sprintf(format, mean)
 	}
-	return fmt.Sprintf(format+" ±"+format, mean, g.margin(m))
+	return fmt.Sprintf(format+" ±"+format, mean, measure.Margin(g.values(m)))
 }
 
 func valueOrNaN[T int | float64](p *T) float64 {

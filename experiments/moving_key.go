@@ -97,9 +97,9 @@ func movingKeyReport(c comparison) report.Report {
 		}
 		f := report.Finding{Claim: r.Title + " was not run long enough to show a move."}
 		if len(medians) > 0 {
-			f.Claim = fmt.Sprintf("%s settles within %g s after a move.", r.Title, settling)
+			f.Claim = fmt.Sprintf("With seed %d, %s settled within %g s after each move.", r.Seed, r.Title, settling)
 			if math.IsInf(settling, 1) {
-				f.Claim = r.Title + " does not always settle before the next move."
+				f.Claim = r.Title + " did not always settle before the next move."
 			}
 			f.Evidence = "The median of the region with the demand is " + enumerate(medians) + "."
 		}

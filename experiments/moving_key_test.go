@@ -20,9 +20,9 @@ func TestSettlingFollowsTimeLine(t *testing.T) {
 		medians []float64
 		want    string
 	}{
-		{[]float64{200, 200, 70, 70, 70, 70}, "settles within 0.5 s"},
-		{[]float64{70, 70, 200}, "does not always settle"},
-		{[]float64{-1}, "does not always settle"},
+		{[]float64{200, 200, 70, 70, 70, 70}, "settled within 0.5 s"},
+		{[]float64{70, 70, 200}, "did not always settle"},
+		{[]float64{-1}, "did not always settle"},
 	} {
 		r := measure.NewMeter(&points[0]).Result()
 		line := measure.TimeLine{Site: "VA", P50: slices.Repeat(c.medians, 2*stepsPerMove/len(c.medians))}

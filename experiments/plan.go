@@ -189,7 +189,7 @@ func checkPredictions(c comparison) (report.Table, report.Finding) {
 		Title: "Predictions and runs, in ms", PageOnly: true,
 		Header: []string{"protocol", "placement", "site", "p50 predicted", "run", "p99 predicted", "run"},
 	}
-	error50, error99 := 0.0, 0.0
+	error50, error99 := 0.0, 0.0 // NaN if any site has too few samples
 	for _, g := range c.groups {
 		p := predict(g[0].Point())
 		for i, site := range p.point.Profile.Sites {
@@ -201,9 +201,24 @@ func checkPredictions(c comparison) (report.Table, report.Finding) {
 				g[0].Title, listSites(p.point.Profile.Sites), site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
 				fmt.Sprintf("%.1f", p.p99[i]), fmt.Sprintf("%.1f", p99),
 			})
-			error50, error99 = max(error50, math.Abs(p.p50[i]/p50-1)), max(error99, math.Abs(p.p99[i]/p99-1))
+			error50 = max(error50, g.relativeError(p.p50[i], latencyAt(site).median()))
+			error99 = max(error99, g.relativeError(p.p99[i], latencyAt(site).tail()))
 		}
 	}
-	return t, report.Finding{Claim: fmt.Sprintf("The predictions differ from the runs by at most %s at the median, and "+
-		"%s at the 99th percentile.", percent(100*error50), percent(100*error99))}
+	text := func(relativeError float64) string {
+		if math.IsNaN(relativeError) {
+			return unknownValue
+		}
+		return percent(100 * relativeError)
+	}
+	return t, report.Finding{Claim: fmt.Sprintf("The largest difference between predictions and runs is %s at the "+
+		"median, and %s at the 99th percentile.", text(error50), text(error99))}
+}
+
+// relativeError returns how far a prediction is from the runs, or NaN if they have too few samples.
+func (g repetitions) relativeError(predicted float64, s statistic) float64 {
+	if !g.interval(s).IsBounded() {
+		return math.NaN()
+	}
+	return math.Abs(predicted/g.mean(s.value) - 1)
 }

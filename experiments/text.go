@@ -109,6 +109,7 @@ var definitions = []struct{ term, text string }{
 	{"as shipped", "EPaxos as shipped forwards conflicting writes to one replica."},
 	{"Multi-Paxos", "Multi-Paxos has a leader, and the round trips of Raft."},
 	{"loses", fmt.Sprintf("A protocol loses if it is more than %d %% slower.", marginPercent)},
+	{tooFewSamples, "If there are too few samples, increase --duration."},
 }
 
 // definitionsText returns the definitions that the findings need, each after a space.
@@ -122,6 +123,15 @@ func definitionsText(findings []report.Finding) string {
 		}
 	}
 	return b.String()
+}
+
+// confidenceText says how far the numbers of the findings can be trusted.
+func (o *Options) confidenceText() string {
+	const brackets = "Square brackets have 95 % confidence intervals"
+	if o.RepeatCount > 1 {
+		return fmt.Sprintf("%s, from %d seeds. Numbers without one only describe these runs.", brackets, o.RepeatCount)
+	}
+	return brackets + ". Numbers without one only describe this seed: --repeat runs more."
 }
 
 var profileTexts = map[string]string{

@@ -2,6 +2,7 @@ package experiments
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -86,32 +87,51 @@ func workloadsReport(c comparison) report.Report {
 	}}
 }
 
-// workloadsVerdict counts the workloads in which a variant of EPaxos beats a leader, and lists all losses.
+// workloadsVerdict counts the workloads in which a variant of EPaxos beats a leader. It lists all losses, and all
+// comparisons that are undecided.
 func workloadsVerdict(runs, leader comparison) report.Finding {
-	var f report.Finding
-	wins := 0
+	var losses, open []string
+	means := map[outcome]int{} // of the leader
 	for i, ours := range runs.groups {
-		theirs := leader.groups[i]
-		if loses(theirs.mean(allRequests.mean), ours.mean(allRequests.mean)) {
-			wins++
-		}
-		var lost []string
-		for _, kind := range requestKinds {
-			for _, q := range []column{{name: "median", metric: kind.of.p50}, {name: "p99", metric: kind.of.p99}} {
-				if a, b := ours.mean(q.metric), theirs.mean(q.metric); loses(a, b) {
-					lost = append(lost, fmt.Sprintf("%s of %s %s against %s", q.name, kind.name, millis(a), millis(b)))
-				}
-			}
-		}
+		means[compare(leader.groups[i], ours, allRequests.average())]++
+		lost, unknown := compareKinds(ours, leader.groups[i])
 		if len(lost) > 0 {
-			f.Items = append(f.Items, ours[0].Workload+": "+strings.Join(lost, "; "))
+			losses = append(losses, ours[0].Workload+": "+strings.Join(lost, "; "))
+		}
+		if len(unknown) > 0 {
+			open = append(open, fmt.Sprintf("%s: %s for the %s", ours[0].Workload, tooFewSamples, enumerate(unknown)))
 		}
 	}
-	f.Claim = fmt.Sprintf("On average, %s is faster than %s in %d of %s.", runs.first().Title,
-		leader.leaderText(leader.first()), wins, countOf(len(runs.groups), "workload"))
-	f.Evidence = fmt.Sprintf("Its median and its 99th percentile are never more than %d %% higher.", marginPercent)
+	f := report.Finding{
+		Claim: fmt.Sprintf("On average, %s is faster than %s in %d of %s.", runs.first().Title,
+			leader.leaderText(leader.first()), means[loses], countOf(len(runs.groups), "workload")),
+		Evidence: fmt.Sprintf("Its median and its 99th percentile are never more than %d %% higher.", marginPercent),
+		Items:    append(losses, open...),
+	}
+	if means[undecided] > 0 {
+		f.Claim += fmt.Sprintf(" In %d more, there are %s to tell.", means[undecided], tooFewSamples)
+	}
 	if len(f.Items) > 0 {
-		f.Evidence = "This is where it loses:"
+		f.Evidence = "This is where it loses, or may lose:"
 	}
 	return f
+}
+
+// compareKinds describes the statistics of reads and writes in which a protocol loses, and names the undecided ones.
+func compareKinds(ours, theirs repetitions) (lost, unknown []string) {
+	for _, kind := range requestKinds {
+		if math.IsNaN(ours.mean(kind.of.p50)) && math.IsNaN(theirs.mean(kind.of.p50)) {
+			continue // the workload has no such requests
+		}
+		for i, s := range []statistic{kind.of.median(), kind.of.tail()} {
+			switch name := []string{"median", "p99"}[i] + " of " + kind.name; compare(ours, theirs, s) {
+			case loses:
+				lost = append(lost, fmt.Sprintf("%s %s against %s", name, ours.estimate(s), theirs.estimate(s)))
+			case undecided:
+				unknown = append(unknown, name)
+			case keepsUp:
+			}
+		}
+	}
+	return lost, unknown
 }

@@ -1,7 +1,6 @@
 package measure
 
 import (
-	"slices"
 	"time"
 )
 
@@ -30,15 +29,14 @@ func (o Outcome) String() string {
 	return [...]string{"unanswered", "answered", "refused", "abandoned"}[o]
 }
 
-// sortedLatencies returns a time of each answered request for which of returns true.
-func sortedLatencies(requests []Request, of func(*Request) (time.Duration, bool)) []time.Duration {
+// latencies returns a time of each answered request for which of returns true.
+func latencies(requests []Request, of func(*Request) (time.Duration, bool)) []time.Duration {
 	var all []time.Duration
 	for i := range requests {
 		if latency, included := of(&requests[i]); included && requests[i].Outcome == Answered {
 			all = append(all, latency)
 		}
 	}
-	slices.Sort(all)
 	return all
 }
 
@@ -47,18 +45,18 @@ func execLatency(r *Request) (time.Duration, bool)   { return r.Latency, true }
 func readLatency(r *Request) (time.Duration, bool)   { return r.Latency, r.IsRead }
 func writeLatency(r *Request) (time.Duration, bool)  { return r.Latency, !r.IsRead }
 
-// newTotals returns the totals of requests that were sent within a time.
-func newTotals(requests []Request, length time.Duration) Totals {
+// newTotals returns the totals of requests, and of the responses that arrived in the measured time.
+func newTotals(requests []Request, responseCount int, length time.Duration) Totals {
 	t := Totals{
 		Begun:         len(requests),
-		CommitLatency: Summarize(sortedLatencies(requests, commitLatency)),
-		ExecLatency:   Summarize(sortedLatencies(requests, execLatency)),
-		ReadLatency:   Summarize(sortedLatencies(requests, readLatency)),
-		WriteLatency:  Summarize(sortedLatencies(requests, writeLatency)),
+		CommitLatency: estimate(latencies(requests, commitLatency)),
+		ExecLatency:   estimate(latencies(requests, execLatency)),
+		ReadLatency:   estimate(latencies(requests, readLatency)),
+		WriteLatency:  estimate(latencies(requests, writeLatency)),
 	}
 	t.Answered, t.Reads = t.ExecLatency.Count, t.ReadLatency.Count
 	t.Refused = len(filter(requests, func(r Request) bool { return r.Outcome == Refused }))
-	t.Unanswered, t.Throughput = t.Begun-t.Answered-t.Refused, Ratio(float64(t.Answered), length.Seconds())
+	t.Unanswered, t.Throughput = t.Begun-t.Answered-t.Refused, Ratio(float64(responseCount), length.Seconds())
 	return t
 }
 

@@ -93,13 +93,15 @@ func (r *Result) Point() Point { return r.point }
 
 // Latency is a distribution in milliseconds. All values are zero if nothing was measured.
 type Latency struct {
-	Count int     `json:"-"`
-	Mean  float64 `json:"mean"`
-	P50   float64 `json:"p50"`
-	P90   float64 `json:"p90"`
-	P99   float64 `json:"p99"`
-	P999  float64 `json:"p99.9"`
-	Max   float64 `json:"max"`
+	Count     int       `json:"-"`
+	Intervals Intervals `json:"-"` // only from a Meter
+
+	Mean float64 `json:"mean"`
+	P50  float64 `json:"p50"`
+	P90  float64 `json:"p90"`
+	P99  float64 `json:"p99"`
+	P999 float64 `json:"p99.9"`
+	Max  float64 `json:"max"`
 }
 
 // Region contains the measurements of one site's clients.

@@ -12,14 +12,17 @@ import (
 func (m *Meter) Result() Result {
 	p := m.point
 	r := newResult(p)
-	r.Requests = m.requests
-	r.Totals, r.Regions = m.totals(m.requests, p.Duration)
-	for i, column := range p.Regions() {
-		// The throughput of a run also counts responses to the requests of the warm-up, and none after the end.
-		r.Regions[i].Throughput = Ratio(float64(m.regions[column].responseCount), p.Duration.Seconds())
-		r.Regions[i].LongestGapMS = Millis(m.regions[column].longestGap)
+	r.Requests, r.Totals = m.requests, newTotals(m.requests, m.responseCount, p.Duration)
+	for _, column := range p.Regions() {
+		site, region := p.Profile.Sites[column], &m.regions[column]
+		own := filter(m.requests, func(r Request) bool { return r.Site == site })
+		r.Regions = append(r.Regions, Region{
+			Site: site, Totals: newTotals(own, region.responseCount, p.Duration), LongestGapMS: Millis(region.longestGap),
+		})
 	}
-	commits, executions := sortedLatencies(m.requests, commitLatency), sortedLatencies(m.requests, execLatency)
+	commits, executions := latencies(m.requests, commitLatency), latencies(m.requests, execLatency)
+	slices.Sort(commits)
+	slices.Sort(executions)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
@@ -33,22 +36,10 @@ func (m *Meter) Result() Result {
 	return r
 }
 
-// totals returns the totals of requests that were sent within a time, and those of each region with clients.
-func (m *Meter) totals(requests []Request, length time.Duration) (Totals, []Region) {
-	var regions []Region
-	for _, column := range m.point.Regions() {
-		site := m.point.Profile.Sites[column]
-		own := filter(requests, func(r Request) bool { return r.Site == site })
-		regions = append(regions, Region{Site: site, Totals: newTotals(own, length)})
-	}
-	return newTotals(requests, length), regions
-}
-
-// fillCosts sets the throughput, the costs per command, and the statistics of the fast path and of dependencies.
+// fillCosts sets the costs per command, and the statistics of the fast path and of dependencies.
 func (m *Meter) fillCosts(r *Result) {
 	p := m.point
 	done := float64(m.responseCount)
-	r.Throughput = Ratio(done, p.Duration.Seconds())
 	each := func(n int) *float64 { return new(Ratio(float64(n), done)) }
 	r.MessagesPerCommand, r.BytesPerCommand = each(m.messageCount), each(m.frameBytes)
 	r.SyncsPerCommand, r.SavedBytesPerCommand = each(m.syncCount), each(m.syncBytes)
