@@ -70,9 +70,12 @@ func (g *BarGroup) height() float64 { return max(barPitch*float64(len(g.Bars)), 
 func (b *Bars) draw(c *canvas, left, right, top float64) float64 {
 	c.text("heading", "start", left, top, b.Title)
 	top += 12
-	bottom := top
+	bottom, labelHeight := top, 0.0
+	if c.isStacked {
+		left, labelHeight = left+12, lineHeight // the markers are left of the bars
+	}
 	for _, g := range b.Groups {
-		bottom += g.height() + groupGap
+		bottom += labelHeight + g.height() + groupGap
 	}
 	x := linearScale(0, b.axisEnd(), left, right-barTextWidth)
 	for _, v := range x.ticks {
@@ -82,7 +85,10 @@ func (b *Bars) draw(c *canvas, left, right, top float64) float64 {
 	c.text("faint", "start", left, bottom+34, b.XLabel)
 	y := top + groupGap/2
 	for _, g := range b.Groups {
-		if c.isFirstPanel {
+		if c.isStacked {
+			c.label(left-12, y+lineHeight-5, g.Name, g.Note)
+			y += labelHeight
+		} else if c.isFirstPanel {
 			middle := y + g.height()/2 + 4
 			if g.Note != "" {
 				middle -= 7

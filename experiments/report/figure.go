@@ -47,44 +47,70 @@ type Panel interface {
 const (
 	figureWidth, figureMargin, panelGap = 880.0, 22.0, 26.0
 	lineHeight                          = 17.0
-	subtitleColumns                     = 138
-	legendColumns                       = 3
+)
+
+// layout contains what differs between the figure for a desktop and that for a phone.
+type layout struct {
+	class                                        string
+	width                                        float64
+	titleColumns, subtitleColumns, legendColumns int
+	isStacked                                    bool // whether panels are below each other, and labels above their rows
+}
+
+var (
+	wide   = layout{class: "wide", width: figureWidth, titleColumns: 88, subtitleColumns: 138, legendColumns: 3}
+	narrow = layout{class: "narrow", width: 380, titleColumns: 34, subtitleColumns: 53, legendColumns: 1, isStacked: true}
 )
 
 // SVG returns the figure as a complete SVG document.
-func (f *Figure) SVG() string {
-	c := &canvas{}
-	y := figureMargin + 14
-	c.text("title", "start", figureMargin, y, f.Title)
+func (f *Figure) SVG() string { return f.svg(wide) }
+
+func (f *Figure) svg(l layout) string {
+	c := &canvas{layout: l}
+	y := figureMargin - 8
+	for _, line := range wrap(f.Title, l.titleColumns) {
+		y += 22
+		c.text("title", "start", figureMargin, y, line)
+	}
 	y += 4
-	for _, line := range wrap(f.Subtitle, subtitleColumns) {
+	for _, line := range wrap(f.Subtitle, l.subtitleColumns) {
 		y += lineHeight
 		c.text("faint", "start", figureMargin, y, line)
 	}
-	y = f.drawLegend(c, y+8) + 30
-	left, bottom := figureMargin+f.Panels[0].labelWidth(), y
-	width := (figureWidth - figureMargin - left + panelGap) / float64(len(f.Panels))
-	for i, p := range f.Panels {
-		c.isFirstPanel = i == 0
-		bottom = max(bottom, p.draw(c, left+float64(i)*width, left+float64(i+1)*width-panelGap, y))
-	}
-	height := bottom + figureMargin - 4
-	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" class="plot" width="%[1]g" height="%[2]g" `+
+	height := f.drawPanels(c, f.drawLegend(c, y+8)) + figureMargin - 4
+	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" class="plot %[8]s" width="%[1]g" height="%[2]g" `+
 		`viewBox="0 0 %[1]g %[2]g" role="img" aria-label="%[3]s">`+"\n<style>\n%[4]s</style>\n"+
 		`<rect class="paper" x=".5" y=".5" width="%[5]g" height="%[6]g" rx="8"/>`+"\n%[7]s</svg>\n",
-		figureWidth, height, html.EscapeString(f.Title+". "+f.Subtitle), figureStyle, figureWidth-1, height-1, c.String())
+		l.width, height, html.EscapeString(f.Title+". "+f.Subtitle), figureStyle, l.width-1, height-1, c.String(), l.class)
+}
+
+func (f *Figure) drawPanels(c *canvas, top float64) (bottom float64) {
+	const above = 30 // the room for the heading of a panel
+	if bottom = top; c.isStacked {
+		for _, p := range f.Panels {
+			bottom = p.draw(c, figureMargin, c.width-figureMargin, bottom+above)
+		}
+		return bottom
+	}
+	left := figureMargin + f.Panels[0].labelWidth()
+	width := (c.width - figureMargin - left + panelGap) / float64(len(f.Panels))
+	for i, p := range f.Panels {
+		c.isFirstPanel = i == 0
+		bottom = max(bottom, p.draw(c, left+float64(i)*width, left+float64(i+1)*width-panelGap, top+above))
+	}
+	return bottom
 }
 
 func (f *Figure) drawLegend(c *canvas, y float64) (bottom float64) {
-	columns := legendColumns
+	columns := c.legendColumns
 	if len(f.Legend) == 4 {
-		columns = 2
+		columns = min(columns, 2)
 	}
 	for i, key := range f.Legend {
 		if i%columns == 0 {
 			y += lineHeight + 3
 		}
-		x := figureMargin + float64(i%columns)*(figureWidth-2*figureMargin)/float64(columns)
+		x := figureMargin + float64(i%columns)*(c.width-2*figureMargin)/float64(columns)
 		switch f.Panels[0].(type) {
 		case *Shares:
 			c.rect("solid", key.Style, x+8, y-11, 14, 14)
@@ -92,8 +118,7 @@ func (f *Figure) drawLegend(c *canvas, y float64) (bottom float64) {
 			c.printf(`<path class="line %s" d="M%.1f %.1fh24"/>`, key.Style.class(), x, y-4)
 			c.marker(key.Style, x+12, y-4)
 		}
-		c.printf(`<text class="label" x="%.1f" y="%.1f">%s<tspan class="value" dx="6">%s</tspan></text>`, x+30, y,
-			html.EscapeString(key.Name), html.EscapeString(key.Note))
+		c.label(x+30, y, key.Name, key.Note)
 	}
 	return y
 }
@@ -115,6 +140,7 @@ var markers = [StyleCount]string{
 // canvas collects the elements of a figure.
 type canvas struct {
 	strings.Builder
+	layout
 	isFirstPanel bool // whether the current panel draws the row labels
 }
 
@@ -126,6 +152,12 @@ func (c *canvas) text(class, anchor string, x, y float64, text string) {
 		c.printf(`<text class="%s" x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, class, x, y, anchor,
 			html.EscapeString(text))
 	}
+}
+
+// label writes a name that is followed by a smaller note.
+func (c *canvas) label(x, y float64, name, note string) {
+	c.printf(`<text class="label halo" x="%.1f" y="%.1f">%s<tspan class="value" dx="6">%s</tspan></text>`, x, y,
+		html.EscapeString(name), html.EscapeString(note))
 }
 
 func (c *canvas) line(class string, x1, y1, x2, y2 float64) {
