@@ -1,5 +1,5 @@
 // The parts of the page that only the demo has: what the clients of each region see, and the controls. This script
-// follows that of the status page, and uses its functions make, byID and duration.
+// follows that of the status page, and uses its functions make, byID, duration, members and trip.
 'use strict'
 {
   const recentSeconds = 3 // the time that the numbers describe
@@ -18,18 +18,31 @@
   const total = (seconds, field) => seconds.reduce((sum, s) => sum + s[field], 0)
 
   const slider = make('input', {type: 'range', min: 0, max: 100, value: 0, 'aria-label': 'Conflicts in percent'})
-  slider.oninput = () => {
-    dragging = true
-    drawConflictRate()
-  }
-  slider.onchange = () => {
-    dragging = false
-    control('conflicts/' + slider.value)
-  }
+  slider.oninput = drawConflictRate
+  slider.onchange = () => control('conflicts/' + slider.value)
+  // A drag that ends where it began has no change event.
+  slider.onpointerdown = () => (dragging = true)
+  window.onpointerup = window.onpointercancel = () => (dragging = false)
   byID('title').textContent = document.title = 'epaxos demo'
   byID('health').after(make('span', {id: 'about', class: 'soft'}))
-  byID('map').before(make('section', {id: 'notice', class: 'wide', role: 'status', hidden: ''}))
-  byID('map').after(
+  byID('about').after(
+    make(
+      'p',
+      {id: 'intro'},
+      'epaxos is a key-value store without a leader. Each region has a replica with all the data, and commits its own ' +
+        'writes as soon as the nearest majority has them.',
+    ),
+  )
+  document.querySelector('main').append(make('section', {id: 'notice', class: 'wide', role: 'status', hidden: ''}))
+  const network = make(
+    'section',
+    {id: 'network'},
+    make('h2', {}, 'Round trips between the regions'),
+    make('p', {class: 'soft'}, 'The time for a message and its response. A dashed red line is a broken connection.'),
+  )
+  byID('map').before(network)
+  network.append(byID('map'))
+  network.after(
     make(
       'section',
       {id: 'conflicts'},
@@ -40,6 +53,12 @@
       make('div', {id: 'path-shares', class: 'bar'}),
       make('div', {id: 'path-names', class: 'legend'}),
       make('p', {id: 'explanation', class: 'soft'}),
+    ),
+    make(
+      'div',
+      {id: 'faults', class: 'wide'},
+      make('p', {}, make('b', {}, 'Crash'), ' stops the replica of a region. Its clients move to another region.'),
+      make('p', {}, make('b', {}, 'Cut off'), ' disconnects a whole region. Its replica runs, but its clients are stuck.'),
     ),
     make('div', {id: 'regions', class: 'wide'}),
     make('div', {id: 'key', class: 'wide legend soft'}),
@@ -66,15 +85,26 @@
     byID('explanation').textContent = explain(state, total(seconds, 'forwarded') > 0)
   }
 
-  // explain says in a sentence or two what the visitor sees, or could try.
+  // describeOutage says which regions have a fault and what follows from that, or returns ''.
+  function describeOutage(state) {
+    const names = regions => new Intl.ListFormat('en').format(regions.map(r => r.name))
+    const broken = state.regions.filter(r => r.crashed || r.cut_off)
+    const cutOff = broken.filter(r => r.cut_off)
+    const crashed = broken.filter(r => !r.cut_off)
+    const causes = [crashed.length && `Crashed: ${names(crashed)}.`, cutOff.length && `Cut off: ${names(cutOff)}.`]
+    const effects =
+      2 * broken.length >= state.regions.length
+        ? ['No majority is connected, so nothing is committed until you restart or reconnect a region.']
+        : [
+            crashed.length && 'The clients of a crashed replica use the nearest other one.',
+            cutOff.length && 'A region that is cut off cannot write or read.',
+            'The majority continues, and needs no election.',
+          ]
+    return broken.length ? [...causes, ...effects].filter(Boolean).join(' ') : ''
+  }
+
+  // explain says in a sentence what the paths mean.
   function explain(state, forwards) {
-    const working = state.regions.filter(r => !r.crashed && !r.cut_off).length
-    if (2 * working <= state.regions.length)
-      return 'No majority is connected, so nothing is committed. The cluster continues as soon as there is one again.'
-    if (state.regions.some(r => r.cut_off))
-      return 'A region that is cut off cannot write or read. The majority continues without it.'
-    if (working < state.regions.length)
-      return 'There is no leader to elect. The clients of a crashed replica move to the nearest other one.'
     if (forwards) return 'The shared key now has a home: one region leads its writes, so they stop conflicting.'
     if (state.conflict_percent > 0)
       return 'If regions write the same key at the same time, they may need a second round trip to agree on the order.'
@@ -87,6 +117,7 @@
       state: make('span'),
       latency: make('div', {class: 'big'}),
       clients: make('div'),
+      trips: make('div', {class: 'trips soft'}),
       seconds: make('div', {class: 'seconds', 'aria-hidden': true}),
       crash: make('button'),
       cut: make('button'),
@@ -99,6 +130,7 @@
       make('h2', {}, region.name, card.state),
       card.latency,
       card.clients,
+      card.trips,
       card.seconds,
       make('div', {class: 'actions'}, card.crash, card.cut),
     )
@@ -121,6 +153,13 @@
     const served = state.regions[last.replica - 1]
     const rate = `${last.answers} requests/s`
     return served === region ? [rate, 'soft'] : [`${rate}, through ${served.name}`, 'warn']
+  }
+
+  // describeTrips lists the round trips of a region, for which the map has no room on a phone.
+  function describeTrips(index) {
+    const all = members()
+    const others = all.filter(m => m !== all[index])
+    return 'Round trips: ' + others.map(m => `${m.label} ${duration(trip(all[index], m))}`).join(', ')
   }
 
   function drawRegion(state, region, card, topMS) {
@@ -152,14 +191,34 @@
     return [5, 20, 100, 200, 300, 500, 1000].find(ms => ms >= wanted) ?? 2000
   }
 
-  function showNotice(text) {
-    Object.assign(byID('notice'), {textContent: text, hidden: !text})
+  function showNotice(text, isOutage = false) {
+    const notice = byID('notice')
+    if (notice.textContent !== text) notice.textContent = text // screen readers repeat it whenever it is set
+    notice.hidden = !text
+    notice.classList.toggle('outage', isOutage)
+  }
+
+  function describeControls(state) {
+    if (!state.keep) return 'This demo ends by itself. To use the controls, start it with "epaxos demo --keep".'
+    return state.controls_enabled ? '' : 'The controls are off while the demo starts or measures.'
+  }
+
+  function drawEnd() {
+    showNotice('The demo has ended. To play with it, start it with "epaxos demo --keep".')
+    for (const input of document.querySelectorAll('.actions button, #conflicts input')) input.disabled = true
+    for (const card of cards) {
+      card.section.classList.remove('broken')
+      Object.assign(card.state, {className: 'state soft', textContent: 'stopped'})
+      Object.assign(card.clients, {className: 'clients soft', textContent: 'no clients'})
+      card.latency.replaceChildren('–')
+    }
   }
 
   function drawDemo(state) {
     if (!cards.length) cards = state.regions.map(makeCard)
     const topMS = scaleOf(state)
     state.regions.forEach((region, i) => drawRegion(state, region, cards[i], topMS))
+    cards.forEach((card, i) => (card.trips.textContent = describeTrips(i)))
     byID('key').replaceChildren(
       make('span', {}, `Each bar is one second, as the clients see it. The scale ends at ${duration(topMS)}.`),
       make('span', {}, swatch('var(--blue)'), 'median write'),
@@ -172,8 +231,8 @@
     slider.disabled = !state.controls_enabled || !state.clients
     drawConflictRate()
     drawPaths(state)
-    if (!state.keep) showNotice('This demo ends by itself. To use the controls, start it with "epaxos demo --keep".')
-    else showNotice(state.controls_enabled ? failure : 'The controls are off while the demo starts or measures.')
+    const outage = describeOutage(state)
+    showNotice([failure, outage || describeControls(state)].join(' ').trim(), !!outage)
   }
 
   async function control(path) {
@@ -189,10 +248,8 @@
     const state = await fetch('state')
       .then(response => response.json())
       .catch(() => null)
-    if (!state) {
-      showNotice('The demo has ended. To keep it running, start it with "epaxos demo --keep".')
-      for (const input of document.querySelectorAll('.actions button, #conflicts input')) input.disabled = true
-    } else if (changes === before) drawDemo(state)
+    if (!state) drawEnd()
+    else if (changes === before) drawDemo(state)
     setTimeout(refreshDemo, 500)
   }
   refreshDemo()

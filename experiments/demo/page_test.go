@@ -18,6 +18,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/experiments/report"
 	"github.com/epaxos/epaxos/server/admin"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -66,8 +67,15 @@ func TestPageInBrowser(t *testing.T) {
 	b.open(strings.Replace(url, "127.0.0.1", "rebound.example", 1))
 	b.awaitText("body", "Host is not allowed")
 
+	b.call("Emulation.setDeviceMetricsOverride", object{"width": 390, "height": 700, "deviceScaleFactor": 1, "mobile": true})
 	b.open(url)
 	b.awaitText("#health", "3 of 3 replicas work")
+	b.awaitText("main", `(?s)key-value store.*Round trips between.*Crash stops.*Cut off disconnects.*Round trips: B \d`)
+	// The slider is dragged back to its start, and then somebody else changes the rate.
+	b.eval(`for (const type of ['pointerdown', 'input', 'pointerup'])
+		document.querySelector('#conflicts input').dispatchEvent(new Event(type, {bubbles: true}))
+		fetch('conflicts/7', {method: 'POST'}).then(() => {})`)
+	b.awaitText("#conflict-rate", "^7 %")
 	b.awaitText("#region-3", `(?s)running.*\d ms per write.*\d requests/s`)
 	b.setConflicts("100")
 	b.awaitText("#keys", "hot")
@@ -81,11 +89,31 @@ func TestPageInBrowser(t *testing.T) {
 	b.press("Cut off B")
 	b.awaitText("#region-2", `(?s)cut off.*requests (are waiting|fail)`)
 	b.awaitText("#region-3", `\d requests/s`)
+	b.awaitText("#notice", "Cut off: B. .* cannot write")
+	require.Equal(t, true, b.eval(`[0, 900].every(y => {
+		scrollTo(0, y)
+		const box = document.getElementById('notice').getBoundingClientRect()
+		return box.top >= 0 && box.bottom <= innerHeight
+	})`), "the reason for the outage is on the screen")
 	b.press("Reconnect B")
 	b.awaitText("#region-2", `(?s)running.*\d requests/s`)
 	stop()
 	b.awaitText("#notice", "The demo has ended")
+	b.awaitText("#regions", `(?s)(stopped.*){3}`)
 	require.Empty(t, b.exceptions)
+}
+
+func TestReportFitsAPhone(t *testing.T) {
+	longtest.Only(t, "starts a browser")
+	bars := &report.Bars{Groups: []report.BarGroup{{Name: "California", Bars: []report.Bar{{Value: 80}}}}}
+	page := report.Report{Figures: []report.Figure{{Title: strings.Repeat("Long title ", 6), Panels: []report.Panel{bars, bars}}}}
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, page.HTML()) }))
+	defer web.Close()
+	b := startBrowser(t)
+	b.call("Emulation.setDeviceMetricsOverride", object{"width": 390, "height": 700, "deviceScaleFactor": 1, "mobile": true})
+	b.open(web.URL)
+	b.awaitText("h2", "Method")
+	require.Equal(t, true, b.eval(`[...document.querySelectorAll('svg, text')].every(e => e.getBoundingClientRect().right <= 390)`))
 }
 
 // The page of a single replica shares its code with that of the demo.
