@@ -240,7 +240,7 @@ func TestParseProtocols(t *testing.T) {
 	}
 	for _, wrong := range []string{
 		"", "raft", "epaxos-f2e2x", "epaxos-f3e1", "basicpaxos@EU", "multipaxos-q2", "multipaxos-all",
-		"epaxos,epaxos", "fastpaxos-lease",
+		"epaxos,epaxos", "epaxos\nmultipaxos", "fastpaxos-lease",
 	} {
 		if _, err := measure.ParseProtocols(wrong, 5); err == nil {
 			t.Errorf("%q was accepted", wrong)

@@ -51,12 +51,12 @@ var protocolPattern = regexp.MustCompile(`^([a-z-]+?)(?:-f(\d+)e(\d+)|-q(\d+)|-(
 func ParseProtocols(list string, n int) ([]Protocol, error) {
 	reader := csv.NewReader(strings.NewReader(list))
 	reader.LazyQuotes, reader.TrimLeadingSpace = true, true
-	entries, err := reader.Read()
-	if err != nil {
-		return nil, errors.New("there are no protocols: use " + ProtocolSyntax)
+	lines, err := reader.ReadAll()
+	if err != nil || len(lines) != 1 {
+		return nil, errors.New("need one line with protocols: use " + ProtocolSyntax)
 	}
 	var protocols []Protocol
-	for _, text := range entries {
+	for _, text := range lines[0] {
 		parsed, err := parseProtocol(strings.TrimSpace(text), n)
 		if err != nil {
 			return nil, fmt.Errorf("protocol %q: %w", text, err)
