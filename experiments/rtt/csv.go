@@ -39,7 +39,7 @@ func parseCSV(text []byte) (t Table, err error) {
 		}
 	}
 	if !slices.ContainsFunc(t.RTT, func(row []*float64) bool { return row != nil }) {
-		return t, errors.New("there is no table: " + csvForm)
+		return t, errors.New("there is no table: end lines with LF or CRLF, " + csvForm)
 	}
 	for i, row := range t.RTT {
 		if row == nil { // as in a triangular table

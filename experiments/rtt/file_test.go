@@ -22,6 +22,8 @@ import (
 
 var invalidTables = map[string]string{
 	`sites`:                    "there is no table",
+	",A,B\rA,0,1\r":            "LF or CRLF",
+	",\u00e3,a\u0303":          "two sites are named",
 	`{"sites":[],"rtt_ms":[]}`: "0 sites",
 	`{"sites":["A"],"rtt_ms":[[0]],"unit":"s"}`:          `unknown object member name "unit"`,
 	`{"sites":["A"],"rtt_ms":[[0]]}{}`:                   "after top-level value",

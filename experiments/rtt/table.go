@@ -9,6 +9,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
@@ -103,7 +105,7 @@ func siteNames(names []string) (sites []string, err error) {
 	return sites, nil
 }
 
-// tidy removes the spaces around a text, and the line breaks in it.
-func tidy(text string) string { return strings.Join(strings.Fields(text), " ") }
+// tidy removes the spaces around a text, and the line breaks in it, and composes its accents.
+func tidy(text string) string { return norm.NFC.String(strings.Join(strings.Fields(text), " ")) }
 
 func isUnprintable(r rune) bool { return !unicode.IsGraphic(r) && !unicode.Is(unicode.Join_Control, r) }
