@@ -19,8 +19,8 @@ func (o *Options) hasNamedProfile() bool {
 	return slices.Contains(append(wan.Names(), wan.PublishedNames()...), o.RTTProfile)
 }
 
-// LoadRoundTrips sets RoundTrips if RTTProfile is a file, and returns the notes of rtt.Load. All runs thus have the same
-// table, even if the file changes or is a pipe.
+// LoadRoundTrips sets RoundTrips if RTTProfile is a file, and returns the notes of rtt.Load. All runs thus have the
+// same table, even if the file changes or is a pipe.
 func (o *Options) LoadRoundTrips() (notes []string, err error) {
 	if o.RoundTrips != nil || o.hasNamedProfile() || strings.HasPrefix(o.RTTProfile, uniformPrefix) {
 		return nil, nil

@@ -20,7 +20,9 @@ func (o *Outcome) FillResult(r *measure.Result) {
 		if p.Begun == 0 {
 			continue
 		}
-		r.Regions = append(r.Regions, measure.Region{Site: p.Name, Totals: o.totals(p), LongestGapMS: measure.Millis(p.LongestGap)})
+		r.Regions = append(r.Regions, measure.Region{
+			Site: p.Name, Totals: o.totals(p), LongestGapMS: measure.Millis(p.LongestGap),
+		})
 	}
 	for _, q := range measure.Quantiles {
 		r.ExecCDF = append(r.ExecCDF, float64(quantile(t.Latency, q))/1000)

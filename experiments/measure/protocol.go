@@ -46,8 +46,8 @@ const ProtocolSyntax = "epaxos, epaxos-plain (no homes), epaxos-local (local rea
 var protocolPattern = regexp.MustCompile(`^([a-z-]+?)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@(.+))?$`)
 
 // ParseProtocols parses a list of protocols for n replicas, see ProtocolSyntax. epaxos-f2e1 sets f and e, and
-// epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q3 has phase-2 quorums of 3. The list is a line
-// of CSV, so an entry whose site contains a comma needs double quotes.
+// epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q3 has phase-2 quorums of 3. The list is a
+// line of CSV, so an entry whose site contains a comma needs double quotes.
 func ParseProtocols(list string, n int) ([]Protocol, error) {
 	reader := csv.NewReader(strings.NewReader(list))
 	reader.LazyQuotes, reader.TrimLeadingSpace = true, true

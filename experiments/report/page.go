@@ -11,8 +11,9 @@ import (
 var pageText string
 
 var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
-	"svg":       func(f Figure) template.HTML { return template.HTML(f.svg(wide) + f.svg(narrow)) }, // SVG escapes all text
-	"keepUnits": strings.NewReplacer(" %", "\u00a0%", " ms", "\u00a0ms").Replace,                    // a unit stays with its number
+	// The style of the page shows one of these. Both escape all text.
+	"svg":       func(f Figure) template.HTML { return template.HTML(f.svg(wide) + f.svg(narrow)) },
+	"keepUnits": strings.NewReplacer(" %", "\u00a0%", " ms", "\u00a0ms").Replace, // a unit stays with its number
 	"isProse":   func(cell string) bool { return len(cell) > 32 },
 }).Parse(pageText))
 

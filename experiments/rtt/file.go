@@ -17,8 +17,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
-// Load reads a table from a file, which is CSV if its name ends in .csv, and otherwise JSON. The path is the name of the
-// profile. The notes are those of Table.Profile.
+// Load reads a table from a file, which is CSV if its name ends in .csv, and otherwise JSON. The path is the name of
+// the profile. The notes are those of Table.Profile.
 func Load(path string) (p wan.Profile, notes []string, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -55,7 +55,8 @@ func read(in io.Reader, parse func([]byte) (Table, error)) (p wan.Profile, notes
 
 func parseJSON(text []byte) (t Table, err error) {
 	if err := json.Unmarshal(text, &t, json.RejectUnknownMembers(true), json.MatchCaseInsensitiveNames(true)); err != nil {
-		return t, fmt.Errorf(`%w: write {"sites": ["A", "B"], "rtt_ms": [[0, 80], [80, 0]]}, or CSV in a file named *.csv`, err)
+		return t, fmt.Errorf(`%w: write {"sites": ["A", "B"], "rtt_ms": [[0, 80], [80, 0]]}, or CSV in a file named *.csv`,
+			err)
 	}
 	return t, nil
 }

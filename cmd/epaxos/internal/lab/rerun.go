@@ -80,7 +80,7 @@ func readRecord(in io.Reader) (e *experiment, version string, err error) {
 	return e, r.Version, nil
 }
 
-// commandLine returns the words of a command, and the flags that were set, except for those that only select its output.
+// commandLine returns the words of a command, and the flags that were set, except for outputFlags.
 func commandLine(path string, flags *pflag.FlagSet) []string {
 	line := strings.Fields(path)
 	flags.Visit(func(f *pflag.Flag) {
