@@ -30,7 +30,7 @@
       'p',
       {id: 'intro'},
       'epaxos is a key-value store without a leader. Each region has a replica with all the data, and commits its own ' +
-        'writes as soon as the nearest majority has them.',
+        'writes as soon as the nearest quorum has them.',
     ),
   )
   document.querySelector('main').append(make('section', {id: 'notice', class: 'wide', role: 'status', hidden: ''}))

@@ -29,7 +29,7 @@ func TestScreenshot(t *testing.T) {
 	o.ConflictPercent = 10
 	url, _ := keepDemo(t, o)
 	time.Sleep(timelineSeconds * 2 / 3 * time.Second)
-	b.call("Emulation.setDeviceMetricsOverride", object{"width": 1240, "height": 800, "deviceScaleFactor": 1.5, "mobile": false})
+	b.call("Emulation.setDeviceMetricsOverride", object{"width": 1240, "height": 1000, "deviceScaleFactor": 1.5, "mobile": false})
 	b.open(url)
 	b.press("Crash JP")
 	time.Sleep(timelineSeconds * 2 / 5 * time.Second)
