@@ -3,7 +3,6 @@ package experiments
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -34,7 +33,7 @@ func (o *Options) report(results []measure.Result) report.Report {
 		}
 		appendReport(&page, part)
 	}
-	page.Definitions = all.sourceText() + "." + definitionsText(page.Findings)
+	page.Definitions = all.sourceText() + "." + definitionsText(page.Findings) + " " + o.confidenceText()
 	return page
 }
 
@@ -58,6 +57,8 @@ func appendReport(page *report.Report, part report.Report) {
 }
 
 func (c comparison) first() *measure.Result { return &c.groups[0][0] }
+
+func (c comparison) sites() []string { return c.first().Point().Profile.Sites }
 
 // label names one of the parts into which runs can be split.
 type label func(*measure.Result) string
@@ -102,7 +103,7 @@ func (c comparison) leaderNote() string {
 	if !found {
 		return ""
 	}
-	return fmt.Sprintf("The leader of %s is in %s.", leader.first().Title, siteName(leader.first().Leader))
+	return fmt.Sprintf("The leader of %s is in %s.", leader.first().Title, c.siteName(leader.first().Leader))
 }
 
 // unansweredFindings reports the protocols whose latencies look better than they are.
@@ -122,14 +123,6 @@ func (c comparison) unansweredFindings() []report.Finding {
 		}
 	}
 	return findings
-}
-
-// marginPercent is how much slower than another a protocol must be to lose.
-const marginPercent = 5
-
-// loses reports whether a latency is clearly above another. NaN stands for no response at all.
-func loses(latency, other float64) bool {
-	return latency > other*(1+marginPercent/100.0) || math.IsNaN(latency) && !math.IsNaN(other)
 }
 
 // keys returns the legend, with one entry for each protocol. A protocol has the same style in all reports, unless a
@@ -181,7 +174,7 @@ func (c comparison) sourceText() string {
 func (c comparison) subtitle(more string) string {
 	r := c.first()
 	return strings.TrimSpace(fmt.Sprintf("%s: %d replicas (%s), %s. %s", c.sourceText(), r.ReplicaCount,
-		strings.Join(mapSlice(strings.Fields(r.Sites), siteName), ", "), loadText(r.Point().Workload.Load), more))
+		listSites(mapSlice(c.sites(), c.siteName)), loadText(r.Point().Workload.Load), more))
 }
 
 // casesReport compares the response times of the protocols in each of some cases.
@@ -205,11 +198,13 @@ func (c comparison) casesReport(file, title string, caseOf label) report.Report 
 // caseFinding sets the first protocol against a leader.
 func (c comparison) caseFinding(name string) report.Finding {
 	g := c.groups[0]
-	f := report.Finding{Claim: fmt.Sprintf("%s: %s has a median of %s, and a 99th percentile of %s.", name, g[0].Title,
-		millis(g.mean(execP50)), millis(g.mean(execP99)))}
+	f := report.Finding{Claim: fmt.Sprintf("%s: with %s, the median is %s, and the 99th percentile %s.", name,
+		g[0].Title,
+		g.estimate(medianOfAll), g.estimate(p99OfAll))}
 	if leader, found := c.leaderFor(c.protocol()); found {
 		g = leader.groups[0]
-		f.Evidence = fmt.Sprintf("%s has %s and %s.", leaderText(&g[0]), millis(g.mean(execP50)), millis(g.mean(execP99)))
+		f.Evidence = fmt.Sprintf("With %s, they are %s and %s.", c.leaderText(&g[0]), g.estimate(medianOfAll),
+			g.estimate(p99OfAll))
 	}
 	return f
 }
@@ -233,7 +228,7 @@ func (c comparison) table(title, labelName string, labelOf label, columns []colu
 // regionTable returns a table with one column for each site.
 func (c comparison) regionTable(title, labelName string, labelOf label, of func(*measure.Region) float64) report.Table {
 	var columns []column
-	for site := range strings.FieldsSeq(c.first().Sites) {
+	for _, site := range c.sites() {
 		columns = append(columns, column{site, regionMetric(site, of), "%.0f"})
 	}
 	return c.table(title, labelName, labelOf, columns)

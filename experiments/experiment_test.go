@@ -6,10 +6,12 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"encoding/xml"
+	"html"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -218,7 +221,7 @@ func TestProcessorTimeRaisesLatency(t *testing.T) {
 		if r.ExecLatency.P50 <= f.ExecLatency.P50 {
 			t.Errorf("%s: processor time for messages has no effect: %.2f and %.2f ms", name, r.ExecLatency.P50, f.ExecLatency.P50)
 		}
-		rate[name] = r.BusiestMessages
+		rate[name] = *r.BusiestMessages
 	}
 	if rate["multipaxos"] <= rate["epaxos"] {
 		t.Errorf("messages at the busiest replica: leader %.2f, without leader %.2f", rate["multipaxos"], rate["epaxos"])
@@ -237,7 +240,7 @@ func TestParseProtocols(t *testing.T) {
 	}
 	for _, wrong := range []string{
 		"", "raft", "epaxos-f2e2x", "epaxos-f3e1", "basicpaxos@EU", "multipaxos-q2", "multipaxos-all",
-		"epaxos,epaxos", "fastpaxos-lease",
+		"epaxos,epaxos", "epaxos\nmultipaxos", "fastpaxos-lease",
 	} {
 		if _, err := measure.ParseProtocols(wrong, 5); err == nil {
 			t.Errorf("%q was accepted", wrong)
@@ -295,4 +298,79 @@ func TestCSVKeepsTextsAsText(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"Ashburn, \"VA\"\r", "'@x"}, []string{rows[2][0], rows[3][0]})
 	require.Equal(t, "'=1+1", rows[1][slices.Index(rows[0], "sites")])
+}
+
+// readCSV returns the cells of each row by the names of their columns.
+func readCSV(t *testing.T, text string) []map[string]string {
+	t.Helper()
+	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+	require.NoError(t, err)
+	return mapSlice(rows[1:], func(row []string) map[string]string {
+		cells := map[string]string{}
+		for i, name := range rows[0] {
+			cells[name] = row[i]
+		}
+		return cells
+	})
+}
+
+func TestCSVHasOnlyOwnValuesInTheRowOfARegion(t *testing.T) {
+	o := shortOptions(t, "conflict-rate")
+	o.Protocols, o.ConflictPercents, o.ZipfExponents = "epaxos", []float64{0}, nil
+	rows := readCSV(t, runToFiles(t, o)["results.csv"])
+	require.Len(t, rows, 6)
+	for _, row := range rows {
+		require.Equal(t, row["execution_p50_ms"], row["write_p50_ms"], row["region"])
+		require.Empty(t, row["read_p50_ms"], "there are no reads")
+		require.Equal(t, row["region"] == "all", row["fast_path_share"] != "", row["region"])
+		require.Equal(t, "epaxos", row["protocol"])
+	}
+}
+
+func TestRequestsAddUpToTheResults(t *testing.T) {
+	o := shortOptions(t, "failover")
+	o.Protocols, o.ConflictPercents, o.WritePercent, o.KeepRequests = "epaxos,multipaxos", []float64{50}, 50, true
+	files := runToFiles(t, o)
+	requests := readCSV(t, files["requests.csv"])
+	for _, row := range readCSV(t, files["results.csv"]) {
+		begun, writes := 0, []float64{}
+		for _, r := range requests {
+			if r["run"] != row["run"] || row["region"] != "all" && r["region"] != row["region"] {
+				continue
+			}
+			if begun++; r["kind"] == "write" && r["outcome"] == "answered" {
+				latency, err := strconv.ParseFloat(r["latency_ms"], 64)
+				require.NoError(t, err)
+				writes = append(writes, latency)
+			}
+		}
+		require.Equal(t, row["begun"], strconv.Itoa(begun))
+		if len(writes) > 0 {
+			require.Equal(t, row["write_max_ms"], formatFloat(slices.Max(writes)))
+		}
+	}
+}
+
+func TestNamesOfSitesStayText(t *testing.T) {
+	sites := []string{"São Paulo, BR", `<b>"x"&amp;%d`, "CA"}
+	profile := wan.Uniform(3, 40)
+	profile.Sites = sites
+	for _, name := range []string{"conflict-rate", "read-modify-write", "skew", "plan"} {
+		o := shortOptions(t, name)
+		o.RTTProfile, o.RoundTrips = "rtt.json", &profile
+		o.ReplicaCounts, o.Protocols = []int{3}, `epaxos-plain,"multipaxos@São Paulo, BR"`
+		o.ZipfExponents, o.ClientCounts = nil, nil
+		files := runToFiles(t, o)
+		page := files["report.html"]
+		checkPage(t, page)
+		require.NotContains(t, page, "California", name)
+		require.NotContains(t, page, `<b>"x"`, name)
+		rows := readCSV(t, files["results.csv"])
+		require.Equal(t, `"São Paulo, BR" "<b>""x""&amp;%d" CA`, rows[0]["sites"])
+		for i, site := range sites {
+			require.Equal(t, site, rows[i+1]["region"])
+			require.Contains(t, html.UnescapeString(page), site, name)
+		}
+		require.NotContains(t, page, ">Paulo", name)
+	}
 }

@@ -25,32 +25,13 @@ func groupRepetitions(results []measure.Result) []repetitions {
 
 type metric func(*measure.Result) float64
 
-// studentT contains the factors for 95 % confidence intervals, by degrees of freedom starting at 1.
-var studentT = []float64{12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23}
+// values returns a metric of each repetition.
+func (g repetitions) values(m metric) []float64 {
+	return mapSlice(g, func(r measure.Result) float64 { return m(&r) })
+}
 
 // mean returns the mean of a metric over the repetitions.
-func (g repetitions) mean(m metric) float64 {
-	sum := 0.0
-	for i := range g {
-		sum += m(&g[i])
-	}
-	return sum / float64(len(g))
-}
-
-// margin returns half the width of the confidence interval of a mean. There must be several repetitions.
-func (g repetitions) margin(m metric) float64 {
-	mean, n := g.mean(m), float64(len(g))
-	squares := 0.0
-	for i := range g {
-		d := m(&g[i]) - mean
-		squares += d * d
-	}
-	factor := 1.96
-	if len(g)-2 < len(studentT) {
-		factor = studentT[len(g)-2]
-	}
-	return factor * math.Sqrt(squares/(n-1)/n)
-}
+func (g repetitions) mean(m metric) float64 { return measure.Mean(g.values(m)) }
 
 // format formats a metric, with its confidence interval if there are repetitions.
 func (g repetitions) format(m metric, format string) string {
@@ -61,7 +42,7 @@ func (g repetitions) format(m metric, format string) string {
 	if len(g) < 2 {
 		return fmt.Sprintf(format, mean)
 	}
-	return fmt.Sprintf(format+" ±"+format, mean, g.margin(m))
+	return fmt.Sprintf(format+" ±"+format, mean, measure.Margin(g.values(m)))
 }
 
 func valueOrNaN[T int | float64](p *T) float64 {
@@ -98,10 +79,10 @@ func worstGap(r *measure.Result) float64 {
 }
 
 // latencyOf selects a distribution of a result. Its methods are metrics, which return NaN if it is empty.
-type latencyOf func(*measure.Result) (l measure.Latency, count int)
+type latencyOf func(*measure.Result) measure.Latency
 
 func (of latencyOf) pick(r *measure.Result, field func(measure.Latency) float64) float64 {
-	if l, count := of(r); count > 0 {
+	if l := of(r); l.Count > 0 {
 		return field(l)
 	}
 	return math.NaN()
@@ -133,21 +114,21 @@ func (of latencyOf) max(r *measure.Result) float64 {
 
 // latencyAt selects the response times of one site.
 func latencyAt(site string) latencyOf {
-	return func(r *measure.Result) (measure.Latency, int) {
+	return func(r *measure.Result) measure.Latency {
 		for i := range r.Regions {
 			if r.Regions[i].Site == site {
-				return r.Regions[i].ExecLatency, r.Regions[i].Answered
+				return r.Regions[i].ExecLatency
 			}
 		}
-		return measure.Latency{}, 0
+		return measure.Latency{}
 	}
 }
 
 var (
-	allRequests = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.ExecLatency, r.Answered })
-	commits     = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.CommitLatency, r.Answered })
-	reads       = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.ReadLatency, r.Reads })
-	writes      = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.WriteLatency, r.Answered - r.Reads })
+	allRequests = latencyOf(func(r *measure.Result) measure.Latency { return r.ExecLatency })
+	commits     = latencyOf(func(r *measure.Result) measure.Latency { return r.CommitLatency })
+	reads       = latencyOf(func(r *measure.Result) measure.Latency { return r.ReadLatency })
+	writes      = latencyOf(func(r *measure.Result) measure.Latency { return r.WriteLatency })
 
 	execP50, execP99 = metric(allRequests.p50), metric(allRequests.p99)
 )
@@ -159,7 +140,7 @@ var requestKinds = []struct {
 }{{"reads", reads}, {"writes", writes}}
 
 func throughput(r *measure.Result) float64       { return r.Throughput }
-func busiestMessages(r *measure.Result) float64  { return r.BusiestMessages }
+func busiestMessages(r *measure.Result) float64  { return valueOrNaN(r.BusiestMessages) }
 func fastPercent(r *measure.Result) float64      { return 100 * valueOrNaN(r.FastShare) }
 func slowPercent(r *measure.Result) float64      { return 100 * valueOrNaN(r.SlowShare) }
 func forwardedPercent(r *measure.Result) float64 { return 100 * valueOrNaN(r.ForwardedShare) }
@@ -186,10 +167,10 @@ var (
 		{"largest cycle", func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMax) }, "%.0f"},
 	}
 	costColumns = []column{
-		{"messages", func(r *measure.Result) float64 { return r.MessagesPerCommand }, "%.1f"},
+		{"messages", func(r *measure.Result) float64 { return valueOrNaN(r.MessagesPerCommand) }, "%.1f"},
 		{"at the busiest", busiestMessages, "%.1f"},
-		{"bytes", func(r *measure.Result) float64 { return r.BytesPerCommand }, "%.0f"},
-		{"syncs", func(r *measure.Result) float64 { return r.SyncsPerCommand }, "%.2f"},
+		{"bytes", func(r *measure.Result) float64 { return valueOrNaN(r.BytesPerCommand) }, "%.0f"},
+		{"syncs", func(r *measure.Result) float64 { return valueOrNaN(r.SyncsPerCommand) }, "%.2f"},
 	}
 )
 

@@ -52,16 +52,30 @@ var siteNames = map[string]string{
 	"SP": "São Paulo",
 }
 
-func siteName(site string) string { return cmp.Or(siteNames[site], site) }
+// siteName spells out a site of our own profiles. In those of users, CA may be Canada.
+func (c comparison) siteName(site string) string {
+	if !c.options.hasNamedProfile() {
+		return site
+	}
+	return cmp.Or(siteNames[site], site)
+}
+
+// listSites separates names by commas, or by semicolons if they contain commas.
+func listSites(sites []string) string {
+	if strings.Contains(strings.Join(sites, ""), ",") {
+		return strings.Join(sites, "; ")
+	}
+	return strings.Join(sites, ", ")
+}
 
 func toleranceText(r *measure.Result) string { return "tolerates " + countOf(r.F, "failure") }
 
 // leaderText names a protocol with the site of its leader.
-func leaderText(r *measure.Result) string {
+func (c comparison) leaderText(r *measure.Result) string {
 	if r.Point().Protocol.LeaderSite != "" {
 		return r.Title
 	}
-	return fmt.Sprintf("%s (leader in %s)", r.Title, siteName(r.Leader))
+	return fmt.Sprintf("%s (leader in %s)", r.Title, c.siteName(r.Leader))
 }
 
 func loadText(l workload.Load) string {
@@ -95,6 +109,7 @@ var definitions = []struct{ term, text string }{
 	{"as shipped", "EPaxos as shipped forwards conflicting writes to one replica."},
 	{"Multi-Paxos", "Multi-Paxos has a leader, and the round trips of Raft."},
 	{"loses", fmt.Sprintf("A protocol loses if it is more than %d %% slower.", marginPercent)},
+	{tooFewSamples, "If there are too few samples, increase --duration."},
 }
 
 // definitionsText returns the definitions that the findings need, each after a space.
@@ -108,6 +123,15 @@ func definitionsText(findings []report.Finding) string {
 		}
 	}
 	return b.String()
+}
+
+// confidenceText says how far the numbers of the findings can be trusted.
+func (o *Options) confidenceText() string {
+	const brackets = "Square brackets have 95 % confidence intervals"
+	if o.RepeatCount > 1 {
+		return fmt.Sprintf("%s, from %d seeds. Numbers without one only describe these runs.", brackets, o.RepeatCount)
+	}
+	return brackets + ". Numbers without one only describe this seed: --repeat runs more."
 }
 
 var profileTexts = map[string]string{

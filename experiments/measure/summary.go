@@ -1,6 +1,7 @@
 package measure
 
 import (
+	"encoding/csv"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,30 +12,17 @@ import (
 func (m *Meter) Result() Result {
 	p := m.point
 	r := newResult(p)
-	var commits, executions []time.Duration
-	for i := range m.regions {
-		region := &m.regions[i]
-		commits = append(commits, region.commitLatencies...)
-		executions = append(executions, region.executionLatencies...)
-		r.Begun += region.begun
-		r.Answered += len(region.executionLatencies)
-		r.Refused += region.refused
-		r.Unanswered += region.unanswered
-		if !slices.Contains(p.Regions(), i) {
-			continue
-		}
+	r.Requests, r.Totals = m.requests, newTotals(m.requests, m.responseCount, p.Duration)
+	for _, column := range p.Regions() {
+		site, region := p.Profile.Sites[column], &m.regions[column]
+		own := filter(m.requests, func(r Request) bool { return r.Site == site })
 		r.Regions = append(r.Regions, Region{
-			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.executionLatencies), Refused: region.refused,
-			Unanswered:    region.unanswered,
-			CommitLatency: Summarize(region.commitLatencies), ExecLatency: Summarize(region.executionLatencies),
-			Throughput: Ratio(float64(region.responseCount), p.Duration.Seconds()), LongestGapMS: Millis(region.longestGap),
+			Site: site, Totals: newTotals(own, region.responseCount, p.Duration), LongestGapMS: Millis(region.longestGap),
 		})
 	}
+	commits, executions := latencies(m.requests, commitLatency), latencies(m.requests, execLatency)
 	slices.Sort(commits)
 	slices.Sort(executions)
-	r.CommitLatency, r.ExecLatency = Summarize(commits), Summarize(executions)
-	r.ReadLatency, r.WriteLatency = Summarize(m.readLatencies), Summarize(m.writeLatencies)
-	r.Reads = len(m.readLatencies)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
@@ -48,15 +36,15 @@ func (m *Meter) Result() Result {
 	return r
 }
 
-// fillCosts sets the throughput, the costs per command, and the statistics of the fast path and of dependencies.
+// fillCosts sets the costs per command, and the statistics of the fast path and of dependencies.
 func (m *Meter) fillCosts(r *Result) {
 	p := m.point
 	done := float64(m.responseCount)
-	r.Throughput = Ratio(done, p.Duration.Seconds())
-	r.MessagesPerCommand, r.BytesPerCommand = Ratio(float64(m.messageCount), done), Ratio(float64(m.frameBytes), done)
-	r.SyncsPerCommand, r.SavedBytesPerCommand = Ratio(float64(m.syncCount), done), new(Ratio(float64(m.syncBytes), done))
-	r.BusiestMessages = Ratio(float64(slices.Max(m.messagesByReplica)), done)
-	writes := float64(len(m.writeLatencies))
+	each := func(n int) *float64 { return new(Ratio(float64(n), done)) }
+	r.MessagesPerCommand, r.BytesPerCommand = each(m.messageCount), each(m.frameBytes)
+	r.SyncsPerCommand, r.SavedBytesPerCommand = each(m.syncCount), each(m.syncBytes)
+	r.BusiestMessages = each(slices.Max(m.messagesByReplica))
+	writes := float64(r.WriteLatency.Count)
 	if writes > 0 && (p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos") {
 		share := func(path Path) *float64 { return new(Ratio(float64(m.pathCounts[path]), writes)) }
 		r.FastShare, r.SlowShare, r.ForwardedShare = share(FastPath), share(SlowPath), share(Forwarded)
@@ -83,7 +71,7 @@ func newResult(p *Point) Result {
 		Title: p.Protocol.Title, Workload: w.Name,
 		Family: p.Protocol.Family, ReplicaCount: p.ReplicaCount,
 		F: p.Protocol.F, E: p.Protocol.E, PrepareQuorum: q.Prepare, AcceptQuorum: q.Accept, FastQuorum: q.Fast,
-		Profile: p.Profile.Name, Sites: strings.Join(p.Profile.Sites, " "), ClientRegions: strings.Join(clients, " "),
+		Profile: p.Profile.Name, Sites: JoinSites(p.Profile.Sites), ClientRegions: JoinSites(clients),
 		Load: w.Load.String(), ConflictPercent: w.ConflictPercent, Zipf: w.ZipfExponent,
 		WritePercent: w.WritePercent, AddPercent: w.AddPercent, TxnPercent: w.TxnPercent,
 		ValueBytes: w.ValueBytes,
@@ -109,6 +97,15 @@ func newResult(p *Point) Result {
 	return r
 }
 
+// JoinSites separates names by spaces. Those that contain a space or a quote are quoted as in CSV.
+func JoinSites(sites []string) string {
+	var b strings.Builder
+	w := csv.NewWriter(&b)
+	w.Comma = ' '
+	_ = w.WriteAll([][]string{sites}) // a Builder never fails
+	return strings.TrimSuffix(b.String(), "\n")
+}
+
 // Cost contains the resources that were used in the measured time by a run on real replicas.
 type Cost struct {
 	Bytes uint64        // bytes sent between replicas
@@ -122,7 +119,7 @@ func (m *Meter) RealResult(c Cost) Result {
 	r := m.Result()
 	done := float64(m.responseCount)
 	r.Mode, r.SyncMS, r.CPUMicrosPerMessage, r.SavedBytesPerCommand = "real", nil, nil, nil
-	r.BytesPerCommand, r.SyncsPerCommand = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
+	r.BytesPerCommand, r.SyncsPerCommand = new(Ratio(float64(c.Bytes), done)), new(Ratio(float64(c.Syncs), done))
 	r.CPUMicrosPerCommand = new(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
 	r.WallS = new(Round(c.Wall.Seconds()))
 	return r

@@ -39,6 +39,7 @@ type benchmark struct {
 	seed            uint64
 	quiet           bool
 	hdrFile, outDir string
+	command         []string // for run.json
 
 	readConsistency  clients.Consistency // parsed from consistency
 	initialEndpoints []string
@@ -81,7 +82,10 @@ stop at once.` + cli.ExitHelpSuffix,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	b.addBenchFlags(cmd)
-	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error { return b.run(ctx) })
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		b.command = commandLine(cmd.CommandPath(), cmd.Flags())
+		return b.run(ctx)
+	})
 	return cmd
 }
 
@@ -271,10 +275,8 @@ func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) err
 	return nil
 }
 
-// regionOf returns the region of a replica, with a name without spaces.
 func regionOf(m *clients.Member) benchRegion {
-	name := cmp.Or(m.Name, fmt.Sprintf("replica%d", m.Replica))
-	return benchRegion{name: strings.Join(strings.Fields(name), "_"), replica: m.Replica, addr: m.Addr}
+	return benchRegion{name: cmp.Or(m.Name, fmt.Sprintf("replica%d", m.Replica)), replica: m.Replica, addr: m.Addr}
 }
 
 // connect creates the clients of a region and waits until they are connected to its replica.
