@@ -284,9 +284,7 @@ func TestAHostNeedsItsOwnCertificate(t *testing.T) {
 }
 
 func TestReplicasConnectAcrossAnEmulatedNetwork(t *testing.T) {
-	profile, err := wan.Parse([]byte(`{"sites":["A","B"],"rtt_ms":[[0,30],[30,0]]}`))
-	require.NoError(t, err)
-	em, err := wan.New(profile, 1)
+	em, err := wan.New(wan.Profile{Sites: []string{"A", "B"}, RTT: [][]float64{{0, 30}, {30, 0}}}, 1)
 	require.NoError(t, err)
 	cluster := newTestCluster(t, 2)
 	at := func(id epaxos.ReplicaID) func(*Config) {

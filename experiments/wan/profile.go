@@ -1,13 +1,8 @@
 package wan
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"math"
-	"os"
 	"slices"
 	"time"
 )
@@ -16,8 +11,7 @@ const (
 	// SitesMax is the maximum number of sites in a profile.
 	SitesMax = 64
 	// rttMaxMillis is the maximum round trip. If a value is larger, it probably has the wrong unit.
-	rttMaxMillis        = 60_000
-	profileFileBytesMax = 1 << 20
+	rttMaxMillis = 60_000
 )
 
 // Profile is a table of sites and the round trips between them.
@@ -76,50 +70,6 @@ func Named(name string) (Profile, error) {
 	p, err := aws.FirstSites(n)
 	p.Name = name
 	return p, err
-}
-
-// Load reads a profile from a file of the form
-//
-//	{"sites": ["A", "B"], "rtt_ms": [[0, 80], [80, 0]]}
-//
-// The path is used as its name.
-func Load(path string) (Profile, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return Profile{}, fmt.Errorf("load wan profile: %w", err)
-	}
-	defer f.Close()
-	content, err := io.ReadAll(io.LimitReader(f, profileFileBytesMax+1))
-	if err != nil {
-		return Profile{}, fmt.Errorf("load wan profile %s: %w", path, err)
-	}
-	p, err := Parse(content)
-	if err != nil {
-		return Profile{}, fmt.Errorf("load wan profile %s: %w", path, err)
-	}
-	p.Name = path
-	return p, nil
-}
-
-// Parse parses and validates a profile in the format of Load. Unknown fields are errors.
-func Parse(content []byte) (Profile, error) {
-	if len(content) > profileFileBytesMax {
-		return Profile{}, fmt.Errorf("wan profile exceeds %d bytes", profileFileBytesMax)
-	}
-	var file struct {
-		Sites []string    `json:"sites"`
-		RTT   [][]float64 `json:"rtt_ms"`
-	}
-	decoder := json.NewDecoder(bytes.NewReader(content))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(&file); err != nil {
-		return Profile{}, fmt.Errorf("wan profile: %w", err)
-	}
-	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return Profile{}, errors.New("wan profile: unexpected data after the object")
-	}
-	p := Profile{Sites: file.Sites, RTT: file.RTT}
-	return p, p.Validate()
 }
 
 // Validate checks that the sites have distinct names, and that RTT is a symmetric matrix of plausible times with a
