@@ -2,7 +2,8 @@
 // or that stop a server and start it again.
 //
 // Nothing else takes such a port while its server is stopped. The ports are below those that the system assigns, and
-// processes that use this package keep apart: each reserves blocks of ports, by listening on the first one until it exits.
+// processes that use this package keep apart: each reserves blocks of ports, by listening on the first one until
+// it exits.
 package freeport
 
 import (
