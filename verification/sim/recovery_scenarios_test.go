@@ -65,6 +65,7 @@ func newScenario(t *testing.T, e, number int) *scenario {
 		break
 	}
 	s.requestsLeft, s.setup.suspectAfter = 0, time.Hour // only scenario.suspect causes suspicions
+	s.setup.withCommands = false                        // enabling them would take the slot of a or b
 	s.instanceA, s.instanceB = s.members.ID(0, 1), s.members.ID(3, 1)
 	for i := range s.members.Voters {
 		s.start(i)
