@@ -98,7 +98,10 @@ func TestDocumentedCommands(t *testing.T) {
 // checkCommand runs a command line with --help.
 func checkCommand(t *testing.T, where, text string, checked map[string]bool) {
 	t.Helper()
-	text, _, _ = strings.Cut(text, " | ")
+	text, next, _ := strings.Cut(strings.ReplaceAll(text, `\|`, "|"), " | ") // tables escape a pipe
+	if next, ours := strings.CutPrefix(next, "epaxos "); ours {
+		checkCommand(t, where, next, checked)
+	}
 	var words []string
 	for word := range strings.FieldsSeq(text) {
 		if strings.ContainsAny(word, "…<>") || word == "--" {
