@@ -55,8 +55,8 @@ var validName = regexp.MustCompile(`^[\pL\pN][\pL\pN_./@-]*$`)
 // structs with only exported fields, and types with MarshalText and UnmarshalText, such as time.Time. Define panics for
 // other types, and for an invalid name.
 func Define[A, R any](name string, keys func(A) Keys, function func(*Tx, A) (R, error)) *Definition[A, R] {
-	args, argsShape, argsErr := wire.NewValueCodec(reflect.TypeFor[A]())
-	result, resultShape, err := wire.NewValueCodec(reflect.TypeFor[R]())
+	args, argsShape, argsErr := wire.NewValueCodec(reflect.TypeFor[A](), unmarshalText)
+	result, resultShape, err := wire.NewValueCodec(reflect.TypeFor[R](), unmarshalText)
 	if len(name) > wire.NameMax || !validName.MatchString(name) {
 		err = fmt.Errorf("a name has up to %d bytes of letters and digits, and of _./@- after the first", wire.NameMax)
 	}

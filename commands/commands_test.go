@@ -232,3 +232,21 @@ func TestCommandScansDeletesAndSetsTTLs(t *testing.T) {
 		return got, !got.Found
 	})
 }
+
+func TestStoredTimesDoNotGetTheZoneOfTheReplica(t *testing.T) {
+	type booking struct{ Times []*time.Time }
+	at := time.Date(2030, 1, 2, 15, 4, 5, 6, time.Local)
+	text := at.Format("2006-01-02T15:04:05.999999999-07:00") // not Z, even in UTC
+	zone := commands.Define("zone", commands.ReadPrefix, func(tx *commands.Tx, key string) (isLocal bool, err error) {
+		b, _ := tx.GetJSON[booking](key)
+		if !b.Times[0].Equal(at) || b.Times[1] != nil {
+			return false, fmt.Errorf("got %v", b.Times)
+		}
+		return b.Times[0].Location() == time.Local, nil
+	})
+	_, client := start(t, 1, zone)
+	must(client.Put(t.Context(), "booking", fmt.Appendf(nil, `{"times": [%q, null]}`, text)))
+	if must(zone.Call(t.Context(), client, "booking")) {
+		t.Error("GetJSON has returned a time in the zone of the replica")
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"hash"
@@ -43,7 +44,7 @@ func (tx *Tx) Get(key string) (value []byte, found bool) {
 func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 	encoded, found := tx.Get(key)
 	if found {
-		tx.checkKey(key, json.Unmarshal(encoded, &value))
+		tx.checkKey(key, jsonv2.Unmarshal(encoded, &value, jsonOptions))
 	}
 	return value, found
 }

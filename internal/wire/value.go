@@ -24,17 +24,22 @@ const (
 type ValueCodec struct {
 	typ    reflect.Type
 	isText bool
+	parse  TextParser
 	parts  []*ValueCodec // the fields of a struct, the key and the element of a map, or the element of another type
 }
 
+// TextParser calls v.UnmarshalText. It can correct results that depend on the machine.
+type TextParser func(v encoding.TextUnmarshaler, text []byte) error
+
 // NewValueCodec returns the codec for a type, and a description of the type that changes if its encoding does.
-func NewValueCodec(t reflect.Type) (c *ValueCodec, shape string, err error) {
-	var b codecBuilder
+func NewValueCodec(t reflect.Type, parse TextParser) (c *ValueCodec, shape string, err error) {
+	b := codecBuilder{parse: parse}
 	c, err = b.build(t)
 	return c, b.shape.String(), err
 }
 
 type codecBuilder struct {
+	parse TextParser
 	shape strings.Builder
 	path  []*ValueCodec // the types that contain the current one
 }
@@ -49,7 +54,7 @@ func (b *codecBuilder) build(t reflect.Type) (*ValueCodec, error) {
 		fmt.Fprintf(&b.shape, "^%d", i)
 		return b.path[i], nil
 	}
-	c := &ValueCodec{typ: t, isText: reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())}
+	c := &ValueCodec{typ: t, parse: b.parse, isText: reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())}
 	if c.isText {
 		b.shape.WriteString("text")
 		return c, nil
@@ -217,7 +222,7 @@ func (c *ValueCodec) Decode(body []byte, pointer any) error {
 func (c *ValueCodec) decode(d *decoder, v reflect.Value, w *valueWalk, depth int) {
 	switch kind := v.Kind(); {
 	case c.isText:
-		if err := v.Addr().Interface().(textValue).UnmarshalText(d.bytes("text", math.MaxInt)); err != nil {
+		if err := c.parse(v.Addr().Interface().(textValue), d.bytes("text", math.MaxInt)); err != nil {
 			d.fail("text", "%v", err)
 		}
 	case kind == reflect.Bool:

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"encoding"
 	"fmt"
 	"reflect"
 	"runtime"
@@ -33,7 +34,7 @@ type richValue struct {
 }
 
 func valueCodecOf[T any](t testing.TB) (*ValueCodec, string) {
-	c, shape, err := NewValueCodec(reflect.TypeFor[T]())
+	c, shape, err := NewValueCodec(reflect.TypeFor[T](), encoding.TextUnmarshaler.UnmarshalText)
 	require.NoError(t, err)
 	return c, shape
 }
@@ -70,7 +71,7 @@ func TestValueEncodingIsFixed(t *testing.T) {
 
 func TestValueTypesWithoutAnEncoding(t *testing.T) {
 	for _, value := range []any{[]any{}, map[float64]int{}, struct{ hidden int }{}, make(chan int), []func(){}} {
-		_, _, err := NewValueCodec(reflect.TypeOf(value))
+		_, _, err := NewValueCodec(reflect.TypeOf(value), nil)
 		require.Error(t, err, "%T", value)
 	}
 }
