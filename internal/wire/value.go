@@ -20,7 +20,8 @@ const (
 )
 
 // ValueCodec encodes the values of one Go type. Equal values have equal encodings. A struct is an array of its fields,
-// a map is sorted by its encoded keys, and a type with MarshalText and UnmarshalText is a string.
+// a map is sorted by its encoded keys, and a type with MarshalText and UnmarshalText is a string, unless it embeds
+// such a type.
 type ValueCodec struct {
 	typ    reflect.Type
 	isText bool
@@ -49,12 +50,24 @@ type textValue interface {
 	encoding.TextUnmarshaler
 }
 
+func hasText(t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())
+}
+
+// embedsText reports whether a struct may have its MarshalText from an embedded field. That would omit the others.
+func embedsText(t reflect.Type) bool {
+	embeds := func(f reflect.StructField) bool {
+		return f.Anonymous && (hasText(f.Type) || f.Type.Implements(reflect.TypeFor[textValue]()))
+	}
+	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), embeds)
+}
+
 func (b *codecBuilder) build(t reflect.Type) (*ValueCodec, error) {
 	if i := slices.IndexFunc(b.path, func(c *ValueCodec) bool { return c.typ == t }); i >= 0 {
 		fmt.Fprintf(&b.shape, "^%d", i)
 		return b.path[i], nil
 	}
-	c := &ValueCodec{typ: t, parse: b.parse, isText: reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())}
+	c := &ValueCodec{typ: t, parse: b.parse, isText: hasText(t) && !embedsText(t)}
 	if c.isText {
 		b.shape.WriteString("text")
 		return c, nil

@@ -118,3 +118,18 @@ func FuzzDecodeValue(f *testing.F) {
 		}
 	})
 }
+
+// Such a struct has the MarshalText of its field, which omits the others.
+func TestValueKeepsTheFieldsBesideAnEmbeddedText(t *testing.T) {
+	type booking struct {
+		time.Time
+		Seats int
+	}
+	c, _ := valueCodecOf[booking](t)
+	value, decoded := booking{time.Unix(7, 0).UTC(), 2}, booking{}
+	encoded, err := c.Append(nil, &value)
+	require.NoError(t, err)
+	require.NoError(t, c.Decode(encoded, &decoded))
+	require.Equal(t, value.Seats, decoded.Seats)
+	require.True(t, value.Equal(decoded.Time))
+}
