@@ -20,21 +20,27 @@ const (
 )
 
 // ValueCodec encodes the values of one Go type. Equal values have equal encodings. A struct is an array of its fields,
-// a map is sorted by its encoded keys, and a type with MarshalText and UnmarshalText is a string.
+// a map is sorted by its encoded keys, and a type with MarshalText and UnmarshalText is a string, unless it embeds
+// such a type.
 type ValueCodec struct {
 	typ    reflect.Type
 	isText bool
+	parse  TextParser
 	parts  []*ValueCodec // the fields of a struct, the key and the element of a map, or the element of another type
 }
 
+// TextParser calls v.UnmarshalText. It can correct results that depend on the machine.
+type TextParser func(v encoding.TextUnmarshaler, text []byte) error
+
 // NewValueCodec returns the codec for a type, and a description of the type that changes if its encoding does.
-func NewValueCodec(t reflect.Type) (c *ValueCodec, shape string, err error) {
-	var b codecBuilder
+func NewValueCodec(t reflect.Type, parse TextParser) (c *ValueCodec, shape string, err error) {
+	b := codecBuilder{parse: parse}
 	c, err = b.build(t)
 	return c, b.shape.String(), err
 }
 
 type codecBuilder struct {
+	parse TextParser
 	shape strings.Builder
 	path  []*ValueCodec // the types that contain the current one
 }
@@ -44,12 +50,24 @@ type textValue interface {
 	encoding.TextUnmarshaler
 }
 
+func hasText(t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())
+}
+
+// embedsText reports whether a struct may have its MarshalText from an embedded field. That would omit the others.
+func embedsText(t reflect.Type) bool {
+	embeds := func(f reflect.StructField) bool {
+		return f.Anonymous && (hasText(f.Type) || f.Type.Implements(reflect.TypeFor[textValue]()))
+	}
+	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), embeds)
+}
+
 func (b *codecBuilder) build(t reflect.Type) (*ValueCodec, error) {
 	if i := slices.IndexFunc(b.path, func(c *ValueCodec) bool { return c.typ == t }); i >= 0 {
 		fmt.Fprintf(&b.shape, "^%d", i)
 		return b.path[i], nil
 	}
-	c := &ValueCodec{typ: t, isText: reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())}
+	c := &ValueCodec{typ: t, parse: b.parse, isText: hasText(t) && !embedsText(t)}
 	if c.isText {
 		b.shape.WriteString("text")
 		return c, nil
@@ -217,7 +235,7 @@ func (c *ValueCodec) Decode(body []byte, pointer any) error {
 func (c *ValueCodec) decode(d *decoder, v reflect.Value, w *valueWalk, depth int) {
 	switch kind := v.Kind(); {
 	case c.isText:
-		if err := v.Addr().Interface().(textValue).UnmarshalText(d.bytes("text", math.MaxInt)); err != nil {
+		if err := c.parse(v.Addr().Interface().(textValue), d.bytes("text", math.MaxInt)); err != nil {
 			d.fail("text", "%v", err)
 		}
 	case kind == reflect.Bool:

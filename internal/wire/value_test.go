@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"encoding"
 	"fmt"
 	"reflect"
 	"runtime"
@@ -33,7 +34,7 @@ type richValue struct {
 }
 
 func valueCodecOf[T any](t testing.TB) (*ValueCodec, string) {
-	c, shape, err := NewValueCodec(reflect.TypeFor[T]())
+	c, shape, err := NewValueCodec(reflect.TypeFor[T](), encoding.TextUnmarshaler.UnmarshalText)
 	require.NoError(t, err)
 	return c, shape
 }
@@ -70,7 +71,7 @@ func TestValueEncodingIsFixed(t *testing.T) {
 
 func TestValueTypesWithoutAnEncoding(t *testing.T) {
 	for _, value := range []any{[]any{}, map[float64]int{}, struct{ hidden int }{}, make(chan int), []func(){}} {
-		_, _, err := NewValueCodec(reflect.TypeOf(value))
+		_, _, err := NewValueCodec(reflect.TypeOf(value), nil)
 		require.Error(t, err, "%T", value)
 	}
 }
@@ -116,4 +117,19 @@ func FuzzDecodeValue(f *testing.F) {
 			require.LessOrEqual(t, len(id)+len(args), len(body))
 		}
 	})
+}
+
+// Such a struct has the MarshalText of its field, which omits the others.
+func TestValueKeepsTheFieldsBesideAnEmbeddedText(t *testing.T) {
+	type booking struct {
+		time.Time
+		Seats int
+	}
+	c, _ := valueCodecOf[booking](t)
+	value, decoded := booking{time.Unix(7, 0).UTC(), 2}, booking{}
+	encoded, err := c.Append(nil, &value)
+	require.NoError(t, err)
+	require.NoError(t, c.Decode(encoded, &decoded))
+	require.Equal(t, value.Seats, decoded.Seats)
+	require.True(t, value.Equal(decoded.Time))
 }
