@@ -1,7 +1,7 @@
 // Package formats checks that what earlier programs have stored still opens, whole (docs/compatibility.md).
 //
-// Each fixture in testdata is an archive with the name of the commit or release whose program has written it, through
-// create.sh. A fixture is never written again: if a test fails, so would an upgrade. It contains:
+// Each fixture in testdata is an archive that create.sh has let a program write. It has the name of that program's
+// commit, release or format level. It is never written again: if a test fails, so would an upgrade. It contains:
 //
 //	backup.snapshot   a backup
 //	cluster/          what "epaxos init" has created, after a crash of all three replicas with unexecuted commands; the

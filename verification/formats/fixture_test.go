@@ -26,6 +26,7 @@ var digests = map[string]string{
 	"b62f05fd": "6ad24b7c4d6ab2a9",
 	"83c068c1": "97a665b292bc523a",
 	"format-3": "804b0407dcb88456",
+	"level-2":  "c69d99ddd598f75f",
 }
 
 func TestMain(m *testing.M) {
