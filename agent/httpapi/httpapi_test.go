@@ -208,7 +208,8 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 		{"lock", `{"lease": "` + f.grant() + `"}`, "invalid name"},
 		{"unlock", `{"name": "a"}`, "token"},
 		{"call/pages/visit", `7`, "arguments"},
-		{"call/other", `7`, "There is no POST"},
+		{"call/other", `7`, `The program of this agent has no command "other"`},
+		{"other", `7`, "There is no POST"},
 	} {
 		got := f.call(http.MethodPost, c[0], c[1])
 		require.Contains(t, got["error"], c[2], c[0])

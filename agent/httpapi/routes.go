@@ -43,6 +43,11 @@ func (h *Handler) newRoutes() *http.ServeMux {
 		addCommandRoute(api, command)
 	}
 	routes.HandleFunc("/", func(w http.ResponseWriter, req *http.Request) {
+		if name, isCall := strings.CutPrefix(req.URL.Path, base+"call/"); isCall && req.Method == http.MethodPost {
+			w.(*request).fail(httpgate.Errorf(http.StatusNotFound, "The program of this agent has no command %.200q: "+
+				"run the agent with a program that has it; %sopenapi.json lists its commands", name, base))
+			return
+		}
 		w.(*request).fail(httpgate.Errorf(http.StatusNotFound, "There is no %.10s %.200q: a watch uses GET, and all other "+
 			"operations use POST; see %sopenapi.json", req.Method, req.URL.Path, base))
 	})
