@@ -15,7 +15,7 @@ import (
 // is false, it is like Mutex.TryLock.
 //
 // If the error matches clients.ErrOutcomeUnknown, the lease may hold the lock or a place in its queue, so its owner
-// must revoke it. After other errors, it holds neither.
+// must revoke it. After other errors, this call has left neither. The lock is not reentrant.
 func LockFor(
 	ctx context.Context, client *clients.Client, lease clients.LeaseID, name string, wait bool,
 ) (token uint64, err error) {
