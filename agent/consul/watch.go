@@ -141,7 +141,7 @@ func (reg *watchRegistry) remove(f *sharedWatch) {
 }
 
 // runWatch runs a shared watch until it fails or is stopped.
-func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *waiters.Place) {
+func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *waiters.Reservation) {
 	defer l.Release()
 	client, err := l.Client()
 	if err == nil {

@@ -16,12 +16,12 @@ type Pool struct {
 	ctx  context.Context
 	stop context.CancelFunc
 
-	mu     sync.Mutex
-	places []*Place
+	mu           sync.Mutex
+	reservations []*Reservation
 }
 
-// Place is a client with room for a watch.
-type Place struct {
+// Reservation is a client with room for a watch.
+type Reservation struct {
 	pool  *Pool
 	user  *agent.User
 	dial  func() (*clients.Client, error) // dials once, and caches the result
@@ -34,56 +34,56 @@ func NewPool() *Pool {
 	return &Pool{ctx: ctx, stop: stop}
 }
 
-// Reserve returns a place for one watch, which the caller must release. It returns false if the user has PerUserMax.
-func (p *Pool) Reserve(user *agent.User) (*Place, bool) {
+// Reserve returns room for one watch, which the caller must release. It returns false if the user has PerUserMax.
+func (p *Pool) Reserve(user *agent.User) (*Reservation, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	total := 0
-	for _, place := range p.places {
-		if place.user != user {
+	for _, r := range p.reservations {
+		if r.user != user {
 			continue
 		}
-		if total += place.count; place.count < perClientMax {
-			place.count++
-			return place, true
+		if total += r.count; r.count < perClientMax {
+			r.count++
+			return r, true
 		}
 	}
 	if total >= PerUserMax {
 		return nil, false
 	}
-	place := &Place{pool: p, user: user, count: 1}
-	place.dial = sync.OnceValues(func() (*clients.Client, error) { return user.Dial(p.ctx) })
-	p.places = append(p.places, place)
-	return place, true
+	r := &Reservation{pool: p, user: user, count: 1}
+	r.dial = sync.OnceValues(func() (*clients.Client, error) { return user.Dial(p.ctx) })
+	p.reservations = append(p.reservations, r)
+	return r, true
 }
 
-// Client returns the client, and dials it if this is its first use. After an error, later watches get another place.
-func (place *Place) Client() (*clients.Client, error) {
-	client, err := place.dial()
-	if p := place.pool; err != nil {
+// Client returns the client, and dials it if this is its first use. After an error, later watches get another one.
+func (r *Reservation) Client() (*clients.Client, error) {
+	client, err := r.dial()
+	if p := r.pool; err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.places = slices.DeleteFunc(p.places, func(other *Place) bool { return other == place })
+		p.reservations = slices.DeleteFunc(p.reservations, func(other *Reservation) bool { return other == r })
 	}
 	return client, err
 }
 
 // Release must be called once for each result of Reserve.
-func (place *Place) Release() {
-	place.pool.mu.Lock()
-	defer place.pool.mu.Unlock()
-	place.count--
+func (r *Reservation) Release() {
+	r.pool.mu.Lock()
+	defer r.pool.mu.Unlock()
+	r.count--
 }
 
 // Close closes all clients, which ends their watches. Later dials fail.
 func (p *Pool) Close() {
 	p.stop()
 	p.mu.Lock()
-	places := p.places
-	p.places = nil
+	reservations := p.reservations
+	p.reservations = nil
 	p.mu.Unlock()
-	for _, place := range places {
-		if client, err := place.dial(); err == nil {
+	for _, r := range reservations {
+		if client, err := r.dial(); err == nil {
 			_ = client.Close() // an error loses nothing
 		}
 	}
