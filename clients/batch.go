@@ -126,7 +126,7 @@ func (b *Batch) wait(r *batchRequest) ([]wire.Result, Reply, error) {
 	if err != nil {
 		return nil, reply, err
 	}
-	result, err := decodeResult(&reply, b.ops[r.positions[0]].op.Kind)
+	result, err := decodeResult(&reply, &b.ops[r.positions[0]].op)
 	if err != nil || len(r.positions) == 1 {
 		return []wire.Result{result}, reply, err
 	}

@@ -2,8 +2,6 @@ package clients
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -13,8 +11,7 @@ import (
 // Result is the result of one key-value operation.
 type Result struct {
 	// Succeeded is false if a compare-and-set or PutIfAbsent didn't write anything because its condition was false.
-	// Found and Version then describe the existing key. In a transaction, it is also false for an Increment or Add if
-	// the value is not a number, and for an Append that would exceed a limit.
+	// Found and Version then describe the existing key.
 	Succeeded bool
 	// Found reports whether the key exists after the operation. For Delete, Swap and Take, it reports whether the key
 	// existed before.
@@ -23,8 +20,8 @@ type Result struct {
 	// WithCurrentValue. For Swap and Take, it is the value before the operation.
 	Value []byte
 	// Omitted is set if the operation was executed, but the values that the transaction returns exceed 1,088 KiB, or 1,280
-	// KiB if it only reads. Read the key separately in that case. If it would be the value of a take or swap, the
-	// transaction fails with ErrLimit instead, from format level 2 on.
+	// KiB if it only reads. Read the key separately in that case. If it would be the value of a take, a swap or an
+	// increment, the transaction fails with ErrLimit instead.
 	Omitted bool
 	// Version is the version of the key after the operation. Each change increments it, including deletes. A key that is
 	// created, or created again after a delete, can start at any version that it has never had. Version is 0 if the key
@@ -39,7 +36,7 @@ type Result struct {
 	Expires time.Time
 	// Claim is the rank of the claim on the key, or 0 if there is none, see OpClaim. It is set in the same cases as Lease.
 	Claim uint64
-	// LeaseGone is set if an operation in a transaction did not write anything because its lease does not exist.
+	// LeaseGone is set in a transaction that was applied in part, see OpError, if the lease of this operation has ended.
 	LeaseGone bool
 	// Page is the result of OpRange and OpDeleteRange in transactions.
 	Page Page
@@ -108,8 +105,8 @@ func (c *Client) Delete(ctx context.Context, key string) (Result, error) {
 	return c.applyOp(ctx, OpDelete(key).op)
 }
 
-// Increment adds delta to the decimal value of a key, modulo 2^64, and returns the sum in Result.Value. If the key
-// does not exist, it counts as 0. If the value is not a number, nothing is written and ErrWrongType is returned.
+// Increment adds delta to the decimal value of a key, and returns the sum in Result.Value. If the key does not exist,
+// it counts as 0. Nothing is written if the value is not a number (ErrWrongType), or if the sum is no int64 (ErrLimit).
 //
 // Increments of the same key wait for each other. If you do not need the sum, use Add.
 func (c *Client) Increment(ctx context.Context, key string, delta int64) (Result, error) {
@@ -118,7 +115,8 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64) (Result
 
 // Add is like Increment but returns neither the sum nor the version. As a result, additions to the same key do not
 // interfere with each other, but only with reads and other writes of the key. An addition takes one round trip to the
-// nearest quorum, even if there are many regions that add to the same key at the same time.
+// nearest quorum, even if there are many regions that add to the same key at the same time. Because
+// the order of additions must not matter, a sum that is no int64 wraps around.
 func (c *Client) Add(ctx context.Context, key string, delta int64) (Result, error) {
 	return c.applyOp(ctx, OpAdd(key, delta).op)
 }
@@ -169,7 +167,7 @@ func (c *Client) execute(
 	if err != nil {
 		return wire.Result{}, Reply{}, err
 	}
-	result, err := decodeResult(&reply, op.Kind)
+	result, err := decodeResult(&reply, op)
 	return result, reply, err
 }
 
@@ -186,7 +184,7 @@ func (c *Client) requestFor(op *wire.Op, readOnly bool) Request {
 }
 
 // decodeResult decodes the response of the key-value machine. It also returns errors that the machine reported.
-func decodeResult(reply *Reply, kind wire.OpKind) (wire.Result, error) {
+func decodeResult(reply *Reply, op *wire.Op) (wire.Result, error) {
 	result, err := wire.DecodeResult(reply.Result)
 	if err != nil {
 		return wire.Result{}, &Error{
@@ -195,44 +193,10 @@ func decodeResult(reply *Reply, kind wire.OpKind) (wire.Result, error) {
 			causes: []error{err},
 		}
 	}
-	var cause error
-	switch result.Status {
-	case wire.OpWrongType:
-		cause = ErrWrongType
-	case wire.OpLimitExceeded:
-		cause = fmt.Errorf("%w: %s", ErrLimit, limitOf(kind))
-	case wire.OpLeaseGone:
-		cause = ErrLeaseGone
-	}
-	if cause != nil {
-		return wire.Result{}, &Error{
-			Code: CodeInvalid, Outcome: NotApplied, Replica: reply.Replica,
-			Detail: cause.Error(), causes: []error{cause},
-		}
+	if result.Status.IsFailure() {
+		return wire.Result{}, failureError(op, &result, reply)
 	}
 	return result, nil
-}
-
-// ErrLimit means that nothing was written because a limit would have been exceeded: 256 KiB for the values that one
-// request appends to or sets the TTL of, the number of keys that one condition can count, or the keys of a lease.
-var ErrLimit = errors.New("a limit would be exceeded")
-
-// limitOf describes the limit because of which a kind of operation fails with ErrLimit.
-func limitOf(kind wire.OpKind) string {
-	lease := fmt.Sprintf("a lease can have %d keys, whose names have %d bytes in total", wire.LeaseKeysMax,
-		wire.LeaseBytesMax)
-	switch kind {
-	case wire.OpAppend:
-		return fmt.Sprintf("after an append, a value can have %d bytes: put the whole value instead", wire.GrowthBytesMax)
-	case wire.OpExpire, wire.OpClaim, wire.OpRelease:
-		return fmt.Sprintf("a value whose TTL or claim changes can have %d bytes: put it again instead", wire.GrowthBytesMax)
-	case wire.OpTxn:
-		return fmt.Sprintf("conditions can count %d keys, or %d if the transaction only reads; a take or swap must be "+
-			"within the first %d KiB of values that it returns; and %s",
-			wire.WriteScanKeysMax, wire.ScanKeysMax, wire.ResultMax>>10, lease)
-	default:
-		return lease
-	}
 }
 
 // isReadOnly reports whether an operation does not change anything, so that the client can repeat it.

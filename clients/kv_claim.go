@@ -11,8 +11,8 @@ import "github.com/epaxos/epaxos/internal/wire"
 // writer succeeds next. Claims only affect writers that check them.
 //
 // Every write removes the claim, and so does OpRelease. A claim does not expire: if it stays for too long, its owner
-// may have crashed, and others should release it (Result.Claim). A change of the claim creates a new version of the
-// key, and counts towards the limit that OpAppend describes. A key that does not exist cannot be claimed.
+// may have crashed, and others should release it (Result.Claim). A claim keeps the version of the key, and watches do
+// not report it. It has no effect on a key that does not exist, or beyond the limit that OpAppend describes.
 func OpClaim(key string, rank uint64) Op {
 	return Op{wire.Op{Kind: wire.OpClaim, Key: []byte(key), Rank: rank}}
 }

@@ -99,7 +99,7 @@ func OpPutIfAbsent(key string, value []byte, options ...PutOption) Op {
 }
 
 // OpAppend appends bytes to the value of a key. The values that result from all appends of a transaction must not
-// exceed 256 KiB in total. An append that would exceed this limit has no effect, and its Succeeded is false.
+// exceed 256 KiB in total.
 func OpAppend(key string, value []byte) Op {
 	return Op{wire.Op{Kind: wire.OpAppend, Key: []byte(key), Value: value}}
 }
@@ -123,11 +123,18 @@ func OpRange(span Span, options ...RangeOption) Op {
 	return Op{rangeOp(wire.OpRange, span, new(Request), options)}
 }
 
-// OpDeleteRange deletes a range, like Client.DeleteRange. The number of keys is in Result.Page.
+// OpDeleteRange deletes a range, like Client.DeleteRange. The number of keys is in Result.Page. A transaction fails with
+// ErrLimit if it cannot delete all of its ranges, which is the case beyond about 900 keys.
 func OpDeleteRange(span Span) Op { return Op{rangeOp(wire.OpDeleteRange, span, nil, nil)} }
 
+// OpDeletePage is like OpDeleteRange, but may only delete the first keys of the range. Result.Page.Next is then the key
+// to continue with.
+func OpDeletePage(span Span) Op {
+	return Op{rangeOp(wire.OpDeleteRange, span, nil, []RangeOption{Limit(wire.ScanKeysMax)})}
+}
+
 // Txn builds a transaction. If all conditions are true, the operations of Then are executed, otherwise those of Else.
-// All of this is a single atomic step.
+// All of this is a single atomic step. If one of the writes cannot be done, none takes effect, see OpError.
 type Txn struct {
 	client   *Client
 	ctx      context.Context
@@ -193,10 +200,7 @@ func (t *Txn) Commit(options ...ReadOption) (TxnResult, error) {
 	if err != nil {
 		return TxnResult{}, err
 	}
-	branch := t.op.Else
-	if result.Succeeded {
-		branch = t.op.Then
-	}
+	branch := t.op.Branch(result.Succeeded)
 	if err := checkResultCount(&result, len(branch), reply.Replica); err != nil {
 		return TxnResult{}, err
 	}
@@ -210,7 +214,7 @@ func (t *Txn) Commit(options ...ReadOption) (TxnResult, error) {
 			txn.Results[i].Succeeded = false // a compare-and-set only returns a value if its condition was false
 		}
 	}
-	return txn, nil
+	return txn, partialError(&t.op, &result, &reply)
 }
 
 // checkResultCount returns an error unless a transaction has a result for each operation, because callers index them.

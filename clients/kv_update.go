@@ -15,13 +15,13 @@ import (
 // the results are those of the operations. Without a conflict, this takes one round trip, like a put.
 //
 // change always sees a state of one moment, but it may be an old one, so it should have no other effects. Only its last
-// call counts. If that returns an error, nothing is written, and Update returns the error unchanged. There can be up to
-// 2,048 keys. The operations may also use other keys, which are not checked.
+// call counts. If that returns an error, nothing is written, and Update returns the error unchanged. Nothing is written
+// either if one of the operations cannot be done, see OpError. There can be up to 2,048 keys. The operations may also use
+// other keys, which are not checked.
 //
 // Updates that conflict take turns, oldest first, so a far region is not starved as with a loop of Get and
-// CompareAndSet. Asking for a turn creates a new version of the key with the same value, which watches report. There
-// are no turns for missing keys and for values above 256 KiB, and other kinds of writes do not wait for them, see
-// OpClaim. If the keys keep changing until the deadline, the error matches context.DeadlineExceeded.
+// CompareAndSet. There are no turns for missing keys and for values above 256 KiB, and other kinds of writes do not
+// wait for them, see OpClaim. If the keys keep changing until the deadline, the error matches context.DeadlineExceeded.
 //
 // If the outcome of an error is Unknown, Client.Outcome only tells whether the last attempt was executed, and not
 // whether it met a conflict. To find out, let the operations write something that identifies this update.
@@ -136,7 +136,8 @@ func (u *update) commit(ctx context.Context, ops []Op) (results []Result, done b
 	for i, key := range u.keys {
 		state := u.current[i]
 		u.claims.Observe(key, state.Version, state.Claim, false, writes[key])
-		if txn.If(CompareVersion(key, Equal, state.Version)); writes[key] {
+		txn.If(CompareVersion(key, Equal, state.Version))
+		if writes[key] {
 			txn.If(Unclaimed(key, u.claims.Rank))
 		}
 		if writes[key] || !u.claimsOnlyWrites {
@@ -148,7 +149,7 @@ func (u *update) commit(ctx context.Context, ops []Op) (results []Result, done b
 	switch {
 	case result.Succeeded:
 		u.claims.Released()
-		return result.Results[:len(ops)], true, nil
+		return result.Results[:len(ops)], true, err
 	case isRefusedForContent(err) && slices.ContainsFunc(claimed, func(key string) bool { return !writes[key] }):
 		u.current, u.claimsOnlyWrites = nil, true // change may have modified the values
 		return nil, false, nil

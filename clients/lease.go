@@ -338,10 +338,9 @@ func (l withLease) applyPut(op *wire.Op) { op.Lease = SessionID(l) }
 // WithLease attaches the key to a lease, which means that it is deleted when the lease ends. A later put without this
 // option detaches the key. Append, Increment and Add do not change the lease of a key.
 //
-// If the lease does not exist, nothing is written and ErrLeaseGone is returned. In a transaction, only this operation
-// has no effect, and LeaseGone is set in its result. A lease can have up to LeaseKeysMax keys, whose names must not
-// exceed LeaseBytesMax bytes in total. Otherwise, ErrLimit is returned. If this is caused by an OpPut or OpSwap, the
-// whole transaction has no effect.
+// If the lease does not exist, nothing is written and ErrLeaseGone is returned. A lease can have up to LeaseKeysMax
+// keys, whose names must not exceed LeaseBytesMax bytes in total. Otherwise, ErrLimit is returned. In both cases, a
+// transaction fails as a whole.
 func WithLease(id LeaseID) PutOption { return withLease(id) }
 
 func putOp(op wire.Op, options []PutOption) wire.Op {

@@ -35,7 +35,7 @@ func (p *Pending) Wait() (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	result, err := decodeResult(&reply, p.kind)
+	result, err := decodeResult(&reply, &wire.Op{Kind: p.kind})
 	if err != nil {
 		return Result{}, err
 	}

@@ -170,6 +170,8 @@ type View interface {
 	Head(key string) (head []byte, size int, found bool)
 	// Put sets the value of a key. The caller must not modify the slice afterwards.
 	Put(key string, value []byte)
+	// Rewrite is like Put, but watches do not report it. It is for a change that readers cannot see.
+	Rewrite(key string, value []byte)
 	// Delete removes a key. It has no effect if the key does not exist.
 	Delete(key string)
 	// DeleteWithTombstone removes a key, but keeps a small value, the tombstone, which Get still returns and Merge
@@ -194,4 +196,10 @@ type View interface {
 	// Attach adds a key to the list of keys of a lease. The state machine itself is responsible for storing the lease in
 	// the value of the key.
 	Attach(lease epaxos.SessionID, key string) Attachment
+	// Undo takes back all that the request has written so far. Unless it writes again, it counts as not applied,
+	// although its client gets the result. What it has spent of its budget stays spent.
+	Undo()
+	// FormatLevel returns the format level of the cluster at this place in the order. Replicas of an earlier version may
+	// execute the same request as long as that version supports this level.
+	FormatLevel() uint32
 }

@@ -41,15 +41,17 @@ func (r *request) runningDelays(pairs []clients.Pair) (running []clients.Pair, e
 
 // deleteAround returns the operations that delete a span except for some of its markers, which must be sorted. The
 // conditions are false if a marker belongs to a new holder by now.
-func deleteAround(span clients.Span, markers []clients.Pair) (guards []clients.Compare, deletes []clients.Op) {
+func deleteAround(
+	span clients.Span, markers []clients.Pair, deleteOp func(clients.Span) clients.Op,
+) (guards []clients.Compare, deletes []clients.Op) {
 	for _, marker := range markers {
 		guards = append(guards, clients.CompareVersion(marker.Key, clients.LessOrEqual, marker.Version))
 		if span.From < marker.Key {
-			deletes = append(deletes, clients.OpDeleteRange(clients.Span{From: span.From, End: marker.Key}))
+			deletes = append(deletes, deleteOp(clients.Span{From: span.From, End: marker.Key}))
 		}
 		span.From = marker.Key + "\x00"
 	}
-	return guards, append(deletes, clients.OpDeleteRange(span))
+	return guards, append(deletes, deleteOp(span))
 }
 
 // deleteTree deletes all keys with a prefix. A large tree takes several commands.
@@ -75,7 +77,7 @@ func (r *request) deleteSpan(span *clients.Span) error {
 			inPart, next = markers[:rangesPerTxnMax-1], markers[rangesPerTxnMax-1].Key
 			part.End = next
 		}
-		guards, deletes := deleteAround(part, inPart)
+		guards, deletes := deleteAround(part, inPart, clients.OpDeletePage)
 		var result clients.TxnResult
 		if result, err = r.user.Client.Txn(r.ctx).If(guards...).Then(deletes...).Commit(); err != nil {
 			break

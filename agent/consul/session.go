@@ -207,13 +207,10 @@ func (r *request) storeSession(client *clients.Client, id clients.LeaseID, s *st
 	if err != nil {
 		return err
 	}
-	result, err := client.Txn(r.ctx).Then(
+	_, err = client.Txn(r.ctx).Then(
 		clients.OpPut(r.sessionKey(id), value, clients.WithLease(id)),
 		clients.OpPut(r.sessionsByNode(s.Node)+id.String(), value, clients.WithLease(id)),
 	).Commit()
-	if err == nil && result.Results[0].LeaseGone {
-		return clients.ErrLeaseGone
-	}
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -136,7 +137,15 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 		if err := t.prepare(ops); err != nil {
 			return nil, err
 		}
-		switch done, err := t.commit(); {
+		done, err := t.commit()
+		failed, _ := errors.AsType[*clients.OpError](err)
+		switch {
+		case clients.OutcomeOf(err) == clients.Applied && err != nil:
+			return nil, err
+		case failed != nil && failed.Op == "delete_range":
+			return nil, errTxnTooLarge
+		case errors.Is(err, clients.ErrLeaseGone):
+			return nil, fmt.Errorf("%w: it has ended, and nothing was written", errInvalidSession)
 		case errors.Is(err, clients.ErrLimit) && pruned:
 			return nil, errorf(http.StatusRequestEntityTooLarge,
 				"Session holds too many keys, max: %d keys with %d bytes: release some, or use another",
@@ -300,14 +309,15 @@ func (t *transaction) commit() (done bool, err error) {
 	}
 	var committed clients.TxnResult
 	if len(guards) > 1 || len(t.writes) > 0 {
-		if committed, err = t.user.Client.Txn(t.ctx).If(guards...).Then(t.writes...).Commit(); !committed.Succeeded {
+		committed, err = t.user.Client.Txn(t.ctx).If(guards...).Then(t.writes...).Commit()
+		if err != nil || !committed.Succeeded {
 			return false, err
 		}
 	}
 	growth := -t.treeResultBytes
 	for _, result := range committed.Results {
 		if growth += pageBytes(result.Page); result.Page.More() {
-			return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
+			return false, errors.New("the transaction was applied, but a tree had grown too large to read all of it")
 		}
 	}
 	if growth > 0 && !t.memory.Take(bufferCopies*growth) {

@@ -210,7 +210,7 @@ func (t *transaction) applyTree(op *kvOp) {
 		return
 	}
 	for _, span := range treeSpans(op.Key) {
-		guards, deletes := deleteAround(span, t.delays[span])
+		guards, deletes := deleteAround(span, t.delays[span], clients.OpDeleteRange)
 		t.treeGuards, t.writes = append(t.treeGuards, guards...), append(t.writes, deletes...)
 	}
 	t.deletedPrefixes = append(t.deletedPrefixes, op.Key)

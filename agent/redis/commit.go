@@ -3,6 +3,7 @@ package redis
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"time"
 
@@ -40,6 +41,14 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	claimOps, claimed := b.claims.FailureOps(keys, !b.exact)
 	sentAt := time.Now()
 	result, err := txn.Else(claimOps...).Else(getOps(keys)...).Commit()
+	if failed, ok := errors.AsType[*clients.OpError](err); ok {
+		if result.Succeeded {
+			err = nil // below format level 3, only this operation has failed, as in Redis
+		} else if e.plan.remote[failed.Key] != nil {
+			b.local[failed.Key] = true // so that the next attempt only fails the step that is wrong
+			return false, nil
+		}
+	}
 	if !result.Succeeded && !isRefusal(err) {
 		b.claims.Hold(claimed)
 	}

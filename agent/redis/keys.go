@@ -236,7 +236,7 @@ func flushKeys(r request) reply {
 			spans = append(spans, clients.Prefix(r.keyPrefix(db)))
 		}
 	}
-	if deleted, err := r.applyToSpans(spans, clients.OpDeleteRange); err != nil {
+	if deleted, err := r.applyToSpans(spans, clients.OpDeletePage); err != nil {
 		return partialErrorReply(err, deleted)
 	}
 	return statusOK

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// The cluster's increments wrap around, but those of Redis fail. A transaction cannot overflow within these bounds.
+	// An increment that overflows must only fail its own step. A transaction cannot overflow within these bounds.
 	safeNumberMax = 1 << 62
 	safeDeltaMax  = safeNumberMax / (2 * txnOpsMax)
 )

@@ -132,12 +132,10 @@ func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error)
 		if err != nil {
 			return 0, err
 		}
-		if !queued {
-			if err := leasedPutError(r.Results[ticketResultIndex]); err != nil {
-				return 0, err
+		if queued {
+			if token, err := a.acquiredToken(ctx, r); err != nil || token != 0 {
+				return token, err
 			}
-		} else if token, err := a.acquiredToken(ctx, r); err != nil || token != 0 {
-			return token, err
 		}
 		queued = r.Results[ticketResultIndex].Found // if someone has deleted waiterKey by hand, create it again
 		if err := a.awaitPredecessor(ctx, r); err != nil {
@@ -181,13 +179,6 @@ func (a *acquisition) acquireOps() []clients.Op {
 // acquiredToken returns the token if the transaction or an earlier copy of it has acquired the lock, and 0 otherwise.
 func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token uint64, err error) {
 	holder := r.Results[holderResultIndex]
-	if r.Succeeded {
-		for _, one := range r.Results[:len(a.acquireOps())] {
-			if err := leasedPutError(one); err != nil {
-				return 0, err // acquire removes the keys that were written
-			}
-		}
-	}
 	switch {
 	case !r.Succeeded && (!holder.Found || string(holder.Value) != a.id):
 		return 0, nil

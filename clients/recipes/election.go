@@ -63,7 +63,7 @@ func (l *Leadership) proclaim(ctx context.Context, value []byte) error {
 	case !r.Succeeded:
 		return ErrLost
 	}
-	return leasedPutError(r.Results[0])
+	return nil
 }
 
 // Resign ends the term. The errors are the same as for Lock.Unlock.

@@ -70,7 +70,7 @@ func TestMirrorFollowsEveryKindOfChange(t *testing.T) {
 	m := startMirror(t, client)
 	require.Len(t, m.All(), 2)
 	for _, op := range []clients.Op{
-		clients.OpPut("m/text", []byte("a")), clients.OpAppend("m/text", []byte("b")), clients.OpAdd("m/text", 1),
+		clients.OpPut("m/text", []byte("a")), clients.OpAppend("m/text", []byte("b")),
 		clients.OpAdd("m/n", -9), clients.OpAdd("m/n", math.MinInt64), clients.OpAdd("m/new", 2),
 		clients.OpIncrement("m/new", 1), clients.OpDelete("m/old"), clients.OpDeleteRange(clients.Prefix("m/n")),
 	} {

@@ -291,6 +291,9 @@ func decodeTxnResult(body []byte) (clients.TxnResult, error) {
 	if err != nil {
 		return clients.TxnResult{}, err
 	}
+	if result.Status == wire.OpLeaseGone {
+		return clients.TxnResult{}, clients.ErrLeaseGone
+	}
 	txn := clients.TxnResult{Succeeded: result.Succeeded}
 	for i := range result.Results {
 		one, err := clients.Resolution{Result: wire.AppendResult(nil, &result.Results[i])}.Value()

@@ -163,14 +163,14 @@ func (q *Queue) acquireReceipt(ctx context.Context) (receipt, error) {
 	q.mu.Unlock()
 	rcpt := receipt{value: q.session.newID()}
 	rcpt.key = q.name + "/receipts/" + rcpt.value
-	r, err := commit(ctx, q.session.store, txn{
+	_, err := commit(ctx, q.session.store, txn{
 		then: []clients.Op{q.session.leasedPut(rcpt.key, []byte(rcpt.value))},
 	})
 	if err != nil {
 		cleanup := txn{then: []clients.Op{clients.OpDelete(rcpt.key)}}
 		return receipt{}, stripUnknownOutcome(q.session.cleanUp(ctx, err, cleanup))
 	}
-	return rcpt, leasedPutError(r.Results[0])
+	return rcpt, nil
 }
 
 // commitOnce executes t.then at most once, and reports whether it was executed. If it wasn't, the results of

@@ -100,20 +100,9 @@ func (s *Session) newID() string {
 	return fmt.Sprintf("%v-%d", s.lease.ID(), s.lastID)
 }
 
-// leasedPut returns an operation that writes a leased key. It has no effect if the lease no longer exists.
+// leasedPut returns an operation that writes a leased key. If the lease has ended, commit returns ErrLost.
 func (s *Session) leasedPut(key string, value []byte) clients.Op {
 	return clients.OpPut(key, value, clients.WithLease(s.lease.ID()))
-}
-
-// leasedPutError returns the reason if an operation created by leasedPut had no effect.
-func leasedPutError(r clients.Result) error {
-	switch {
-	case r.Succeeded:
-		return nil
-	case r.LeaseGone:
-		return ErrLost
-	}
-	return clients.ErrLimit // the lease has too many keys
 }
 
 // cleanUp removes the keys of a failed attempt in the background. end is the last error of the attempt, and t is the

@@ -66,6 +66,9 @@ func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 		if err == nil {
 			return commitResult{result, open}, nil
 		}
+		if errors.Is(err, clients.ErrLeaseGone) {
+			return commitResult{}, open.withReason(ErrLost)
+		}
 		switch clients.OutcomeOf(err) {
 		case clients.Unknown:
 			outcome, reason := resolveOutcome(ctx, s, err)

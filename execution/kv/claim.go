@@ -5,7 +5,8 @@ import "github.com/epaxos/epaxos/internal/wire"
 // A claim is a number on a key with which optimistic writers take turns (decision "Claims"). The machine
 // only stores and compares it: it never refuses a write because of a claim.
 
-// setClaim executes OpClaim and OpRelease. Like a change of the expiry, a change of the claim writes the next version.
+// setClaim executes OpClaim and OpRelease. The key keeps its version, which may be a fencing token, and watches do
+// not report the claim. Below format level 3, it is a write like any other.
 func (e *executor) setClaim(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	changes, claim := rec.claim == 0 || op.Rank < rec.claim, op.Rank
@@ -19,8 +20,13 @@ func (e *executor) setClaim(op *wire.Op) wire.Result {
 	default:
 		e.grownBytes += rec.valueSize
 		rec = e.get(op.Key)
-		rec.version, rec.claim = rec.version+1, claim
-		e.view.Put(string(op.Key), rec.encode())
+		rec.claim = claim
+		if e.view.FormatLevel() >= wire.FormatOfWholeWrites {
+			e.view.Rewrite(string(op.Key), rec.encode())
+		} else {
+			rec.version++
+			e.view.Put(string(op.Key), rec.encode())
+		}
 	}
 	return wire.Result{Status: wire.OpOK, Found: rec.found, Version: rec.visibleVersion()}
 }

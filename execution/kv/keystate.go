@@ -173,16 +173,6 @@ func (rec *keyState) satisfies(c *wire.Compare) bool {
 	return c.Relation.Holds(order)
 }
 
-// addDelta returns the number in the key plus delta, in decimal, modulo 2^64. It returns false if the key does not
-// contain a number.
-func (rec *keyState) addDelta(delta int64) (sum []byte, ok bool) {
-	number, ok := rec.number()
-	if !ok {
-		return nil, false
-	}
-	return strconv.AppendInt(nil, number+delta, 10), true // signed integers wrap around in Go
-}
-
 // number returns the decimal number in the key, or 0 if the key does not exist. It returns false if it is not a number.
 func (rec *keyState) number() (number int64, ok bool) {
 	if !rec.found {
@@ -214,10 +204,11 @@ func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, o
 			return nil, false, err
 		}
 	}
-	sum, ok := rec.addDelta(int64(binary.BigEndian.Uint64(operand)))
+	number, ok := rec.number()
 	if !ok {
 		return nil, false, nil
 	}
+	sum := strconv.AppendInt(nil, number+int64(binary.BigEndian.Uint64(operand)), 10) // it wraps around, to commute
 	after := keyState{found: true, version: rec.version + 1, value: sum, lease: rec.lease, expiry: rec.expiry}
 	after.expiry.merge(&wanted, after.version)
 	return after.encode(), true, nil

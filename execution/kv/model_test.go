@@ -2,9 +2,12 @@ package kv
 
 import (
 	"fmt"
+	"maps"
+	"math/big"
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -65,7 +68,8 @@ func (m modelKV) do(op *wire.Op) (text string) {
 		if !found || !claims && (op.Kind == wire.OpClaim || op.Rank != rec.claim) {
 			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
 		}
-		if rec.version, rec.claim = rec.version+1, 0; claims {
+		rec.claim = 0
+		if claims {
 			rec.claim = op.Rank
 		}
 		m[key] = rec
@@ -91,6 +95,9 @@ func (m modelKV) do(op *wire.Op) (text string) {
 	case wire.OpIncrement:
 		if found && err != nil {
 			return fmt.Sprintf("wrong-type v%d %q", rec.version, "")
+		}
+		if !new(big.Int).Add(big.NewInt(number), big.NewInt(op.Delta)).IsInt64() {
+			return fmt.Sprintf("limited v%d %q", rec.version, "")
 		}
 		return set(sum, sum, "")
 	case wire.OpAdd:
@@ -218,14 +225,9 @@ func TestKVAgreesWithAModel(t *testing.T) {
 		b := &kvTest{t: t, state: state.New(store)}
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			ops := rapid.SliceOfN(rapid.Custom(drawOp), 1, 4).Draw(t, "ops")
-			results := []wire.Result{b.do(ops[0])}
+			require.Equal(t, model.do(&ops[0]), formatResult(b.do(ops[0])), "%+v", ops[0])
 			if len(ops) > 1 {
-				results = append(results, b.do(wire.Op{Kind: wire.OpTxn, Then: ops[1:]}).Results...)
-			}
-			for i := range ops {
-				if got, want := formatResult(results[i]), model.do(&ops[i]); got != want {
-					t.Fatalf("operation %d of %+v: got %s, want %s", i, ops, got, want)
-				}
+				model = model.checkTxn(t, ops[1:], b.do(wire.Op{Kind: wire.OpTxn, Then: ops[1:]}))
 			}
 			model.checkTimers(t, b.state)
 			switch rapid.IntRange(0, 5).Draw(t, "turn") {
@@ -243,6 +245,25 @@ func TestKVAgreesWithAModel(t *testing.T) {
 			}
 		}
 	})
+}
+
+// checkTxn compares the result of a transaction with the model, and returns the model after it.
+func (m modelKV) checkTxn(t *rapid.T, ops []wire.Op, got wire.Result) modelKV {
+	after := maps.Clone(m)
+	var want []string
+	for i := range ops {
+		want = append(want, after.do(&ops[i]))
+		if status, _, _ := strings.Cut(want[i], " "); status == "wrong-type" || status == "limited" {
+			require.True(t, strings.HasPrefix(formatResult(got), status), "%+v: %s", ops, formatResult(got))
+			require.Equal(t, wire.Undone(got.Status, true, i), got)
+			return m
+		}
+	}
+	require.Len(t, got.Results, len(ops))
+	for i := range ops {
+		require.Equal(t, want[i], formatResult(got.Results[i]), "operation %d of %+v", i, ops)
+	}
+	return after
 }
 
 // collectTombstones deletes some or all tombstones below the floor.

@@ -264,12 +264,7 @@ func TestGrowthIsBounded(t *testing.T) {
 		t.Errorf("beyond a value's limit: got %s, want %s", got, want)
 	}
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{appendTo("a", "x"), appendTo("b", "x"), appendTo("c", "x")}})
-	want := []string{`ok v2 ""`, `limited v1 ""`, `ok v1 ""`}
-	for i := range want {
-		if text := formatResult(got.Results[i]); text != want[i] {
-			t.Errorf("append %d: got %s, want %s", i, text, want[i])
-		}
-	}
+	require.Equal(t, wire.Undone(wire.OpLimitExceeded, true, 1), got)
 	many := 2 * wire.GrowthBytesMax / deleteOverheadBytes
 	for i := range many {
 		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&keyState{found: true, version: 1}).encode())

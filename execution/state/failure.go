@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -43,15 +42,6 @@ func (f *Failure) named(m execution.StateMachine, payload []byte) *Failure {
 		f.text = fmt.Sprintf("command %q: %s", wire.CommandName(id), f.text)
 	}
 	return f
-}
-
-// failedMark, followed by the refusal, is the recorded result of a request that has failed.
-const failedMark = "F"
-
-// recordedFailure returns the failure in a recorded result that begins with failedMark.
-func recordedFailure(result []byte) *Failure {
-	refusal := string(result[len(failedMark):])
-	return &Failure{execution.Refusal(refusal), cmp.Or(refusal, "an earlier copy has failed: its replica logs the cause")}
 }
 
 // Footprint is m.Footprint, but returns a panic as an error.

@@ -246,10 +246,11 @@ func TestPutWithMissingLeaseHasNoEffect(t *testing.T) {
 			t.Errorf("violation of once: kind %d: %+v", op.Kind, r)
 		}
 	}
-	r := s.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{putWithLease("k", lease), putWithLease("other", epaxos.SessionID{})}})
-	if r.Results[0].Status != wire.OpLeaseGone || s.get("k").Found || !s.get("other").Found {
+	r := s.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{putWithLease("other", epaxos.SessionID{}), putWithLease("k", lease)}})
+	if r.Status != wire.OpLeaseGone || s.get("k").Found || s.get("other").Found {
 		t.Errorf("in a transaction: %+v", r)
 	}
+	s.put("other", epaxos.SessionID{})
 	if r := s.do(wire.Op{
 		Kind: wire.OpCompareAndSet, Key: []byte("other"), Lease: lease,
 		Compares: []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal}},

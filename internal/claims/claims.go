@@ -24,7 +24,7 @@ type Writer[Op any] struct {
 // busyKey is a key that has made a commit fail, or that another writer has claimed.
 type busyKey struct {
 	version, claim uint64    // as we have seen them last
-	seenAt         time.Time // when we have first seen this version
+	seenAt         time.Time // when we have first seen both
 	blocked        bool      // whether an older claim keeps us from writing the key
 	ignoredCount   int       // how often it has changed although there was no older claim
 }
@@ -53,7 +53,7 @@ func (w *Writer[Op]) Observe(key string, version, claim uint64, changed, writes 
 	case changed && !w.isOlder(k.claim) && !w.isOlder(claim):
 		k.ignoredCount++
 	}
-	if k.version != version {
+	if k.version != version || k.claim != claim {
 		k.version, k.seenAt = version, time.Now()
 	}
 	k.claim, k.blocked = claim, writes && w.isOlder(claim)

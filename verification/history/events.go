@@ -57,8 +57,8 @@ func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
 		t.writes = append(t.writes, versionAccess{
 			node: node, version: r.Version, value: string(r.Value), hasValue: true, delta: op.Delta, isIncrement: true,
 		})
-	case op.Kind == wire.OpClaim || op.Kind == wire.OpRelease: // the result does not say whether it wrote its version
-		t.unknownWriteCount++
+	case op.Kind == wire.OpClaim || op.Kind == wire.OpRelease:
+		t.addVersionRead(node, r.Version)
 	case op.Kind == wire.OpAdd && ok:
 		t.unknownWriteCount++
 	case op.Kind == wire.OpAdd: // the add failed because the value is not a number; its result has no version
@@ -166,7 +166,7 @@ func (o *precedenceGraph) addUnknown(node int, op *Operation) {
 		}
 		t := o.timeline(ops[i].Key)
 		switch kind {
-		case wire.OpGet:
+		case wire.OpGet, wire.OpClaim, wire.OpRelease:
 		case wire.OpDelete, wire.OpTake:
 			t.maybeDeleted = true
 			t.unknownWriteCount++

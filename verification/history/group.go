@@ -131,7 +131,7 @@ func (g keyGroup) index(key []byte) int {
 }
 
 // apply executes an operation. It returns the result and the new state. Operations of a transaction can see the
-// effects of the previous ones.
+// effects of the previous ones. If one of them cannot be done, the state stays as it was.
 func (g keyGroup) apply(before groupState, op *wire.Op) (wire.Result, groupState) {
 	after := slices.Clone(before)
 	if op.Kind != wire.OpTxn {
@@ -148,7 +148,11 @@ func (g keyGroup) apply(before groupState, op *wire.Op) (wire.Result, groupState
 		branch = op.Else
 	}
 	for i := range branch {
-		result.Results = append(result.Results, after.applyOp(g, &branch[i]))
+		one := after.applyOp(g, &branch[i])
+		if one.Status == wire.OpWrongType || one.Status == wire.OpLimitExceeded {
+			return wire.Result{Status: one.Status, Succeeded: result.Succeeded, Count: uint64(i + 1)}, before
+		}
+		result.Results = append(result.Results, one)
 	}
 	return result, after
 }

@@ -67,15 +67,24 @@ func (s store) Merge(key string, operand []byte) bool {
 	return ok
 }
 
+func (s store) Rewrite(key string, value []byte) { s.Put(key, value) }
+func (s store) FormatLevel() uint32              { return wire.Format }
+func (s store) Undo()                            {} // its caller restores the store
+
 func (s store) Attach(epaxos.SessionID, string) execution.Attachment { return execution.LeaseGone }
 
 // apply executes an operation on the production state machine, which must agree with the model.
 func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 	t.Helper()
+	before := maps.Clone(s)
 	body, err := kv.Machine{}.Apply(s, wire.AppendOp(nil, op))
 	require.NoError(t, err)
 	result, err := wire.DecodeResult(body)
 	require.NoError(t, err)
+	if result.Status.IsFailure() {
+		clear(s)
+		maps.Copy(s, before)
+	}
 	return result
 }
 

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"math/big"
 	"slices"
 	"strconv"
 
@@ -44,6 +45,7 @@ type searchState struct {
 }
 
 // keyModel specifies the behavior of one key. It must not use the production code, because we want to find bugs there.
+// It describes the newest format level.
 func keyModel(initial keyState) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return searchState{keyState: initial} },
@@ -135,9 +137,9 @@ func (s keyState) replace(op *wire.Op) (wire.Result, keyState) {
 func (s keyState) changeClaim(op *wire.Op) (wire.Result, keyState) {
 	switch {
 	case op.Kind == wire.OpClaim && s.exists() && (s.claim == 0 || op.Rank < s.claim):
-		s.version, s.claim = s.version+1, op.Rank
+		s.claim = op.Rank
 	case op.Kind == wire.OpRelease && s.claim == op.Rank:
-		s.version, s.claim = s.version+1, 0
+		s.claim = 0
 	}
 	return wire.Result{Status: wire.OpOK, Found: s.exists(), Version: s.visibleVersion()}, s
 }
@@ -154,6 +156,9 @@ func (s keyState) increment(op *wire.Op) (wire.Result, keyState) {
 			}
 			return result, s
 		}
+	}
+	if !blind && !new(big.Int).Add(big.NewInt(number), big.NewInt(op.Delta)).IsInt64() {
+		return wire.Result{Status: wire.OpLimitExceeded, Found: true, Version: s.version}, s
 	}
 	sum := strconv.FormatInt(number+op.Delta, 10)
 	result, after := s.write(sum)

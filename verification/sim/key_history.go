@@ -56,6 +56,12 @@ type recordingView struct {
 	execution.View
 	keys   []string
 	writes []keyWrite // one for each of keys
+	undone bool
+}
+
+func (v *recordingView) Undo() {
+	v.View.Undo()
+	v.keys, v.writes, v.undone = nil, nil, true
 }
 
 func (v *recordingView) add(key string, w keyWrite) {

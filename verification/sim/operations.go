@@ -221,10 +221,12 @@ func (c *client) swapOrTake() wire.Op {
 	return op
 }
 
-// takeTurn returns a request of an optimistic writer. It has a key of its own, because a claim repeats a value in the
-// next version, so that history.CheckOrder could not tell which version an unknown transaction has written.
+// takeTurn returns a request of an optimistic writer.
 func (c *client) takeTurn() wire.Op {
 	key, rank := []byte("claimed"), uint64(1+c.rand.IntN(3))
+	if !c.sim.hasWholeWrites() {
+		return c.put(key)
+	}
 	claim := wire.Op{Kind: wire.OpClaim, Key: key, Rank: rank}
 	switch c.rand.IntN(4) {
 	case 0:
@@ -305,6 +307,9 @@ func (c *client) transaction(a action) wire.Op {
 			{Key: key, Target: wire.CompareVersion, Relation: wire.Equal, Version: c.versions[string(key)]},
 		}
 		txn.Else = []wire.Op{getOp(key)}
+	}
+	if a != actionReadMany {
+		txn.Then = c.maybeAddFailure(txn.Then)
 	}
 	return txn
 }

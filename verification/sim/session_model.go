@@ -22,7 +22,9 @@ type sessionModel struct {
 	opened      []epaxos.SessionID
 	takesEffect map[requestPosition]bool // by request: whether it takes effect
 	issuedIDs   map[epaxos.SessionID]bool
-	window      uint64 // of the newest epoch
+	undone      map[requestPosition]bool // the requests that were executed, but count as not applied (rule X18)
+	format      uint32                   // of the newest epoch
+	window      uint64
 }
 
 type modelSession struct {
@@ -45,13 +47,14 @@ const shortTTLMillisMax = 3000
 func newSessionModel() *sessionModel {
 	return &sessionModel{
 		byID: map[epaxos.SessionID]*modelSession{}, issuedIDs: map[epaxos.SessionID]bool{},
-		takesEffect: map[requestPosition]bool{},
+		takesEffect: map[requestPosition]bool{}, undone: map[requestPosition]bool{},
 	}
 }
 
 // beginEpoch follows the first execution of a Reconfigure, which is after those of all commands of the old epoch.
 func (s *sessionModel) beginEpoch(format uint32) {
-	if s.window = wire.SessionWindowMin; format >= wire.FormatOfSectors {
+	s.format, s.window = format, wire.SessionWindowMin
+	if format >= wire.FormatOfSectors {
 		s.window = wire.SessionWindow
 	}
 }
@@ -99,6 +102,11 @@ func (s *sessionModel) applyRequest(at requestPosition, request *epaxos.Request)
 	}
 	session.outcomes[request.Number] = outcome{at: at, applied: true}
 	return true
+}
+
+// tookEffect reports whether a request was executed, and not undone.
+func (s *modelSession) tookEffect(number uint64) bool {
+	return s.outcomes[number].applied && !s.model.undone[s.outcomes[number].at]
 }
 
 // inWindow reports whether a number is in the window of the session (rule O6).
@@ -159,15 +167,15 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 	case r.NotFound:
 		valid = session.ended
 	case op.Kind == wire.SessionCheckpoint:
-		applied := func(number uint64) bool { return number >= session.floor || session.outcomes[number].applied }
+		applied := func(number uint64) bool { return number >= session.floor || session.tookEffect(number) }
 		valid = valid && !slices.ContainsFunc(r.NotApplied, applied) && r.Session.Floor >= op.Number
 	case op.Kind == wire.SessionSettle:
 		known, settled := session.outcomes[op.Number]
 		switch r.Outcome {
 		case wire.OutcomeApplied:
-			valid = valid && known.applied && bytes.Equal(r.Result, c.results[known.at])
+			valid = valid && session.tookEffect(op.Number) && bytes.Equal(r.Result, c.results[known.at])
 		case wire.OutcomeNotApplied:
-			valid = valid && settled && !known.applied
+			valid = valid && settled && !session.tookEffect(op.Number)
 		default:
 			valid = valid && (op.Number < session.floor || op.Number >= wire.SessionWindowMin)
 		}
@@ -182,7 +190,7 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 // covers them.
 func (c *checker) checkNotAppliedList(id epaxos.SessionID, from uint64, r *wire.SessionResult) {
 	for number := from; number < r.Session.Floor; number++ {
-		applied := c.sessions.byID[id].outcomes[number].applied
+		applied := c.sessions.byID[id].tookEffect(number)
 		if _, missing := slices.BinarySearch(r.NotApplied, number); missing == applied {
 			c.sim.failf("once", "a checkpoint of session %v to %d: request %[4]d reported as missing: %[3]v, applied: %[5]v",
 				id, r.Session.Floor, missing, number, applied)

@@ -45,7 +45,7 @@ func TestLeaseCommand(t *testing.T) {
 	epaxos(cli.ExitFailed, another+" revoked - epaxos: there is no lease "+other, "", "lease", "revoke", other, another)
 	epaxos(cli.ExitFailed, "there is no lease "+other, "", "lease", "revoke", other)
 	epaxos(cli.ExitFailed, "the lease is gone", "", "put", "a", "2", "--lease", other)
-	epaxos(cli.ExitOK, "put a lease ended", "then put a 2 under "+other, "txn")
+	epaxos(cli.ExitFailed, `(put "a"): the lease is gone`, "then put a 2 under "+other, "txn")
 	epaxos(cli.ExitUsage, "--lease", "", "put", "a", "2", "--lease", "x")
 	epaxos(cli.ExitUsage, "--ttl", "", "lease", "grant", "--ttl", "1ms")
 	epaxos(cli.ExitUsage, "--ttl", "", "lease", "grant", "--ttl", "48h")

@@ -99,22 +99,28 @@ func printFindings(out io.Writer, all []finding) error {
 	t := cli.NewTable(out, "CHECK", "RESULT", "")
 	problems := 0
 	for _, f := range all {
-		if f.advice != "" {
+		result := "ok"
+		switch {
+		case f.subject == formatSubject:
+			result = "warning"
+		case f.advice != "":
+			result = "FIX"
 			problems++
 		}
-		t.AddRow(f.subject, cli.Choose(f.advice == "", "ok", "FIX"), f.detail)
+		t.AddRow(f.subject, result, f.detail)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	if problems == 0 {
-		return nil
-	}
-	fmt.Fprintln(out)
+	separator := "\n"
 	for _, f := range all {
 		if f.advice != "" {
-			fmt.Fprintf(out, "%s: %s\n", f.subject, f.advice)
+			fmt.Fprintf(out, "%s%s: %s\n", separator, f.subject, f.advice)
+			separator = ""
 		}
+	}
+	if problems == 0 {
+		return nil
 	}
 	return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("%d of %d checks found a problem", problems, len(all))}
 }
@@ -125,28 +131,38 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	if newest == nil {
 		return []finding{{"cluster", "no replica responds here", "start the replicas, or repair the network"}}
 	}
-	versions, old := map[string]bool{}, []string{}
+	versions, raisable := map[string]bool{}, []string{}
 	all := []finding{checkQuorum(replicas, newest)}
 	for i := range replicas {
 		one := &replicas[i]
 		if one.Reachable {
 			versions[one.Status.Version] = true
 			if highest := one.Status.Formats; len(highest) == 2 && highest[1] > newest.Members.Format {
-				old = append(old, fmt.Sprint(one.Replica))
+				raisable = append(raisable, fmt.Sprint(one.Replica))
 			}
 		}
 		all = append(all, checkReplica(one, newest, replicas))
 	}
 	version := finding{subject: "version", detail: cli.Sanitize(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
-	switch {
-	case len(versions) > 1:
+	if len(versions) > 1 {
 		version.detail += "; the upgrade is not finished" // no failure, because each of its steps waits for this command
-	case len(old) == len(replicas):
-		version.detail += fmt.Sprintf("; all replicas support a higher format level than %d: run \"epaxos member "+
-			"raise-format\" to use new features", newest.Members.Format)
 	}
-	return append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)
+	all = append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)
+	if len(raisable) == len(replicas) {
+		all = append(all, finding{
+			formatSubject, fmt.Sprintf("the cluster has level %d, and all replicas support a higher one", newest.Members.Format),
+			"upgrade the agents, and run \"epaxos member raise-format\". Until then, " + lacksBelowLevel3,
+		})
+	}
+	return all
 }
+
+// formatSubject is the only finding that warns without failing, because the last step of an upgrade waits for this
+// command, and there is no way back from a higher level.
+const formatSubject = "format"
+
+const lacksBelowLevel3 = "a transaction can be applied in part, an increment can wrap around, and Update can change " +
+	"the version of a key that it only reads"
 
 // checkDataComparison reports a difference that any replica has found in its last comparison, or else the newest
 // result.

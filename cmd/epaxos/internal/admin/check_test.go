@@ -77,7 +77,7 @@ func TestCheckCluster(t *testing.T) {
 			for i := range all {
 				all[i].Status.Formats[1] = 2
 			}
-		}, ""},
+		}, "a transaction can be applied in part"},
 	} {
 		all := replicas()
 		c.change(all)
@@ -107,5 +107,16 @@ func TestCheckWaitsForAVoterThatCatchesUp(t *testing.T) {
 	}
 	if f := checkReplica(&all[1], healthy, all); !strings.HasPrefix(f.advice, "wait until it has caught up") {
 		t.Errorf("the voter that is behind: %+v", f)
+	}
+}
+
+// The last step of an upgrade waits for check, and comes before the level is raised.
+func TestLowFormatLevelOnlyWarns(t *testing.T) {
+	var out strings.Builder
+	if err := printFindings(&out, []finding{{formatSubject, "level 2", "raise it"}}); err != nil {
+		t.Error(err)
+	}
+	if got := strings.Join(strings.Fields(out.String()), " "); got != "CHECK RESULT format warning level 2 format: raise it" {
+		t.Errorf("got %q", got)
 	}
 }

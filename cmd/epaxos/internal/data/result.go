@@ -38,8 +38,6 @@ var needsExistingKey = map[string]bool{"get": true, "del": true, "take": true, "
 // resultCell returns the RESULT column: why the operation had no effect, when the key expires, or "ok".
 func resultCell(s *kvjson.Result) string {
 	switch {
-	case s.LeaseGone:
-		return "lease ended"
 	case !s.Succeeded:
 		return "not as expected"
 	case needsExistingKey[s.Op] && !s.Found:

@@ -54,6 +54,9 @@ and to instead of prefix for other ranges. A put, swap or add can have "ttl_s", 
 --dry-run checks the transaction and prints the keys that it reads, writes and adds to,
 without running it. Transactions wait for each other if one writes what the other uses.
 
+If a write cannot be done, for example because its lease has ended, none takes effect. That
+includes a del-range of more than about 900 keys: "epaxos del --prefix" deletes any number.
+
 If the values do not fit into one response, some are marked as too large: read these keys
 one by one. The exit code is 1 if a condition did not hold, also if "else" succeeded.`
 

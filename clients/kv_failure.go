@@ -1,0 +1,104 @@
+package clients
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// ErrLimit means that nothing was written because a limit would have been exceeded, such as the largest sum of an
+// increment, or the number of keys of a lease. The error says which one.
+var ErrLimit = errors.New("a limit would be exceeded")
+
+// OpError names the write of a transaction that could not be done. It is the cause of an *Error, whose outcome is
+// NotApplied. Only a cluster below format level 3 applies the other operations. The outcome is then Applied, and Commit
+// returns their results beside the error.
+type OpError struct {
+	Branch string // "then" or "else"
+	Index  int    // of the operation in its branch, from 0
+	Op     string // its name, such as "put"
+	Key    string // its key, or the beginning of its range
+	Err    error  // matches ErrWrongType, ErrLeaseGone or ErrLimit
+}
+
+func (e *OpError) Error() string {
+	return fmt.Sprintf("operation %d of %q (%s %.64q): %v", e.Index+1, e.Branch, e.Op, e.Key, e.Err)
+}
+
+// Unwrap returns Err.
+func (e *OpError) Unwrap() error { return e.Err }
+
+func newOpError(txn *wire.Op, holds bool, i int, status wire.OpStatus) *OpError {
+	op := &txn.Branch(holds)[i]
+	e := &OpError{Branch: "else", Index: i, Op: operationNames[op.Kind], Key: string(op.Key), Err: causeOf(op, status)}
+	if holds {
+		e.Branch = "then"
+	}
+	return e
+}
+
+// failureError returns the error for a result whose status is a failure.
+func failureError(op *wire.Op, result *wire.Result, reply *Reply) *Error {
+	cause := causeOf(op, result.Status)
+	if failed, i := result.UndoneBy(op); failed != nil {
+		cause = newOpError(op, result.Succeeded, i, result.Status)
+	}
+	e := invalidError(cause)
+	e.Replica = reply.Replica
+	return e
+}
+
+// partialError returns an error if a cluster below format level 3 has applied a transaction in part.
+func partialError(txn *wire.Op, result *wire.Result, reply *Reply) error {
+	branch := txn.Branch(result.Succeeded)
+	for i := range branch {
+		if status := branch[i].Failure(&result.Results[i]); status != wire.OpOK {
+			e := invalidError(newOpError(txn, result.Succeeded, i, status))
+			e.Outcome, e.Replica = Applied, reply.Replica
+			e.Detail += "; the other operations took effect, because the cluster still needs \"epaxos member raise-format\""
+			return e
+		}
+	}
+	return nil
+}
+
+func causeOf(op *wire.Op, status wire.OpStatus) error {
+	switch status {
+	case wire.OpWrongType:
+		return ErrWrongType
+	case wire.OpLeaseGone:
+		return ErrLeaseGone
+	default:
+		return fmt.Errorf("%w: %s", ErrLimit, limitOf(op))
+	}
+}
+
+// limitOf describes the limits because of which an operation can fail with ErrLimit.
+func limitOf(op *wire.Op) string {
+	lease := fmt.Sprintf("a lease can have %d keys, whose names have %d bytes in total", wire.LeaseKeysMax,
+		wire.LeaseBytesMax)
+	returned := fmt.Sprintf("a transaction can return %d KiB of values", wire.ResultMax>>10)
+	switch op.Kind {
+	case wire.OpIncrement:
+		return fmt.Sprintf("the sum must be between %d and %d, and %s", math.MinInt64, math.MaxInt64, returned)
+	case wire.OpAppend:
+		return fmt.Sprintf("after its appends, the values of a request can have %d bytes: put the whole value instead",
+			wire.GrowthBytesMax)
+	case wire.OpExpire, wire.OpClaim, wire.OpRelease:
+		return fmt.Sprintf("the values whose TTL or claim a request changes can have %d bytes: put them again instead",
+			wire.GrowthBytesMax)
+	case wire.OpDeleteRange:
+		return "a transaction can delete about 900 keys of ranges: delete this range by itself, page by page"
+	case wire.OpTake:
+		return returned
+	case wire.OpSwap:
+		return returned + ", and " + lease
+	case wire.OpTxn:
+		return fmt.Sprintf("conditions can count %d keys, or %d if the transaction only reads; %s; and %s",
+			wire.WriteScanKeysMax, wire.ScanKeysMax, returned, lease)
+	default:
+		return lease
+	}
+}

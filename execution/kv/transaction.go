@@ -1,0 +1,75 @@
+package kv
+
+import (
+	"errors"
+
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// transaction executes one of the two branches. An operation sees the effects of the previous ones. If a write cannot
+// be done, the transaction fails, and Apply undoes it (rule X18).
+func (e *executor) transaction(txn *wire.Op) wire.Result {
+	result := wire.Result{Status: wire.OpOK, Succeeded: true}
+	for i := 0; i < len(txn.Compares) && result.Succeeded; i++ {
+		holds, known := e.evaluateCondition(&txn.Compares[i])
+		if !known {
+			return wire.Result{Status: wire.OpLimitExceeded}
+		}
+		result.Succeeded = holds
+	}
+	branch := txn.Branch(result.Succeeded)
+	level := e.view.FormatLevel()
+	if level < wire.FormatOfWholeWrites && !e.attachToLeases(branch) {
+		return wire.Result{Status: wire.OpLimitExceeded}
+	}
+	result.Results = make([]wire.Result, len(branch))
+	for i := range branch {
+		op, r := &branch[i], &result.Results[i]
+		if op.Kind == wire.OpTxn {
+			e.fail(errors.New("kv: a transaction inside a transaction was admitted"))
+			break
+		}
+		*r = e.apply(op)
+		if e.resultBytes+len(r.Value) > e.resultBytesMax {
+			r.Status, r.Value = wire.OpResultTooLarge, nil
+		}
+		e.resultBytes += len(r.Value)
+		switch failure := op.Failure(r); {
+		case failure == wire.OpOK:
+		case level >= wire.FormatOfWholeWrites:
+			return wire.Undone(failure, result.Succeeded, i)
+		case level >= wire.FormatOfUndo && r.Status == wire.OpResultTooLarge && op.Kind != wire.OpIncrement:
+			e.view.Undo()
+			return wire.Result{Status: wire.OpLimitExceeded}
+		}
+	}
+	return result
+}
+
+// attachToLeases adds the keys of all unconditional puts to the lists of their leases, and returns false if one is
+// full. Below format level 3, a transaction does this before it writes anything. Additional keys in a list are harmless
+// (rule T2).
+func (e *executor) attachToLeases(ops []wire.Op) bool {
+	for i := range ops {
+		op := &ops[i]
+		if !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet &&
+			e.view.Attach(op.Lease, string(op.Key)) == execution.LeaseFull {
+			return false
+		}
+	}
+	return true
+}
+
+// evaluateCondition reports whether a condition is true. known is false if it could not be determined within the
+// limits.
+func (e *executor) evaluateCondition(c *wire.Compare) (holds, known bool) {
+	if c.Target == wire.CompareCount {
+		escaping, compare := *e, *c // only the copies escape to the heap, as in applyRange
+		holds, known = escaping.evaluateCount(&compare)
+		*e = escaping
+		return holds, known
+	}
+	rec := e.loadForCompare(c.Key, c)
+	return rec.satisfies(c), true
+}
