@@ -61,7 +61,7 @@ type violation struct {
 
 var (
 	violationPattern = regexp.MustCompile(
-		`violation of (agreement|visibility|order|linearizability|promise|durability|once|` +
+		`violation of (agreement|visibility|order|whole|linearizability|promise|durability|once|` +
 			`progress|boundedness|commit-votes|integrity|watch|exclusion|fencing|leftovers|rights|leases): (.*)`)
 	seedPattern   = regexp.MustCompile(`seed (\d+)`)
 	statesPattern = regexp.MustCompile(`found after (\d+) states`)
