@@ -20,7 +20,7 @@ func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.put(0, "k", string(make([]byte, 256<<10)))
 	c.runFor(0)
-	var read replica.Read
+	var read replica.Request
 	for range 100 {
 		_, read.Payload, read.Footprint = c.submit(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, true)
 	}
@@ -37,7 +37,7 @@ func TestTimeOfWaitingReadsCounts(t *testing.T) {
 	c.configs[0].Stopwatch = func() time.Duration { checks++; return time.Duration(checks) * time.Millisecond }
 	c.crash(0)
 	c.put(0, "k", "v")
-	read := replica.Read{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})}
+	read := replica.Request{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})}
 	read.Footprint, _ = kv.Machine{}.Footprint(read.Payload)
 	read.Consistency, read.Token = wire.SessionConsistency, wire.ReadToken{Epoch: 1, Deps: epaxos.Dependencies{1 << 30}}
 	for read.Proposal = 1000; read.Proposal < 1000+reads; read.Proposal++ {
@@ -59,7 +59,7 @@ func (c *testCluster) executeAs(user string, op wire.Op) error {
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op), User: user}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if c.lastProposal++; err == nil {
-		err = c.nodes[0].Propose(c.now, c.lastProposal, request, footprint)
+		err = c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, footprint))
 	}
 	c.runFor(0)
 	return err
@@ -141,7 +141,7 @@ func TestCancelledReadsAreNotRepeated(t *testing.T) {
 		return ok
 	}
 	for id := range epaxos.ProposalID(2) {
-		read := replica.Read{Proposal: id, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}}
+		read := replica.Request{Proposal: id, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}}
 		require.NoError(t, c.nodes[0].Read(c.now, read))
 	}
 	c.runFor(0)

@@ -69,7 +69,7 @@ func (p *benchCluster) runPutRound(tb testing.TB, now time.Duration, batch int, 
 			footprint, err := kv.Machine{}.Footprint(payload)
 			require.NoError(tb, err)
 			p.lastProposal++
-			require.NoError(tb, n.Propose(now, p.lastProposal, epaxos.Request{Payload: payload}, footprint))
+			require.NoError(tb, n.Propose(now, newRequest(p.lastProposal, epaxos.Request{Payload: payload}, footprint)))
 		}
 	}
 	for p.answerCount < want {

@@ -24,7 +24,7 @@ func (c *testCluster) submit(i int, op wire.Op, stale bool) (id epaxos.ProposalI
 		return c.propose(i, epaxos.Request{Payload: payload}, f), payload, f
 	}
 	c.lastProposal++
-	if err := c.nodes[i].Read(c.now, replica.Read{
+	if err := c.nodes[i].Read(c.now, replica.Request{
 		Proposal: c.lastProposal, Payload: payload, Footprint: f, Consistency: wire.Stale,
 	}); err != nil {
 		c.t.Fatal(err)
@@ -53,7 +53,7 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			if a.Snapshot == nil || len(a.Token.Deps) == 0 {
 				t.Fatalf("stale %t, saved %t: the replica itself has read the range: %+v", stale, saved, a)
 			}
-			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, f, payload)
+			result, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), f, payload)
 			a.Snapshot.Close()
 			require.NoError(t, err)
 			content := ""

@@ -87,7 +87,7 @@ func (c *testCluster) exchangeHellos() {
 func (c *testCluster) propose(i int, request epaxos.Request, footprint epaxos.Footprint) epaxos.ProposalID {
 	c.t.Helper()
 	c.lastProposal++
-	if err := c.nodes[i].Propose(c.now, c.lastProposal, request, footprint); err != nil {
+	if err := c.nodes[i].Propose(c.now, newRequest(c.lastProposal, request, footprint)); err != nil {
 		c.t.Fatalf("violation of progress: propose at %d: %v", i+1, err)
 	}
 	return c.lastProposal
@@ -205,4 +205,11 @@ func (c *testCluster) proposeAtAs(i int, user string, op wire.Op) epaxos.Proposa
 
 func (c *testCluster) proposeAs(user string, op wire.Op) epaxos.ProposalID {
 	return c.proposeAtAs(0, user, op)
+}
+
+// newRequest returns a request with a given footprint. The key-value machine describes the rest, if it can.
+func newRequest(id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) replica.Request {
+	d, _ := kv.Machine{}.Describe(request.Payload)
+	d.Footprint = f
+	return replica.Request{Proposal: id, Request: request, Description: d}
 }

@@ -52,7 +52,7 @@ func (n *Node) compareStates() error {
 	// Voters with a higher rank are due later. Every voter reports a checksum for each snapshot, which restarts its
 	// period. So as a rule, only the first live voter reaches its due time and proposes.
 	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.OwnRank())*period/4
-	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkAvailable() == nil {
+	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkProposes() == nil {
 		n.core.Cancel(c.snapshotProposal)
 		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}

@@ -94,7 +94,7 @@ func writeAtEachNode(t *testing.T, nodes []*replica.Node) {
 			footprint, err := kv.Machine{}.Footprint(payload)
 			require.NoError(t, err)
 			id := epaxos.ProposalID(10*i + j)
-			require.NoError(t, n.Propose(now, id, epaxos.Request{Payload: payload}, footprint))
+			require.NoError(t, n.Propose(now, newRequest(id, epaxos.Request{Payload: payload}, footprint)))
 			runUntilQuiet(t, nodes, now)
 		}
 	}

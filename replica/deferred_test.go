@@ -51,7 +51,7 @@ func (c *testCluster) proposeLargeTxn(i int, session epaxos.SessionID, number ui
 	})}
 	f, _ := kv.Machine{}.Footprint(request.Payload)
 	c.lastProposal++
-	return c.lastProposal, c.nodes[i].Propose(c.now, c.lastProposal, request, state.SessionFootprint(&request, f))
+	return c.lastProposal, c.nodes[i].Propose(c.now, newRequest(c.lastProposal, request, state.SessionFootprint(&request, f)))
 }
 
 // Rules X10 and X12: the results of one cycle exceed what the store saves at once.
@@ -95,7 +95,7 @@ func TestFewDeferredScansAreInFlight(t *testing.T) {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{byte(i)}, End: []byte{byte(i), 1}})
 		f, _ := kv.Machine{}.Footprint(payload)
 		c.lastProposal++
-		require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f))
+		require.NoError(t, c.nodes[0].Propose(c.now, newRequest(c.lastProposal, epaxos.Request{Payload: payload}, f)))
 	}
 	c.runFor(100 * time.Millisecond)
 	if len(inFlight) != replica.DeferredBudgetFactor {

@@ -1,12 +1,10 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
-	"github.com/epaxos/epaxos/internal/panics"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
@@ -16,11 +14,12 @@ import (
 
 var (
 	// ErrQuotaExceeded means that a request could add data, and that its user has reached the quota.
-	ErrQuotaExceeded = errors.New("delete keys, or ask an administrator for a larger quota")
+	ErrQuotaExceeded = wire.Refuse(wire.CodeQuota, "delete keys, or ask an administrator for a larger quota")
 	// ErrDiskLow means that the remaining disk space of this replica, or of a voter without which it has no quorum, is
 	// kept for requests that delete data.
-	ErrDiskLow = errors.New("the disk of the replica or of a voter that it needs is nearly full, so it accepts no new " +
-		"data: delete keys as an administrator, or free disk space")
+	ErrDiskLow = wire.RefuseForNow(wire.CodeUnavailable,
+		"the disk of the replica or of a voter that it needs is nearly full, so it accepts no new "+
+			"data: delete keys as an administrator, or free disk space")
 )
 
 // diskLevel says how close the free disk space is to Config.ReserveBytes. A higher level means less space. The
@@ -65,7 +64,7 @@ func (n *Node) measureStorage() {
 // first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
 func (n *Node) isReclaimUrgent() bool {
 	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now) ||
-		n.core != nil && n.peers.EpochSuperseded()
+		n.isVoter() && n.peers.EpochSuperseded()
 }
 
 // FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
@@ -74,7 +73,7 @@ func (n *Node) FreeBytesMin(u storage.Usage) uint64 { return 2*n.config.ReserveB
 // quorumDiskLevel returns the level that applies to our proposals: that of the fullest disk in the best quorum of
 // working voters that includes itself. Without such a quorum, all voters count with their last reports.
 func (n *Node) quorumDiskLevel() diskLevel {
-	if n.core == nil {
+	if !n.isVoter() {
 		return n.diskLevel
 	}
 	// A voter with a full disk is not suspected, but sends no gossip. We tolerate the loss of one message.
@@ -104,7 +103,7 @@ func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 	switch {
 	case s == spaceLow:
 		return !f.IsControl()
-	case s == spaceScarce && request.Number == 0 && !request.Session.IsZero():
+	case s == spaceScarce && isSessionOp(request):
 		op, _ := wire.DecodeSessionOp(request.Payload) // a malformed one has no kind
 		return op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint || op.Kind == wire.SessionClose
 	default:
@@ -113,33 +112,22 @@ func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 }
 
 // checkStorage returns an error if a request could add data for which there is no space.
-func (n *Node) checkStorage(u *wire.User, level diskLevel, payload []byte, f epaxos.Footprint) error {
-	if n.sessions.ListsExceedQuota(u, f) && n.mayGrow(u, payload) {
+func (n *Node) checkStorage(u *wire.User, level diskLevel, d *execution.Description) error {
+	switch {
+	case !d.Grows || d.Footprint.ReadsOnly():
+		return nil
+	case u.Admin && !n.config.Machine.KnowsGrowth(): // somebody must be able to free space
+		return nil
+	case n.sessions.ListsExceedQuota(u, d.Footprint):
 		return fmt.Errorf("the leases of user %q list too many keys (inspecting a lease drops its deleted ones): %w",
 			u.Name, ErrQuotaExceeded)
-	}
-	if n.hasTooManyTombstones(u) && !f.IsControl() && !f.ReadsOnly() && n.mayGrow(u, payload) {
+	case n.hasTooManyTombstones(u):
 		return ErrTooManyTombstones
-	}
-	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
-	if !above && level == spaceAmple || f.IsControl() || f.ReadsOnly() {
-		return nil
-	}
-	switch {
-	case !n.mayGrow(u, payload):
-		return nil
-	case above:
+	case u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota:
 		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w",
 			u.Name, n.state.Usage(u.Name), u.Quota, ErrQuotaExceeded)
-	default:
+	case level != spaceAmple:
 		return ErrDiskLow
 	}
-}
-
-// mayGrow reports whether a write counts as adding data. If the state machine cannot tell, we trust administrators.
-func (n *Node) mayGrow(u *wire.User, payload []byte) bool {
-	if m, knows := n.config.Machine.(execution.Grower); knows {
-		return panics.Or(true, func() bool { return m.Grows(payload) })
-	}
-	return !u.Admin
+	return nil
 }

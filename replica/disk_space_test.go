@@ -95,7 +95,7 @@ func TestSmallQuotaLimitsRecordsAndLists(t *testing.T) {
 			f, _ := kv.Machine{}.Footprint(request.Payload)
 			c.lastProposal++
 			defer c.runFor(0)
-			return c.nodes[0].Propose(c.now, c.lastProposal, request, state.SessionFootprint(&request, f))
+			return c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, state.SessionFootprint(&request, f)))
 		}
 		requireRoom := func(bytes, each int, refusal error, add func() error) {
 			added := 0
@@ -130,9 +130,9 @@ func TestSparseSettlesAreLimited(t *testing.T) {
 		op := wire.SessionOp{Kind: kind, Number: number}
 		c.lastProposal++
 		defer c.runFor(0)
-		return c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{
+		return c.nodes[0].Propose(c.now, newRequest(c.lastProposal, epaxos.Request{
 			Session: session, Payload: wire.AppendSessionOp(nil, &op), User: "shop",
-		}, nil)
+		}, nil))
 	}
 	number := uint64(1)
 	for range 2*recordBytesMax/packBytes + 1 {
@@ -386,7 +386,7 @@ func TestLeasesSurviveANearlyFullDisk(t *testing.T) {
 		c.runFor(time.Second)
 		payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: test.kind, TTLMillis: 60_000})
 		c.lastProposal++
-		err := c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{User: "shop", Session: sessionOf(1), Payload: payload}, nil)
+		err := c.nodes[0].Propose(c.now, newRequest(c.lastProposal, epaxos.Request{User: "shop", Session: sessionOf(1), Payload: payload}, nil))
 		if !errors.Is(err, test.want) {
 			t.Errorf("%+v: got %v", test, err)
 		}
@@ -409,7 +409,7 @@ func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	}{{1, nil}, {1, nil}, {2, replica.ErrQuotaExceeded}} {
 		c.lastProposal++
 		request.Number = test.number
-		err := c.nodes[0].Propose(c.now, c.lastProposal, request, state.SessionFootprint(&request, f))
+		err := c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, state.SessionFootprint(&request, f)))
 		if !errors.Is(err, test.want) {
 			t.Fatalf("request %d: got %v, want %v", test.number, err, test.want)
 		}

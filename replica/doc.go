@@ -49,7 +49,10 @@
 // A write passes these files, in this order:
 //
 //	node.go         Node and its inputs, such as Propose, Deliver and Tick
+//	mode.go         what the node may do at the moment
+//	request.go      Request
 //	propose.go      a request goes to the core, if admit.go finds room for it
+//	waiting.go      requests that cannot go to the core yet
 //	save.go         Save and Saved: the stages of a save
 //	batch.go        records, applied state and executed marks become a log group
 //	outputs.go      messages and decisions wait for their records
@@ -69,7 +72,8 @@
 // Work in the background:
 //
 //	tick.go         what a voter does on each tick
-//	expiry.go       the agreed time, and requests that wait for overdue keys
+//	clock.go        the agreed time
+//	expiry.go       the deletes of expired keys, and requests that wait for them
 //	compact.go      truncation of the log
 //	tombstones.go   collection of the tombstones of deleted keys
 //	compare.go      comparison of the voters' states
@@ -89,7 +93,8 @@
 //	start.go        New, and the replay after a restart
 //	probation.go    hellos, and the detection of lost data
 //	program.go      the state machine and the commands that all members must have
-//	epoch.go        the current epoch, its beginning and its end
+//	epoch.go        the current epoch, and its beginning
+//	epoch_end.go    its end, and what is kept of it
 //	transfer.go     what connects the node to package transfer
 //	install.go      installation of a received state
 //	retire.go       when a removed replica may stop

@@ -446,7 +446,7 @@ func TestUnfinishedCommandMovesToNextEpoch(t *testing.T) {
 	if _, role := c.nodes[2].Members(); role != replica.Removed {
 		t.Errorf("the third is %v", role)
 	}
-	if err := c.nodes[2].Propose(c.now, 1000, epaxos.Request{}, nil); err == nil {
+	if err := c.nodes[2].Propose(c.now, newRequest(1000, epaxos.Request{}, nil)); err == nil {
 		t.Error("one that was removed proposes")
 	}
 }

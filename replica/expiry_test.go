@@ -243,7 +243,7 @@ func TestWaitingReadIsNotDecodedAgain(t *testing.T) {
 	c.now += 2 * time.Second
 	const gets = 1000
 	op := wire.Op{Kind: wire.OpTxn, Then: slices.Repeat([]wire.Op{{Kind: wire.OpGet, Key: []byte("p/a")}}, gets)}
-	read := replica.Read{Proposal: 1000, User: "eve", Payload: wire.AppendOp(nil, &op), Consistency: wire.SessionConsistency}
+	read := replica.Request{Proposal: 1000, User: "eve", Payload: wire.AppendOp(nil, &op), Consistency: wire.SessionConsistency}
 	read.Footprint, _ = kv.Machine{}.Footprint(read.Payload)
 	require.NoError(t, c.nodes[2].Read(c.now, read))
 	c.drop = func(epaxos.Envelope) bool { return true }
@@ -364,7 +364,7 @@ func (c *testCluster) submitOp(i int, op wire.Op, consistency wire.Consistency) 
 		return c.propose(i, epaxos.Request{Payload: payload}, footprint)
 	}
 	c.lastProposal++
-	read := replica.Read{Proposal: c.lastProposal, Payload: payload, Footprint: footprint, Consistency: consistency}
+	read := replica.Request{Proposal: c.lastProposal, Payload: payload, Footprint: footprint, Consistency: consistency}
 	require.NoError(c.t, c.nodes[i].Read(c.now, read))
 	return c.lastProposal
 }
@@ -381,7 +381,7 @@ func (c *testCluster) awaitResult(id epaxos.ProposalID) wire.Result {
 		defer a.Snapshot.Close()
 		everything := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
 		var err error
-		a.Result, err = state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, everything,
+		a.Result, err = state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), everything,
 			wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange, Key: []byte("y")}))
 		require.NoError(c.t, err)
 	}
@@ -429,7 +429,7 @@ func TestExpiryLimitsItsMemory(t *testing.T) {
 	second := withTTL(wire.OpPut, "second", time.Second)
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &second)}
 	footprint, _ := kv.Machine{}.Footprint(request.Payload)
-	if err := c.nodes[0].Propose(c.now, 1000, request, footprint); !errors.Is(err, ttl.ErrTooMany) {
+	if err := c.nodes[0].Propose(c.now, newRequest(1000, request, footprint)); !errors.Is(err, ttl.ErrTooMany) {
 		t.Fatalf("a second key with a TTL: got %v, want ttl.ErrTooMany", err)
 	}
 	c.checkExpiresIn("first", time.Second)

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -34,8 +34,8 @@ type FirstAccess struct {
 }
 
 // NewFirstState returns a writer for the first state of a history.
-func NewFirstState(store storage.Store, m execution.StateMachine, history epaxos.HistoryID, a FirstAccess) *FirstState {
-	own, _ := ProgramOf(m)
+func NewFirstState(store storage.Store, m *state.Machine, history epaxos.HistoryID, a FirstAccess) *FirstState {
+	own, _ := m.Program()
 	return &FirstState{
 		raiser: newVersionRaiser(store, m, history), access: a, admin: wire.User{Name: a.Admin},
 		program: wire.Program{Machine: own.Machine},
@@ -97,7 +97,7 @@ func controlKey(name string) []byte { return append([]byte{byte(epaxos.SpaceCont
 // versionRaiser saves entries in batches, with versions above those of all earlier histories.
 type versionRaiser struct {
 	store    storage.Store
-	machine  execution.Versioner // nil if the state machine has no versions
+	machine  *state.Machine
 	floor    uint64
 	hasFloor bool // whether the tombstone floor was among the entries
 
@@ -105,9 +105,8 @@ type versionRaiser struct {
 	bytes  int
 }
 
-func newVersionRaiser(store storage.Store, m execution.StateMachine, history epaxos.HistoryID) versionRaiser {
-	machine, _ := m.(execution.Versioner)
-	return versionRaiser{store: store, machine: machine, floor: history.VersionFloor()}
+func newVersionRaiser(store storage.Store, m *state.Machine, history epaxos.HistoryID) versionRaiser {
+	return versionRaiser{store: store, machine: m, floor: history.VersionFloor()}
 }
 
 // add queues an entry, and saves the batch if it is full.
@@ -119,7 +118,7 @@ func (r *versionRaiser) add(key, value []byte) error {
 }
 
 func (r *versionRaiser) queue(key, value []byte) (err error) {
-	if space := epaxos.Space(key[0]); r.machine != nil && (space == epaxos.SpaceState || space == epaxos.SpaceTombstones) {
+	if space := epaxos.Space(key[0]); r.machine.HasVersions() && (space == epaxos.SpaceState || space == epaxos.SpaceTombstones) {
 		if value, err = r.machine.RaiseVersion(value, r.floor); err != nil {
 			return fmt.Errorf("key %q: %w", key[1:], err)
 		}
@@ -133,7 +132,7 @@ func (r *versionRaiser) queue(key, value []byte) (err error) {
 // raiseStored raises all versions that the store contains. It releases earlier states, which would keep a second copy
 // of the data.
 func (r *versionRaiser) raiseStored() error {
-	if r.machine == nil {
+	if !r.machine.HasVersions() {
 		return nil
 	}
 	errFull := errors.New("the batch is full")
@@ -161,7 +160,7 @@ func (r *versionRaiser) raiseStored() error {
 
 // finish saves the last batch, with the floor above which new keys start (rule X8).
 func (r *versionRaiser) finish(hold storage.HoldAction) error {
-	if r.machine != nil && !r.hasFloor {
+	if r.machine.HasVersions() && !r.hasFloor {
 		if err := r.queue([]byte{byte(epaxos.SpaceTombstones)}, nil); err != nil {
 			return err
 		}

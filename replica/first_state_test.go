@@ -34,7 +34,7 @@ func TestWhoHasAccessToANewHistory(t *testing.T) {
 		},
 	} {
 		store := memstore.New(memstore.Options{})
-		first := replica.NewFirstState(store, kv.Machine{}, 1<<40, test.access)
+		first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), 1<<40, test.access)
 		for _, u := range test.backup {
 			key := append([]byte{byte(epaxos.SpaceControl)}, wire.UserPrefix+u.Name...)
 			require.NoError(t, first.Add(key, wire.AppendUser(nil, &u)))

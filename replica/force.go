@@ -52,7 +52,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 		return nil, err
 	}
 	s := &Survivor{node: n, Role: n.role, Members: n.members.Clone()}
-	if n.nextMembers != nil { // executed by the replay and not saved yet
+	if n.isEnding() { // executed by the replay and not saved yet
 		s.Members = n.nextMembers.Clone()
 	}
 	s.NewestEpoch = max(n.peers.NewestEpoch(), s.Members.Epoch)
@@ -62,7 +62,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if s.LastTime, err = lastAgreedTime(config.Store); err != nil {
 		return nil, err
 	}
-	if n.core == nil {
+	if !n.isVoter() {
 		return s, nil
 	}
 	executed, above, highestSlots := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()

@@ -115,7 +115,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 	if err := c.nodes[1].HandleHello(c.now, left.Hello(2)); err == nil || !strings.Contains(err.Error(), "history") {
 		t.Errorf("a replica that was left behind: %v", err)
 	}
-	read := replica.Read{
+	read := replica.Request{
 		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "a"}}, Consistency: wire.SessionConsistency, Token: token,
 	}
 	if err := c.nodes[1].Read(c.now, read); !errors.Is(err, replica.ErrOtherHistory) {

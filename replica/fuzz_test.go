@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -72,7 +73,7 @@ func newFuzzNode(t *testing.T) *fuzzNode {
 // boot starts a node with the content of the store.
 func (v *fuzzNode) boot() {
 	config := configOf(2, v.store, 3)
-	config.Machine, config.WriteBackDelay = echoMachine{}, 100*time.Millisecond
+	config.Machine, config.WriteBackDelay = state.NewMachine(echoMachine{}), 100*time.Millisecond
 	var err error
 	if v.node, err = replica.New(config); err != nil {
 		v.t.Fatalf("violation of integrity: the node refuses its own log: %v", err)
@@ -121,7 +122,7 @@ func (v *fuzzNode) propose(count int) {
 	for i := range count {
 		v.lastProposal++
 		footprint := epaxos.Footprint{{Mode: epaxos.Write, Key: string(rune('a' + i))}}
-		_ = v.node.Propose(v.now, v.lastProposal, epaxos.Request{Number: uint64(v.lastProposal)}, footprint)
+		_ = v.node.Propose(v.now, newRequest(v.lastProposal, epaxos.Request{Number: uint64(v.lastProposal)}, footprint))
 		v.turn()
 	}
 }
@@ -137,7 +138,7 @@ func (v *fuzzNode) applyInput(h *hostile.FuzzInput) {
 		v.node.Suspect(v.now, h.Replica(), h.IntN(3) > 0)
 	case 3:
 		v.lastProposal++
-		_ = v.node.Propose(v.now, v.lastProposal, epaxos.Request{Number: uint64(v.lastProposal)}, h.Command().Footprint)
+		_ = v.node.Propose(v.now, newRequest(v.lastProposal, epaxos.Request{Number: uint64(v.lastProposal)}, h.Command().Footprint))
 	case 4:
 		v.deliver(v.pickPeer(h), h.Take(h.IntN(80)))
 	case 5:

@@ -13,7 +13,7 @@ import (
 // installReceived installs a state that has been received completely, if there is one. It is the last part of a turn,
 // and appends the answers to proposals that end because of this.
 func (n *Node) installReceived(answers []Answer) ([]Answer, error) {
-	if !n.stateReceiver.IsComplete() || n.diskFullErr != nil || n.Saving() {
+	if !n.stateReceiver.IsComplete() || n.isDiskFull() || n.Saving() {
 		return answers, nil
 	}
 	switch s, err := n.stateReceiver.Install(n.now, &n.members, n.saveReceived); {
@@ -31,7 +31,7 @@ func (n *Node) installReceived(answers []Answer) ([]Answer, error) {
 // saveReceived saves a received state together with its origin, using a single transaction (rule M10).
 func (n *Node) saveReceived(s *transfer.Received) error {
 	origin, batch := s.Origin, s.Batch
-	origin.OnProbation = !n.probationOver
+	origin.OnProbation = n.onProbation()
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.All {
 		if p.LogPosition.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
@@ -69,10 +69,10 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 // beginInstalledEpoch begins the epoch of an installed state. The proposals of the earlier epoch may have been executed
 // in it. Only a replica that executed its end can determine this (rule M6).
 func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []Answer) ([]Answer, error) {
-	if n.core != nil {
+	if n.isVoter() {
 		for _, u := range n.epaxos.EndEpoch(n.now, n.lastExecuted) {
 			for _, proposal := range u.Proposals {
-				n.deferred.remove(proposal)
+				n.waiting.remove(proposal)
 				if proposal&internalProposal == 0 {
 					answers = append(answers, Answer{Proposal: proposal, Unknown: true})
 				}
@@ -88,7 +88,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 		return answers, n.fatalErr
 	}
 	n.bases.BeginEpoch()
-	answers = n.deferred.beginEpoch(n.core != nil, answers)
+	n.waiting.dropInternal()
 	if n.role != Learner {
 		n.stateReceiver.SetOrigin(nil)
 	}
@@ -99,7 +99,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 	answers = append(answers, n.carryOverReads()...)
 	answers = n.restartWatches(answers)
 	n.maybeEndProbation()
-	if n.probationOver {
+	if !n.onProbation() {
 		n.previousEpoch.Announce(n.now)
 		n.deliverBuffered()
 	}

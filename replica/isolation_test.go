@@ -96,9 +96,9 @@ func TestIsolatedReplicaRefusesWhatNeedsAQuorum(t *testing.T) {
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
 	footprint, err := kv.Machine{}.Footprint(payload)
 	require.NoError(t, err)
-	require.ErrorIs(t, n.Propose(c.now, 100, epaxos.Request{Payload: payload}, footprint), replica.ErrIsolated)
+	require.ErrorIs(t, n.Propose(c.now, newRequest(100, epaxos.Request{Payload: payload}, footprint)), replica.ErrIsolated)
 	require.ErrorIs(t, n.Watch(c.now, replica.Poll{Proposal: 101}), replica.ErrIsolated)
-	require.ErrorIs(t, n.Read(c.now, replica.Read{
+	require.ErrorIs(t, n.Read(c.now, replica.Request{
 		Proposal: 102, Payload: payload, Footprint: footprint, Consistency: wire.Linearizable,
 	}), replica.ErrIsolated)
 	stale := c.readAndRun(0, "k", wire.Stale, wire.ReadToken{})

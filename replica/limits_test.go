@@ -46,7 +46,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 		op := wire.SessionOp{Kind: kind, TTLMillis: 1000}
 		request := epaxos.Request{Session: sessionOf(c.lastProposal + 1), Payload: wire.AppendSessionOp(nil, &op)}
 		c.lastProposal++
-		return c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
+		return c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, nil))
 	}
 	if err := propose(wire.SessionGrantLease); !errors.Is(err, sessions.ErrTooManyLeases) {
 		t.Errorf("a lease more: %v", err)
@@ -100,7 +100,7 @@ func TestOneUserCannotTakeAllLeases(t *testing.T) {
 		request := epaxos.Request{
 			User: test.user, Session: sessionOf(c.lastProposal), Payload: wire.AppendSessionOp(nil, &op),
 		}
-		err := c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
+		err := c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, nil))
 		if test.refused != errors.Is(err, sessions.ErrTooManyLeases) || !test.refused && err != nil {
 			t.Errorf("user %q, operation %d: %v", test.user, test.kind, err)
 		}
@@ -113,7 +113,7 @@ func TestOneUserCannotTakeAllSnapshots(t *testing.T) {
 	create := func(user string) error {
 		c.lastProposal++
 		request := epaxos.Request{User: user, Payload: wire.AppendControl(nil, &control)}
-		err := c.nodes[0].Propose(c.now, c.lastProposal, request, control.Footprint())
+		err := c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, control.Footprint()))
 		c.runFor(0)
 		return err
 	}

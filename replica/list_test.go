@@ -25,7 +25,7 @@ var (
 func (c *testCluster) list(i int, user string) epaxos.ProposalID {
 	c.t.Helper()
 	c.lastProposal++
-	require.NoError(c.t, c.nodes[i].Read(c.now, replica.Read{
+	require.NoError(c.t, c.nodes[i].Read(c.now, replica.Request{
 		Proposal: c.lastProposal, Payload: listPayload, Footprint: listFootprint, User: user, Consistency: wire.Linearizable,
 	}))
 	return c.lastProposal
@@ -37,7 +37,7 @@ func (c *testCluster) listedKeys(id epaxos.ProposalID) (keys []string) {
 	a := c.mustAnswer(id)
 	require.NotNil(c.t, a.Snapshot, "the answer is %+v", a)
 	defer a.Snapshot.Close()
-	encoded, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, listFootprint, listPayload)
+	encoded, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), listFootprint, listPayload)
 	require.NoError(c.t, err)
 	result, err := wire.DecodeResult(encoded)
 	require.NoError(c.t, err)

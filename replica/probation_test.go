@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -40,7 +41,7 @@ func configOf(id epaxos.ReplicaID, store storage.Store, replicas int) replica.Co
 	members.F, members.E = m.F, m.E
 	cores := uint64(0)
 	return replica.Config{
-		ID: id, Incarnation: 1, Members: members, Store: store, Machine: kv.Machine{},
+		ID: id, Incarnation: 1, Members: members, Store: store, Machine: state.NewMachine(kv.Machine{}),
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			cores++
 			return epaxos.New(epaxos.Config{

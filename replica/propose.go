@@ -7,45 +7,26 @@ import (
 
 // How a request gets from Node.Propose to the core.
 
-// checkAvailable returns nil if requests are being accepted, or the reason why they are not.
-func (n *Node) checkAvailable() error {
-	switch {
-	case n.core == nil:
-		return ErrNotVoter
-	case n.Refusal() != nil && n.diskFullErr == nil:
-		// A full disk also isolates a replica. In that case, we return the cause, ErrDiskFull, instead.
-		return n.Refusal()
-	case !n.probationOver:
-		return ErrProbation
-	case n.diskFullErr != nil:
-		return ErrDiskFull
-	case n.peers.EpochSuperseded():
-		return ErrBehind
-	default:
-		return nil
-	}
-}
-
 // proposeNow passes a request to the core, if its user has room for it.
-func (n *Node) proposeNow(r *heldRequest) error {
-	if err := n.admitRequest(&r.request, r.footprint); err != nil {
+func (n *Node) proposeNow(r *waitingRequest) error {
+	if err := n.admit(&r.Request); err != nil {
 		return err
 	}
-	f, err := n.currentFootprint(&r.request, r.footprint)
+	f, err := n.currentFootprint(r.replicated(), r.Footprint)
 	if err != nil {
 		n.fatalErr = err
 		return err
 	}
-	if err := n.sessions.AdmitRecord(&r.request); err != nil {
+	if err := n.sessions.AdmitRecord(r.replicated()); err != nil {
 		return err
 	}
-	return n.core.Propose(n.now, r.proposal, n.dated(r), f)
+	return n.core.Propose(n.now, r.Proposal, n.dated(r), f)
 }
 
 // currentFootprint returns f, unless the footprint of the request depends on the state.
 func (n *Node) currentFootprint(request *epaxos.Request, f epaxos.Footprint) (epaxos.Footprint, error) {
 	switch {
-	case request.Number == 0 && !request.Session.IsZero():
+	case isSessionOp(request):
 		return n.state.OperationFootprint(request)
 	case createsSnapshot(request, f):
 		u, err := n.state.User(request.User)
@@ -70,12 +51,12 @@ func (n *Node) nextInternalID() epaxos.ProposalID {
 
 // proposeSessionOp proposes an operation on a session, without waiting for its result.
 func (n *Node) proposeSessionOp(id epaxos.SessionID, op wire.SessionOp) bool {
-	request := epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)}
-	return n.Propose(n.now, n.nextInternalID(), request, nil) == nil
+	r := Request{Proposal: n.nextInternalID(), Session: id, Payload: wire.AppendSessionOp(nil, &op)}
+	return n.Propose(n.now, r) == nil
 }
 
 // proposeControl proposes a control request without waiting for its result.
 func (n *Node) proposeControl(c *wire.Control) (id epaxos.ProposalID, ok bool) {
-	id, request := n.nextInternalID(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
-	return id, n.Propose(n.now, id, request, c.Footprint()) == nil
+	r := Request{Proposal: n.nextInternalID(), Payload: wire.AppendControl(nil, c), Footprint: c.Footprint()}
+	return r.Proposal, n.Propose(n.now, r) == nil
 }

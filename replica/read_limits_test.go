@@ -22,7 +22,7 @@ func (c *testCluster) startList(user string, prefixes ...string) (epaxos.Proposa
 		txn.Then = append(txn.Then, wire.Op{Kind: wire.OpRange, Key: []byte(p), End: []byte(wire.PrefixEnd(p))})
 	}
 	c.lastProposal++
-	read := replica.Read{Proposal: c.lastProposal, Payload: wire.AppendOp(nil, &txn), User: user, Consistency: wire.Linearizable}
+	read := replica.Request{Proposal: c.lastProposal, Payload: wire.AppendOp(nil, &txn), User: user, Consistency: wire.Linearizable}
 	var err error
 	read.Footprint, err = kv.Machine{}.Footprint(read.Payload)
 	require.NoError(c.t, err)

@@ -14,10 +14,10 @@ import (
 // attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
 // succeed, it proposes the read as a command instead, and returns the error of Propose.
 func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
-	request := epaxos.Request{Payload: r.Payload, User: r.User}
 	n.noteStart(r)
-	if !r.denied && n.needsCommand(r, &request) {
-		if err = n.Propose(n.now, r.Proposal, request, r.Footprint); err == nil {
+	if !r.denied && n.needsCommand(r) {
+		command := Request{Proposal: r.Proposal, Payload: r.Payload, User: r.User, Description: r.Description}
+		if err = n.Propose(n.now, command); err == nil {
 			n.reads.proposed[r.Proposal] = struct{}{}
 			if n.config.OnReadProposed != nil {
 				n.config.OnReadProposed(n.now, r.Proposal)
@@ -46,7 +46,7 @@ func (n *Node) noteStart(r *pendingRead) {
 }
 
 // needsCommand reports whether a linearizable read is to become a command (rules Q2 and Q10).
-func (n *Node) needsCommand(r *pendingRead, request *epaxos.Request) bool {
+func (n *Node) needsCommand(r *pendingRead) bool {
 	conflicts := r.executedAtStart == nil
 	switch {
 	case r.attempts >= readAttemptsMax:
@@ -54,7 +54,7 @@ func (n *Node) needsCommand(r *pendingRead, request *epaxos.Request) bool {
 	case !r.showsOneMoment():
 		return false
 	case n.epaxos.ReadsLocally(n.now, r.Footprint):
-		return conflicts && (r.attempts > 0 || n.Contended(request, r.Footprint))
+		return conflicts && (r.attempts > 0 || n.Contended(&r.Request))
 	default:
 		// If the range has a home, a query would often fail, and only add its round trip to those of the command.
 		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax || n.epaxos.HasHome(r.Footprint)
@@ -107,7 +107,7 @@ func (n *Node) mustRepeat(r *pendingRead, ready bool) bool {
 }
 
 func (n *Node) isDenied(r *pendingRead) bool {
-	denied, err := n.deniesRead(&r.Read)
+	denied, err := n.deniesRead(&r.Request)
 	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return denied
 }
@@ -126,13 +126,13 @@ const stalenessProbeInterval = 100 * time.Millisecond
 // request.
 func (n *Node) probeStaleness() {
 	if n.reads.probingStaleness || n.reads.freshAsOf > 0 && n.now-n.reads.freshAsOf < stalenessProbeInterval ||
-		n.checkAvailable() != nil {
+		n.checkProposes() != nil {
 		return
 	}
 	n.reads.probingStaleness = true
-	r := Read{Proposal: n.nextInternalID(), Footprint: globalFootprint, Consistency: wire.Linearizable}
+	r := Request{Proposal: n.nextInternalID(), Footprint: globalFootprint, Consistency: wire.Linearizable}
 	n.core.Read(n.now, r.Proposal, r.Footprint)
-	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, isStalenessProbe: true})
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Request: r, startedAt: n.now, isStalenessProbe: true})
 }
 
 // carryOverReads moves the waiting reads into the next epoch. If they can no longer be served, aborted answers are
@@ -142,11 +142,11 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 	waiting := n.reads.waiting[:0]
 	for _, r := range n.reads.waiting {
 		switch {
-		case r.Consistency == wire.SessionConsistency && n.core == nil:
+		case r.Consistency == wire.SessionConsistency && !n.isVoter():
 			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		case r.Consistency != wire.Linearizable:
 			waiting = append(waiting, r) // we have executed everything that its token covers
-		case n.core != nil && r.Footprint.Size() <= queryBytesMax: // a larger read was local, and has no grants now
+		case n.isVoter() && r.Footprint.Size() <= queryBytesMax: // a larger read was local, and has no grants now
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
 			n.noteStart(&r)
 			n.requestReadPoint(&r)

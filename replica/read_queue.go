@@ -20,7 +20,7 @@ type readQueue struct {
 
 // pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.
 type pendingRead struct {
-	Read
+	Request
 	hasReadPoint     bool          // whether Token contains what we have to execute first
 	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
@@ -38,11 +38,6 @@ type pendingRead struct {
 // showsOneMoment reports whether a read must show the state of the moment at which it began (rule Q10).
 func (r *pendingRead) showsOneMoment() bool {
 	return r.Consistency == wire.Linearizable && !r.isStalenessProbe && !r.Footprint.IsSingleKey()
-}
-
-// addLocal adds a stale read or a session read. Neither needs a query.
-func (rs *readQueue) addLocal(now time.Duration, r Read) {
-	rs.waiting = append(rs.waiting, pendingRead{Read: r, hasReadPoint: true, expiry: expiryWait{arrivedAt: now}})
 }
 
 // noteAnswered forgets the reads that have become commands and have their answers now.

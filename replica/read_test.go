@@ -21,7 +21,7 @@ func (c *testCluster) read(i int, key string, consistency wire.Consistency, toke
 	footprint, err := kv.Machine{}.Footprint(payload)
 	require.NoError(c.t, err)
 	c.lastProposal++
-	if err := c.nodes[i].Read(c.now, replica.Read{
+	if err := c.nodes[i].Read(c.now, replica.Request{
 		Proposal: c.lastProposal, Payload: payload, Footprint: footprint, Consistency: consistency, Token: token,
 	}); err != nil {
 		c.t.Fatal(err)
@@ -317,11 +317,11 @@ func TestInvalidReadsAreRejected(t *testing.T) {
 	for _, footprint := range []epaxos.Footprint{
 		{{Mode: epaxos.Write, Key: "k"}}, {{Mode: epaxos.Read, Space: epaxos.SpaceSession, Key: "k"}},
 	} {
-		if err := c.nodes[0].Read(c.now, replica.Read{Footprint: footprint, Consistency: wire.Stale}); err == nil {
+		if err := c.nodes[0].Read(c.now, replica.Request{Footprint: footprint, Consistency: wire.Stale}); err == nil {
 			t.Errorf("a read of %v is taken", footprint)
 		}
 	}
-	err := c.nodes[0].Read(c.now, replica.Read{
+	err := c.nodes[0].Read(c.now, replica.Request{
 		Consistency: wire.SessionConsistency, Token: wire.ReadToken{Epoch: 9},
 		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}},
 	})
@@ -346,7 +346,7 @@ func TestLearnerRejectsSessionRead(t *testing.T) {
 		t.Errorf("the stale read shows %q", got)
 	}
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-	err := c.nodes[2].Read(c.now, replica.Read{
+	err := c.nodes[2].Read(c.now, replica.Request{
 		Proposal: 1 << 40, Payload: payload, Consistency: wire.SessionConsistency, Token: token,
 		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}},
 	})

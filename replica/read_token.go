@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"errors"
-
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -10,8 +8,9 @@ import (
 
 // ErrOtherHistory means that a token or a snapshot belongs to a different history of the cluster, in which the same
 // instance IDs refer to other commands.
-var ErrOtherHistory = errors.New("it belongs to another history: the cluster was restored from a " +
-	"snapshot, or continued by a single replica")
+var ErrOtherHistory = wire.Refuse(wire.CodeOtherHistory,
+	"it belongs to another history: the cluster was restored from a "+
+		"snapshot, or continued by a single replica")
 
 // fromOtherHistory reports whether a token belongs to a different history (rule Q8).
 func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {

@@ -2,14 +2,15 @@ package replica
 
 import (
 	"cmp"
-	"errors"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // ErrCatchingUp is returned while a voter that rejoins is too far behind to serve requests soon (rule L18).
-var ErrCatchingUp = errors.New("the replica is catching up with the others: use another one")
+var ErrCatchingUp = wire.RefuseForNow(wire.CodeUnavailable,
+	"the replica is catching up with the others: use another one")
 
 // rejoinTracker notes whether a voter has caught up since its start or its last transfer. A later backlog does not
 // count, because one heavy user could otherwise make the replica refuse all others.
@@ -28,7 +29,7 @@ func (n *Node) CatchingUp() bool { return n.rejoin.catchingUp }
 func (n *Node) trackRejoin() {
 	r := &n.rejoin
 	switch {
-	case n.core == nil || n.config.IsolationTimeout == 0:
+	case !n.isVoter() || n.config.IsolationTimeout == 0:
 		*r = rejoinTracker{}
 	case n.peers.EpochSuperseded() && n.stateReceiver.IsReceiving():
 		*r = rejoinTracker{catchingUp: true}

@@ -33,7 +33,7 @@ func TestRestartedReplicaRefusesUntilItHasCaughtUp(t *testing.T) {
 	c.runFor(time.Second)
 	require.ErrorIs(t, c.mustAnswer(read).Cause, replica.ErrCatchingUp)
 	require.NotContains(t, c.answers, proposed, "a request with an instance may take effect")
-	require.ErrorIs(t, n.Propose(c.now, 100, epaxos.Request{}, nil), replica.ErrCatchingUp)
+	require.ErrorIs(t, n.Propose(c.now, newRequest(100, epaxos.Request{}, nil)), replica.ErrCatchingUp)
 	require.ErrorIs(t, n.Watch(c.now, replica.Poll{Proposal: 101}), replica.ErrCatchingUp)
 	read = c.readSnapshot(0, c.snapshotID(snapshot))
 	c.runFor(0)

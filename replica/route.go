@@ -18,7 +18,7 @@ func (n *Node) step(p *peers.Peer, m epaxos.Message) {
 	case epaxos.Ended:
 		n.peers.NoteEpoch(p, m.Epoch)
 		p.HasDecisions = m.ServesFetch
-		if p.IsRemoved() && n.probationOver {
+		if p.IsRemoved() && !n.onProbation() {
 			n.previousEpoch.AnswerRemoved(n.now, p)
 		}
 		return
@@ -35,16 +35,16 @@ func (n *Node) step(p *peers.Peer, m epaxos.Message) {
 		return
 	}
 	switch {
-	case !n.probationOver:
+	case n.onProbation():
 	case e > n.members.Epoch && p.Kind == peers.Newcomer:
 		// Dropped: we ignore the log positions of newcomers, and must not vote for a message without one (rule S8).
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.
 		n.nextEpochBuffer.Add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
-	case n.nextMembers != nil:
+	case n.isEnding():
 	case e > 0 && e < n.members.Epoch:
 		n.previousEpoch.Answer(n.now, p, m)
-	case n.core == nil:
+	case !n.isVoter():
 	default: // we vote even if the epoch has ended elsewhere (rule M8)
 		if e == n.members.Epoch {
 			n.peers.NoteEpoch(p, e)

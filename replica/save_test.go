@@ -175,7 +175,7 @@ func TestS12ReadsDoNotWaitForASave(t *testing.T) {
 	for i, n := range c.nodes { // the first read shares its turn with the write
 		c.lastProposal++
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("read")})
-		require.NoError(t, n.Read(c.now, replica.Read{
+		require.NoError(t, n.Read(c.now, replica.Request{
 			Proposal: c.lastProposal, Payload: payload, Consistency: wire.Linearizable,
 			Footprint: epaxos.Footprint{{Key: "read", Mode: epaxos.Read}},
 		}))

@@ -34,7 +34,7 @@ func (c *testCluster) snapshotID(id epaxos.ProposalID) epaxos.InstanceID {
 func (c *testCluster) readSnapshot(i int, snapshot epaxos.InstanceID) epaxos.ProposalID {
 	c.t.Helper()
 	c.lastProposal++
-	read := replica.Read{Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
+	read := replica.Request{Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
 	require.NoError(c.t, c.nodes[i].Read(c.now, read))
 	return c.lastProposal
 }
@@ -175,7 +175,7 @@ func TestReadWaitsForSnapshot(t *testing.T) {
 	if a := c.mustAnswer(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
 		t.Errorf("replica 3 cannot know of the snapshot, and answers %+v", a)
 	}
-	if err := c.nodes[2].Read(c.now, replica.Read{
+	if err := c.nodes[2].Read(c.now, replica.Request{
 		Proposal: 1 << 40, Consistency: wire.SnapshotConsistency, Snapshot: epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1},
 	}); !errors.Is(err, replica.ErrBehind) {
 		t.Errorf("a snapshot of an epoch to come: %v", err)
@@ -295,7 +295,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	}
 	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1000}
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
-	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, snapshots.ErrTooMany) {
+	if err := c.nodes[0].Propose(c.now, newRequest(1<<40, request, control.Footprint())); !errors.Is(err, snapshots.ErrTooMany) {
 		t.Errorf("a third snapshot: %v", err)
 	}
 	c.stores[2].SetFull(true)
@@ -305,7 +305,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	if c.nodes[2].DiskFull() == nil {
 		t.Fatal("the disk of replica 3 is not full: the test shows nothing")
 	}
-	read := replica.Read{Consistency: wire.SnapshotConsistency, Snapshot: first}
+	read := replica.Request{Consistency: wire.SnapshotConsistency, Snapshot: first}
 	if err := c.nodes[2].Read(c.now, read); !errors.Is(err, replica.ErrDiskFull) {
 		t.Errorf("a read at a replica with a full disk: %v", err)
 	}
@@ -384,7 +384,7 @@ func TestDeniedBackupDoesNotRenewASnapshot(t *testing.T) {
 		c.put(0, "k", string(make([]byte, 10<<10)))
 		c.runFor(200 * time.Millisecond)
 		c.lastProposal++
-		require.NoError(t, c.nodes[0].Read(c.now, replica.Read{
+		require.NoError(t, c.nodes[0].Read(c.now, replica.Request{
 			Proposal: c.lastProposal, User: "shop", Consistency: wire.SnapshotConsistency, Snapshot: c.snapshotID(created),
 		}))
 		c.runFor(0)

@@ -149,7 +149,7 @@ func TestLaggingReplicaLearnsOfItsRemoval(t *testing.T) {
 	if c.role(2) != replica.Removed || !c.mustAnswer(lost).Aborted {
 		t.Fatalf("it is a %v; %+v", c.role(2), c.mustAnswer(lost))
 	}
-	if err := c.nodes[2].Propose(c.now, 1000, epaxos.Request{}, nil); !errors.Is(err, replica.ErrNotVoter) {
+	if err := c.nodes[2].Propose(c.now, newRequest(1000, epaxos.Request{}, nil)); !errors.Is(err, replica.ErrNotVoter) {
 		t.Errorf("it proposes: %v", err)
 	}
 	c.crash(2)

@@ -41,7 +41,7 @@ func (c *callTable) isAwaited(id epaxos.ProposalID) bool {
 func (c *callTable) failAll(err error) {
 	for id, one := range c.open {
 		delete(c.open, id)
-		one.done(Reply{Outcome: Unknown}, err)
+		one.done(wire.ClientResponse{Outcome: wire.OutcomeUnknown}, err)
 	}
 }
 
@@ -59,31 +59,32 @@ func (l *loop) respond(answers []replica.Answer) {
 			}
 			continue
 		}
-		l.calls.remove(c.id)
+		l.calls.remove(c.Proposal)
 		outcome, err := c.outcome(a)
 		l.logFailure(c, err)
-		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}
+		reply := wire.ClientResponse{Result: a.Result, FastPath: a.Led.Fast, Outcome: outcome, Local: a.Local}
 		if a.Local && err == nil {
 			l.localReadCount++
 		}
 		if leader := a.Led.ID.Replica; leader != l.id {
-			reply.home = leader
+			reply.Home = leader
 		}
 		if a.Token.Epoch != 0 {
 			if token == nil {
 				token = wire.AppendReadToken(nil, &a.Token)
 			}
-			reply.token = token
+			reply.Token = token
 		}
-		if c.kind == kindRead && c.read.Consistency == wire.Stale {
-			reply.ageMicros = l.ageOf(a)
+		if c.kind == kindRead && c.Consistency == wire.Stale {
+			reply.AgeMicros = l.ageOf(a)
 		}
 		if a.Snapshot != nil {
 			l.startQuery(c, a, reply)
-		} else {
-			if c.done(reply, l.explainDenial(c, err)); c.id == a.Proposal { // otherwise, done has submitted it again
-				l.recordWriteMetrics(c, a, executed)
-			}
+			continue
+		}
+		c.done(reply, l.explainDenial(c, err))
+		if c.Proposal == a.Proposal { // otherwise, done has submitted it again
+			l.recordWriteMetrics(c, a, executed)
 		}
 	}
 }
@@ -107,9 +108,9 @@ func (l *loop) expireCalls(now time.Time) {
 	}
 	refuse := func(c *call) {
 		if c.overdue() {
-			l.calls.refuse(c.id, ErrDeadline)
+			l.calls.refuse(c.Proposal, ErrDeadline)
 		} else {
-			l.calls.refuse(c.id, errClientNotReading)
+			l.calls.refuse(c.Proposal, errClientNotReading)
 		}
 	}
 	for _, c := range l.queue.Remove(func(c *call) bool { return late[c] }) {
@@ -117,13 +118,13 @@ func (l *loop) expireCalls(now time.Time) {
 		refuse(c)
 	}
 	until := l.now() + dispatchTimeMax // thousands of polls can end at once, each with a large token
-	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
+	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.Proposal, b.Proposal) }) {
 		switch {
 		case c.kind == kindPoll && l.now() >= until:
 			l.calls.latePollsLeft = true
 		case c.kind == kindPoll:
 			l.endWatch(c)
-		case c.kind == kindRead && l.node.CancelRead(c.id), c.kind == kindCommand && l.node.Cancel(c.id):
+		case c.kind == kindRead && l.node.CancelRead(c.Proposal), c.kind == kindCommand && l.node.Cancel(c.Proposal):
 			refuse(c)
 		}
 	}

@@ -1,18 +1,25 @@
 package server
 
 import (
-	"errors"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // errNoAgreedTime refuses what must not rest on the clock of one machine.
-var errNoAgreedTime = errors.New("the clocks of a majority of the voters do not agree, or were not compared yet: " +
-	"correct them, see \"epaxos check\"")
+var errNoAgreedTime = wire.RefuseForNow(wire.CodeUnavailable,
+	"the clocks of a majority of the voters do not agree, or were not compared yet: "+
+		"correct them, see \"epaxos check\"")
+
+// clock is the time for the node: monotonic, since the start of the replica.
+type clock struct{ startedAt time.Time }
+
+func (c *clock) now() time.Duration { return time.Since(c.startedAt) }
 
 // wallClock implements ttl.WallClock.
-func (s *Server) wallClock(at time.Duration) time.Duration {
+func (c *clock) wallClock(at time.Duration) time.Duration {
 	now := time.Now()
-	return time.Duration(now.UnixNano()) + at - now.Sub(s.startedAt)
+	return time.Duration(now.UnixNano()) + at - now.Sub(c.startedAt)
 }
 
 // publishAgreedTime updates the result of agreedTime.
@@ -21,12 +28,12 @@ func (l *loop) publishAgreedTime(now time.Duration) {
 	if t, ok := l.node.AgreedTime(now); ok {
 		offset = t - now
 	}
-	l.agreedOffset.Store(int64(offset))
+	l.published.agreedOffset.Store(int64(offset))
 }
 
 // agreedTime returns the time of day by the clocks of a majority of the voters (rule E6). Any goroutine may call it.
 func (s *Server) agreedTime() (t time.Time, ok bool) {
-	offset := s.agreedOffset.Load()
+	offset := s.published.agreedOffset.Load()
 	if offset == 0 {
 		return time.Time{}, false
 	}

@@ -14,18 +14,15 @@ func (l *loop) explainDenial(c *call, err error) error {
 	if !errors.Is(err, state.Forbidden) {
 		return err
 	}
-	footprint, _ := c.footprintAndPayload()
-	user := c.request.User
-	if c.kind == kindRead {
-		user = c.read.User
-	}
+	footprint, user := c.Footprint, c.User
 	for i := range footprint {
 		a, verb := &footprint[i], "read"
 		switch {
 		case a.Space != epaxos.SpaceState, a.Mode == epaxos.Read && l.node.MayRead(user, a):
 			continue
 		case a.Mode != epaxos.Read:
-			if verb = "write"; !l.node.Forbids(&c.request, footprint[i:i+1]) {
+			verb = "write"
+			if !l.node.Forbids(&c.Request.Request, footprint[i:i+1]) {
 				continue
 			}
 		}

@@ -74,7 +74,7 @@ var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epa
 func (l *loop) describeCall(now time.Duration, c *call, v *viewer) api.CommandInfo {
 	p := &c.progress
 	if p.proposedAt == 0 {
-		one := api.CommandInfo{Requests: 1, Phase: api.PhaseQueue, Limit: limitNames[l.node.DelayedBy(c.id)]}
+		one := api.CommandInfo{Requests: 1, Phase: api.PhaseQueue, Limit: limitNames[l.node.DelayedBy(c.Proposal)]}
 		l.addLeaderDetails(&one, c, v, p.arrivedAt, now)
 		return one
 	}
@@ -95,9 +95,9 @@ func (l *loop) describeCall(now time.Duration, c *call, v *viewer) api.CommandIn
 func (l *loop) addLeaderDetails(one *api.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
 	last := len(ends) - 1
 	one.Leader = l.id
-	one.Keys, one.MoreKeys = v.visibleKeys(c.footprint)
+	one.Keys, one.MoreKeys = v.visibleKeys(c.Footprint)
 	if v.isAdmin {
-		one.User, one.Client = c.request.User, c.client
+		one.User, one.Client = c.User, c.client
 	}
 	l.addTiming(one, ends[0], ends[last])
 	one.StalledMicros = max(0, min(ends[last], l.lastStall.to)-max(ends[0], l.lastStall.from)).Microseconds()
@@ -110,8 +110,8 @@ func (l *loop) addLeaderDetails(one *api.CommandInfo, c *call, v *viewer, ends .
 	}
 }
 
-func (s *Server) addTiming(one *api.CommandInfo, from, to time.Duration) {
-	one.Began, one.Micros = s.startedAt.Add(from), (to - from).Microseconds()
+func (l *loop) addTiming(one *api.CommandInfo, from, to time.Duration) {
+	one.Began, one.Micros = l.startedAt.Add(from), (to - from).Microseconds()
 }
 
 // describeInstance describes a command that is not executed.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // How a call gets from the queue to the node (rule U8).
@@ -13,10 +14,10 @@ import (
 func (l *loop) dispatchCalls(now time.Duration, arrived []*call) {
 	for _, c := range arrived {
 		if c.closesSession { // the node puts the keys of a lease into the footprint, and deletes the records of a session
-			keys, bytes := l.node.LeaseSize(c.request.Session)
-			c.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&c.request), KeyBytes: bytes}.Cost()
+			keys, bytes := l.node.LeaseSize(c.Session)
+			c.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&c.Request.Request), KeyBytes: bytes}.Cost()
 		}
-		l.calls.open[c.id] = c
+		l.calls.open[c.Proposal] = c
 		l.queue.Push(&c.ticket, c)
 	}
 	if l.queue.Len() == 0 {
@@ -42,28 +43,27 @@ func (l *loop) start(now time.Duration, c *call) {
 	var err error
 	switch {
 	case c.kind == kindRead:
-		c.read.Proposal = c.id
-		err = l.node.Read(now, *c.read)
+		err = l.node.Read(now, c.Request)
 	case c.kind == kindPoll:
 		c.ticket.Release() // waiting costs nothing
 		err = l.startPoll(now, c)
 	case c.kind == kindInspection:
 		var result []byte
 		if result, err = c.inspect(l); err == nil {
-			l.calls.remove(c.id).done(Reply{Outcome: Applied, Result: result}, nil)
+			l.calls.remove(c.Proposal).done(wire.ClientResponse{Outcome: wire.OutcomeApplied, Result: result}, nil)
 		}
-	case c.ticket.Lane == admission.Quorum && l.node.Contended(&c.request, c.footprint):
+	case c.ticket.Lane == admission.Quorum && l.node.Contended(&c.Request):
 		c.ticket.Release()
 		c.ticket.Lane = admission.Contended
 		l.queue.Push(&c.ticket, c)
-	case !l.node.Forbids(&c.request, c.footprint):
-		err = l.node.Propose(now, c.id, c.request, c.footprint)
+	case !l.node.Forbids(&c.Request.Request, c.Footprint):
+		err = l.node.Propose(now, c.Request)
 	case c.rightsConfirmed:
 		err = l.explainDenial(c, state.Forbidden)
 	default:
-		l.confirmRights(l.calls.remove(c.id))
+		l.inbox.confirmRights(l.calls.remove(c.Proposal))
 	}
 	if err != nil {
-		l.calls.refuse(c.id, err)
+		l.calls.refuse(c.Proposal, err)
 	}
 }

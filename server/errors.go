@@ -3,15 +3,12 @@ package server
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
-	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/replica/sessions"
-	"github.com/epaxos/epaxos/replica/snapshots"
-	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -47,70 +44,49 @@ var (
 
 var (
 	// ErrInvalid means that the state machine rejected the request.
-	ErrInvalid = errors.New("the request is invalid")
+	ErrInvalid = wire.Refuse(wire.CodeInvalid, "the request is invalid")
 	// ErrFailed means that the request had no effect, because Apply returned an error, panicked or left its footprint. The
 	// error also matches the execution.Refusal that Apply has returned, if any.
 	ErrFailed error = state.Failed
 	// ErrDeadline means that the deadline passed before the request was proposed. The request had no effect.
-	ErrDeadline = errors.New("the deadline passed before the request was proposed")
+	ErrDeadline = wire.Refuse(wire.CodeTimeout, "the deadline passed before the request was proposed")
 )
 
-// wrapInvalid returns an error that wraps ErrInvalid.
-func wrapInvalid(err error) error { return fmt.Errorf("%w: %w", ErrInvalid, err) }
+// wrapInvalid returns an error that wraps ErrInvalid, unless err is nil or has a code of its own.
+func wrapInvalid(err error) error {
+	if _, refused := errors.AsType[*wire.Refusal](err); refused || err == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrInvalid, err)
+}
 
 var (
 	// errAborted is the error for replica.Answer.Aborted.
-	errAborted = errors.New("the epoch ended before the request was executed, and this replica cannot repeat it")
+	errAborted = wire.RefuseForNow(wire.CodeUnavailable,
+		"the epoch ended before the request was executed, and this replica cannot repeat it")
 	// errMissedEpochEnd is the error for replica.Answer.Unknown.
 	errMissedEpochEnd = errors.New("the replica missed the end of the epoch in which it proposed the request")
 )
 
-// errorCodes specifies what we return to clients for each error. The first matching entry is used. If retry is set, the
-// client can safely repeat the request. All other errors are internal.
-var errorCodes = []struct {
-	err   error // matched with errors.Is
-	code  wire.Code
-	retry bool
-}{
-	{state.Failed, wire.CodeFailed, false},
-	{state.SessionGone, wire.CodeSessionGone, false},
-	{state.BelowFloor, wire.CodeBelowCheckpoint, false},
-	{state.BeyondWindow, wire.CodeAboveWindow, false},
-	{state.NeverApplied, wire.CodeSettled, false},
-	{state.RequestIDReused, wire.CodeRequestIDReused, false},
-	{state.Forbidden, wire.CodeForbidden, false},
-	{replica.ErrQuotaExceeded, wire.CodeQuota, false},
-	{replica.ErrOtherHistory, wire.CodeOtherHistory, false},
-	{ErrInvalid, wire.CodeInvalid, false},
-	{replica.ErrInvalidWatch, wire.CodeInvalid, false},
-	{snapshots.ErrGone, wire.CodeSnapshotGone, false},
-	{state.OverBudget, wire.CodeOverBudget, false},
-	{sessions.ErrTooManyRecords, wire.CodeTooManyRecords, true},
-	{gateway.ErrShareExhausted, wire.CodeOverloaded, true},
-	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
-	{replica.ErrTooManyReads, wire.CodeOverloaded, true},
-	{errReadTooSlow, wire.CodeOverloaded, true},
-	{sessions.ErrTooMany, wire.CodeOverloaded, true},
-	{ttl.ErrTooMany, wire.CodeOverloaded, true},
-	{sessions.ErrTooManyLeases, wire.CodeOverloaded, true},
-	{replica.ErrTooManyTombstones, wire.CodeOverloaded, true},
-	{replica.ErrTooManyPolls, wire.CodeOverloaded, true},
-	{snapshots.ErrTooMany, wire.CodeOverloaded, true},
-	{errBusyLease, wire.CodeOverloaded, true},
-	{errClientNotReading, wire.CodeOverloaded, true},
-	{ErrDeadline, wire.CodeTimeout, false},
-	{snapshots.ErrNotExecuted, wire.CodeTimeout, true},
-	{replica.ErrIsolated, wire.CodeIsolated, true},
-	{replica.ErrProbation, wire.CodeUnavailable, true},
-	{replica.ErrDiskFull, wire.CodeUnavailable, true},
-	{replica.ErrDiskLow, wire.CodeUnavailable, true},
-	{replica.ErrNotVoter, wire.CodeUnavailable, true},
-	{replica.ErrCatchingUp, wire.CodeUnavailable, true},
-	{replica.ErrBehind, wire.CodeUnavailable, true},
-	{errNoAgreedTime, wire.CodeUnavailable, true},
-	{errNotEnabledYet, wire.CodeUnavailable, true},
-	{errAborted, wire.CodeUnavailable, true},
-	{errDraining, wire.CodeUnavailable, true},
-	{errWatchAborted, wire.CodeUnavailable, true},
-	{errStateReplaced, wire.CodeUnavailable, true},
+// setCode reports an error in a response. Most errors contain their code as a *wire.Refusal. The others are internal.
+func setCode(r *wire.ClientResponse, err error) {
+	if err == nil {
+		r.Code = wire.CodeOK
+		return
+	}
+	r.Code, r.Result, r.Detail = wire.CodeInternal, nil, err.Error()
+	switch refusal, refused := errors.AsType[*wire.Refusal](err); {
+	case errors.Is(err, ErrStopped) && r.Outcome == wire.OutcomeNotApplied:
+		r.Code, r.Retryable = wire.CodeUnavailable, true
+	case refused:
+		r.Code, r.Retryable = refusal.Code, refusal.Retryable
+	case errors.Is(err, epaxos.ErrOverloaded): // the core knows no codes
+		r.Code, r.Retryable = wire.CodeOverloaded, true
+	}
+	if failure, failed := errors.AsType[*state.Failure](err); failed {
+		r.Result = []byte(failure.Refusal)
+	}
+	if r.Code == wire.CodeInvalid { // the client adds this prefix itself
+		r.Detail = strings.TrimPrefix(r.Detail, ErrInvalid.Error()+": ")
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -48,7 +49,7 @@ var ErrNoSurvivor = replica.ErrNoSurvivor
 // OpenSurvivor reads the directory of a replica that is not running, without changing it. The caller must call Close.
 func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, error) {
 	config.setDefaults()
-	s := &Server{startedAt: time.Now(), config: config, machine: machine}
+	s := &Server{clock: &clock{time.Now()}, config: config, machine: state.NewMachine(machine)}
 	if err := s.loadIdentity(); err != nil {
 		return nil, err
 	}

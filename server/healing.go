@@ -34,14 +34,14 @@ func (s *Server) handleCall(call *transport.IncomingCall) []byte {
 
 // serveCall serves a call, and adds to the description what the caller may know.
 func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description) error {
-	view := s.sharedMembers.Load()
+	view := s.published.members.Load()
 	d.Forced, d.History, d.Started = view.members.HistoryID != d.History, view.members.HistoryID, true
 	if caller := call.Caller; caller.IsReplica() {
 		if err := identity.CheckNotRevoked(call.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
 			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", call.Addr)
 			return err
 		}
-	} else if s.users.Load().checkCertificate(caller.Client, identity.IssuedAt(call.Certificate)) != nil {
+	} else if s.published.users.Load().checkCertificate(caller.Client, identity.IssuedAt(call.Certificate)) != nil {
 		view = nil
 	}
 	request, _, err := forming.ReadRequest(call, view != nil && call.Caller.Client == s.config.adminUser())
@@ -90,7 +90,7 @@ func (s *Server) silence(view *publishedMembers) map[epaxos.ReplicaID]time.Durat
 
 // healer returns what this replica knows now.
 func (s *Server) healer() *forming.Healer {
-	view := s.sharedMembers.Load()
+	view := s.published.members.Load()
 	return &forming.Healer{
 		Members: view.members, Silence: s.silence(view), Candidates: s.candidates.List(time.Now(), &view.members),
 		Suspect: s.config.Timing.Suspect, AutoReplace: s.config.AutoReplace,
@@ -115,7 +115,7 @@ func (s *Server) waitingStatuses() (all []api.WaitingReplica) {
 func (s *Server) heal(ctx context.Context) {
 	for sleepAbout(ctx, s.config.Timing.Suspect) {
 		h := s.healer()
-		if s.sharedMembers.Load().role != replica.Voter || !h.HasWork() {
+		if s.published.members.Load().role != replica.Voter || !h.HasWork() {
 			continue
 		}
 		survey := s.surveyMembers(ctx)
@@ -128,7 +128,7 @@ func (s *Server) heal(ctx context.Context) {
 // surveyMembers asks at the addresses of all members. It answers for this replica, which may be unable to reach its own
 // address behind a NAT.
 func (s *Server) surveyMembers(ctx context.Context) forming.Survey {
-	view := s.sharedMembers.Load()
+	view := s.published.members.Load()
 	self, _, _ := view.members.Find(s.id)
 	var addrs []string
 	for _, m := range view.members.All() {
@@ -152,9 +152,9 @@ func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
 	const timeout = 10 * time.Second
 	done := make(chan struct{})
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: &change.Members})
-	s.submitControl(&call{
-		request: epaxos.Request{Payload: payload}, deadline: time.Now().Add(timeout),
-		done: func(reply Reply, err error) {
+	c := &call{
+		Payload: payload, deadline: time.Now().Add(timeout),
+		done: func(reply wire.ClientResponse, err error) {
 			defer close(done)
 			if err != nil {
 				s.log.Warn("cannot change the members, will try again", "reason", change.Reason, "error", err)
@@ -162,7 +162,10 @@ func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
 				s.log.Warn("changed the members", "reason", change.Reason, "epoch", change.Members.Epoch)
 			}
 		},
-	})
+	}
+	if err := s.submitControl(c); err != nil {
+		c.refuse(err)
+	}
 	select {
 	case <-done:
 	case <-ctx.Done():

@@ -2,6 +2,7 @@ package server
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -25,6 +26,9 @@ type inputs struct {
 
 // inbox passes inputs from any goroutine to the event loop.
 type inbox struct {
+	clock      *clock
+	lastCallID atomic.Uint64
+
 	mu      sync.Mutex
 	notFull *sync.Cond // signalled when bytes decreases
 	waiting inputs
@@ -33,8 +37,8 @@ type inbox struct {
 	signal  chan struct{} // holds a token while there are inputs
 }
 
-func newInbox() *inbox {
-	b := &inbox{signal: make(chan struct{}, 1), ended: make(chan struct{})}
+func newInbox(c *clock) *inbox {
+	b := &inbox{clock: c, signal: make(chan struct{}, 1), ended: make(chan struct{})}
 	b.notFull = sync.NewCond(&b.mu)
 	return b
 }

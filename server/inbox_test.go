@@ -10,7 +10,7 @@ import (
 // of a peer must find space in the inbox. When the replica stops, the remaining inputs must be dropped.
 func TestFullInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newInbox()
+		b := newInbox(&clock{})
 		defer b.notFull.Broadcast() // or a failure would end as a deadlock
 		const peers, frames = 6, 20
 		var waiting atomic.Int32

@@ -55,23 +55,6 @@ func (i *instruments) all() []prometheus.Collector {
 	}
 }
 
-// withMetrics returns a function that passes the answer for a reply to done. It also records the latency of the
-// request, counts a failure and calls audit.
-func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(Reply, error) {
-	duration, began := s.instruments.latency.histogramFor(r), s.now()
-	return func(reply Reply, err error) {
-		a := answerOf(reply, err)
-		if duration != nil {
-			duration.Observe((s.now() - began).Seconds())
-		}
-		if a.Code != wire.CodeOK {
-			s.countFailure(a.Code)
-		}
-		s.audit(r, a.Code)
-		done(a)
-	}
-}
-
 func (s *Server) countFailure(code wire.Code) {
 	s.instruments.failures.WithLabelValues(clientproto.CodeText(code)).Inc()
 }

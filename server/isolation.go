@@ -18,14 +18,14 @@ func (l *loop) refuseWaiting() {
 		return
 	}
 	for _, c := range l.queue.Remove((*call).needsQuorum) {
-		l.calls.refuse(c.id, refusal)
+		l.calls.refuse(c.Proposal, refusal)
 	}
 	for id, c := range l.calls.open {
 		switch {
 		case c.kind == kindRead && c.needsQuorum(): // it may have become a command
 			l.node.CancelRead(id)
 			fallthrough
-		case c.footprint.ReadsOnly():
+		case c.kind == kindCommand && c.Footprint.ReadsOnly():
 			l.calls.refuse(id, refusal)
 		}
 	}
@@ -33,5 +33,5 @@ func (l *loop) refuseWaiting() {
 
 // needsQuorum reports whether a call is a command, a poll or a linearizable read.
 func (c *call) needsQuorum() bool {
-	return c.kind != kindInspection && (c.kind != kindRead || c.read.Consistency == wire.Linearizable)
+	return c.kind != kindInspection && (c.kind != kindRead || c.Consistency == wire.Linearizable)
 }

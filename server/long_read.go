@@ -21,9 +21,11 @@ import (
 // goroutines, using an immutable state.
 
 var (
-	errClientNotReading = errors.New("the client does not read its responses")
-	errReadTooSlow      = errors.New("too much was written during the read: try again, or read less at a time")
-	errStateReplaced    = errors.New("the replica installed another state during the read: try again")
+	errClientNotReading = wire.RefuseForNow(wire.CodeOverloaded, "the client does not read its responses")
+	errReadTooSlow      = wire.RefuseForNow(wire.CodeOverloaded,
+		"too much was written during the read: try again, or read less at a time")
+	errStateReplaced = wire.RefuseForNow(wire.CodeUnavailable,
+		"the replica installed another state during the read: try again")
 )
 
 // queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
@@ -94,8 +96,7 @@ func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
 
 // narrow returns the writes that the read needs, or all if these exceed narrowedBytesMax.
 func (q *query) narrow(unsaved state.Unsaved) state.Unsaved {
-	footprint, _ := q.call.footprintAndPayload()
-	return unsaved.Narrow(footprint, narrowedBytesMax)
+	return unsaved.Narrow(q.call.Footprint, narrowedBytesMax)
 }
 
 // startWaiting starts the reads that may run. mu must be held.
@@ -141,9 +142,9 @@ func (q *queryPool) takeSpent() map[string]time.Duration {
 
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
 // refuses the call if the user has no room in the pool.
-func (l *loop) startQuery(c *call, a *replica.Answer, reply Reply) {
+func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse) {
 	began, snapshot, savedBefore := l.now(), a.Snapshot, l.queries.savedBytes.Load()
-	one := &query{call: c, admin: l.isAdmin(c.ticket.User)}
+	one := &query{call: c, admin: l.published.isAdmin(c.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {
@@ -158,7 +159,7 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply Reply) {
 		snapshot.Close()
 		if reply.Result = result; err != nil {
 			l.logFailure(c, err)
-			c.done(Reply{Outcome: NotApplied, token: reply.token}, queryError(err, c)) // a failure may show the state
+			c.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, c)) // a failure may show the state
 		} else {
 			c.done(reply, nil)
 		}
@@ -171,15 +172,14 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply Reply) {
 	l.allowance.Charge(c.ticket.User, l.now()-began)
 }
 
-func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
-	footprint, payload := c.footprintAndPayload()
+func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
 	if c.isSnapshotPart {
-		return s.readSnapshotPart(saved, payload)
+		return l.readSnapshotPart(saved, c.Payload)
 	}
-	return state.Query(saved, unsaved, s.machine, footprint, payload)
+	return state.Query(saved, unsaved, l.machine, c.Footprint, c.Payload)
 }
 
-// queryError converts the error of a long read to the error for the client, see errorCodes.
+// queryError converts the error of a long read to the error for the client.
 func queryError(err error, c *call) error {
 	switch {
 	case errors.Is(err, state.Failed):
@@ -188,7 +188,7 @@ func queryError(err error, c *call) error {
 		return c.abortReason()
 	case errors.Is(err, errReadTooSlow):
 		return errReadTooSlow
-	case errors.Is(err, storage.ErrGone) && c.kind == kindRead && c.read.Consistency == wire.SnapshotConsistency:
+	case errors.Is(err, storage.ErrGone) && c.kind == kindRead && c.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):
 		return errStateReplaced

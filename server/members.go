@@ -71,7 +71,7 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 	}
 	shared := *f
 	shared.peers = slices.Clone(f.peers)
-	l.sharedMembers.Store(&shared)
+	l.published.members.Store(&shared)
 }
 
 // setFallbackAddr makes the transport also look for a peer at another address.
@@ -110,7 +110,7 @@ func (l *loop) announceMembers() {
 // send stale reads.
 func (l *loop) redirectsClients() bool {
 	role := l.publishedMembers.role
-	return role == replica.Joining || role == replica.Removed || l.draining.Load()
+	return role == replica.Joining || role == replica.Removed || l.published.draining.Load()
 }
 
 // publishHealth notifies the clients whether this replica is catching up, is cut off from a quorum, or is slow.

@@ -44,7 +44,7 @@ func (l *loop) pressures() []admission.Report {
 
 // ownPressure returns the causes that the node cannot see.
 func (l *loop) ownPressure() admission.Cause {
-	switch c := &l.config; {
+	switch c := l.config; {
 	case c.LiveHeapBytes != nil && c.MemoryBytes > 0 && c.LiveHeapBytes() > heapLimit(c.MemoryBytes):
 		return admission.Heap
 	case l.longestTurn > longTurn && l.allowance.HasSecondUser():

@@ -36,8 +36,8 @@ func (s *Server) scrub(ctx context.Context) {
 			return
 		case done:
 			at = storage.ScrubPosition{}
-			s.scrubCount.Add(1)
-			s.lastScrubEnd.Store(int64(s.now()))
+			s.published.scrubCount.Add(1)
+			s.published.lastScrubEnd.Store(int64(s.now()))
 		default:
 			at = next
 		}

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/admission"
@@ -14,18 +13,19 @@ import (
 
 // Operations on sessions and leases (docs/internals/protocol.md, sections O and T).
 
-var errBusyLease = errors.New("the request had no effect, because clients keep attaching keys to the lease: try again")
+var errBusyLease = wire.RefuseForNow(wire.CodeOverloaded,
+	"the request had no effect, because clients keep attaching keys to the lease: try again")
 
 // newSessionID returns a random session ID. If it were possible to guess it, a client could use the sessions of other
 // clients.
 func (s *Server) newSessionID() epaxos.SessionID {
 	var random [12]byte
 	_, _ = rand.Read(random[:]) // never fails
-	return epaxos.NewSessionID(s.status.Load().Members.HistoryID, random)
+	return epaxos.NewSessionID(s.published.status.Load().Members.HistoryID, random)
 }
 
-// submitSession passes an operation on a session to the event loop, see submit. holder describes the client.
-func (s *Server) submitSession(request epaxos.Request, holder string, deadline time.Time, done func(Reply, error)) {
+// submitSession passes an operation on a session to the event loop.
+func (s *Server) submitSession(c *call, request *gateway.Request) error {
 	op, err := wire.DecodeSessionOp(request.Payload)
 	switch {
 	case err != nil:
@@ -39,37 +39,37 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		err = fmt.Errorf("an operation on a session must not have a number, but this one has %d", request.Number)
 	}
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
-		return
+		return wrapInvalid(err)
 	}
-	c := &call{request: request, deadline: deadline, done: done, ticket: smallTicket(request.User, admission.Upkeep)}
+	c.Session, c.ticket, c.clientNotReading = request.Session, smallTicket(c.User, admission.Upkeep), nil
 	op.Holder = "" // the client must not choose the size of the payload
 	switch op.Kind {
 	case wire.SessionOpen, wire.SessionGrantLease:
-		op.Holder = holder
-		c.request.Session = s.newSessionID()
+		op.Holder = c.client
+		c.Session = s.newSessionID()
 	case wire.SessionClose, wire.SessionInspect:
-		c.done, c.ticket.Lane, c.closesSession = s.retryIfKeysAttached(c, done), admission.Quorum, true
+		c.done, c.ticket.Lane, c.closesSession = s.retryIfKeysAttached(c, c.done), admission.Quorum, true
 	default:
 	}
-	c.request.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
-	s.enqueueCommand(c)
+	c.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
+	s.inbox.enqueueCommand(c)
+	return nil
 }
 
 // listSessions responds to an administrator with a page of the sessions or leases that are known to this replica.
-func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
-	request, err := wire.DecodeSessionsRequest(r.Payload)
+func (s *Server) listSessions(c *call) error {
+	request, err := wire.DecodeSessionsRequest(c.Payload)
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
-		return
+		return wrapInvalid(err)
 	}
-	s.submitInspection(r, done, func(l *loop) ([]byte, error) {
-		if err := l.node.CheckAdmin(r.User); err != nil {
+	s.submitInspection(c, func(l *loop) ([]byte, error) {
+		if err := l.node.CheckAdmin(c.User); err != nil {
 			return nil, err
 		}
 		page, err := l.node.Sessions(&request)
 		return wire.AppendSessionsPage(nil, &page), err
 	})
+	return nil
 }
 
 // leaseAttemptsMax limits the number of attempts to close or inspect a lease while keys are being attached to it.
@@ -77,9 +77,9 @@ const leaseAttemptsMax = 10
 
 // retryIfKeysAttached returns the done function for a call that closes or inspects a session. It proposes the call
 // again if it had no effect because of keys that were not in its footprint (rule T3).
-func (s *Server) retryIfKeysAttached(c *call, done func(Reply, error)) func(Reply, error) {
+func (s *Server) retryIfKeysAttached(c *call, done func(wire.ClientResponse, error)) func(wire.ClientResponse, error) {
 	attempts := 0
-	return func(reply Reply, err error) {
+	return func(reply wire.ClientResponse, err error) {
 		if err != nil {
 			done(reply, err)
 			return
@@ -87,10 +87,10 @@ func (s *Server) retryIfKeysAttached(c *call, done func(Reply, error)) func(Repl
 		result, err := wire.DecodeSessionResult(reply.Result)
 		if attempts++; err == nil && result.Outcome == wire.OutcomeNotApplied {
 			if attempts < leaseAttemptsMax {
-				s.enqueueCommand(c)
+				s.inbox.enqueueCommand(c)
 				return
 			}
-			reply.Outcome, err = NotApplied, errBusyLease
+			reply.Outcome, err = wire.OutcomeNotApplied, errBusyLease
 		}
 		done(reply, err)
 	}

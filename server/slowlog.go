@@ -8,7 +8,6 @@ import (
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -76,22 +75,22 @@ func (s *Server) InFlight(key string) (all []api.CommandInfo) {
 
 // listCommands responds to a client with the result of SlowWrites or InFlight as JSON, after checking the user's
 // rights.
-func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
+func (s *Server) listCommands(c *call, kind wire.RequestKind) {
 	list := func(l *loop) (all []api.CommandInfo, err error) {
-		err = l.node.CheckAdmin(r.User)
-		if r.Kind == wire.RequestSlowLog {
+		err = l.node.CheckAdmin(c.User)
+		if kind == wire.RequestSlowLog {
 			if err != nil {
 				return nil, err
 			}
 			return l.slowWrites(), nil
 		}
-		v, key := &viewer{node: l.node, user: r.User, isAdmin: err == nil}, string(r.Payload)
-		if !v.isAdmin && !l.node.MayRead(r.User, &epaxos.Access{Key: key}) {
+		v, key := &viewer{node: l.node, user: c.User, isAdmin: err == nil}, string(c.Payload)
+		if !v.isAdmin && !l.node.MayRead(c.User, &epaxos.Access{Key: key}) {
 			return nil, err
 		}
 		return l.inFlight(v, key), nil
 	}
-	s.submitInspection(r, done, func(l *loop) ([]byte, error) {
+	s.submitInspection(c, func(l *loop) ([]byte, error) {
 		all, err := list(l)
 		if err != nil {
 			return nil, err
@@ -112,7 +111,7 @@ func (l *loop) slowWrites() []api.CommandInfo {
 			open = append(open, c)
 		}
 	}
-	slices.SortFunc(open, func(a, b *call) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(open, func(a, b *call) int { return cmp.Compare(a.Proposal, b.Proposal) })
 	open = slices.CompactFunc(open, func(a, b *call) bool { // requests of the same command
 		return a.progress.proposedAt > 0 && a.progress.instance == b.progress.instance
 	})
@@ -133,11 +132,11 @@ func (l *loop) inFlight(v *viewer, key string) []api.CommandInfo {
 	behind := 0
 	for _, c := range l.calls.open {
 		switch {
-		case c.read != nil || c.poll != nil:
+		case c.kind != kindCommand:
 		case c.progress.proposedAt > 0:
 			leads[c.progress.instance] = c
-		case !c.footprint.Interferes(access):
-		case queued == nil || c.id < queued.id:
+		case !c.Footprint.Interferes(access):
+		case queued == nil || c.Proposal < queued.Proposal:
 			queued, behind = c, behind+1
 		default:
 			behind++

@@ -27,43 +27,40 @@ func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
 }
 
 func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
-	if snapshot.HistoryID != s.status.Load().Members.HistoryID {
+	if snapshot.HistoryID != s.published.status.Load().Members.HistoryID {
 		return fmt.Errorf("the snapshot: %w", replica.ErrOtherHistory)
 	}
 	return nil
 }
 
 // extendSnapshot changes how long this replica keeps a snapshot.
-func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
-	x, err := wire.DecodeSnapshotExtension(r.Payload)
+func (s *Server) extendSnapshot(c *call) error {
+	x, err := wire.DecodeSnapshotExtension(c.Payload)
 	if err == nil {
 		err = s.checkHistory(x.Snapshot)
 	}
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
-		return
+		return wrapInvalid(err)
 	}
-	s.submitInspection(r, done, func(l *loop) ([]byte, error) {
-		if err := l.node.CheckSnapshotOwner(r.User, x.Snapshot.Instance); err != nil {
+	s.submitInspection(c, func(l *loop) ([]byte, error) {
+		if err := l.node.CheckSnapshotOwner(c.User, x.Snapshot.Instance); err != nil {
 			return nil, err
 		}
 		return nil, l.node.ExtendSnapshot(l.now(), x.Snapshot.Instance, time.Duration(x.TTLMillis)*time.Millisecond)
 	})
+	return nil
 }
 
 // submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on
 // all replicas, a client can continue at another one.
-func (s *Server) submitSnapshotPart(r *gateway.Request, done func(Reply, error)) {
-	snapshot, err := s.parseSnapshotID(r.Token)
-	if err != nil {
-		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
-		return
+func (s *Server) submitSnapshotPart(c *call, r *gateway.Request) (err error) {
+	if c.Snapshot, err = s.parseSnapshotID(r.Token); err != nil {
+		return wrapInvalid(err)
 	}
-	s.enqueue(&call{
-		deadline: r.Deadline, clientNotReading: r.ClientNotReading, done: done, isSnapshotPart: true,
-		kind: kindRead, ticket: smallTicket(r.User, admission.Local),
-		read: &replica.Read{Payload: r.Payload, User: r.User, Consistency: wire.SnapshotConsistency, Snapshot: snapshot},
-	})
+	c.kind, c.Consistency, c.isSnapshotPart = kindRead, wire.SnapshotConsistency, true
+	c.ticket = smallTicket(r.User, admission.Local)
+	s.inbox.enqueue(c)
+	return nil
 }
 
 // snapshotPartBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the
@@ -74,17 +71,17 @@ var errPartFull = errors.New("the part is full")
 
 // readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information
 // about the cluster.
-func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
+func (l *loop) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
 	part, bytes := wire.SnapshotPart{Last: true}, 0
 	var from []byte
 	if len(after) > 0 {
 		from = append(slices.Clip(after), 0)
 	} else {
-		members, err := replica.MembersAt(state, s.dir.Record.Plan.Members.Members)
+		members, err := replica.MembersAt(state, l.dir.Record.Plan.Members.Members)
 		if err != nil {
 			return nil, err
 		}
-		part.Header = &wire.SnapshotHeader{Cluster: s.dir.Identity.Cluster, Members: members}
+		part.Header = &wire.SnapshotHeader{Cluster: l.dir.Identity.Cluster, Members: members}
 	}
 	err := state.Scan(from, nil, func(key, value []byte) error {
 		size := len(key) + len(value)

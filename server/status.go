@@ -23,7 +23,7 @@ const statusInterval = 500 * time.Millisecond
 
 // Status returns the status of the replica. It does not block.
 func (s *Server) Status() Status {
-	status := *s.status.Load()
+	status := *s.published.status.Load()
 	status.Peers = nil
 	status.AgreedTime, _ = s.agreedTime()
 	if s.host == nil {
@@ -44,7 +44,7 @@ func (s *Server) Status() Status {
 // StatusAge returns the time since the event loop last updated the status. If it is much more than a second, the
 // replica is stuck, for example because its disk does not respond.
 func (s *Server) StatusAge() time.Duration {
-	return s.now() - time.Duration(s.status.Load().UptimeMS)*time.Millisecond
+	return s.now() - time.Duration(s.published.status.Load().UptimeMS)*time.Millisecond
 }
 
 func nameOf(members *api.Members, id epaxos.ReplicaID) string {
@@ -61,7 +61,7 @@ func (s *Server) statusJSON() []byte {
 }
 
 func (l *loop) refreshStatus(now time.Duration) {
-	last := l.status.Load()
+	last := l.published.status.Load()
 	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || l.node.ProbationOver() != last.Admitted ||
 		l.node.Isolated() != last.Isolated || l.node.HasGrants() != last.HasGrants || l.node.CatchingUp() != last.Rejoining {
 		l.publishStatus()
@@ -106,14 +106,14 @@ func (l *loop) publishStatus() {
 		})
 	}
 	status.RetainedBytes, status.OldStateBytes = uint64(n.RetainedBytes), n.OldStateBytes
-	if status.Scrubs = l.scrubCount.Load(); status.Scrubs > 0 {
-		status.ScrubbedMS = (l.now() - time.Duration(l.lastScrubEnd.Load())).Milliseconds()
+	if status.Scrubs = l.published.scrubCount.Load(); status.Scrubs > 0 {
+		status.ScrubbedMS = (l.now() - time.Duration(l.published.lastScrubEnd.Load())).Milliseconds()
 	}
 	l.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
 	status.DiskFreeMin = max(l.node.FreeBytesMin(usage), n.Transfer.NeededFreeBytes)
 	l.addWarnings(status, &n, usage)
-	if before := l.status.Swap(status); before != nil {
+	if before := l.published.status.Swap(status); before != nil {
 		l.logWarnings(before.Warnings, status.Warnings)
 		l.logTransfer(&before.Transfer, &status.Transfer)
 	} else {
@@ -123,19 +123,19 @@ func (l *loop) publishStatus() {
 }
 
 // logTransfer logs the beginning and the end of a transfer. It omits short ones, such as the rounds of a learner.
-func (s *Server) logTransfer(before, now *api.TransferStatus) {
+func (l *loop) logTransfer(before, now *api.TransferStatus) {
 	wasRunning, isRunning := before.Progress() != "", now.Progress() != ""
 	same := wasRunning && isRunning && before.Source == now.Source && before.Rounds == now.Rounds
 	switch {
 	case same:
 		return
 	case wasRunning && now.Rounds > before.Rounds:
-		s.log.Info("a state transfer has finished", "source", before.Source)
+		l.log.Info("a state transfer has finished", "source", before.Source)
 	case wasRunning:
-		s.log.Info("a state transfer was given up", "source", before.Source, "reason", now.Failed)
+		l.log.Info("a state transfer was given up", "source", before.Source, "reason", now.Failed)
 	}
 	if isRunning {
-		s.log.Info("a state transfer has begun", "source", now.Source)
+		l.log.Info("a state transfer has begun", "source", now.Source)
 	}
 }
 

@@ -34,14 +34,14 @@ func (s *Server) Err() error {
 // than until ctx ends. The replica continues to vote. To stop a replica without failed requests, call Drain before
 // Close.
 func (s *Server) Drain(ctx context.Context) error {
-	s.draining.Store(true)
+	s.published.draining.Store(true)
 	s.gateway.SetDraining(true)
 	s.abortWatches()
 	return s.gateway.Drain(ctx)
 }
 
 // Draining reports whether Drain has been called.
-func (s *Server) Draining() bool { return s.draining.Load() }
+func (s *Server) Draining() bool { return s.published.draining.Load() }
 
 // Close saves the changes that are still in memory and stops the replica. If this fails, the error is returned. If an
 // error has already stopped the replica, this error is returned. It can be called several times.
@@ -76,9 +76,9 @@ func (s *Server) stopLoop(mode stopMode) {
 	<-s.done
 }
 
-// endLoop closes the store, fails all remaining calls and closes l.done. Only with stopClean does it save the changes
+// endLoop closes the store, fails all remaining calls, and returns the result of Server.Err. Only with stopClean does it save the changes
 // in memory first, because after an error, nothing may be written to the store.
-func (l *loop) endLoop(fault error, mode stopMode) {
+func (l *loop) endLoop(fault error, mode stopMode) error {
 	if l.node.Saving() {
 		if l.writer.wait(); mode == stopClean {
 			_ = l.endSave() // Flush returns its error
@@ -93,19 +93,19 @@ func (l *loop) endLoop(fault error, mode stopMode) {
 	if err := l.store.Close(); err != nil && mode == stopClean {
 		fault = errors.Join(fault, fmt.Errorf("close the store: %w", err))
 	}
-	l.err = l.config.retireIfDamaged(fault)
+	fault = l.config.retireIfDamaged(fault)
 	stopped := ErrStopped
-	if l.err != nil {
-		stopped = fmt.Errorf("%w: %w", ErrStopped, l.err)
+	if fault != nil {
+		stopped = fmt.Errorf("%w: %w", ErrStopped, fault)
 	}
 	for _, c := range l.inbox.close().calls {
 		c.refuse(stopped)
 	}
 	for _, c := range l.queue.Remove(func(*call) bool { return true }) {
-		l.calls.refuse(c.id, stopped)
+		l.calls.refuse(c.Proposal, stopped)
 	}
 	l.calls.failAll(stopped)
-	close(l.done)
+	return fault
 }
 
 // retireIfDamaged retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be

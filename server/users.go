@@ -60,7 +60,7 @@ func (l *loop) publishUsers() error {
 	for i := range all {
 		table[all[i].Name] = &all[i]
 	}
-	l.users.Store(&table)
+	l.published.users.Store(&table)
 	if l.outbox.host != nil { // otherwise there is no gateway yet
 		l.gateway.Disconnect(table.checkCertificate)
 	}
@@ -70,48 +70,49 @@ func (l *loop) publishUsers() error {
 // authorize implements gateway.Config.Authorize. It rejects a revoked certificate at once. An unknown user may just
 // have been added at another replica, so it catches up with a linearizable read and checks again.
 func (s *Server) authorize(user string, issued uint64, deadline time.Time) error {
-	if err := s.users.Load().checkCertificate(user, issued); !errors.Is(err, errNoUser) {
+	if err := s.published.users.Load().checkCertificate(user, issued); !errors.Is(err, errNoUser) {
 		return err
 	}
 	read := make(chan error, 1)
-	s.catchUpWithRights(&call{deadline: deadline, done: func(_ Reply, err error) { read <- err }}, "")
+	s.inbox.catchUpWithRights(&call{deadline: deadline, done: func(_ wire.ClientResponse, err error) { read <- err }}, "")
 	// We wait even if the client leaves, so that the limit for connections also limits these reads.
 	if err := <-read; err != nil {
 		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)
 	}
-	return s.users.Load().checkCertificate(user, issued)
+	return s.published.users.Load().checkCertificate(user, issued)
 }
 
 // isAdmin reports whether a user is an administrator, as far as this replica has executed. Any goroutine may call it.
-func (s *Server) isAdmin(user string) bool {
-	u := (*s.users.Load())[user]
+func (p *published) isAdmin(user string) bool {
+	u := (*p.users.Load())[user]
 	return u != nil && u.Admin
 }
 
 // isRestricted reports whether a user exists, and is no administrator. Any goroutine may call it.
-func (s *Server) isRestricted(user string) bool {
-	u := (*s.users.Load())[user]
+func (p *published) isRestricted(user string) bool {
+	u := (*p.users.Load())[user]
 	return u != nil && !u.Admin
 }
 
 // catchUpWithRights makes c a read that ends when this replica has executed all changes of rights that were
 // acknowledged before (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
-func (s *Server) catchUpWithRights(c *call, user string) {
-	c.kind, c.ticket, c.read = kindRead, smallTicket(user, admission.Quorum), &replica.Read{
+func (in *inbox) catchUpWithRights(c *call, user string) {
+	c.kind, c.ticket = kindRead, smallTicket(user, admission.Quorum)
+	c.Request = replica.Request{
 		CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
 	}
-	s.enqueue(c)
+	in.enqueue(c)
 }
 
 // confirmRights submits a command after catchUpWithRights.
-func (s *Server) confirmRights(c *call) {
-	done := func(reply Reply, err error) {
+func (in *inbox) confirmRights(c *call) {
+	done := func(reply wire.ClientResponse, err error) {
 		if err != nil {
 			c.done(reply, err)
 			return
 		}
 		c.rightsConfirmed = true
-		s.enqueueCommand(c)
+		in.enqueueCommand(c)
 	}
-	s.catchUpWithRights(&call{deadline: c.deadline, clientNotReading: c.clientNotReading, done: done}, c.request.User)
+	in.catchUpWithRights(&call{deadline: c.deadline, clientNotReading: c.clientNotReading, done: done}, c.User)
 }

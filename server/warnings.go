@@ -38,7 +38,7 @@ func (l *loop) addWarnings(status *Status, n *replica.Status, usage storage.Usag
 	if n.ClocksDisagree {
 		status.Warnings = append(status.Warnings, clockWarning)
 	}
-	if l.users.Load().hasUnconfirmed() {
+	if l.published.users.Load().hasUnconfirmed() {
 		status.Warnings = append(status.Warnings, "the users have no access: "+errUnconfirmed.Error())
 	}
 	status.CertificateExpiry = l.credential.Expiry()
@@ -55,22 +55,22 @@ const transferSpaceWarning = "the replica cannot catch up, because the disk has 
 	`free disk space up to disk_free_min in "epaxos status -o json"`
 
 // diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
-func (s *Server) diskWarning(usage storage.Usage, diskFull bool) string {
-	reserve := cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault)
+func (l *loop) diskWarning(usage storage.Usage, diskFull bool) string {
+	reserve := cmp.Or(l.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault)
 	if !diskFull && usage.FreeBytes >= reserve {
 		return ""
 	}
 	return fmt.Sprintf("the disk of %s has less than %d MiB free, so the replica rejects writes: free disk space",
-		s.config.Dir, reserve>>20)
+		l.config.Dir, reserve>>20)
 }
 
 // addComparison adds the result of the last comparison to a status, with a warning if the states differ.
-func (s *Server) addComparison(status *Status, c *replica.Comparison) {
+func (l *loop) addComparison(status *Status, c *replica.Comparison) {
 	if c.Snapshot.IsZero() {
 		return
 	}
 	status.Comparison = &api.ComparisonStatus{
-		AgeMS: (s.now() - c.ReportedAt).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
+		AgeMS: (l.now() - c.ReportedAt).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
 		Equal: c.EqualVoters, Different: c.DifferentVoters, Majority: c.InMajority,
 	}
 	switch {
@@ -84,15 +84,15 @@ func (s *Server) addComparison(status *Status, c *replica.Comparison) {
 }
 
 // logWarnings logs the changes between two lists of warnings.
-func (s *Server) logWarnings(before, now []string) {
+func (l *loop) logWarnings(before, now []string) {
 	for _, warning := range now {
 		if !slices.Contains(before, warning) {
-			s.log.Warn(warning)
+			l.log.Warn(warning)
 		}
 	}
 	for _, warning := range before {
 		if !slices.Contains(now, warning) {
-			s.log.Info("resolved: " + warning)
+			l.log.Info("resolved: " + warning)
 		}
 	}
 }

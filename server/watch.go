@@ -1,7 +1,6 @@
 package server
 
 import (
-	"errors"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/admission"
@@ -21,29 +20,27 @@ const (
 )
 
 var (
-	errDraining     = errors.New("the replica is shutting down: use another one")
-	errWatchAborted = errors.New("this replica can no longer serve watches: use another one with the same token")
+	errDraining     = wire.RefuseForNow(wire.CodeUnavailable, "the replica is shutting down: use another one")
+	errWatchAborted = wire.RefuseForNow(wire.CodeUnavailable,
+		"this replica can no longer serve watches: use another one with the same token")
 )
 
-// submitWatch passes a poll to the event loop, see submit.
-func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
+// submitWatch passes a poll to the event loop.
+func (s *Server) submitWatch(c *call, r *gateway.Request) error {
 	request, err := wire.DecodeWatchRequest(r.Payload)
-	poll := &replica.Poll{Request: request, User: r.User}
+	c.kind, c.poll = kindPoll, &replica.Poll{Request: request, User: r.User}
 	if err == nil && len(r.Token) > 0 {
-		poll.ReadToken, err = wire.DecodeReadToken(r.Token)
+		c.poll.ReadToken, err = wire.DecodeReadToken(r.Token)
 	}
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
-		return
+		return wrapInvalid(err)
 	}
 	if err := r.Reserve(pollMemoryFactor * len(r.Payload)); err != nil {
-		done(Reply{Outcome: NotApplied}, err)
-		return
+		return err
 	}
-	s.enqueue(&call{
-		kind: kindPoll, poll: poll, ticket: smallTicket(r.User, admission.Local), deadline: r.Deadline,
-		clientNotReading: r.ClientNotReading, done: done,
-	})
+	c.ticket = smallTicket(r.User, admission.Local)
+	s.inbox.enqueue(c)
+	return nil
 }
 
 // waitOf returns how long a poll waits for a change.
@@ -60,22 +57,22 @@ func (l *loop) startPoll(now time.Duration, c *call) error {
 	if end := time.Now().Add(waitOf(&c.poll.Request)); end.Before(c.deadline) {
 		c.deadline = end
 	}
-	if l.draining.Load() {
+	if l.published.draining.Load() {
 		return errDraining
 	}
-	c.poll.Proposal = c.id
+	c.poll.Proposal = c.Proposal
 	return l.node.Watch(now, *c.poll)
 }
 
 // endWatch responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
 // whether there were changes.
 func (l *loop) endWatch(c *call) {
-	result := l.node.EndWatch(c.id)
+	result := l.node.EndWatch(c.Proposal)
 	if result == nil {
-		l.calls.refuse(c.id, replica.ErrBehind)
+		l.calls.refuse(c.Proposal, replica.ErrBehind)
 		return
 	}
-	l.respond([]replica.Answer{{Proposal: c.id, Result: result}})
+	l.respond([]replica.Answer{{Proposal: c.Proposal, Result: result}})
 }
 
 // abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted

@@ -9,11 +9,14 @@ import (
 )
 
 func TestWaitOfAPollDoesNotEndInTheQueue(t *testing.T) {
-	s, deadline := &Server{inbox: newInbox()}, time.Now().Add(time.Hour)
-	s.submitWatch(&gateway.Request{
-		Deadline: deadline, Payload: wire.AppendWatchRequest(nil, &wire.WatchRequest{WaitMillis: 1}),
+	s, deadline := &Server{inbox: newInbox(&clock{})}, time.Now().Add(time.Hour)
+	err := s.submitWatch(&call{deadline: deadline}, &gateway.Request{
+		Payload: wire.AppendWatchRequest(nil, &wire.WatchRequest{WaitMillis: 1}),
 		Reserve: func(int) error { return nil },
-	}, func(_ Reply, err error) { t.Fatal(err) })
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	if got := s.inbox.waiting.calls[0].deadline; !got.Equal(deadline) {
 		t.Errorf("the queued poll fails %v before the deadline of its client", deadline.Sub(got))
 	}

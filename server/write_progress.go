@@ -48,6 +48,6 @@ func (l *loop) recordWriteMetrics(c *call, a *replica.Answer, executed time.Dura
 	for i, phase := range l.instruments.phases.observers {
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
-	l.busyKeys.add(now, c.footprint)
+	l.busyKeys.add(now, c.Footprint)
 	l.slowLog.add(now, now-p.arrivedAt, func() api.CommandInfo { return l.describeFinished(c, a, ends[:]) })
 }

@@ -81,7 +81,7 @@ func newSimulation(t testing.TB, seed uint64) *simulation {
 	}
 	go w.runEvents()
 	w.config = replica.Config{
-		ID: 1, Incarnation: 1, Machine: kv.Machine{}, WriteBackDelay: 100 * time.Millisecond,
+		ID: 1, Incarnation: 1, Machine: state.NewMachine(kv.Machine{}), WriteBackDelay: 100 * time.Millisecond,
 		Members: wire.Members{
 			Epoch: 1, Format: wire.Format, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 1}},
 		},
@@ -243,7 +243,7 @@ func (s *simulation) read(op *wire.Op) (wire.Result, error) {
 	if err != nil {
 		return wire.Result{}, err
 	}
-	body, err := s.node.State().Run(kv.Machine{}, footprint, payload)
+	body, err := s.node.State().Run(state.NewMachine(kv.Machine{}), footprint, payload)
 	if err != nil {
 		return wire.Result{}, err
 	}
@@ -271,7 +271,7 @@ func (s *simulation) propose(request epaxos.Request, done func(replica.Answer)) 
 	s.lastProposal++
 	s.calls[s.lastProposal] = func(a replica.Answer) {
 		if a.Snapshot != nil { // a read of a range returns the state to read
-			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, footprint, request.Payload)
+			result, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), footprint, request.Payload)
 			a.Snapshot.Close()
 			if err != nil {
 				s.fail("integrity", "the state cannot be read: %v", err)
@@ -280,7 +280,7 @@ func (s *simulation) propose(request epaxos.Request, done func(replica.Answer)) 
 		}
 		done(a)
 	}
-	if err := s.node.Propose(s.replicaTime(), s.lastProposal, request, footprint); err != nil {
+	if err := s.node.Propose(s.replicaTime(), newRequest(s.lastProposal, request, footprint)); err != nil {
 		delete(s.calls, s.lastProposal)
 		return err
 	}
@@ -297,4 +297,11 @@ func footprintOf(request *epaxos.Request) (epaxos.Footprint, error) {
 		footprint = state.SessionFootprint(request, footprint)
 	}
 	return footprint, err
+}
+
+// newRequest returns a request with a given footprint. The key-value machine describes the rest, if it can.
+func newRequest(id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) replica.Request {
+	d, _ := kv.Machine{}.Describe(request.Payload)
+	d.Footprint = f
+	return replica.Request{Proposal: id, Request: request, Description: d}
 }

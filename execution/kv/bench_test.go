@@ -30,7 +30,7 @@ func BenchmarkRange(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := st.Run(Machine{}, footprint, payload); err != nil {
+		if _, err := st.Run(state.NewMachine(Machine{}), footprint, payload); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -69,7 +69,7 @@ func FuzzKV(f *testing.F) {
 			st := state.New(emptyReader{})
 			var results [][]byte
 			for _, request := range command.Requests {
-				result, err := st.Run(kv.Machine{}, command.Footprint, request.Payload)
+				result, err := st.Run(state.NewMachine(kv.Machine{}), command.Footprint, request.Payload)
 				if err != nil {
 					t.Fatalf("violation of progress: what was admitted stops the replica: %v", err)
 				}

@@ -32,7 +32,7 @@ func (b *kvTest) do(op wire.Op) wire.Result {
 	if err != nil {
 		b.t.Fatalf("footprint of %+v: %v", op, err)
 	}
-	answer, err := b.state.Run(Machine{}, footprint, payload)
+	answer, err := b.state.Run(state.NewMachine(Machine{}), footprint, payload)
 	if err != nil {
 		b.t.Fatalf("apply %+v: %v", op, err)
 	}
@@ -198,19 +198,6 @@ func TestCompareNumber(t *testing.T) {
 	}
 }
 
-func TestLastVersionsNeedFormatLevel2(t *testing.T) {
-	level := func(op wire.Op) uint32 { return Machine{}.FormatLevel(wire.AppendOp(nil, &op)) }
-	read := wire.Op{Kind: wire.OpLastVersion, Key: []byte("k")}
-	compare := wire.Compare{Key: []byte("k"), Target: wire.CompareLastVersion, Relation: wire.Equal}
-	require.EqualValues(t, 1, level(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("k")}}))
-	for _, op := range []wire.Op{
-		read, {Kind: wire.OpTxn, Then: []wire.Op{read}}, {Kind: wire.OpTxn, Else: []wire.Op{read}},
-		{Kind: wire.OpTxn, Compares: []wire.Compare{compare}},
-	} {
-		require.EqualValues(t, 2, level(op))
-	}
-}
-
 func TestCompareSizeAndClaim(t *testing.T) {
 	b := newKVTest(t)
 	holds := func(target wire.CompareTarget, operand uint64) bool {
@@ -367,7 +354,7 @@ func TestDamagedValueIsAnError(t *testing.T) {
 	b := newKVTest(t)
 	b.state.Put(epaxos.SpaceState, "k", []byte("short"))
 	op := get("k")
-	if _, err := b.state.Run(Machine{}, accesses(epaxos.Read, "k"), wire.AppendOp(nil, &op)); err == nil {
+	if _, err := b.state.Run(state.NewMachine(Machine{}), accesses(epaxos.Read, "k"), wire.AppendOp(nil, &op)); err == nil {
 		t.Error("a value shorter than its version was read")
 	}
 	both := binary.BigEndian.AppendUint64(nil, deletedBit|leasedBit|1)
@@ -378,7 +365,7 @@ func TestDamagedValueIsAnError(t *testing.T) {
 		b.state.Put(epaxos.SpaceState, "k", saved)
 		for _, op := range []wire.Op{get("k"), add("k", 1), readRange("", "")} {
 			payload := wire.AppendOp(nil, &op)
-			if _, err := b.state.Run(Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, payload); !errors.Is(err, errMalformedValue) {
+			if _, err := b.state.Run(state.NewMachine(Machine{}), epaxos.Footprint{{Mode: epaxos.Everything}}, payload); !errors.Is(err, errMalformedValue) {
 				t.Errorf("%+v of a key that is saved as %s: %v", op, name, err)
 			}
 		}
@@ -430,7 +417,7 @@ func BenchmarkPut(b *testing.B) {
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		c := commands[i%len(commands)]
-		if _, err := st.Run(Machine{}, c.Footprint, c.Requests[0].Payload); err != nil {
+		if _, err := st.Run(state.NewMachine(Machine{}), c.Footprint, c.Requests[0].Payload); err != nil {
 			b.Fatal(err)
 		}
 		if i%1000 == 999 {

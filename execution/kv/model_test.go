@@ -334,7 +334,7 @@ func TestNonInterferingRequestsCommute(t *testing.T) {
 				b.do(op)
 			}
 			for _, i := range order {
-				answer, err := b.state.Run(Machine{}, footprints[i], payloads[i])
+				answer, err := b.state.Run(state.NewMachine(Machine{}), footprints[i], payloads[i])
 				if err != nil {
 					t.Fatalf("%+v: %v", requests[i], err)
 				}

@@ -305,7 +305,7 @@ func TestAddDoesNotReturnTheSum(t *testing.T) {
 		t.Error("an operand that is no number was merged")
 	}
 	op := increment("n", 1)
-	if _, err := b.state.Run(Machine{}, accesses(epaxos.Add, "n"), wire.AppendOp(nil, &op)); !errors.Is(err, state.Failed) {
+	if _, err := b.state.Run(state.NewMachine(Machine{}), accesses(epaxos.Add, "n"), wire.AppendOp(nil, &op)); !errors.Is(err, state.Failed) {
 		t.Errorf("an increment that returns the sum was executed as an add: %v", err)
 	}
 }

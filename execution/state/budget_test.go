@@ -72,7 +72,7 @@ func (b *budgetTest) restart() {
 func (b *budgetTest) execute(r epaxos.Request) state.Result {
 	b.t.Helper()
 	command := &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: epaxos.Footprint{{Mode: epaxos.Everything}}}
-	results, err := b.Execute(kv.Machine{}, &graph.Vertex{Command: command})
+	results, err := b.Execute(state.NewMachine(kv.Machine{}), &graph.Vertex{Command: command})
 	require.NoError(b.t, err)
 	return results[0]
 }
@@ -112,7 +112,7 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 		}
 	}
 	b := newBudgetTest(t)
-	err := b.Expire(kv.Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTLMillis: 5}})
+	err := b.Expire(state.NewMachine(kv.Machine{}), epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTLMillis: 5}})
 	expired := b.TombstonesWritten()
 	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
 	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loadCount > 0 {
@@ -262,7 +262,7 @@ func TestBudgetLimitsAnyStateMachine(t *testing.T) {
 			}
 		},
 	} {
-		_, err := b.Run(m, epaxos.Footprint{{Mode: epaxos.Everything}}, nil)
+		_, err := b.Run(state.NewMachine(m), epaxos.Footprint{{Mode: epaxos.Everything}}, nil)
 		if !errors.Is(err, state.OverBudget) || b.PendingBytes() > 0 {
 			t.Errorf("violation of boundedness: %s: %v, with %d bytes to save", name, err, b.PendingBytes())
 		}

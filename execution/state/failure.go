@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/panics"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -22,9 +21,10 @@ type Failure struct {
 func (f *Failure) Error() string { return f.text }
 
 // Is implements errors.Is.
-func (f *Failure) Is(target error) bool {
-	return target == Failed || f.Refusal != "" && target == f.Refusal
-}
+func (f *Failure) Is(target error) bool { return f.Refusal != "" && target == f.Refusal }
+
+// Unwrap returns Failed.
+func (f *Failure) Unwrap() error { return Failed }
 
 // newFailure returns the failure for an error of the state machine. It keeps nothing of err, whose methods belong to
 // the application.
@@ -37,41 +37,11 @@ func newFailure(err error) *Failure {
 }
 
 // named returns f with the name of the command that a payload calls, if there is one.
-func (f *Failure) named(m execution.StateMachine, payload []byte) *Failure {
-	if id, isCall := CommandOf(m, payload); isCall {
+func (f *Failure) named(m *Machine, payload []byte) *Failure {
+	if id, isCall := m.CommandOf(payload); isCall {
 		f.text = fmt.Sprintf("command %q: %s", wire.CommandName(id), f.text)
 	}
 	return f
-}
-
-// Footprint is m.Footprint, but returns a panic as an error.
-func Footprint(m execution.StateMachine, payload []byte) (epaxos.Footprint, error) {
-	return panics.Catch(func() (epaxos.Footprint, error) { return m.Footprint(payload) })
-}
-
-// committedFootprint returns the footprint of a payload that its leader has accepted. If this program refuses it, other
-// replicas may still execute it, so this one must stop.
-func committedFootprint(m execution.StateMachine, payload []byte) (epaxos.Footprint, error) {
-	footprint, err := Footprint(m, payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: the cluster has committed a request that its Footprint refuses (%w): run a version "+
-			"that accepts it", ErrProgram, err)
-	}
-	return footprint, nil
-}
-
-// ReplicaError returns an error of the state machine if it must stop the replica, and otherwise nil.
-func ReplicaError(m execution.StateMachine, err error) error {
-	if err == nil {
-		return nil
-	}
-	judge, knowsDamage := m.(interface {
-		IsDamage(execution.StateMachine, error) bool
-	})
-	if errors.Is(err, execution.ErrReplica) || knowsDamage && judge.IsDamage(m, err) {
-		return err
-	}
-	return nil
 }
 
 // unwind is the panic with which a view ends Apply. The reason is in the view, because Apply may recover.
@@ -86,7 +56,7 @@ func (v *view) call(f func() error) {
 	}()
 	switch err := f(); {
 	case err == nil || v.err != nil || v.Remaining() < 0:
-	case ReplicaError(v.machine, err) != nil:
+	case v.machine.replicaError(err) != nil:
 		v.err = fmt.Errorf("the state machine returned an error: %w", err)
 	default:
 		v.err = newFailure(err)

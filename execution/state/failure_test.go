@@ -38,7 +38,7 @@ func (buggyMachine) Merge([]byte, bool, []byte) ([]byte, bool, error) { panic("i
 
 func executeOne(s *State, m execution.StateMachine, request epaxos.Request) (Result, error) {
 	command := &epaxos.Command{Footprint: allKeysFromA, Requests: []epaxos.Request{request}}
-	results, err := s.Execute(m, &graph.Vertex{Command: command})
+	results, err := s.Execute(NewMachine(m), &graph.Vertex{Command: command})
 	if err != nil {
 		return Result{}, err
 	}

@@ -273,7 +273,7 @@ func TestLeaseLimits(t *testing.T) {
 	s.put("7", epaxos.SessionID{})
 	s.do(wire.Op{Kind: wire.OpDelete, Key: []byte("8")})
 	seen := s.attachedKeys(lease)
-	if stale, _, err := s.state.CountDetached(kv.Machine{}, lease); err != nil || stale != 2 {
+	if stale, _, err := s.state.CountDetached(state.NewMachine(kv.Machine{}), lease); err != nil || stale != 2 {
 		t.Errorf("%d keys are stale, %v", stale, err)
 	}
 	r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, slices.DeleteFunc(seen, func(key string) bool { return key == "8" }))
@@ -345,7 +345,7 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 		s := newSessionTest(t)
 		s.grantLease()
 		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: c.footprint}
-		results, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.nextInstance(), Command: command})
+		results, err := s.state.Execute(state.NewMachine(c.machine), &graph.Vertex{ID: s.nextInstance(), Command: command})
 		require.NoError(t, err)
 		if (results[0].Status == state.Failed) != c.fails {
 			t.Errorf("violation of integrity: %s: %+v", name, results[0])

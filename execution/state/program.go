@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -13,14 +12,6 @@ import (
 
 // ErrProgram means that this program cannot execute what its cluster has committed.
 var ErrProgram = errors.New("this program does not fit its cluster")
-
-// CommandOf returns the ID of the command that a payload calls, if it is such a call.
-func CommandOf(m execution.StateMachine, payload []byte) (id string, isCall bool) {
-	if m, ok := m.(interface{ CommandOf([]byte) (string, bool) }); ok {
-		return m.CommandOf(payload)
-	}
-	return "", false
-}
 
 // Program returns what each member must be able to execute. It must not be modified.
 func (s *State) Program() (*wire.Program, error) {
@@ -46,8 +37,8 @@ func (s *State) SetProgram(p *wire.Program) {
 }
 
 // checkEnabled returns a failure if a payload calls a command that is not enabled (rule Y3).
-func (s *State) checkEnabled(m execution.StateMachine, payload []byte) (*Failure, error) {
-	id, isCall := CommandOf(m, payload)
+func (s *State) checkEnabled(m *Machine, payload []byte) (*Failure, error) {
+	id, isCall := m.CommandOf(payload)
 	if !isCall {
 		return nil, nil
 	}

@@ -6,7 +6,6 @@ import (
 	"sort"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
 )
 
 // Unsaved contains the writes that had not been saved at a certain time, sorted by key. It is immutable.
@@ -41,7 +40,7 @@ func (u Unsaved) Bytes() (bytes int) {
 // machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax, and
 // a *Failure if it fails.
 func Query(
-	saved Reader, unsaved Unsaved, m execution.StateMachine, footprint epaxos.Footprint, payload []byte,
+	saved Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, payload []byte,
 ) (result []byte, err error) {
 	s := New(saved)
 	s.LimitCache(0) // several queries run at a time

@@ -19,7 +19,7 @@ const (
 	undoneMark     = "U" // the state machine has undone it, and its result follows
 )
 
-func newRecord(m execution.StateMachine, payload []byte, r *Result) wire.SessionRecord {
+func newRecord(m *Machine, payload []byte, r *Result) wire.SessionRecord {
 	var record wire.SessionRecord
 	switch {
 	case r.Status == OverBudget:
@@ -33,18 +33,18 @@ func newRecord(m execution.StateMachine, payload []byte, r *Result) wire.Session
 	default:
 		record.Executed, record.Result = true, r.Value
 	}
-	record.Checksum = requestChecksum(m, payload)
+	record.Checksum = m.checksum(payload)
 	return record
 }
 
 // recordedResult returns the result of a further copy of a request.
-func recordedResult(m execution.StateMachine, payload []byte, record *wire.SessionRecord) Result {
+func recordedResult(m *Machine, payload []byte, record *wire.SessionRecord) Result {
 	switch {
 	case !record.Executed && len(record.Result) == 0:
 		return Result{Status: NeverApplied}
 	case !record.Executed && string(record.Result) == overBudgetMark:
 		return Result{Status: OverBudget}
-	case record.Checksum != requestChecksum(m, payload):
+	case record.Checksum != m.checksum(payload):
 		return Result{Status: RequestIDReused}
 	case record.Executed:
 		return Result{Value: record.Result}

@@ -41,7 +41,7 @@ func (emptyReader) Scan(_, _ []byte, _ func(key, value []byte) error) error {
 
 func (s *sessionTest) execute(id epaxos.InstanceID, command *epaxos.Command) state.Result {
 	s.t.Helper()
-	results, err := s.state.Execute(kv.Machine{}, &graph.Vertex{ID: id, Command: command})
+	results, err := s.state.Execute(state.NewMachine(kv.Machine{}), &graph.Vertex{ID: id, Command: command})
 	require.NoError(s.t, err)
 	return results[0]
 }
@@ -321,7 +321,7 @@ func TestOnlyTheKeysOfTheRequestNeedRights(t *testing.T) {
 	footprint := epaxos.Footprint{{Mode: epaxos.Write, Key: "a"}, {Mode: epaxos.Write, Key: "e/1"}}
 	for key, want := range map[string]state.Status{"a": state.Forbidden, "e/1": state.Executed} {
 		request := epaxos.Request{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key)}), User: "eve"}
-		results, err := s.Execute(kv.Machine{}, &graph.Vertex{Command: &epaxos.Command{
+		results, err := s.Execute(state.NewMachine(kv.Machine{}), &graph.Vertex{Command: &epaxos.Command{
 			Requests: []epaxos.Request{request}, Footprint: footprint,
 		}})
 		require.NoError(t, err)
@@ -337,7 +337,7 @@ func TestRequestsUseCurrentRights(t *testing.T) {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("x")})
 		footprint, err := kv.Machine{}.Footprint(payload)
 		require.NoError(t, err)
-		results, err := s.Execute(kv.Machine{}, &graph.Vertex{Command: &epaxos.Command{
+		results, err := s.Execute(state.NewMachine(kv.Machine{}), &graph.Vertex{Command: &epaxos.Command{
 			Requests: []epaxos.Request{{Payload: payload, User: user}}, Footprint: footprint,
 		}})
 		require.NoError(t, err)

@@ -125,7 +125,7 @@ func mustApply(t *testing.T, s *State, cmd *epaxos.Command) []string {
 	t.Helper()
 	var texts []string
 	for _, request := range cmd.Requests {
-		result, err := s.Run(scriptMachine{}, cmd.Footprint, request.Payload)
+		result, err := s.Run(NewMachine(scriptMachine{}), cmd.Footprint, request.Payload)
 		require.NoError(t, err)
 		texts = append(texts, string(result))
 	}
@@ -155,7 +155,7 @@ func TestQueryReturnsTombstones(t *testing.T) {
 	s := New(saved)
 	get := func(want string) {
 		t.Helper()
-		got, err := Query(saved, s.Unsaved(), scriptMachine{}, accesses(epaxos.Read, "k"), []byte("get k"))
+		got, err := Query(saved, s.Unsaved(), NewMachine(scriptMachine{}), accesses(epaxos.Read, "k"), []byte("get k"))
 		if err != nil || string(got) != want {
 			t.Errorf("got %s, %v, want %s", got, err, want)
 		}
@@ -220,7 +220,7 @@ func TestFootprintIsEnforced(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			s := New(newFakeStore())
-			_, err := s.Run(scriptMachine{}, test.footprint, []byte(test.script))
+			_, err := s.Run(NewMachine(scriptMachine{}), test.footprint, []byte(test.script))
 			if test.allowed != (err == nil) || err != nil && !errors.Is(err, Failed) {
 				t.Fatalf("error %v, allowed %t", err, test.allowed)
 			}
@@ -237,15 +237,15 @@ func TestApplyReturnsErrors(t *testing.T) {
 	store := newFakeStore()
 	store.err = broken
 	command := scriptCommand(accesses(epaxos.Write, "k"), "", "get k")
-	_, err := New(store).Execute(scriptMachine{}, &graph.Vertex{Command: command})
+	_, err := New(store).Execute(NewMachine(scriptMachine{}), &graph.Vertex{Command: command})
 	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "request 2 of 2") {
 		t.Errorf("got %v", err)
 	}
-	_, err = New(store).Run(scriptMachine{}, accesses(epaxos.Read, "k"), []byte("get k"))
+	_, err = New(store).Run(NewMachine(scriptMachine{}), accesses(epaxos.Read, "k"), []byte("get k"))
 	if !errors.Is(err, broken) {
 		t.Errorf("got %v", err)
 	}
-	if _, err := New(newFakeStore()).Run(scriptMachine{}, nil, []byte("fail")); err == nil {
+	if _, err := New(newFakeStore()).Run(NewMachine(scriptMachine{}), nil, []byte("fail")); err == nil {
 		t.Error("the machine's own fault got lost")
 	}
 }
@@ -442,7 +442,7 @@ func TestScanOfABrokenStore(t *testing.T) {
 	store := newFakeStore()
 	store.err = errors.New("the disk is gone")
 	f := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
-	if _, err := New(store).Run(scriptMachine{}, f, []byte("scan a")); !errors.Is(err, store.err) {
+	if _, err := New(store).Run(NewMachine(scriptMachine{}), f, []byte("scan a")); !errors.Is(err, store.err) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -451,16 +451,16 @@ func TestScanOfABrokenStore(t *testing.T) {
 func TestMergeFaults(t *testing.T) {
 	s := New(newFakeStore())
 	f := accesses(epaxos.Add, "k")
-	if _, err := s.Run(nonMerger{}, f, nil); err == nil {
+	if _, err := s.Run(NewMachine(nonMerger{}), f, nil); err == nil {
 		t.Error("a machine without Merge merged")
 	}
 	s.Put(epaxos.SpaceState, "k", []byte("broken"))
-	if _, err := s.Run(scriptMachine{}, f, []byte("merge k x")); err == nil {
+	if _, err := s.Run(NewMachine(scriptMachine{}), f, []byte("merge k x")); err == nil {
 		t.Error("a fault of Merge passed")
 	}
 	store := newFakeStore()
 	store.err = errors.New("the disk is gone")
-	if _, err := New(store).Run(scriptMachine{}, f, []byte("merge k x")); !errors.Is(err, store.err) {
+	if _, err := New(store).Run(NewMachine(scriptMachine{}), f, []byte("merge k x")); !errors.Is(err, store.err) {
 		t.Errorf("got %v", err)
 	}
 }

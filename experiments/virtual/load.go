@@ -126,7 +126,7 @@ func (l *load) continueCall(r *region, c *measure.Call, request *workload.Reques
 	switch {
 	case footprint.ReadsOnly():
 		l.send(op, func(n *replica.Node, id epaxos.ProposalID) error {
-			read := replica.Read{Proposal: id, Payload: payload, Footprint: footprint, Consistency: wire.Linearizable}
+			read := replica.Request{Proposal: id, Payload: payload, Footprint: footprint, Consistency: wire.Linearizable}
 			return n.Read(l.sim.now, read)
 		})
 	case len(r.sessions) == 0:
@@ -148,7 +148,9 @@ func (l *load) endCall(r *region, c *measure.Call, pause time.Duration) {
 }
 
 func (l *load) propose(op operation, request epaxos.Request, f epaxos.Footprint) {
-	l.send(op, func(n *replica.Node, id epaxos.ProposalID) error { return n.Propose(l.sim.now, id, request, f) })
+	l.send(op, func(n *replica.Node, id epaxos.ProposalID) error {
+		return n.Propose(l.sim.now, replica.Request{Proposal: id, Request: request, Footprint: f})
+	})
 }
 
 // send calls submit in the next turn of the region's replica.

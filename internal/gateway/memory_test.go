@@ -22,7 +22,7 @@ func TestModestClientSurvivesGreedyOnes(t *testing.T) {
 		ask := func(c *rawClient, resultBytes int) *rawClient {
 			c.sendRequest(command(1))
 			synctest.Wait()
-			h.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, resultBytes)})
+			h.answerAll(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, resultBytes)})
 			return c
 		}
 		var frozen []*rawClient
@@ -54,9 +54,9 @@ func TestUnreadAnswersExceedTheLimitAtTheWriteTimeout(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, gateway.Config{
 				WriteTimeout: writeTimeout, UnsentBytesMax: 2*resultPagesBytes + 1<<10,
-				Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
+				Proposer: proposerFunc(func(q gateway.Request, done func(wire.ClientResponse)) {
 					if q.Kind == wire.RequestRead {
-						done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, resultBytes)})
+						done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, resultBytes)})
 					}
 				}),
 			})
@@ -79,11 +79,11 @@ func TestUnreadAnswersExceedTheLimitAtTheWriteTimeout(t *testing.T) {
 func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []gateway.Request
-		r := newFixture(t, gateway.Config{OutboxBytesMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
+		r := newFixture(t, gateway.Config{OutboxBytesMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(wire.ClientResponse)) {
 			if requests = append(requests, q); len(requests) == 1 {
 				return // the first request stays open
 			}
-			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 900<<10)})
+			done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 900<<10)})
 		})})
 		p := r.handshake()
 		p.sendRequest(command(1), command(2))
@@ -123,8 +123,8 @@ func TestRequestsAreLimitedByTheirBytes(t *testing.T) {
 func TestUnreadErrorsKeepOnlyWhatIsSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const requests, textBytes = 2000, 32 << 10
-		r := newFixture(t, gateway.Config{Proposer: proposerFunc(func(_ gateway.Request, done func(gateway.Answer)) {
-			done(gateway.Answer{Code: wire.CodeInvalid, Detail: strings.Repeat("x", textBytes)})
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(func(_ gateway.Request, done func(wire.ClientResponse)) {
+			done(wire.ClientResponse{Code: wire.CodeInvalid, Detail: strings.Repeat("x", textBytes)})
 		})})
 		p := r.handshake()
 		before := hostile.LiveHeapBytes()

@@ -30,11 +30,11 @@ func (c *conn) handleRequest(r *wire.ClientRequest) error {
 		wire.RequestWatch, wire.RequestExtendSnapshot, wire.RequestListSessions, wire.RequestSlowLog, wire.RequestInFlight:
 		return c.submit(r)
 	case wire.RequestStatus:
-		c.reply(r.ID, c.statusAnswer())
+		c.reply(r.ID, c.statusResponse())
 	case wire.RequestPing:
-		c.reply(r.ID, Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
+		c.reply(r.ID, wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
 	default:
-		c.reply(r.ID, Answer{
+		c.reply(r.ID, wire.ClientResponse{
 			Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied,
 			Detail: fmt.Sprintf("this replica does not support requests of kind %d: upgrade it", r.Kind),
 		})
@@ -42,11 +42,11 @@ func (c *conn) handleRequest(r *wire.ClientRequest) error {
 	return nil
 }
 
-func (c *conn) statusAnswer() Answer {
+func (c *conn) statusResponse() wire.ClientResponse {
 	if c.gateway.config.Status == nil {
-		return Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: "this replica provides no status"}
+		return wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: "this replica provides no status"}
 	}
-	return Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: c.gateway.config.Status()}
+	return wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: c.gateway.config.Status()}
 }
 
 // submit admits a request and passes it to the proposer, or rejects it. It only returns an error if a request ID is
@@ -84,10 +84,8 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 	c.mu.Unlock()
 
 	g.config.Proposer.Propose(Request{
-		Kind: r.Kind, Session: r.Session, Number: r.Number, Payload: r.Payload,
-		Consistency: r.Consistency, Token: r.Token, Client: c.clientLabel, User: c.user.name, Deadline: opened.deadline,
-		ClientNotReading: opened.clientNotReading, Reserve: opened.reserve, CertIssuedAt: c.certIssuedAt,
-		UnixMillis: r.UnixMillis,
+		ClientRequest: *r, Client: c.clientLabel, User: c.user.name, CertIssuedAt: c.certIssuedAt,
+		Deadline: opened.deadline, ClientNotReading: opened.clientNotReading, Reserve: opened.reserve,
 	}, opened.done)
 	return nil
 }
@@ -167,20 +165,20 @@ func (c *conn) refuse(id uint64, reason error) {
 	if errors.Is(reason, errDraining) {
 		code = wire.CodeUnavailable
 	}
-	c.reply(id, Answer{Code: code, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: reason.Error()})
+	c.reply(id, wire.ClientResponse{Code: code, Outcome: wire.OutcomeNotApplied, Retryable: true, Detail: reason.Error()})
 	c.gateway.config.OnRefused(code)
 }
 
 // done receives the proposer's response. Only the first call has an effect. If the deadline has passed, the client
 // has already received a response, and we only release what the request holds.
-func (r *request) done(answer Answer) {
+func (r *request) done(response wire.ClientResponse) {
 	if r.answered.Swap(true) {
 		return
 	}
 	g := r.gateway
 	g.shares.release(r.user.name, r.resource, 1)
 	g.shares.release(r.user.name, r.memoryResource(), r.bytes)
-	if r.resource == requests && (answer.Code == wire.CodeOK || answer.Code == wire.CodeTimeout) {
+	if r.resource == requests && (response.Code == wire.CodeOK || response.Code == wire.CodeTimeout) {
 		r.user.updateServiceTime(r.aheadCount, time.Since(r.arrivedAt), r.deadline.Sub(r.arrivedAt), g.config.Congested())
 	}
 	c := r.conn.Load()
@@ -191,7 +189,7 @@ func (r *request) done(answer Answer) {
 	c.mu.Lock()
 	if c.openRequests[r.id] == r {
 		c.detachRequest(r)
-		c.enqueueResponse(r.id, &answer)
+		c.enqueueResponse(r.id, response)
 	}
 	c.shrinkOpenRequests()
 	g.openRequestCount.Add(-1) // after the response is queued, so that Drain does not return before that
@@ -216,9 +214,9 @@ func (c *conn) shrinkOpenRequests() {
 	}
 }
 
-func (c *conn) reply(id uint64, answer Answer) {
+func (c *conn) reply(id uint64, response wire.ClientResponse) {
 	c.mu.Lock()
-	c.enqueueResponse(id, &answer)
+	c.enqueueResponse(id, response)
 	c.mu.Unlock()
 	c.wakeWriter()
 }

@@ -82,7 +82,7 @@ func (c *conn) checkTimeouts(now time.Time) {
 // expireRequests responds to the requests that have passed their deadline and updates earliestDeadline. It reports
 // whether there were any. mu must be held.
 func (c *conn) expireRequests(now time.Time) bool {
-	answer := Answer{
+	response := wire.ClientResponse{
 		Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown,
 		Detail: "the deadline passed while the request was in flight",
 	}
@@ -92,7 +92,7 @@ func (c *conn) expireRequests(now time.Time) bool {
 		switch {
 		case !now.Before(r.deadline.Add(deadlineGrace)):
 			c.detachRequest(r)
-			c.enqueueResponse(id, &answer)
+			c.enqueueResponse(id, response)
 			some = true
 		case c.earliestDeadline.IsZero() || r.deadline.Before(c.earliestDeadline):
 			c.earliestDeadline = r.deadline

@@ -1,7 +1,6 @@
 package sessions
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -15,8 +14,9 @@ const RecordedResultBytesMax = 128 << 20
 const smallQuotaDivisor = 8
 
 // ErrTooManyRecords means that the sessions of a user hold too many results.
-var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions " +
-	"that are not in use")
+var ErrTooManyRecords = wire.RefuseForNow(wire.CodeTooManyRecords,
+	"too many results are recorded; make checkpoints, or close sessions "+
+		"that are not in use")
 
 // addRecordedBytes counts bytes of records towards a session and its user. A negative number releases them.
 func (t *Tracker) addRecordedBytes(timer *sessionTimer, bytes int) {

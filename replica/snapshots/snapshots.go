@@ -5,7 +5,6 @@ package snapshots
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"slices"
@@ -46,11 +45,13 @@ const (
 
 var (
 	// ErrTooMany means that this replica cannot keep another snapshot.
-	ErrTooMany = errors.New("the replica cannot keep more snapshots; release some, or wait until they expire")
+	ErrTooMany = wire.RefuseForNow(wire.CodeOverloaded,
+		"the replica cannot keep more snapshots; release some, or wait until they expire")
 	// ErrGone means that this replica does not have the state at a snapshot. It may still be available at other replicas.
-	ErrGone = errors.New("the replica does not have the state at this snapshot")
+	ErrGone = wire.Refuse(wire.CodeSnapshotGone, "the replica does not have the state at this snapshot")
 	// ErrNotExecuted means that the replica has not executed the snapshot yet.
-	ErrNotExecuted = errors.New("the replica has not executed this snapshot yet, or it does not exist")
+	ErrNotExecuted = wire.RefuseForNow(wire.CodeTimeout,
+		"the replica has not executed this snapshot yet, or it does not exist")
 )
 
 // These are the reasons for which the replica drops snapshots.

@@ -98,5 +98,5 @@ func (sim *simulator) proposeAndAbandon(i int, request epaxos.Request, footprint
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
 	sim.hosts[i].abandoned[id] = true
-	_ = sim.hosts[i].node.Propose(sim.localTime(i), id, request, footprint)
+	_ = sim.hosts[i].node.Propose(sim.localTime(i), newRequest(id, request, footprint))
 }

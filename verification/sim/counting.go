@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -119,7 +120,7 @@ func (sim *simulator) checkCounters(all []*operation) {
 func (h *host) counterValue(key string) string {
 	footprint := epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
 	get := getOp([]byte(key))
-	body, err := h.node.State().Run(kv.Machine{}, footprint, wire.AppendOp(nil, &get))
+	body, err := h.node.State().Run(state.NewMachine(kv.Machine{}), footprint, wire.AppendOp(nil, &get))
 	if err != nil {
 		return err.Error()
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -73,7 +74,7 @@ func (sim *simulator) force(store *memstore.Store, history epaxos.HistoryID) (*m
 	s := sim.survivor
 	config := replica.Config{
 		ID: replicaOf(s.host), Incarnation: incarnation(s.host), Members: sim.hosts[s.host].initialMembers,
-		Machine: sim.newMachine(0), Budgets: sim.setup.budgets,
+		Machine: state.NewMachine(sim.newMachine(0)), Budgets: sim.setup.budgets,
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			return epaxos.New(epaxos.Config{
 				ID: replicaOf(s.host), Membership: m, Index: deps.New(m.N()), Limits: sim.setup.limits,
@@ -118,7 +119,7 @@ func (s *crashingStore) Save(b storage.Batch) error {
 // restore writes the state of a store to a new one.
 func restore(backup *memstore.Store, history epaxos.HistoryID) (*memstore.Store, error) {
 	store := memstore.New(memstore.Options{})
-	first := replica.NewFirstState(store, kv.Machine{}, history, replica.FirstAccess{Admin: wire.FirstUser})
+	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), history, replica.FirstAccess{Admin: wire.FirstUser})
 	err := backup.Scan(nil, nil, func(key, value []byte) error { return first.Add(bytes.Clone(key), bytes.Clone(value)) })
 	return store, errors.Join(err, first.Finish())
 }

@@ -50,7 +50,7 @@ func (sim *simulator) consistencyOf(o *operation) wire.Consistency {
 // read starts a read at a replica.
 func (c *client) read(i int, id epaxos.ProposalID, o *operation, footprint epaxos.Footprint) error {
 	sim := c.sim
-	r := replica.Read{Proposal: id, Payload: o.payload, Footprint: footprint, Consistency: o.consistency}
+	r := replica.Request{Proposal: id, Payload: o.payload, Footprint: footprint, Consistency: o.consistency}
 	if o.consistency == wire.SessionConsistency {
 		r.Token = c.token
 		o.requiredVersions = c.requiredVersions(&o.op)
@@ -153,7 +153,7 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 		if err == nil {
 			const narrowedBytesMax = 1 << 10 // some reads need more, and keep all writes
 			unsaved := a.Unsaved.Narrow(footprint, narrowedBytesMax)
-			a.Result, err = state.Query(a.Snapshot, unsaved, kv.Machine{}, footprint, o.payload)
+			a.Result, err = state.Query(a.Snapshot, unsaved, state.NewMachine(kv.Machine{}), footprint, o.payload)
 			a.Snapshot.Close()
 		}
 		a.Snapshot, a.Aborted = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state

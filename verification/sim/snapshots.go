@@ -23,7 +23,7 @@ func (c *client) maybeSnapshot(i int) {
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
-	if sim.hosts[i].node.Propose(sim.localTime(i), id, request, control.Footprint()) == nil {
+	if sim.hosts[i].node.Propose(sim.localTime(i), newRequest(id, request, control.Footprint())) == nil {
 		sim.hosts[i].snapshotRequests[id] = true
 	}
 }
@@ -65,7 +65,7 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 func (sim *simulator) readSnapshot(i int, snapshot epaxos.InstanceID) {
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
-	read := replica.Read{Proposal: id, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
+	read := replica.Request{Proposal: id, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
 	if h := sim.hosts[i]; h.node.Read(sim.localTime(i), read) == nil {
 		h.snapshotRequests[id] = true
 	}

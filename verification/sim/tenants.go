@@ -138,7 +138,7 @@ func (t *tenantWorkload) submit(
 func (t *tenantWorkload) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
 	ticket := admission.Ticket{User: request.User, Cost: admission.SizeOf(request.Payload, f).Cost()}
 	t.submit(i, ticket, func(now time.Duration, id epaxos.ProposalID) error {
-		err := t.sim.hosts[i].node.Propose(now, id, request, f)
+		err := t.sim.hosts[i].node.Propose(now, newRequest(id, request, f))
 		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuotaExceeded)) {
 			t.checkQuota(i, &request, err != nil)
 		}
@@ -261,7 +261,7 @@ func (t *tenantWorkload) read(i int, request epaxos.Request) {
 		op = wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(wire.PrefixEnd(prefix))}
 	}
 	request.Payload = wire.AppendOp(nil, &op)
-	read := replica.Read{
+	read := replica.Request{
 		Payload: request.Payload, User: request.User, Footprint: t.footprint(request.Payload), Consistency: wire.Linearizable,
 	}
 	check := t.statusChecker(i, request, t.acknowledgedChange)

@@ -182,7 +182,7 @@ func TestRefusedAccess(t *testing.T) {
 			st := state.New(mapReader{})
 			var err error
 			for i := 0; i < 2 && err == nil; i++ { // the second request sees the effects of the first
-				_, err = st.Run(footprintViolator{apply: test.apply}, test.footprint, nil)
+				_, err = st.Run(state.NewMachine(footprintViolator{apply: test.apply}), test.footprint, nil)
 			}
 			if (err == nil) != test.fine || err != nil && !errors.Is(err, state.Failed) {
 				t.Errorf("Run returns %v", err)
@@ -192,20 +192,20 @@ func TestRefusedAccess(t *testing.T) {
 	t.Run("a disk that cannot be read", func(t *testing.T) {
 		command := writeCommand("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := state.New(mapReader(nil)).Run(kv.Machine{}, command.Footprint, command.Requests[0].Payload); !errors.Is(err, errReader) {
+		if _, err := state.New(mapReader(nil)).Run(state.NewMachine(kv.Machine{}), command.Footprint, command.Requests[0].Payload); !errors.Is(err, errReader) {
 			t.Errorf("Run returns %v", err)
 		}
 	})
 	t.Run("a value that the machine never wrote", func(t *testing.T) {
 		command := writeCommand("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := state.New(mapReader{"\x00k": {1}}).Run(kv.Machine{}, command.Footprint, command.Requests[0].Payload); err == nil {
+		if _, err := state.New(mapReader{"\x00k": {1}}).Run(state.NewMachine(kv.Machine{}), command.Footprint, command.Requests[0].Payload); err == nil {
 			t.Error("it was accepted")
 		}
 	})
 	t.Run("a request that was never admitted", func(t *testing.T) {
 		command := writeCommand("k")
-		if _, err := state.New(mapReader{}).Run(kv.Machine{}, command.Footprint, command.Requests[0].Payload); err == nil {
+		if _, err := state.New(mapReader{}).Run(state.NewMachine(kv.Machine{}), command.Footprint, command.Requests[0].Payload); err == nil {
 			t.Error("it is applied")
 		}
 	})

@@ -1,0 +1,13 @@
+package execution
+
+import "github.com/epaxos/epaxos/epaxos"
+
+// Description is what a replica needs to know about a request before it executes it. The goroutine that receives the
+// request asks the state machine once, so that the event loop need not decode the payload.
+type Description struct {
+	Footprint  epaxos.Footprint
+	Operations int    // how many comparisons and operations it executes at most; 0 if that is unknown
+	Command    string // the ID of the application's command that it calls, if any
+	Grows      bool   // see Grower
+	SetsTTL    bool   // see Expirer
+}

@@ -1,0 +1,207 @@
+package state
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/panics"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Machine is the only way from a replica to its state machine. It resolves the optional interfaces once. Each method
+// has the default for a machine that lacks one, and the fixed result for one that panics (rule X5). It is immutable.
+type Machine struct {
+	app execution.StateMachine
+
+	// Each of these is app, or nil.
+	builtin     builtin
+	merger      execution.Merger
+	leaser      execution.Leaser
+	expirer     execution.Expirer
+	grower      execution.Grower
+	checksummer execution.Checksummer
+	shifter     execution.DeadlineShifter
+	versioner   execution.Versioner
+	watchable   execution.Watchable
+
+	isBuiltin     bool // whether app is the builtin itself, and not a machine that embeds it
+	mergeBytesMax int
+	offer         wire.Program
+	retired       []string
+}
+
+// builtin is implemented by kv.Machine and by the machine of package commands. A machine that embeds kv.Machine has these
+// methods, too, but they know nothing of what it overrides.
+type builtin interface {
+	IsSame(running execution.StateMachine) bool
+	Describe(payload []byte) (execution.Description, error) // decodes the payload only once
+	IsDamage(err error) bool                                // whether an error shows that the saved state is damaged
+	Commands() (offered, retired []string)
+}
+
+// NewMachine returns the adapter for a state machine.
+func NewMachine(app execution.StateMachine) *Machine {
+	m := &Machine{app: app, mergeBytesMax: math.MaxInt, offer: wire.Program{Machine: "unnamed"}}
+	m.builtin, _ = app.(builtin)
+	m.merger, _ = app.(execution.Merger)
+	m.leaser, _ = app.(execution.Leaser)
+	m.expirer, _ = app.(execution.Expirer)
+	m.grower, _ = app.(execution.Grower)
+	m.checksummer, _ = app.(execution.Checksummer)
+	m.shifter, _ = app.(execution.DeadlineShifter)
+	m.versioner, _ = app.(execution.Versioner)
+	m.watchable, _ = app.(execution.Watchable)
+	if limiter, ok := app.(execution.MergeLimiter); ok {
+		m.mergeBytesMax = limiter.MergeBytesMax()
+	}
+	if namer, ok := app.(execution.Namer); ok {
+		name := cmp.Or(namer.MachineName(), m.offer.Machine)
+		m.offer.Machine = name[:min(len(name), wire.NameMax)]
+	}
+	if m.builtin != nil {
+		m.isBuiltin = m.builtin.IsSame(app)
+		m.offer.Commands, m.retired = m.builtin.Commands()
+		slices.Sort(m.offer.Commands)
+	}
+	return m
+}
+
+// Program returns the name of the machine with the commands that it offers, and its retired commands.
+func (m *Machine) Program() (offer wire.Program, retired []string) { return m.offer, m.retired }
+
+// Describe validates a request. A machine that cannot tell whether a request grows the state says that it does, see
+// KnowsGrowth.
+func (m *Machine) Describe(payload []byte) (execution.Description, error) {
+	if m.isBuiltin {
+		return panics.Catch(func() (execution.Description, error) { return m.builtin.Describe(payload) })
+	}
+	footprint, err := m.Footprint(payload)
+	if err != nil {
+		return execution.Description{}, err
+	}
+	d := execution.Description{Footprint: footprint}
+	if !footprint.ReadsOnly() {
+		d.Grows = m.grower == nil || panics.Or(true, func() bool { return m.grower.Grows(payload) })
+		d.SetsTTL = m.expirer != nil && panics.Or(true, func() bool { return m.expirer.SetsTTL(payload) })
+	}
+	return d, nil
+}
+
+// KnowsGrowth reports whether the machine is an execution.Grower.
+func (m *Machine) KnowsGrowth() bool { return m.grower != nil }
+
+// Footprint is that of the state machine, with a panic as an error.
+func (m *Machine) Footprint(payload []byte) (epaxos.Footprint, error) {
+	return panics.Catch(func() (epaxos.Footprint, error) { return m.app.Footprint(payload) })
+}
+
+// committedFootprint returns the footprint of a payload that its leader has accepted. If this program refuses it, other
+// replicas may still execute it, so this one must stop.
+func (m *Machine) committedFootprint(payload []byte) (epaxos.Footprint, error) {
+	footprint, err := m.Footprint(payload)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the cluster has committed a request that its Footprint refuses (%w): run a version "+
+			"that accepts it", ErrProgram, err)
+	}
+	return footprint, nil
+}
+
+// CommandOf returns the ID of the command that a payload calls, if it is such a call. A replica must also recognize the
+// calls of commands that its program lacks (rule Y3).
+func (m *Machine) CommandOf(payload []byte) (id string, isCall bool) {
+	if m.builtin == nil {
+		return "", false
+	}
+	name, _, isCall := wire.DecodeCall(payload)
+	return string(name), isCall
+}
+
+// checksum returns a checksum that is the same for all copies of a request.
+func (m *Machine) checksum(payload []byte) uint32 {
+	if m.checksummer == nil {
+		return wire.PayloadChecksum(payload)
+	}
+	return panics.Or(0, func() uint32 { return m.checksummer.RequestChecksum(payload) })
+}
+
+// ShiftDeadlines returns a payload whose times are later by d, or else the payload itself.
+func (m *Machine) ShiftDeadlines(payload []byte, d time.Duration) []byte {
+	if m.shifter == nil {
+		return payload
+	}
+	return panics.Or(payload, func() []byte { return m.shifter.ShiftDeadlines(payload, d) })
+}
+
+// RaiseVersion returns a value or a tombstone with a version of at least floor, or else saved itself.
+func (m *Machine) RaiseVersion(saved []byte, floor uint64) ([]byte, error) {
+	if m.versioner == nil {
+		return saved, nil
+	}
+	return panics.Catch(func() ([]byte, error) { return m.versioner.RaiseVersion(saved, floor) })
+}
+
+// HasVersions reports whether the machine is an execution.Versioner.
+func (m *Machine) HasVersions() bool { return m.versioner != nil }
+
+// IsWatchable reports whether the machine is an execution.Watchable.
+func (m *Machine) IsWatchable() bool { return m.watchable != nil }
+
+// Event converts a change to an event. If that fails, the change is hidden. An error must stop the replica.
+func (m *Machine) Event(c *execution.Change) (e execution.Event, ok bool, err error) {
+	if m.watchable == nil {
+		return e, false, nil
+	}
+	e, err = panics.Catch(func() (e execution.Event, err error) {
+		e, ok, err = m.watchable.Event(c)
+		return e, err
+	})
+	return e, ok && err == nil, m.replicaError(err)
+}
+
+// leaseEnded returns the tombstone of a key whose lease ends. If that fails, the key stays.
+func (m *Machine) leaseEnded(head []byte, id epaxos.SessionID) (tombstone []byte, attached bool, err error) {
+	if m.leaser == nil {
+		return nil, false, nil
+	}
+	tombstone, err = panics.Catch(func() (tombstone []byte, err error) {
+		tombstone, attached, err = m.leaser.LeaseEnded(head, id)
+		return tombstone, err
+	})
+	return tombstone, attached && err == nil, m.replicaError(err)
+}
+
+// timerOf returns a new timer for a value. If the value does not expire, or that cannot be told, only the key is set.
+func (m *Machine) timerOf(key string, value []byte) wire.Timer {
+	if m.expirer == nil || len(value) == 0 {
+		return wire.Timer{Key: key}
+	}
+	e := panics.Or(execution.Expiry{}, func() execution.Expiry { return m.expirer.Expiry(headOf(value)) })
+	if e.TTL <= 0 {
+		return wire.Timer{Key: key}
+	}
+	return wire.Timer{
+		Key: key, Stamp: e.Stamp, TTLMillis: min(uint64((e.TTL-1)/time.Millisecond+1), wire.TTLMillisMax),
+		StartUnixMillis: uint64(max(e.Start.Milliseconds(), 0)),
+	}
+}
+
+// expired returns the tombstone of a value that has a timer, or false if that fails.
+func (m *Machine) expired(value []byte) (tombstone []byte, ok bool) {
+	tombstone, err := panics.Catch(func() ([]byte, error) { return m.expirer.Expired(headOf(value)), nil })
+	return tombstone, err == nil
+}
+
+// replicaError returns an error of the state machine if it must stop the replica, and otherwise nil. A machine that
+// embeds kv.Machine may have written an invalid value itself, on all replicas, so that is no sign of damage.
+func (m *Machine) replicaError(err error) error {
+	if errors.Is(err, execution.ErrReplica) || err != nil && m.isBuiltin && m.builtin.IsDamage(err) {
+		return err
+	}
+	return nil
+}

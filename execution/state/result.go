@@ -1,0 +1,83 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Status is the outcome of a request of a session.
+type Status uint8
+
+const (
+	// Executed means that this copy or an earlier one was executed. The result of the first copy is returned.
+	Executed Status = iota
+	// SessionGone means that the session does not exist, or no longer exists. Another copy may have been executed.
+	SessionGone
+	// BelowFloor means that a checkpoint has deleted the record of this request. Another copy may have been executed.
+	BelowFloor
+	// BeyondWindow means that the number is too high, so this copy was not executed.
+	BeyondWindow
+	// NeverApplied means that the request was settled before any copy was executed. It will never be executed.
+	NeverApplied
+	// RequestIDReused means that a different request with the same number was executed. This one will never be executed.
+	RequestIDReused
+	// Forbidden means that the user is not allowed to do this. The request was not executed and never will be.
+	Forbidden
+	// Deferred means that this copy had no effect, because it needs a larger budget. Its leader proposes it again (rule
+	// X12), so no client sees this.
+	Deferred
+	// OverBudget means that the request exceeds the largest budget (rule X11). It had no effect and never will.
+	OverBudget
+	// Failed means that the state machine has failed the request (rule X5). It had no effect and never will.
+	Failed
+)
+
+var statusErrors = [...]wire.Refusal{
+	Executed: {Code: wire.CodeInternal, Text: "the request was executed"},
+	Deferred: {Code: wire.CodeInternal, Text: "the request needs a larger budget"},
+	Failed:   {Code: wire.CodeFailed, Text: "the request has failed in the state machine"},
+	SessionGone: {
+		Code: wire.CodeSessionGone, Text: "the session is gone: it expired, was closed, or never existed; open a new one",
+	},
+	BelowFloor: {
+		Code: wire.CodeBelowCheckpoint, Text: "the session has forgotten the request: a checkpoint covers its number",
+	},
+	BeyondWindow: {
+		Code: wire.CodeAboveWindow,
+		Text: "the request number is too far above the first one that the session remembers: make a checkpoint first",
+	},
+	NeverApplied: {
+		Code: wire.CodeSettled, Text: "a client asked for the outcome before the request was executed, so it never will be",
+	},
+	RequestIDReused: {
+		Code: wire.CodeRequestIDReused,
+		Text: "another request was executed with the same request ID, so this one had no effect: " +
+			"use a new number for each request of a session",
+	},
+	OverBudget: {
+		Code: wire.CodeOverBudget,
+		Text: fmt.Sprintf("the request would read, write and return more than %d MiB, or write or return a value of "+
+			"about 2 MiB or more: split it into smaller requests", execution.RequestBytesMax>>20),
+	},
+	Forbidden: {
+		Code: wire.CodeForbidden, Text: "permission denied: an administrator can change this with \"epaxos access\"",
+	},
+}
+
+// Error returns an explanation, which allows a status to be used as an error.
+func (v Status) Error() string { return statusErrors[v].Text }
+
+// Unwrap returns the *wire.Refusal for clients.
+func (v Status) Unwrap() error { return &statusErrors[v] }
+
+// Result is the result of one request.
+type Result struct {
+	Value         []byte
+	Status        Status
+	Undone        bool     // for Executed: it has a result, but counts as not applied, see execution.View.Undo
+	Failure       *Failure // for Failed
+	NextBudget    int      // for Deferred: the budget of the next attempt, in bytes
+	RecordedBytes int      // by how many bytes the records of the session have grown; negative for a checkpoint
+}

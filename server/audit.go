@@ -1,0 +1,27 @@
+package server
+
+import (
+	"log/slog"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// audit logs a request that was denied, and one to change users or members. control is its payload if it is a control
+// request. A change that is logged may still have been refused by the cluster.
+func audit(log *slog.Logger, user, client string, control []byte, code wire.Code) {
+	if code == wire.CodeForbidden {
+		log.Warn("a request was denied", "user", user, "client", client)
+	}
+	if code != wire.CodeOK || control == nil {
+		return
+	}
+	switch c, err := wire.DecodeControl(control); {
+	case err != nil:
+	case c.User != nil:
+		log.Info("a request to change the rights of a user", "changed", c.User.Name, "user", user, "client", client)
+	case c.Kind == wire.ControlConfirmUsers:
+		log.Info("a request to confirm the restored users", "user", user, "client", client)
+	case c.Members != nil:
+		log.Info("a request to change the members", "epoch", c.Members.Epoch, "user", user, "client", client)
+	}
+}

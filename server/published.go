@@ -1,0 +1,19 @@
+package server
+
+import "sync/atomic"
+
+// published is what the event loop and the other goroutines tell each other without the inbox.
+type published struct {
+	// The event loop writes these.
+	status       atomic.Pointer[Status]
+	program      atomic.Pointer[publishedProgram]
+	users        atomic.Pointer[userTable]
+	members      atomic.Pointer[publishedMembers]
+	congested    atomic.Bool  // whether requests wait for this replica
+	agreedOffset atomic.Int64 // the agreed time minus now, or 0
+
+	// It reads these.
+	draining     atomic.Bool   // set by Drain
+	scrubCount   atomic.Uint64 // number of finished scrubs
+	lastScrubEnd atomic.Int64  // end of the last scrub, on the replica's clock
+}
