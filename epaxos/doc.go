@@ -30,11 +30,12 @@
 //
 // If the leader crashes, any voter can recover the instance, using a higher ballot. The voter first collects the state
 // of the instance from a quorum (Recover), and then checks whether the initial proposal may have been committed
-// (Validate). It may have to wait until other instances are decided (Waiting). Finally, it proposes either the command
+// (Validate). It may have to wait until other instances are decided. Finally, it proposes either the command
 // or a no-op.
 //
 // There is a file for each phase, which contains both the sender and the receiver: preaccept.go, accept.go,
-// commit.go, recovery.go and validate.go. The other main files are propose.go (admission), liveness.go (retries and
+// commit.go, recovery.go and validate.go. sure.go, open_vote.go, ready_early.go and reserved_slots.go shorten the
+// fast path, and home.go and forward.go avoid the slow one. The other main files are propose.go (admission), liveness.go (retries and
 // recovery), fetch.go (missed decisions), gossip.go (progress of the voters), watermark.go (garbage collection),
 // read.go (reads without an instance), restore.go (restarts), epoch.go (the end of an epoch) and limits.go. The
 // messages in transfer.go and clock.go are for package replica.
@@ -59,7 +60,9 @@
 //     lost when that instance becomes a no-op.
 //   - From EPaxos*: Replicas accept a commit whatever they have promised. A replica that knows the
 //     decision responds with it to any message. Any reported commit ends a recovery.
-//   - If n >= 2e+f+1, we use the rules of the baseline protocol.
+//   - Also from EPaxos*: One rule says when a recovery may give up a command: if too many voters can
+//     never have voted for it. It needs no Waiting messages, and a commit with enough votes needs no
+//     sync. With three voters, one of them is the anchor, whose commands the others commit by themselves.
 //   - Clients receive a result after execution. The papers respond after the commit, which is not
 //     linearizable without sequence numbers.
 //

@@ -33,8 +33,10 @@ type localRanges []localRange
 func newLocalRanges(m Membership) (all localRanges) {
 	for _, l := range m.LocalReads {
 		next := localRange{access: Access{Mode: Read, Range: true, Key: l.Key, End: l.End}}
-		for _, column := range m.columnsOf(l.Readers) {
-			next.readers = next.readers.with(column)
+		for _, reader := range l.Readers {
+			if column, votes := m.Column(reader); votes {
+				next.readers = next.readers.with(column)
+			}
 		}
 		all = append(all, next)
 	}

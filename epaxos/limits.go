@@ -12,7 +12,7 @@ type Limits struct {
 	Queue          int // requests that wait for one of the limits above
 	Gather         int // waiting requests on the same key that are combined in one instance
 	Pack           int // requests on different cold keys that are combined in one instance; 1 disables this
-	Homes          int // contended keys that can have a home; 0 disables this
+	Homes          int // 0 makes each replica lead its own commands, even on contended keys (rule N1)
 }
 
 // DefaultLimits returns limits that are suitable for the default storage options.

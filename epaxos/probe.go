@@ -133,7 +133,7 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 	default:
 		p.repliedAt = r.now
 		p.roundTrips.add(min(max(r.now-m.SentAt, time.Microsecond), r.timing.Recover))
-		r.homes.roundTrips[r.column][from] = p.roundTrips.shortest()
+		r.home.roundTrips[r.column][from] = p.roundTrips.shortest()
 	}
 	return true
 }

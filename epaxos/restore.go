@@ -77,7 +77,7 @@ func (r *Replica) Restored(now time.Duration) error {
 	r.restoredInstances = nil
 	r.assumeGrants()
 	if r.nextSlot > 1 && r.members.N() > 1 {
-		r.skipPossiblyUsedSlot()
+		r.skipReservedSlots()
 	}
 	return nil
 }

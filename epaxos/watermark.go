@@ -153,7 +153,7 @@ func (r *Replica) onTruncated(from int, m Truncated) bool {
 	}
 	known := r.truncatedBy.has(from)
 	r.truncatedBy = r.truncatedBy.with(from)
-	if r.outstandingVoters(r.truncatedBy.with(r.column)) > 0 {
+	if r.unsuspected()&^r.truncatedBy.with(r.column) != 0 {
 		if !known {
 			r.broadcast(r.truncatedBy, Fetch{IDs: []InstanceID{m.ID}})
 		}

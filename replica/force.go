@@ -127,6 +127,7 @@ func (s *Survivor) save(next *wire.Members) error {
 	n := s.node
 	n.state.Put(epaxos.SpaceControl, forcingKey, []byte{1})
 	n.unsaved.holdAction = storage.HoldThis
+	n.takeReady()
 	if err := n.flush(true); err != nil {
 		return err
 	}

@@ -56,8 +56,8 @@ func (n *Node) needsCommand(r *pendingRead) bool {
 	case n.epaxos.ReadsLocally(n.now, r.Footprint):
 		return conflicts && (r.attempts > 0 || n.Contended(&r.Request))
 	default:
-		// If the range has a home, a query would often fail, and only add its round trip to those of the command.
-		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax || n.epaxos.HasHome(r.Footprint)
+		// If other leaders write the range, a query would often fail, and only add its round trip to those of the command.
+		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax || n.epaxos.IsContended(r.Footprint)
 	}
 }
 

@@ -17,7 +17,6 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		return "\x95\x03\x93\x01\x03\x2a" + ballot + value + "\x93\x00\x00\x00"
 	}
 	reply := func(deps string) string { return "\x93\x02\x93\x01\x03\x2a" + deps }
-	waiting := func(count string) string { return "\x93\x0a\x93\x01\x03\x2a" + count }
 	for _, c := range []struct{ name, message, says string }{
 		{"type 0", "\x91\x00", "type"},
 		{"type of a client", "\x91\x40", "64 is not a message type between replicas"},
@@ -55,8 +54,6 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{"space 6", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x01\x06\xc4\x00\xc0"), "6 is not between 0 and 5"},
 		{"key nil", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x01\x00\xc0\xc0"), "nil instead of a string"},
 		{"payload of a number", accept("\xc0", "\x92\x02\x92\x91\x94\xc0\x00\x07\x90\x90"), "byte string"},
-		{"count -1", waiting("\xff"), "count"},
-		{"count 64", waiting("\x40"), "count"},
 		{"pre-accept without command", "\x95\x01\x93\x01\x03\x2a\xc0\x90\xc0", "command"},
 		{"truth as a number", "\x94\x09\x93\x01\x03\x2a\xc0\x91\x92\x93\x01\x01\x01\x01", "neither true nor false"},
 		{"truth nil", "\x94\x09\x93\x01\x03\x2a\xc0\x91\x92\x93\x01\x01\x01\xc0", "neither true nor false"},

@@ -48,6 +48,7 @@ var membersCodec = codec[Members]{
 
 var controlCodec = codec[Control]{
 	name: "control", rejectsUnknownFields: true,
+	omitsLastField: func(c Control) bool { return c.Kind == ControlReconfigure && c.Anchor == 0 },
 	samples: []sample[Control]{
 		{"reconfigure", Control{Kind: ControlReconfigure, Members: &sampleMembers}},
 		{"snapshot", Control{Kind: ControlSnapshot, TTLMillis: SnapshotTTLMillisMax}},
@@ -57,6 +58,7 @@ var controlCodec = codec[Control]{
 		{"program", Control{Kind: ControlProgram, Program: &Program{Revision: 3, Machine: "m", Commands: []string{"a#1"}}}},
 		{"users", Control{Kind: ControlUser}},
 		{"collect", Control{Kind: ControlCollectTombstones, VersionFloor: []byte{1}, From: []byte("a"), End: []byte("b")}},
+		{"anchor", Control{Kind: ControlReconfigure, Members: &sampleMembers, Anchor: 2}},
 	},
 	generate: func(t *rapid.T) Control {
 		switch ControlKind(drawNumber(t, uint64(ControlReconfigure), uint64(ControlExpire))) {
@@ -73,7 +75,7 @@ var controlCodec = codec[Control]{
 			return Control{Kind: ControlCollectTombstones, VersionFloor: drawBytes(t), From: drawBytes(t), End: drawBytes(t)}
 		default:
 			m := drawMembers(t)
-			return Control{Kind: ControlReconfigure, Members: &m}
+			return Control{Kind: ControlReconfigure, Members: &m, Anchor: epaxos.ReplicaID(drawNumber(t, 0, 3))}
 		}
 	},
 	encode: func(dst []byte, c Control) []byte { return AppendControl(dst, &c) }, decode: DecodeControl,

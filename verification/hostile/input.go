@@ -163,7 +163,7 @@ func (in *FuzzInput) Message() epaxos.Message {
 	case 8:
 		return in.validateReply()
 	case 9:
-		return epaxos.Waiting{ID: in.ID(), InitialVotes: in.IntN(8)}
+		return epaxos.PreAcceptReply{ID: in.ID(), Deps: in.Vector()}
 	case 10:
 		return epaxos.Refusal{ID: in.ID(), Promised: in.Ballot()}
 	case 11:

@@ -111,16 +111,12 @@ func TestDetectsInvalidMessages(t *testing.T) {
 		"commit of a recovery":  {promised, epaxos.Commit{ID: id, Ballot: ballot, Deps: none}, true},
 		"gossip":                {nothing, epaxos.Gossip{Epoch: 1, Executed: none}, true},
 		"gossip ahead of marks": {nothing, epaxos.Gossip{Epoch: 1, Executed: other}, false},
-		"waiting":               {nothing, epaxos.Waiting{ID: id}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if reason := idleSimulator(1).checker.notDurable(0, test.saved, test.message); (reason == "") != test.fine {
 				t.Errorf("notDurable returns %q", reason)
 			}
 		})
-	}
-	if reason := idleSimulator(0).checker.notDurable(0, voted, epaxos.Commit{ID: id, Deps: none}); reason != "" {
-		t.Errorf("the baseline rules allow to send a fast commit before it is saved: %s", reason)
 	}
 }
 
@@ -502,8 +498,6 @@ func TestDetectsInvalidVotes(t *testing.T) {
 			recovering, promise, accept(1, ballot, noOp, none)}, "agreement"},
 		"a quorum below another value": {steps{preAccept, recovering, promise, accept(1, ballot, noOp, none),
 			accept(0, epaxos.Ballot{}, full, other), accepted(2, epaxos.Ballot{})}, "agreement"},
-		"waiting with too many": {steps{preAccept, sends(1, epaxos.Waiting{ID: id, InitialVotes: 2})}, "commit-votes"},
-		"waiting":               {steps{preAccept, equal, sends(1, epaxos.Waiting{ID: id, InitialVotes: 2})}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l = newVoteChecker(threeVoters)
@@ -528,7 +522,6 @@ func TestVoteCheckerCountsSavedVotes(t *testing.T) {
 	id, none := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}
 	wantNoViolation(t, sendAndSaveProposal(l, epaxos.PreAccept{ID: id, Command: writeCommand("k"), Initial: none}))
 	l.onRecord(2, &epaxos.Record{ID: id, Phase: epaxos.PreAccepted, Initial: none, Deps: none})
-	wantNoViolation(t, l.onSend(1, epaxos.Waiting{ID: id, InitialVotes: 2}))
 	// If any replica has accepted a value, it does not need to be validated, even if the reply was not sent.
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
 	l.onRecord(2, &epaxos.Record{ID: id, Phase: epaxos.Accepted, Initial: none, Deps: none})

@@ -77,7 +77,7 @@ func (sim *simulator) force(store *memstore.Store, history epaxos.HistoryID) (*m
 		Machine: state.NewMachine(sim.newMachine(0)), Budgets: sim.setup.budgets,
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			return epaxos.New(epaxos.Config{
-				ID: replicaOf(s.host), Membership: m, Index: deps.New(m.N()), Limits: sim.setup.limits,
+				ID: replicaOf(s.host), Membership: sim.setup.withFirstAnchor(m), Index: deps.New(m.N()), Limits: sim.setup.limits,
 				Timing: sim.setup.timing, Rand: s.rand,
 			})
 		},

@@ -171,7 +171,7 @@ func TestDetectsMessagesOfWrongEpoch(t *testing.T) {
 		"a vote in the next":          {1, epaxos.PreAcceptReply{ID: next}, "durability"},
 		"a vote of a learner":         {3, epaxos.PreAcceptReply{ID: next}, "commit-votes"},
 		"two epochs in one message":   {0, epaxos.Fetch{IDs: []epaxos.InstanceID{next, old}}, "integrity"},
-		"no epoch":                    {0, epaxos.Waiting{}, "integrity"},
+		"no epoch":                    {0, epaxos.Recover{}, "integrity"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := idleSimulatorWithSpare()

@@ -164,7 +164,7 @@ func (c *checker) checkNoRequestWhileIdle(e epaxos.Envelope) {
 		return // a replica that is unaware of its removal keeps sending requests
 	}
 	switch e.Message.(type) {
-	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate, epaxos.Waiting, epaxos.Fetch, epaxos.TryRecover:
+	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate, epaxos.Fetch, epaxos.TryRecover:
 		// The request is legitimate if there is new work: a delayed PreAccept of a crashed replica may just have created an
 		// instance.
 		if c.sim.unfinishedWork() == "" {

@@ -20,7 +20,6 @@ type scenario struct {
 	*simulator
 	instanceA, instanceB epaxos.InstanceID
 	shouldDrop           func(from, to int, m epaxos.Message) bool
-	recoveryWaiting      bool // whether the recovery of a is waiting
 }
 
 // messageFilter matches messages of one type about one instance between some replicas.
@@ -55,12 +54,7 @@ func newScenario(t *testing.T, e, number int) *scenario {
 		if number--; number >= 0 {
 			continue
 		}
-		o.drop = func(from, to int, m epaxos.Message) bool {
-			if w, ok := m.(epaxos.Waiting); ok {
-				s.recoveryWaiting = s.recoveryWaiting || w.ID == s.instanceA
-			}
-			return s.shouldDrop(from, to, m)
-		}
+		o.drop = func(from, to int, m epaxos.Message) bool { return s.shouldDrop(from, to, m) }
 		s.simulator = newSimulator(o)
 		break
 	}
@@ -114,7 +108,7 @@ func TestRecoveryScenarios(t *testing.T) {
 		play func(t *testing.T, number int) *scenario
 	}{
 		{"fast quorum ruled out", fastQuorumRuledOut},
-		{"fast quorum ruled out under the baseline rules", fastQuorumRuledOutBaseline},
+		{"fast quorum ruled out with e = 1", fastQuorumOfFourRuledOut},
 		{"committed against it", conflictCommittedBeforeRecovery},
 		{"committed against it while it waits", conflictCommittedWhileWaiting},
 		{"committed against it before the last answer", conflictExecutedByRecoverer},
@@ -123,7 +117,7 @@ func TestRecoveryScenarios(t *testing.T) {
 		{"executed by all while a voter is silent", conflictExecutedByAll},
 		{"executed by all while another conflict remains", conflictBecomesStableNoOp},
 		{"late leader", func(t *testing.T, number int) *scenario { return lateLeaderReply(t, 2, number) }},
-		{"late leader under the baseline rules", func(t *testing.T,
+		{"late leader with e = 1", func(t *testing.T,
 			number int) *scenario {
 			return lateLeaderReply(t, 1, number)
 		}},
@@ -175,7 +169,7 @@ func fastQuorumRuledOut(t *testing.T, number int) *scenario {
 	return s
 }
 
-func fastQuorumRuledOutBaseline(t *testing.T, number int) *scenario {
+func fastQuorumOfFourRuledOut(t *testing.T, number int) *scenario {
 	s := newScenario(t, 1, number)
 	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4),
 		recoverReplies(s.instanceB, 0, 1))
@@ -228,7 +222,7 @@ func conflictExecutedByRecoverer(t *testing.T, number int) *scenario {
 // awaitWaitingRecovery runs until the recovery of a waits.
 func (s *scenario) awaitWaitingRecovery(t *testing.T) {
 	t.Helper()
-	for end := s.now + time.Second; !s.recoveryWaiting; s.runUntil(s.now + 5*time.Millisecond) {
+	for end := s.now + time.Second; s.hosts[1].core.Stats().RecoveryWaits == 0; s.runUntil(s.now + 5*time.Millisecond) {
 		if s.now > end || s.err != nil {
 			t.Fatalf("the recovery of %v does not wait: %v", s.instanceA, s.err)
 		}
@@ -259,8 +253,7 @@ func lateAccept(t *testing.T, number int) *scenario {
 	return s
 }
 
-// lateLeaderReply: the leader of a replies while its recovery is waiting. Under the optimised rules, we can then be
-// sure that a was not decided.
+// lateLeaderReply: the leader of a replies while its recovery is waiting. Then only a sure quorum can have decided a.
 func lateLeaderReply(t *testing.T, e, number int) *scenario {
 	s := newScenario(t, e, number)
 	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4))

@@ -59,7 +59,7 @@ func TestRefusedConfigurations(t *testing.T) {
 	}
 	replica.Suspect(0, 9, true) // an unknown replica
 	replica.Executed(0, []epaxos.InstanceID{instanceID(9, 1)})
-	replica.Step(0, epaxos.Envelope{From: 9, To: 1, Message: epaxos.Waiting{}})
+	replica.Step(0, epaxos.Envelope{From: 9, To: 1, Message: epaxos.Recover{}})
 	if replica.HasReady() || replica.Stats().Malformed != 1 {
 		t.Errorf("a message of a replica without a vote was processed: %+v", replica.Stats())
 	}

@@ -3,14 +3,26 @@ package epaxos
 import "iter"
 
 // A PreAccept can leave before its record is synced (docs/internals/protocol.md, rule S9). A crash may then erase an
-// instance that other replicas know. This can only be the slot after the last one in the log, which we call the skipped
-// slot. A restarted replica does not know whether it has used this slot. So it never proposes in it again, and behaves
-// as if the slot contained a command that interferes with everything.
+// instance that other replicas know. This can only be one of the reserved slots after the last one in the log. A
+// restarted replica does not know whether it has used them. So it skips them, and behaves as if they contained commands
+// that interfere with everything.
 
-// skipPossiblyUsedSlot marks the first slot after the log as lost, so that it is never used again.
-func (r *Replica) skipPossiblyUsedSlot() {
-	r.skippedSlot = r.nextSlot
-	r.nextSlot++
+// reservedSlots is their number with Membership.OneSync. It is part of the format, because a restart must skip at least
+// as many as the previous run has reserved. A leader rarely begins more instances during two saves.
+const reservedSlots = 32
+
+// ReservedSlots returns how many PreAccepts may leave before their records are synced.
+func (m Membership) ReservedSlots() Slot {
+	if m.OneSync {
+		return reservedSlots
+	}
+	return 1
+}
+
+// skipReservedSlots marks the reserved slots after the log as lost, so that they are never used again.
+func (r *Replica) skipReservedSlots() {
+	r.nextSlot += r.members.ReservedSlots()
+	r.skippedSlot = r.nextSlot - 1
 }
 
 // mayBeLost reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
@@ -19,7 +31,7 @@ func (r *Replica) mayBeLost(id InstanceID) bool {
 	return possible && column == r.column && id.Slot <= r.skippedSlot && r.lookup(id) == nil
 }
 
-// addDependencies adds the interfering instances that this replica knows, and the one that it may have forgotten.
+// addDependencies adds the interfering instances that this replica knows, and those that it may have forgotten.
 func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 	r.index.Raise(footprint, deps)
 	deps[r.column] = max(deps[r.column], r.skippedSlot)
@@ -39,11 +51,12 @@ func (r *Replica) NoteConnected(id ReplicaID) {
 	}
 }
 
-// recoverOldSlots recovers the slot that this replica may have forgotten, and the undecided ones before it. Commands
-// that depend on the skipped slot may have to wait for each of them.
+// recoverOldSlots recovers the slots that this replica may have forgotten, and the undecided ones before them. Commands
+// that depend on the skipped slots may have to wait for each of them.
 func (r *Replica) recoverOldSlots() {
-	if r.skippedSlot > r.decidedPrefix[r.column] {
-		r.scheduleTimeout(r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column))
+	lastSaved := r.skippedSlot - min(r.skippedSlot, r.members.ReservedSlots())
+	for slot := max(lastSaved, r.decidedPrefix[r.column]) + 1; slot <= r.skippedSlot; slot++ {
+		r.trackInstance(r.members.ID(r.column, slot))
 	}
 	for in := range r.oldInstances() {
 		r.considerRecovery(in)
