@@ -5,7 +5,7 @@
 // flags, the environment variables, the file that Write creates, and docs/configuration.md. Flags take precedence over
 // environment variables, which take precedence over the file.
 //
-// Viper reads the file and merges the sources, and one decode hook gives a value the same meaning in all of them. It is
+// Viper reads the file and merges the sources, and one decode hook gives a text the same meaning in all of them. It is
 // better not to start than to run with other settings than the operator expects. So unknown and repeated keys are
 // rejected, as are durations without a unit and impossible combinations. Each problem names its setting and its source.
 //

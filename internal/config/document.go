@@ -18,9 +18,13 @@ func Markdown() string {
 Sizes can have a unit: 512MiB and 512Mi count in 1,024s, and 2GB in 1,000s. Durations need one, such as 10ms or 1.5s.
 Relative paths in the file start at its directory. In variables and flags, they start at the working directory.
 
-If a value is invalid, or a flag or key is unknown, the replica does not start, and says why. Restart it to apply
-changes. A variable that begins with EPAXOS but is no setting only causes a warning, because other programs share the
-environment: Kubernetes sets such variables for each Service whose name begins with epaxos.
+A value in the file counts as it is written, with or without quotes: 010 is that directory, or the number ten. A key
+without a value is empty, and does not get its default. The flag of a list can be repeated.
+
+The replica does not start, and says why, if a value is invalid, a flag or key is unknown, a key is set twice, or the
+file has a second YAML document. Restart it to apply changes. A variable that begins with EPAXOS but is no setting only
+causes a warning, because other programs share the environment: Kubernetes sets such variables for each Service whose
+name begins with epaxos.
 
 | key | flag | environment | type | default | meaning |
 |---|---|---|---|---|---|

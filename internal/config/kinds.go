@@ -51,22 +51,13 @@ func decode(v *viper.Viper, name string, field reflect.Value) error {
 	return err
 }
 
-// parseScalar is the decode hook. It gives a value of YAML the same meaning as its text in a flag or a variable.
+// parseScalar is the decode hook. It gives a text the same meaning in a file, a flag and a variable.
 func parseScalar(_, to reflect.Type, data any) (any, error) {
-	var text string
-	switch value := data.(type) {
-	case string:
-		text = value
-	case int, int64, uint64:
-		text = fmt.Sprint(value)
-	case float64, bool, time.Time:
-		if to.Kind() == reflect.String {
-			return nil, fmt.Errorf("YAML reads it as %v: put quotes around it", value)
-		}
-		if text = fmt.Sprint(value); to == reflect.TypeFor[Bytes]() {
-			text = fmt.Sprintf("%.0f", value)
-		}
-	default:
+	text, isText := data.(string)
+	switch {
+	case !isText && to.Kind() != reflect.Slice:
+		return nil, errors.New("must be one value, not a list")
+	case !isText:
 		return data, nil
 	}
 	switch reflect.Zero(to).Interface().(type) {
@@ -110,10 +101,15 @@ func parseDuration(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// ParseBytes parses a size such as 64MiB, 512Mi, 2GB or 1.5GiB. It refuses a comma, which may be a decimal point.
+// ParseBytes parses a size such as 64MiB, 512Mi, 2GB, 1.5GiB or 2e9. It refuses a comma, which may be a decimal point,
+// and less than a byte, because 0 often means no limit.
 func ParseBytes(text string) (Bytes, error) {
-	n, err := humanize.ParseBytes(text)
-	if err != nil || n > math.MaxInt64 || strings.Contains(text, ",") {
+	plain := text
+	if number, err := strconv.ParseFloat(text, 64); err == nil {
+		plain = strconv.FormatFloat(number, 'f', -1, 64) // without an exponent
+	}
+	n, err := humanize.ParseBytes(plain)
+	if err != nil || n > math.MaxInt64 || strings.Contains(text, ",") || n == 0 && strings.ContainsAny(text, "123456789") {
 		return 0, fmt.Errorf("%q is not a size: write one like 64MiB, 2GB or 1.5GiB", text)
 	}
 	return Bytes(n), nil

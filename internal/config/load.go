@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
@@ -33,7 +34,11 @@ func AddFlags(flags *pflag.FlagSet, names ...string) {
 		if len(names) > 0 && !slices.Contains(names, k.Name) {
 			continue
 		}
-		flag := flags.VarPF(&flagValue{key: k, text: k.Default}, k.Flag(), "", k.Help)
+		var value pflag.Value = &flagValue{key: k, text: k.Default}
+		if k.kind.isList() {
+			value = &listFlag{key: k}
+		}
+		flag := flags.VarPF(value, k.Flag(), "", k.Help)
 		if flag.Hidden = k.isHidden; k.kind == kindBool {
 			flag.NoOptDefVal = "true"
 		}
@@ -55,6 +60,20 @@ func (f *flagValue) Set(text string) error {
 	return decode(v, f.key.Name, fieldByKey(reflect.ValueOf(&Config{}).Elem(), f.key.Name))
 }
 
+// listFlag is a list to which each repetition of its flag adds.
+type listFlag struct {
+	key   Key
+	items []string
+}
+
+func (f *listFlag) String() string     { return strings.Join(f.items, ",") }
+func (f *listFlag) Type() string       { return f.key.Kind() }
+func (f *listFlag) GetSlice() []string { return f.items }
+func (f *listFlag) Set(text string) error {
+	f.items = append(f.items, text)
+	return nil
+}
+
 // Load merges the sources and validates the result. If there are invalid settings, an *Error with all problems is
 // returned. Any other error means that the file could not be read.
 func Load(source Source) (Config, error) { return loadAs[Config](source, keys) }
@@ -74,11 +93,12 @@ func Default() Config {
 
 func loadAs[T interface{ problems() []Problem }](source Source, table []Key) (T, error) {
 	var result, none T
-	v := viper.New()
+	v := viper.NewWithOptions(viper.WithDecoderRegistry(yamlDecoder(table)))
 	if err := readFile(v, source.File); err != nil {
 		return none, err
 	}
-	problems, locations := unknownKeys(v, source.File, table), map[string]string{}
+	var problems []Problem
+	locations := map[string]string{}
 	for _, k := range table {
 		location, field := source.merge(v, k), fieldByKey(reflect.ValueOf(&result).Elem(), k.Name)
 		if locations[k.Name] = location; k.Required && location == locationDefault {
@@ -120,20 +140,9 @@ func readFile(v *viper.Viper, name string) error {
 	}
 	v.SetConfigType("yaml")
 	if err := v.ReadConfig(bytes.NewReader(data)); err != nil {
-		return fmt.Errorf("%s: %w; YAML is indented with plain spaces, not tabs, and has one after each colon", name,
-			errors.Unwrap(err))
+		return fmt.Errorf("%s: %w", name, errors.Unwrap(err))
 	}
 	return nil
-}
-
-// unknownKeys returns a problem for each key of the file that has a value, and is no setting.
-func unknownKeys(v *viper.Viper, file string, table []Key) (problems []Problem) {
-	for _, name := range slices.Sorted(slices.Values(v.AllKeys())) {
-		if v.IsSet(name) && !slices.ContainsFunc(table, func(k Key) bool { return k.Name == name }) {
-			problems = append(problems, Problem{Location: file, Key: name, Text: "unknown key: see docs/configuration.md"})
-		}
-	}
-	return problems
 }
 
 const locationDefault = "default"

@@ -21,9 +21,20 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 		{"dir: data", "dir: data\ndir: other", "yaml: unmarshal errors:\n  line 6: mapping key \"dir\" already defined"},
 		{validConfig, "- a\n", "yaml: unmarshal errors:\n  line 1: cannot unmarshal !!seq"},
 		{"dir: data\n", "", "dir: is not set"},
-		{"dir: data", "dir:", "dir: is not set"},
-		{"dir: data", "dir: 2027.10", "dir: YAML reads it as 2027.1: put quotes around it"},
-		{"dir: data", "dir: [a, b]", "dir: expected type 'string'"},
+		{"dir: data", "dir:", "dir: is empty"},
+		{"dir: data", "dir: null", "dir: is empty"},
+		{"dir: data", "dir: data\nadmin_user:", "admin_user: is empty"},
+		{"dir: data", "dir: data\nlimits:\n  queue:", `limits.queue: "" is not a whole number`},
+		{"dir: data", "dir: data\nlimits: {queue: 0x10}", `limits.queue: "0x10" is not a whole number`},
+		{"dir: data", "dir: data\nlimits: {memory: 0.5}", `limits.memory: "0.5" is not a size`},
+		{"dir: data", "dir: data\ndri:", "dri: unknown key"},
+		{"dir: data", "dir: data\nDir: other", "dir: is set twice"},
+		{"dir: data", "dir: data\ntls.ca: other.pem", "tls.ca: is set twice"},
+		{"dir: data", "dir: data\nTLS: {CA: other.pem}", "tls.ca: is set twice"},
+		{"dir: data", "dir: data\n---", "line 6: a second document begins"},
+		{"dir: data", "dir: !env DIR", "dir: line 5 has no plain value"},
+		{"dir: data", "dir: {{ dir }}", "dir: line 5 has no plain value"},
+		{"dir: data", "dir: [a, b]", "dir: must be one value"},
 		{"dir: data", `dir: "a\nb"`, "dir: "},
 		{"format_max: 2", "format_max: 2.5", `format_max: "2.5" is not a whole number`},
 		{"format_max: 2", "format_max: true", `format_max: "true" is not a whole number`},
@@ -47,12 +58,13 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 
 func TestOrdinarySpellingsMeanTheSame(t *testing.T) {
 	for plain, spellings := range map[string][]string{
-		"admin: {pprof: true}":        {"admin: {pprof: True}", "admin: {pprof: yes}", `admin: {pprof: "true"}`, "Admin: {PProf: on}"},
-		"limits: {memory: 536870912}": {"limits: {memory: 512Mi}", "limits: {memory: 0.5 GiB}", "limits.memory: 512mib"},
-		"limits: {memory: 2GB}":       {"limits: {memory: 2000000000}", "limits: {memory: 2e9}"},
-		"limits: {queue: 5}":          {`limits: {queue: "5"}`},
-		"admin: {os_users: [a, '7']}": {"admin: {os_users: [a, 7]}", "admin:\n  os_users: a, 7"},
-		"":                            {"limits:\n  # queue: 5", "log: {level: INFO}"},
+		"admin: {pprof: true}":           {"admin: {pprof: True}", "admin: {pprof: yes}", `admin: {pprof: "true"}`, "Admin: {PProf: on}"},
+		"limits: {memory: 536870912}":    {"limits: {memory: 512Mi}", "limits: {memory: 0.5 GiB}", "limits.memory: 512mib"},
+		"limits: {memory: 2GB}":          {"limits: {memory: 2000000000}", "limits: {memory: 2e9}"},
+		"limits: {queue: 5}":             {`limits: {queue: "5"}`, "limits: {queue: &n 5, <<: {queue: 6}}"},
+		"limits: {queue: 10, homes: 10}": {"limits: {queue: 010, homes: 10}", "limits: {queue: &n 10}\nlimits.homes: *n"},
+		"admin: {os_users: [a, '7']}":    {"admin: {os_users: [a, 7]}", "admin:\n  os_users: a, 7"},
+		"":                               {"limits:\n  # queue: 5", "log: {level: INFO}", "---\n# nothing", "admin:\n  os_users:"},
 	} {
 		path := writeTempFile(t, validConfig+plain)
 		want, err := Load(Source{File: path})
@@ -64,6 +76,30 @@ func TestOrdinarySpellingsMeanTheSame(t *testing.T) {
 			require.Equal(t, want, got, text)
 		}
 	}
+}
+
+func TestTextsCountAsTheyAreWritten(t *testing.T) {
+	for _, text := range []string{"010", "01", "0x1F", "1_000", "2027.10", "1e3", "+7", "true", "No", "2027-01-02", ".inf"} {
+		path := writeTempFile(t, strings.NewReplacer("dir: data", "dir: "+text, `"virginia"`, text).Replace(validConfig)+
+			"admin: {os_users: ["+text+"]}\n")
+		c, err := Load(Source{File: path})
+		require.NoError(t, err)
+		require.Equal(t, []string{filepath.Join(filepath.Dir(path), text), text, text}, append([]string{c.Dir, c.Name}, c.Admin.OSUsers...))
+	}
+	for _, history := range []string{"1234e00000000002", "0000000000000017", "1234567890123456"} {
+		p, err := LoadProfile(writeTempFile(t, "history: "+history+"\nendpoints: a:1\nca: a\ncert: b\nkey: /010\n"))
+		require.NoError(t, err)
+		require.Equal(t, history, p.HistoryID.String())
+	}
+}
+
+func TestFlagOfAListCanBeRepeated(t *testing.T) {
+	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
+	AddFlags(flags)
+	require.NoError(t, flags.Parse([]string{"--join=x:1,y:1", "--join=z:1"}))
+	c, err := Load(Source{File: writeTempFile(t, validConfig), Flags: flags})
+	require.NoError(t, err)
+	require.Equal(t, []string{"x:1", "y:1", "z:1"}, c.Join)
 }
 
 // TestEveryKeyHasItsBounds sets each key to values just outside of its range. The error must contain the variable, the
@@ -181,7 +217,7 @@ func TestProfileRefused(t *testing.T) {
 		{"", "FILE: endpoints: is not set\nFILE: ca: is not set\nFILE: cert: is not set\nFILE: key: is not set"},
 		{"history: 0123456789abcdef\nendpoints: [a:1, ':7']\nca: a\ncert: b\nkey: c\n",
 			`FILE: endpoints: ":7" has no host: other replicas must be able to reach it`},
-		{"history: 1234e00000000002\nendpoints: a:1\nca: a\ncert: b\nkey: c\n", `FILE: history: "123400": need 16 hexadecimal digits`},
+		{"history: 1234e00000000002\nendpoints: a:1\nca: a\ncert: b\nkey: c\n---\nkey: d\n", "FILE: line 6: a second document begins: remove its ---"},
 		{"history: 0123456789abcdef\nendpoints: []\nca: a\ncert: b\nkey: c\n",
 			"FILE: endpoints: is empty: list at least one replica"},
 	} {

@@ -92,6 +92,7 @@ func (c Config) problems() []Problem {
 
 func (c Config) checkIdentity(ch *checker) {
 	ch.requireText("name", c.Name, nameBytesMax)
+	ch.require(c.AdminUser != "", "admin_user", "is empty: set the name of a user")
 	ch.requireText("admin_user", c.AdminUser, nameBytesMax)
 	for _, user := range c.Admin.OSUsers {
 		ch.requireText("admin.os_users", user, pathBytesMax)
