@@ -183,7 +183,7 @@ func TestUsage(t *testing.T) {
 		{"", "get a b", "accepts 1 arg"},
 		{"", "put", "accepts between 1 and 2 arg"},
 		{"", "get a -o xml", `--output "xml": must be table, json or raw`},
-		{"", "txn -o raw --dry-run", "the transaction is empty"},
+		{"", "txn -o raw --dry-run", "must be table or json"},
 		{"", "status -o raw", `--output "raw": must be table or json`},
 		{"", "slow first", `replica "first": must be the ID of a replica`},
 		{"", "watch a b --prefix c", "use either --prefix"},

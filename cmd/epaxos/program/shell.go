@@ -63,6 +63,7 @@ func shellCommand(env *cli.Env) *cobra.Command {
 	cmd.Flags().BoolVarP(&keepGoing, "keep-going", "k", false,
 		"continue after a command that fails")
 	cmd.Flags().StringVar(&history, "history", "", "history `file` (default $"+cli.HistoryEnv+"); \"\" disables it")
+	cli.AllowEmpty(cmd.Flags(), "history")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		access, err := c.LoadProfile()
 		if err != nil {

@@ -83,7 +83,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	do(1, "not a sound snapshot", "form", "--restore", bad)
 	do(1, "a restore never overwrites data", "form", "--restore", file)
-	do(2, "must be the name of a file", "form", "--restore", "")
+	do(2, "--restore is empty", "form", "--restore", "")
 
 	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
 	for i := range c.Servers {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -53,38 +54,55 @@ profile there.` + cli.ExitHelpSuffix,
 	flags := cmd.Flags()
 	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
 	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
+	cli.AllowEmpty(flags, "read", "write")
 	flags.BoolVar(&user.Admin, "admin", false, "full access, including changes of members and users, and backups")
 	flags.Func("quota", "`size` of the keys and values under the prefixes of --write, such as 10GiB (default: no limit)",
 		func(text string) error {
 			size, err := config.ParseBytes(text)
 			user.Quota = uint64(size)
+			if err == nil && size == 0 {
+				return errors.New("must be above 0: leave it out for no limit, or use --read for no writes")
+			}
 			return err
 		})
-	cmd.MarkFlagsOneRequired("read", "write", "admin")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		user.Name = args[0]
-		for _, prefix := range slices.Concat(user.Read, user.Write) {
+		prefixes := slices.Concat(user.Read, user.Write)
+		if user.Admin == (len(prefixes) > 0) { // without any right, SetUser would remove the user
+			return cli.UsageErrorf("use either --read and --write, or --admin, which includes all keys")
+		}
+		for _, prefix := range prefixes {
 			c.WarnAboutPrefix(prefix)
 		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-			if dir := filepath.Dir(c.Profile); c.Profile != "" && bootstrap.IsClusterDir(dir) {
-				return addUserWithCertificate(ctx, env, client, dir, user)
+			if c.Output != cli.FormatJSON {
+				return addUser(ctx, c, client, user, env.Stdout)
 			}
-			if err := client.Admin().SetUser(ctx, user); err != nil {
+			if err := addUser(ctx, c, client, user, env.Stderr); err != nil {
 				return err
 			}
-			fmt.Fprintf(env.Stdout, "these rights apply to certificates for %s\n",
-				identity.Name{Cluster: c.Cluster, Client: user.Name})
-			return nil
+			return cli.PrintJSON(env.Stdout, user)
 		})
 	})
 	return cmd
 }
 
+// addUser sets the rights of a user, and tells out about its certificate.
+func addUser(ctx context.Context, c *cli.ClientFlags, client *clients.Client, user clients.User, out io.Writer) error {
+	if dir := filepath.Dir(c.Profile); c.Profile != "" && bootstrap.IsClusterDir(dir) {
+		return addUserWithCertificate(ctx, out, client, dir, user)
+	}
+	if err := client.Admin().SetUser(ctx, user); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "these rights apply to certificates for %s\n", identity.Name{Cluster: c.Cluster, Client: user.Name})
+	return nil
+}
+
 // addUserWithCertificate sets the rights of a user, and makes sure that it has a valid certificate in the directory of
 // a cluster.
 func addUserWithCertificate(
-	ctx context.Context, env *cli.Env, client *clients.Client, clusterDir string, user clients.User,
+	ctx context.Context, out io.Writer, client *clients.Client, clusterDir string, user clients.User,
 ) error {
 	// The certificate can be created first, because it is useless without any rights.
 	file, created, err := bootstrap.NewUser(clusterDir, user.Name)
@@ -99,9 +117,9 @@ func addUserWithCertificate(
 		return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
 	}
 	if created {
-		fmt.Fprintf(env.Stdout, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
+		fmt.Fprintf(out, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
 	} else if replaced {
-		fmt.Fprintf(env.Stdout, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
+		fmt.Fprintf(out, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
 	}
 	return nil
 }

@@ -59,8 +59,8 @@ func formCommand(env *cli.Env) *cobra.Command {
 		if o.E, err = parseQuorumFlag("e", e); err != nil {
 			return err
 		}
-		if flags.Changed("restore") && o.Backup == "" { // an unset variable in a script must not form an empty cluster
-			return cli.UsageErrorf("--restore: must be the name of a file")
+		if o.ConfirmUsers && o.Backup == "" {
+			return cli.UsageErrorf("--confirm-users requires --restore")
 		}
 		if o.Backup != "" && !flags.Changed("timeout") {
 			c.Timeout = saveTimeout

@@ -35,6 +35,7 @@ files are never overwritten. For several machines, use "epaxos serve --join" and
 	flags.IntVar(&o.ReplicaCount, "replicas", 3, "`number` of replicas")
 	flags.StringVar(&o.Host, "host", bootstrap.HostDefault, "without --addr, `host` of all replicas")
 	flags.IntVar(&o.BasePort, "base-port", bootstrap.BasePortDefault, "without --addr, replica N listens on UDP `port`+N")
+	cli.SetMinimum(flags, "base-port", 1)
 	flags.StringArrayVar(&o.Addrs, "addr", nil, "`host:port` of a replica; repeat it for each replica")
 	flags.StringArrayVar(&o.Names, "name", nil, "`name` of a replica, such as its site; repeat it for each replica")
 	flags.StringVar(&f, "f", "auto", fFlagHelp)

@@ -31,8 +31,7 @@ If two people change the members at the same time, one change wins. The other on
 effect, and its exit code is 5.`,
 		Example: "  epaxos member add tokyo       # add a replica that waits under a new name\n" +
 			"  epaxos member replace lima    # replace one that has lost its disk",
-		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(
 		memberListCommand(env), memberAddCommand(env), memberRemoveCommand(env), memberReplaceCommand(env),
@@ -66,8 +65,7 @@ func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quoru
 	c.DialTimeout = changeTimeout
 	if quorums {
 		cmd.Flags().StringVar(&c.fFlag, "f", "auto", fFlagHelp)
-		cmd.Flags().StringVar(&c.eFlag, "e", "auto",
-			eFlagHelp)
+		cmd.Flags().StringVar(&c.eFlag, "e", "auto", eFlagHelp)
 	}
 	cmd.Flags().BoolVar(&c.force, "force", false, "allow it even if too few voters are running, or only one remains")
 }

@@ -31,6 +31,9 @@ If the command is interrupted, run it again.` + cli.ExitHelpSuffix,
 	c.addFlags(cmd, catchUpTimeout, true)
 	cmd.Flags().BoolVar(&asLearner, "learner", false, "do not make it a voter")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		if err := cli.RefuseFlags(cmd.Flags(), "only applies to a new voter", "f", "e", "force"); asLearner && err != nil {
+			return err
+		}
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			member, err := c.approve(ctx, args[0], c.client.Admin().AddMember)
 			if err != nil {
@@ -62,7 +65,8 @@ was stolen, use "epaxos member remove" and "epaxos member add" instead.` + cli.E
 		Example: "  epaxos member replace lima",
 		Args:    cli.OneArg(identity.CheckName),
 	}
-	c.addFlags(cmd, catchUpTimeout, false)
+	c.AddFlags(cmd, catchUpTimeout)
+	c.fFlag, c.eFlag, c.DialTimeout = "auto", "auto", changeTimeout
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			before := c.members.Named(args[0])

@@ -37,7 +37,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 				return err
 			}
 			next.Revoke(old.Name, now)
-			if isVoter {
+			if isVoter || cmd.Flags().Changed("f") || cmd.Flags().Changed("e") {
 				if err := c.applyQuorumFlags(&next); err != nil {
 					return err
 				}

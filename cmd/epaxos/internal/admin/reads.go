@@ -29,8 +29,7 @@ See docs/local-reads.md.`,
 		Example: "  epaxos reads set config/ --at va,ca,or\n" +
 			"  epaxos reads list\n" +
 			"  epaxos reads remove config/",
-		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(readsListCommand(env), readsSetCommand(env), readsRemoveCommand(env))
 	return cmd
@@ -79,8 +78,9 @@ Like a change of the members, this begins a new epoch.` + cli.ExitHelpSuffix,
 	c.addFlags(cmd, changeTimeout, false)
 	cmd.Flags().StringSliceVar(&at, "at", nil, "IDs or names of the `voters`, separated by commas (required)")
 	markRequired(cmd, "at")
+	cli.AllowEmptyArgument(cmd)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		if len(at) == 0 || slices.Contains(at, "") {
+		if slices.Contains(at, "") {
 			return cli.UsageErrorf("--at: must be a list of IDs or names, such as 1,2 or va,ca")
 		}
 		if len(args[0]) > clients.LocalPrefixBytesMax || !utf8.ValidString(args[0]) {
@@ -114,6 +114,7 @@ their readers.` + cli.ExitHelpSuffix,
 		Args: cobra.ExactArgs(1),
 	}
 	c.addFlags(cmd, changeTimeout, false)
+	cli.AllowEmptyArgument(cmd)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error { return c.setLocalReaders(ctx, args[0], nil) })
 	})

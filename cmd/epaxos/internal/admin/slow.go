@@ -39,7 +39,7 @@ Only administrators can run it.` + cli.ExitHelpSuffix,
 		Args: cobra.MaximumNArgs(1), GroupID: cli.GroupCluster,
 	}
 	c.AddFlags(cmd, cli.StatusTimeout)
-	cmd.Flags().IntVar(&limit, "limit", 20, "`number` of writes to print")
+	cmd.Flags().IntVar(&limit, "limit", 20, "`number` of writes to print, the slowest first; 0 is no limit")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		only := uint64(0)
 		if len(args) > 0 {
@@ -53,10 +53,11 @@ Only administrators can run it.` + cli.ExitHelpSuffix,
 			if err != nil {
 				return err
 			}
+			slowest := keepSlowest(all, limit)
 			if c.Output == cli.FormatJSON {
 				return cli.PrintJSON(env.Stdout, all)
 			}
-			return printSlowWrites(env, all, limit)
+			return printSlowWrites(env, all, slowest)
 		})
 	})
 	return cmd
@@ -122,26 +123,37 @@ func suspects(by *server.Status, replica epaxos.ReplicaID) bool {
 	})
 }
 
-func printSlowWrites(env *cli.Env, all []commandList, limit int) error {
-	type row struct {
-		replica epaxos.ReplicaID
-		clients.CommandInfo
-	}
-	var rows []row
-	for _, one := range all {
-		for _, command := range one.Commands {
-			rows = append(rows, row{one.Replica, command})
+// slowWrite is a write, and the replica that has reported it.
+type slowWrite struct {
+	list *commandList
+	clients.CommandInfo
+}
+
+// keepSlowest returns the slowest writes of all lists, and removes the others from them. A limit of 0 keeps all.
+func keepSlowest(all []commandList, limit int) (writes []slowWrite) {
+	for i := range all {
+		for _, command := range all[i].Commands {
+			writes = append(writes, slowWrite{&all[i], command})
 		}
+		all[i].Commands = all[i].Commands[:0]
 	}
-	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(b.Micros, a.Micros) })
+	slices.SortStableFunc(writes, func(a, b slowWrite) int { return cmp.Compare(b.Micros, a.Micros) })
+	writes = writes[:min(len(writes), cmp.Or(limit, len(writes)))]
+	for _, w := range writes {
+		w.list.Commands = append(w.list.Commands, w.CommandInfo)
+	}
+	return writes
+}
+
+func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 	t := cli.NewTable(env.Stdout, "TIME", "STARTED", "REPLICA", "KEY", "QUEUE", "SYNC", "VOTES", "EXECUTE", "WHY")
-	for i := range rows[:min(len(rows), limit)] {
+	for i := range rows {
 		r := &rows[i]
 		started := "in flight"
 		if r.Phase == "" {
 			started = time.Since(r.Began).Truncate(time.Second).String() + " ago"
 		}
-		cells := []any{formatMicros(r.Micros), started, r.replica, formatKeys(r.Keys, r.MoreKeys)}
+		cells := []any{formatMicros(r.Micros), started, r.list.Replica, formatKeys(r.Keys, r.MoreKeys)}
 		for _, phase := range clients.Phases[:4] {
 			cell := "-"
 			if spent, reached := r.Phases[phase]; reached {

@@ -28,8 +28,7 @@ every write that was acknowledged before it was created. Read from it with the f
 --snapshot of "epaxos get" and "epaxos range", or save it to a file as a backup, for
 "epaxos form --restore". The snapshot of a user who is no administrator only contains the
 keys that this user may read.`,
-		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(
 		snapshotCreateCommand(env), snapshotReleaseCommand(env),
@@ -151,7 +150,7 @@ func saveSnapshot(
 }
 
 func snapshotVerifyCommand(env *cli.Env) *cobra.Command {
-	output := cli.FormatTable
+	var output string
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify a backup",
@@ -160,7 +159,7 @@ if it cannot be restored. FILE can also be a pipe, or - for standard input.`,
 		Example: "  gunzip < backup.snapshot.gz | epaxos snapshot verify -",
 		Args:    cobra.ExactArgs(1),
 	}
-	cmd.Flags().StringVarP(&output, "output", "o", cli.FormatTable, "output `format`: table or json")
+	cli.AddOutputFlag(cmd.Flags(), &output, cli.FormatTable, cli.FormatJSON)
 	cmd.RunE = cli.RunFunc(func(_ context.Context, args []string) error {
 		in, err := env.Open(args[0])
 		if err != nil {

@@ -66,8 +66,7 @@ func (c *ClientFlags) AddFlags(cmd *cobra.Command, timeout time.Duration) {
 	flags := cmd.Flags()
 	c.AddSourceFlags(flags)
 	flags.DurationVar(&c.Timeout, "timeout", timeout, "time limit for the whole command")
-	flags.StringVarP(&c.Output, "output", "o", c.Formats[0], "output `format`: "+JoinChoices(c.Formats))
-	_ = flags.SetAnnotation("output", formatsAnnotation, c.Formats) // the flag exists
+	AddOutputFlag(flags, &c.Output, c.Formats...)
 	SetFlagSection(flags, "Connection", "timeout")
 }
 
@@ -80,8 +79,11 @@ func (c *ClientFlags) AddSourceFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.Key, "tls-key", "", "`file` with its key (default $"+profile.EnvKey+")")
 	flags.StringVar(&c.Profile, "profile", "",
 		"`file` with addresses and certificate, instead of the variables (default $"+ProfileEnv+")")
-	SetFlagSection(flags, "Connection", "endpoint", "tls-ca", "tls-cert", "tls-key", "profile")
+	SetFlagSection(flags, "Connection", SourceFlagNames...)
 }
+
+// SourceFlagNames lists the flags of AddSourceFlags.
+var SourceFlagNames = []string{"endpoint", "tls-ca", "tls-cert", "tls-key", "profile"}
 
 // Source returns the values of these flags. After LoadProfile, they include the defaults.
 func (c *ClientFlags) Source() profile.Source {
@@ -185,10 +187,7 @@ func Dial(ctx context.Context, access profile.Profile, options ...clients.Option
 
 // LoadProfile validates the flags, applies defaults and reads the profile.
 func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
-	switch {
-	case !slices.Contains(c.Formats, c.Output):
-		return profile.Profile{}, UsageErrorf("--output %q: must be %s", c.Output, JoinChoices(c.Formats))
-	case c.Timeout < time.Millisecond:
+	if c.Timeout < time.Millisecond {
 		return profile.Profile{}, UsageErrorf("--timeout %v: must be at least 1ms", c.Timeout)
 	}
 	source := c.sourceWithDefaults()
@@ -288,17 +287,6 @@ func (c *ClientFlags) withRequestID(ctx context.Context) (context.Context, error
 
 var consistencies = map[string]clients.Consistency{
 	"linearizable": clients.Linearizable, "session": clients.SessionConsistent, "stale": clients.Stale,
-}
-
-// formatsAnnotation is the annotation of the flag --output that lists the supported formats.
-const formatsAnnotation = "epaxos-forms"
-
-// OutputFormats returns the formats that can be used with a flag --output.
-func OutputFormats(f *pflag.Flag) []string {
-	if formats := f.Annotations[formatsAnnotation]; len(formats) > 0 {
-		return formats
-	}
-	return []string{FormatTable, FormatJSON}
 }
 
 // ParseConsistency parses the value of --consistency.

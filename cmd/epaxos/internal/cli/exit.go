@@ -81,6 +81,9 @@ func Run(ctx context.Context, env *Env, newRoot func(*Env) *cobra.Command, args 
 
 // Execute runs a command. It returns the exit code, and the error to print, if any.
 func Execute(ctx context.Context, root *cobra.Command, args []string) (int, error) {
+	if cmd, words, err := root.Find(args); err == nil && cmd.Args != nil {
+		cmd.Args = cobra.MatchAll(cmd.Args, checkCommandLine(words))
+	}
 	root.SetArgs(args)
 	err := root.ExecuteContext(ctx)
 	if err == nil {

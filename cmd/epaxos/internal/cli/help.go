@@ -23,11 +23,12 @@ const sectionAnnotation = "epaxos-section"
 // SetFlagSection moves flags to another section of the help.
 func SetFlagSection(flags *pflag.FlagSet, section string, names ...string) {
 	for _, name := range names {
-		_ = flags.SetAnnotation(name, sectionAnnotation, []string{section}) // the flag exists
+		annotate(flags, name, sectionAnnotation, section)
 	}
 }
 
-// InstallHelp replaces the usage text of all commands, and moves the exit codes to the end of it.
+// InstallHelp replaces the usage text of all commands, and moves the exit codes to the end of it. A command that only
+// has subcommands prints its help, and refuses unknown ones.
 func InstallHelp(root *cobra.Command) {
 	root.SetUsageFunc(func(cmd *cobra.Command) error {
 		_, err := fmt.Fprint(cmd.OutOrStderr(), usageText(cmd))
@@ -38,9 +39,12 @@ func InstallHelp(root *cobra.Command) {
 		for _, sub := range cmd.Commands() {
 			walk(sub)
 		}
+		if !cmd.Runnable() {
+			cmd.Args, cmd.RunE = cobra.NoArgs, func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+		}
 		if before, after, found := strings.Cut(cmd.Long, ExitHelp); found {
 			cmd.Long = strings.TrimSpace(before) + strings.TrimRight("\n\n"+strings.TrimSpace(after), "\n")
-			cmd.Annotations = map[string]string{exitCodesAnnotation: ""}
+			annotateCommand(cmd, exitCodesAnnotation)
 		}
 	}
 	walk(root)

@@ -114,9 +114,6 @@ func (f *agentFlags) runAgent(ctx context.Context, env *cli.Env) error {
 	if f.logFormat != "text" && f.logFormat != logFormatJSON {
 		return cli.UsageErrorf("--log-format %q: must be text or json", f.logFormat)
 	}
-	if f.redisPrefix == "" {
-		return cli.UsageErrorf("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
-	}
 	for _, address := range []string{f.httpAddr, f.redisAddr} {
 		if err := f.listen.checkAddress(address, f.passwordFile != ""); err != nil {
 			return err
@@ -191,9 +188,7 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 func (f *agentFlags) connect(
 	ctx context.Context, env *cli.Env, log *slog.Logger, monitor *agent.Monitor,
 ) (*agent.Users, error) {
-	c := cli.ClientFlags{
-		Env: env, Log: log, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
-	}
+	c := cli.ClientFlags{Env: env, Log: log, Timeout: f.timeout}
 	c.SetSource(f.connection.Source())
 	if _, err := c.LoadProfile(); err != nil {
 		return nil, err

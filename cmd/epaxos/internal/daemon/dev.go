@@ -46,6 +46,7 @@ func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 	flags.BoolVar(&dev, "dev", false, "run one replica for application development, without any set-up")
 	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for the HTTP APIs; empty disables it")
 	flags.StringVar(&agent.redisAddr, "redis", "127.0.0.1:6379", "`host:port` for the Redis protocol; empty disables it")
+	cli.AllowEmpty(flags, "http", "redis")
 	agent.addOSUsersFlag(flags)
 	agent.addConsulFlags(flags)
 	cli.SetFlagSection(flags, "Development", append([]string{"dev"}, devOnlyFlagNames...)...)

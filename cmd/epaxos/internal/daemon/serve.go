@@ -45,6 +45,7 @@ replica must never be started again. The error message says what to do.`,
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` (default $"+cli.ConfigEnv+")")
 	config.AddFlags(cmd.Flags())
+	cli.AllowEmpty(cmd.Flags(), "join", "admin-os-users") // an empty list overrides that of the file
 	for _, key := range config.Keys() {
 		cli.SetFlagSection(cmd.Flags(), "Settings, which override the file", key.Flag())
 	}

@@ -42,6 +42,9 @@ func electCommand(env *cli.Env) *cobra.Command {
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		switch {
 		case observe && len(args) == 1:
+			if err := cli.RefuseFlags(cmd.Flags(), "cannot be used with --observe", "ttl", "wait"); err != nil {
+				return err
+			}
 			return r.observe(ctx, args[0])
 		case observe || len(args) == 1:
 			return cli.UsageErrorf("either VALUE or --observe is required, but not both")

@@ -32,9 +32,7 @@ type putFlags struct {
 func (f *putFlags) register(cmd *cobra.Command) {
 	f.ttl = keyTTLFlag()
 	cmd.Flags().Func("lease", "attach the key to this `lease`; see epaxos lease", func(text string) (err error) {
-		if text != "" {
-			f.lease, err = clients.ParseLeaseID(text)
-		}
+		f.lease, err = clients.ParseLeaseID(text)
 		return err
 	})
 	cmd.Flags().Var(&f.ttl, "ttl", "delete the key after this time")

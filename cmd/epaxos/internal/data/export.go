@@ -47,10 +47,14 @@ func exportCommand(env *cli.Env) *cobra.Command {
 	}
 	addBulkFlags(&e.ClientFlags, cmd)
 	cmd.Flags().StringVar(&e.prefix, "prefix", "", "only export the keys that begin with this `prefix`")
+	cli.AllowEmpty(cmd.Flags(), "prefix")
 	cmd.Flags().StringVar(&e.backup, "backup", "", "read this `file` of \"epaxos snapshot save\", or - for standard input")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		e.WarnAboutPrefix(e.prefix)
-		if cmd.Flags().Changed("backup") {
+		if e.backup != "" {
+			if err := cli.RefuseFlags(cmd.Flags(), "cannot be used with --backup", cli.SourceFlagNames...); err != nil {
+				return err
+			}
 			return e.print(ctx, e.readBackup)
 		}
 		// A replica has room for few snapshots, so we also release ours after a signal, or if the reader has left.

@@ -48,6 +48,7 @@ func importCommand(env *cli.Env) *cobra.Command {
 	formats := cli.JoinChoices(slices.Sorted(maps.Keys(importFormats)))
 	flags.StringVar(&format, "format", "epaxos", "`format` of the file: "+formats)
 	flags.StringVar(&options.prefix, "prefix", "", "put this `prefix` before each key")
+	cli.AllowEmpty(flags, "prefix")
 	flags.BoolVar(&options.overwrite, "overwrite", false, "replace keys that exist, with their TTLs")
 	flags.BoolVar(&options.dryRun, "dry-run", false, "read everything and compare it with the cluster, but write nothing")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/spf13/cobra"
 
@@ -213,6 +214,7 @@ type counterFunc func(client *clients.Client, ctx context.Context, key string, d
 func (c *keyCommand) counterCommand(name string, add counterFunc) *cobra.Command {
 	var by int64
 	c.cmd.Flags().Int64Var(&by, "by", 1, "number to add; can be negative")
+	cli.SetMinimum(c.cmd.Flags(), "by", math.MinInt64)
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		result, err := add(client, ctx, args[0], by)
 		if err != nil {
@@ -242,8 +244,9 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 	})
 	opts.register(c.cmd)
 	flags := c.cmd.Flags()
-	flags.StringVar(&expect, "expect", "", "expected `value`")
-	flags.Uint64Var(&version, "version", 0, "expected version")
+	flags.StringVar(&expect, "expect", "", "expected `value`, byte for byte; if it is empty, the key must exist")
+	cli.AllowEmpty(flags, "expect")
+	flags.Uint64Var(&version, "version", 0, "expected version; 0 is like --absent")
 	flags.BoolVar(&absent, "absent", false, "expect that the key does not exist")
 	c.cmd.MarkFlagsMutuallyExclusive("expect", "version", "absent")
 	c.cmd.MarkFlagsOneRequired("expect", "version", "absent")

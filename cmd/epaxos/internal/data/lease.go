@@ -26,8 +26,6 @@ func leaseCommand(env *cli.Env) *cobra.Command {
 		Example: "  L=$(epaxos lease grant --ttl 30s -o raw)\n" +
 			"  epaxos put workers/7 here --lease $L\n" +
 			"  epaxos lease keep $L --loop",
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		leaseGrantCommand(env), leaseKeepCommand(env), leaseListCommand(env), leaseShowCommand(env), leaseRevokeCommand(env),

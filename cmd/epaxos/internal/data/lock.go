@@ -79,6 +79,9 @@ func lockCommand(env *cli.Env) *cobra.Command {
 	cmd.Flags().BoolVar(&r.readLock, "read", false, "take a readers-writer lock for reading")
 	cmd.MarkFlagsMutuallyExclusive("read", "write")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		if cmd.ArgsLenAtDash() == len(args) {
+			return cli.UsageErrorf("no command follows --: leave it out to hold the lock until you interrupt it")
+		}
 		return r.withSession(ctx, func(ctx context.Context, s *recipes.Session) error {
 			return r.lock(ctx, s, args[0], args[1:])
 		})
@@ -89,9 +92,6 @@ func lockCommand(env *cli.Env) *cobra.Command {
 // withSession opens a session for f and closes it afterwards, which releases all locks that are still being held.
 // Signals cancel the context of f.
 func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
-	if r.waitTimeout < 0 {
-		return cli.UsageErrorf("--wait %v: must not be negative", r.waitTimeout)
-	}
 	access, err := r.LoadProfile()
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 )
 
 const rangeHelp = `Reads the keys with a prefix, the keys from FROM up to but not including TO, or all keys.
-Keys are in the order of their bytes.
+Keys are in the order of their bytes. An empty TO means that the range has no end.
 
 A response can only contain so much. If there is more, the last line shows the next key.
 With --all, the command reads everything, but in several steps: later keys can be newer.
@@ -32,7 +32,8 @@ type rangeFlags struct {
 func (f *rangeFlags) register(c *cli.ClientFlags, cmd *cobra.Command) {
 	f.cmd = cmd
 	cmd.PreRun = func(*cobra.Command, []string) { c.WarnAboutPrefix(f.prefix) }
-	cmd.Flags().StringVar(&f.prefix, "prefix", "", "use the keys that begin with this `prefix`")
+	cmd.Flags().StringVar(&f.prefix, "prefix", "", "use the keys that begin with this `prefix`; an empty one means all")
+	cli.AllowEmpty(cmd.Flags(), "prefix")
 }
 
 // span returns the range that --prefix or the arguments FROM and TO select. The default is all keys.
@@ -79,6 +80,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.MaximumNArgs(2),
 	})
 	flags.register(&c.ClientFlags, c.cmd)
+	cli.AllowEmptyArgument(c.cmd)
 	opts.register(c.cmd)
 	c.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
 	c.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
@@ -87,9 +89,6 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	c.cmd.MarkFlagsMutuallyExclusive("keys-only", "count-only")
 	var span clients.Span
 	c.validate = func(args []string) (err error) {
-		if limit < 0 {
-			return cli.UsageErrorf("--limit %d: must not be negative", limit)
-		}
 		span, err = flags.span(args)
 		return cmp.Or(err, opts.validate())
 	}
@@ -212,6 +211,9 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		if prefixed() == (len(args) == 1) {
 			return cli.UsageErrorf("use either a key or --prefix")
 		}
+		if all && !prefixed() {
+			return cli.UsageErrorf("--all requires --prefix")
+		}
 		if prefixed() && flags.prefix == "" && !all {
 			return cli.UsageErrorf("an empty prefix would delete every key of the cluster: add --all if you want that")
 		}
@@ -219,7 +221,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	}
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if prefixed() {
-			return c.deletePrefix(flags.prefix, func(span clients.Span) (clients.Page, error) {
+			return c.deletePrefix(flags.prefix, !c.cmd.Flags().Changed("request"), func(span clients.Span) (clients.Page, error) {
 				return client.DeleteRange(ctx, span)
 			})
 		}
@@ -239,12 +241,16 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-func (c *keyCommand) deletePrefix(prefix string, deleteRange func(clients.Span) (clients.Page, error)) error {
-	page, err := readPages(clients.Prefix(prefix), true, deleteRange)
+func (c *keyCommand) deletePrefix(
+	prefix string, allSteps bool, deleteRange func(clients.Span) (clients.Page, error),
+) error {
+	page, err := readPages(clients.Prefix(prefix), allSteps, deleteRange)
 	if err != nil && page.Count > 0 { // err may say "not applied", but earlier pages were deleted
 		err = &cli.ExitError{
 			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were deleted, so repeat the command: %w", err),
 		}
+	} else if page.More() {
+		err = errors.New("keys are left, because --request covers one step: repeat the command with the next number")
 	}
 	if err := c.printCount("deleted", page, err); err != nil {
 		return err

@@ -17,7 +17,7 @@ func TestPartlyDeletedPrefixIsNotReportedAsUnchanged(t *testing.T) {
 	for steps, want := range []int{cli.ExitUnavailable, cli.ExitOutcomeUnknown} {
 		c := &keyCommand{Env: &cli.Env{Stdout: io.Discard}, Output: cli.FormatTable}
 		run := func(context.Context, []string) error {
-			return c.deletePrefix("k", func(clients.Span) (clients.Page, error) {
+			return c.deletePrefix("k", true, func(clients.Span) (clients.Page, error) {
 				if steps--; steps >= 0 {
 					return clients.Page{Count: 1, Next: "k2", Replica: 1}, nil
 				}

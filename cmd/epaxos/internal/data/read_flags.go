@@ -37,7 +37,7 @@ func (r *readFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable",
 		"`level` of the read: linearizable, session or stale")
 	cmd.Flags().StringVar(&r.token, "token", "", "read `token` of an earlier command, for session reads")
-	cmd.Flags().Uint32Var(&r.replica, "replica", 0, "`ID` of the replica to read from")
+	cmd.Flags().Uint32Var(&r.replica, "replica", 0, "`ID` of the replica to read from; 0 is the nearest")
 	cmd.Flags().StringVar(&r.snapshot, "snapshot", "", "`ID` of a snapshot to read from (see epaxos snapshot create)")
 	r.flags = cmd.Flags()
 }

@@ -33,8 +33,6 @@ func sessionCommand(env *cli.Env) *cobra.Command {
 			"  until epaxos incr visits --request $S/1; do case $? in 3|4) sleep 1;; *) break;; esac; done\n" +
 			"  epaxos session settle $S/1\n" +
 			"  epaxos session close $S",
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		sessionOpenCommand(env), sessionListCommand(env), sessionKeepCommand(env), sessionCheckpointCommand(env),

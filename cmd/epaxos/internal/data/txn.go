@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -137,9 +136,6 @@ var accessModeNames = map[epaxos.Mode]string{epaxos.Read: "read", epaxos.Write: 
 
 // printFootprint validates a transaction in the same way as a replica, and prints its footprint.
 func printFootprint(c *cli.ClientFlags, s kvjson.Txn) error {
-	if !slices.Contains(c.Formats, c.Output) {
-		return cli.UsageErrorf("--output %q: must be %s", c.Output, cli.JoinChoices(c.Formats))
-	}
 	footprint, err := kv.Machine{}.Footprint(s.Build(new(clients.Client).Txn(context.Background())).Payload())
 	if err != nil {
 		return err

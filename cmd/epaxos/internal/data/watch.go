@@ -16,7 +16,7 @@ import (
 )
 
 const watchHelp = `Prints each change of a key, of all keys with a prefix, of the keys from FROM up to but
-not including TO, or of all keys. It runs until it is interrupted.
+not including TO, or of all keys. An empty TO means no end. It runs until it is interrupted.
 
 Each line contains the type of the change (put, delete or add), the key, its version and
 its value. For an add, the value is the number that was added, and there is no version. With
@@ -56,6 +56,7 @@ func watchCommand(env *cli.Env) *cobra.Command {
 	w.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting"
 	w.span.register(&w.ClientFlags, cmd)
+	cli.AllowEmptyArgument(cmd)
 	cmd.Flags().BoolVar(&w.withState, "state", false, "first print the current keys")
 	cmd.Flags().BoolVar(&w.withValues, "values", false, "after an add, print the new value")
 	cmd.Flags().BoolVar(&w.allowStale, "stale", false, "keep waiting while there is no quorum")
@@ -71,8 +72,8 @@ func (w *watchRunner) run(ctx context.Context, args []string) error {
 	switch {
 	case err != nil:
 		return err
-	case w.lineLimit < 0:
-		return cli.UsageErrorf("--count %d: must not be negative", w.lineLimit)
+	case len(args) == 1 && args[0] == "":
+		return cli.UsageErrorf("the key is empty: leave it out to watch all keys")
 	case len(args) == 1:
 		span = clients.SingleKey(args[0])
 	}

@@ -84,16 +84,24 @@ stop at once.` + cli.ExitHelpSuffix,
 	b.addBenchFlags(cmd)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		b.command = commandLine(cmd.CommandPath(), cmd.Flags())
+		switch shared := b.spec.ZipfExponent > 0; {
+		case shared && b.spec.ShareAllKeys:
+			return cli.UsageErrorf("use either --zipf or --uniform")
+		case !shared && cmd.Flags().Changed("zipf"):
+			b.spec.ShareAllKeys = true // the exponent 0 is the uniform distribution
+		case !shared && !b.spec.ShareAllKeys && cmd.Flags().Changed("keys"):
+			return cli.UsageErrorf("--keys requires --zipf or --uniform")
+		}
 		return b.run(ctx)
 	})
 	return cmd
 }
 
 const (
-	benchWarmup     = 2 * time.Second
-	benchDuration   = 10 * time.Second
-	benchKeyCount   = 100_000
-	benchValueBytes = 16
+	benchWarmup   = 2 * time.Second
+	benchDuration = 10 * time.Second
+	benchKeyCount = 100_000
+	valueBytesMin = 16 // package workload pads shorter values
 )
 
 func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
@@ -111,7 +119,8 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.Float64Var(&b.spec.WritePercent, "writes", 100, "percentage of puts; the rest are gets")
 	flags.Float64Var(&b.spec.AddPercent, "adds", 0, "percentage of adds to counters")
 	flags.Float64Var(&b.spec.TxnPercent, "txns", 0, "percentage of transactions with two puts")
-	flags.IntVar(&b.spec.ValueBytes, "value", benchValueBytes, "size of a value in bytes")
+	flags.IntVar(&b.spec.ValueBytes, "value", valueBytesMin, "size of a value in bytes, at least 16")
+	cli.SetMinimum(flags, "value", valueBytesMin)
 	flags.StringVar(&b.consistency, "consistency", "linearizable", "consistency of gets: linearizable, session or stale")
 	flags.BoolVar(&b.noSession, "no-session", false,
 		"do not use sessions: cheaper, but unknown outcomes cannot be resolved")
@@ -143,10 +152,10 @@ func (b *benchmark) validate() (profile.Profile, error) {
 	switch {
 	case b.connectionCount < 1 || b.connectionCount > benchConnectionsMax:
 		return profile.Profile{}, cli.UsageErrorf("--connections %d: must be 1 to %d", b.connectionCount, benchConnectionsMax)
-	case b.warmup < 0 || b.duration <= 0:
-		return profile.Profile{}, cli.UsageErrorf(
-			"--warmup %v, --duration %v: --duration must be positive, and --warmup not negative",
-			b.warmup, b.duration)
+	case !load.IsOpen() && b.connectionCount > load.ClientCount:
+		return profile.Profile{}, cli.UsageErrorf("--connections %d: --load has fewer clients", b.connectionCount)
+	case b.duration == 0:
+		return profile.Profile{}, cli.UsageErrorf("--duration must be positive")
 	}
 	return b.ClientFlags.LoadProfile()
 }
@@ -299,7 +308,7 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 		pinOptions = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}
 	}
 	place := bench.Routing{Replica: r.replica, Consistency: b.readConsistency}
-	for range min(b.connectionCount, inFlight) {
+	for range b.connectionCount {
 		c, err := b.dial(ctx, access, append(pinOptions, clients.WithInFlight(inFlight))...)
 		if err != nil {
 			return region, err

@@ -70,7 +70,7 @@ func demoCommand(env *cli.Env) *cobra.Command {
 			}
 			o.Kill = &k
 		}
-		if o.KeepRunning && !slices.ContainsFunc([]string{"duration", "kill", "verify", "json"}, flags.Changed) {
+		if o.KeepRunning && !o.Verify && !slices.ContainsFunc([]string{"duration", "kill", "json"}, flags.Changed) {
 			o.Duration = 0
 		}
 		if err := o.Validate(); err != nil {

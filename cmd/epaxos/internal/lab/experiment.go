@@ -31,8 +31,7 @@ than real time, and the same options always produce the same results. With --mod
 runs complete replicas with real sockets and disks, and only emulates the distance between
 them. docs/experiments.md explains the method and the results.`,
 		Example: "  epaxos experiment conflict-rate --out results    # writes results/report.html",
-		Args:    cobra.NoArgs, GroupID: cli.GroupCluster,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		GroupID: cli.GroupCluster,
 	}
 	for _, name := range experiments.Names() {
 		cmd.AddCommand(experimentSubcommand(env, name))
@@ -98,8 +97,15 @@ func (e *experiment) validate() (notes []string, err error) {
 	if o.OutDir, o.KeepRequests = e.output.dir, e.output.requests; o.KeepRequests && o.OutDir == "" {
 		return nil, errors.New("--requests requires --out")
 	}
+	takesOneRate := len(o.ConflictPercents) == 1 // as in its defaults
 	if err := e.texts.parseInto(o); err != nil {
 		return nil, err
+	}
+	switch {
+	case takesOneRate && len(o.ConflictPercents) > 1:
+		return nil, fmt.Errorf("--conflicts: %s takes one percentage", o.Name)
+	case e.flags.Changed("keys") && e.flags.Lookup("zipf") != nil && len(o.ZipfExponents) == 0:
+		return nil, errors.New("--keys requires --zipf")
 	}
 	if err := e.texts.applyMode(e.flags, o); err != nil {
 		return nil, err
@@ -147,7 +153,8 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.StringVar(&o.RTTProfile, "rtt", o.RTTProfile,
 		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a CSV or JSON file")
 	flags.StringVar(&o.Load, "load", o.Load, "load in each region: open:RATE (requests per second) or closed:CLIENTS")
-	flags.IntVar(&o.ValueBytes, "value", o.ValueBytes, "size of a value in bytes")
+	flags.IntVar(&o.ValueBytes, "value", o.ValueBytes, "size of a value in bytes, at least 16")
+	cli.SetMinimum(flags, "value", valueBytesMin)
 	flags.DurationVar(&o.Warmup, "warmup", o.Warmup, "time before the measurement")
 	flags.DurationVar(&o.Duration, "duration", o.Duration, "length of the measurement")
 	flags.IntVar(&o.RepeatCount, "repeat", o.RepeatCount,
@@ -170,7 +177,8 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 func defineOwnFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
 	if len(o.ConflictPercents) > 0 {
 		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.ConflictPercents),
-			"percentages of requests on one shared key, such as 0,2,100")
+			cli.Choose(len(o.ConflictPercents) == 1, "percentage of requests on one shared key",
+				"percentages of requests on one shared key, such as 0,2,100, or none"))
 	}
 	if !slices.Contains([]string{"workloads", "read-modify-write", "hot-key"}, o.Name) {
 		flags.Float64Var(&o.WritePercent, "writes", o.WritePercent, "percentage of puts; the rest are gets")
@@ -211,10 +219,8 @@ func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options
 	default:
 		return fmt.Errorf("--mode %s: must be sim, real or both", f.mode)
 	}
-	for _, name := range []string{"sync", "cpu", "workers"} {
-		if flags.Changed(name) {
-			return fmt.Errorf("--%s requires --mode sim", name)
-		}
+	if err := cli.RefuseFlags(flags, "requires --mode sim", "sync", "cpu", "workers"); err != nil {
+		return err
 	}
 	o.RealRunner, o.Emulation.SyncTime, o.Emulation.CPUPerMessage = live.Run, 0, 0
 	return nil
