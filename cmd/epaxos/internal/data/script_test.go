@@ -20,7 +20,8 @@ func TestParseScript(t *testing.T) {
 		{"relation", "if a != 1\nif a < 2\nif a > 0",
 			`{"if": [{"key":"a","relation":"!=","value":"1"},{"key":"a","relation":"<","number":2},
 			{"key":"a","relation":">","number":0}]}`},
-		{"bytes", "if a >= x1\nif a <= y", `{"if": [{"key":"a","relation":">=","value":"x1"},{"key":"a","relation":"<=","value":"y"}]}`},
+		{"bytes", "if-bytes a >= x1\nif-bytes a <= y", `{"if": [{"key":"a","relation":">=","value":"x1"},{"key":"a","relation":"<=","value":"y"}]}`},
+		{"digits", "if-bytes a < 10\nif a < 010", `{"if": [{"key":"a","relation":"<","value":"10"},{"key":"a","relation":"<","number":10}]}`},
 		{"version", "if-version a > 3", `{"if": [{"key": "a", "relation": ">", "version": 3}]}`},
 		{"branches", "then put a 1\nelse del a\nthen get b\nthen incr c\nelse incr c -2",
 			`{"then": [{"op":"put","key":"a","value":"1"}, {"op":"get","key":"b"}, {"op":"incr","key":"c"}],
@@ -120,6 +121,25 @@ func TestParseScriptRefused(t *testing.T) {
 		}
 		if _, ok := errors.AsType[*cli.UsageError](err); err != nil && !ok {
 			t.Errorf("%q: %v is not about usage", c.text, err)
+		}
+	}
+}
+
+func TestConditionsTestWhatTheySay(t *testing.T) {
+	refused := map[string]string{
+		"if a = 1\nthen put a 2\nif b = 1\nthen put b 2": "x:3:1: a condition applies to the whole transaction",
+		"if name != 'ann'": "x:1:12: ' would be a part of the word",
+		"if name != “ann”": "“ would be a part of the word",
+		"then expire a":    "needs a transaction in JSON",
+	}
+	for _, limit := range []string{"10.00", "10,00", "1e3", "0x10", "$10", "$LIMIT", "ten", `""`, `"10 "`, "9223372036854775808"} {
+		for _, relation := range []string{"<", "<=", ">", ">="} {
+			refused["if balance "+relation+" "+limit] = "compares whole numbers"
+		}
+	}
+	for text, says := range refused {
+		if s, err := parseScript("x", []byte(text)); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%q: %+v, %v, want an error about %q", text, s, err, says)
 		}
 	}
 }

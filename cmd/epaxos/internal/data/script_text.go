@@ -46,6 +46,8 @@ func parseWords(s *kvjson.Txn, words []string) error {
 		one, err := parseStep(words)
 		if err != nil {
 			return err
+		} else if one.Op == "expire" {
+			return syntaxErrorf(1, `expire needs a transaction in JSON, which has "ttl_s"`)
 		}
 		if words[0] == "then" {
 			s.Then = append(s.Then, one)
@@ -55,21 +57,25 @@ func parseWords(s *kvjson.Txn, words []string) error {
 		return nil
 	}
 	c, err := parseCondition(words)
-	if err == nil {
-		s.If = append(s.If, c)
+	switch {
+	case err != nil:
+		return err
+	case len(s.Then)+len(s.Else) > 0:
+		return syntaxErrorf(0, "a condition applies to the whole transaction, so it must come before all operations")
 	}
-	return err
+	s.If = append(s.If, c)
+	return nil
 }
 
 func parseCondition(words []string) (kvjson.Condition, error) {
 	need := 4
 	switch words[0] {
-	case "if", "if-version", "if-count", "if-lease":
+	case "if", "if-bytes", "if-version", "if-count", "if-lease":
 	case "if-exists", "if-absent":
 		need = 2
 	default:
 		return kvjson.Condition{}, syntaxErrorf(0,
-			"unknown word %q: must be then, else, if, if-version, if-exists, if-absent, "+
+			"unknown word %q: must be then, else, if, if-bytes, if-version, if-exists, if-absent, "+
 				"if-count or if-lease", words[0])
 	}
 	if len(words) != need {
@@ -92,9 +98,15 @@ func parseCondition(words []string) (kvjson.Condition, error) {
 		return kvjson.Condition{Key: key, Relation: words[2], Lease: words[3]}, nil
 	case "if":
 		number, err := strconv.ParseInt(words[3], 10, 64)
-		if err == nil && words[2] != "=" && words[2] != "!=" {
+		if words[2] != "=" && words[2] != "!=" {
+			if err != nil {
+				return kvjson.Condition{}, syntaxErrorf(3, "%s compares whole numbers of 64 bits, and %.60q is none: "+
+					"count in cents, for example, or compare texts with if-bytes", words[2], words[3])
+			}
 			return kvjson.Condition{Key: key, Relation: words[2], Number: &number}, nil
 		}
+		fallthrough
+	case "if-bytes":
 		return kvjson.Condition{Key: key, Relation: words[2], Value: kvjson.NewValue([]byte(words[3]))}, nil
 	}
 	number, err := strconv.ParseUint(words[3], 10, 64)
@@ -169,6 +181,9 @@ func splitWords(line string) (words []string, columns []int, err error) {
 			return words, columns, nil
 		}
 		columns = append(columns, utf8.RuneCountInString(whole[:len(whole)-len(line)])+1)
+		if first, _ := utf8.DecodeRuneInString(line); first != '"' && unicode.Is(unicode.Quotation_Mark, first) {
+			return nil, columns, syntaxErrorf(len(words), `%c would be a part of the word: only "these" quotes work`, first)
+		}
 		if line[0] != '"' {
 			end := strings.IndexFunc(line, unicode.IsSpace)
 			if end < 0 {

@@ -18,12 +18,13 @@ import (
 
 const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations
 after "then", otherwise those after "else". It reads the transaction from FILE or from
-standard input, one line per condition or operation:
+standard input, one line per condition or operation, with the conditions first:
 
   # a comment
-  if KEY = VALUE             also !=; a missing key equals no value
-  if KEY >= N                also <=, < and >; compares numbers, and a missing key counts as 0.
-                             If N is not a whole number, it compares bytes
+  if KEY = VALUE             also !=; compares bytes, and a missing key equals no value
+  if KEY >= N                also <=, < and >; compares whole numbers. A missing key counts as 0,
+                             and none of the four holds for a value such as 9.50
+  if-bytes KEY >= VALUE      compares bytes, as for a date; 10 comes before 9
   if-version KEY = N         the version that get prints; 0 if the key does not exist
   if-exists KEY              also if-absent KEY
   if-count PREFIX = N        number of keys with a prefix
