@@ -152,7 +152,7 @@ func (p *connPool) reselect(now time.Time) {
 		return
 	}
 	p.current.Store(cn)
-	if previous != choice {
+	if previous != choice && previous != 0 {
 		p.log.Info("moved", "from", previous, "to", choice)
 	}
 }

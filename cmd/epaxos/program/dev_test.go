@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -23,7 +24,10 @@ func startDev(t *testing.T, own []commands.Command, vars map[string]string, flag
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	out, in := io.Pipe()
-	env := &cli.Env{Stdout: in, Stderr: t.Output(), Commands: own, LookupEnv: func(name string) (string, bool) {
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	require.NoError(t, err)
+	t.Cleanup(func() { log.Close() })
+	env := &cli.Env{Stdout: in, Stderr: io.MultiWriter(log, t.Output()), Commands: own, LookupEnv: func(name string) (string, bool) {
 		value, found := vars[name]
 		return value, found
 	}}
@@ -41,6 +45,9 @@ func startDev(t *testing.T, own []commands.Command, vars map[string]string, flag
 	}
 	go io.Copy(io.Discard, out)
 	require.Len(t, addrs, 2)
+	logged, err := os.ReadFile(log.Name())
+	require.NoError(t, err)
+	require.NotRegexp(t, "moved|connected|access to all keys", string(logged))
 	return addrs[0], addrs[1], func() {
 		cancel()
 		require.Equal(t, cli.ExitOK, <-code)
@@ -55,7 +62,7 @@ func TestDevServesAllClientsAndKeepsItsData(t *testing.T) {
 	consul, redis, stop := startDev(t, nil, vars, "--listen", servertest.FreeAddr(t))
 	got := runCommand(t.Context(), "", home, "put", "colour", "blue")
 	require.Equal(t, cli.ExitOK, got.exitCode, got)
-	require.Contains(t, got.stderr, "this uses the development replica")
+	require.Equal(t, "epaxos: using the development replica\n", got.stderr)
 	for _, misspelt := range []string{"EPAXOS_ENDPOINT", "EPAXOSPROFILE", "epaxos_profile"} {
 		got = runCommand(t.Context(), "", map[string]string{"HOME": home["HOME"], misspelt: "a"}, "put", "colour", "red")
 		require.Equal(t, cli.ExitUsage, got.exitCode, got)

@@ -33,6 +33,8 @@ func (env *Env) devProfile() string {
 	return profile
 }
 
+const devNotice = "using the development replica"
+
 // fallBackToDev returns the profile of "epaxos serve --dev" for a command that names no cluster, if there is one.
 func (c *ClientFlags) fallBackToDev() (string, error) {
 	if unknown := c.Env.UnknownVariables(); len(unknown) > 0 {
@@ -40,8 +42,10 @@ func (c *ClientFlags) fallBackToDev() (string, error) {
 			Sanitize(unknown[0]), ProfileEnv, EndpointsEnv)
 	}
 	file := c.Env.devProfile()
-	if file != "" {
-		c.Warn(fmt.Sprintf("no cluster is named, so this uses the development replica; %s=%s names it", ProfileEnv, file))
+	if file != "" && c.Log != nil {
+		c.Log.Warn(devNotice)
+	} else if file != "" {
+		fmt.Fprintln(c.Env.Stderr, "epaxos:", devNotice)
 	}
 	return file, nil
 }

@@ -42,6 +42,7 @@ type agentFlags struct {
 	listen       listenFlags
 	timeout      time.Duration
 	logFormat    string
+	isDev        bool // whether it is a part of "serve --dev", whose only user is the administrator
 }
 
 func agentCommand(env *cli.Env) *cobra.Command {
@@ -210,7 +211,7 @@ func (f *agentFlags) connect(
 	}
 	restrictToOSUsers(users, osUsers, log)
 	_, err = users.Default().Client.Range(ctx, clients.Span{}, clients.Limit(1), clients.Stale)
-	if err == nil && !users.RequiresSecret() {
+	if err == nil && !users.RequiresSecret() && !f.isDev {
 		log.Warn("every program that can connect has access to all keys: use a user of \"epaxos access add\"",
 			"user", users.Default().Name)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
@@ -41,7 +42,7 @@ var (
 // withDevMode adds the flag --dev to the command "serve".
 func withDevMode(env *cli.Env, cmd *cobra.Command) *cobra.Command {
 	var dev bool
-	agent := agentFlags{redisPrefix: redis.DefaultPrefix, timeout: cli.TimeoutDefault}
+	agent := agentFlags{redisPrefix: redis.DefaultPrefix, timeout: cli.TimeoutDefault, isDev: true}
 	flags := cmd.Flags()
 	flags.BoolVar(&dev, "dev", false, "run one replica for application development, without any set-up")
 	flags.StringVar(&agent.httpAddr, "http", "127.0.0.1:8500", "`host:port` for the HTTP APIs; empty disables it")
@@ -103,7 +104,11 @@ func serveDev(ctx context.Context, env *cli.Env, flags *pflag.FlagSet, agent age
 		replicaErr <- serve(replicaCtx, &isolated, settings)
 		stopAgent()
 	}()
-	err = agent.serve(agentCtx, &isolated, newLogger(env, settings.Log))
+	agentLog := settings.Log
+	if agentLog.Level == slog.LevelInfo { // that the agent has found the replica in its own process is no news
+		agentLog.Level = slog.LevelWarn
+	}
+	err = agent.serve(agentCtx, &isolated, newLogger(env, agentLog))
 	switch {
 	case agentCtx.Err() != nil:
 		err = nil // it was still connecting
