@@ -1,8 +1,13 @@
 package program
 
 import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"net"
+	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -53,11 +58,14 @@ func TestImportAndExport(t *testing.T) {
 	epaxos(0, "", "", "snapshot save "+backup)
 	for _, from := range []string{"", " --backup " + backup} {
 		exported := epaxos(0, "2103 keys exported 1 key left out: attached to a lease", "", "export --prefix a"+from)
-		require.True(t, exported == file.String(), "the export%s differs from the import", from)
+		require.True(t, exported == `{"key":"","value":"epaxos export: begin"}`+"\n"+file.String()+`{"key":"","value":"epaxos export: end"}`+"\n", "the export%s differs from the import", from)
 		epaxos(0, "1 key written", epaxos(0, `"expires"`, "", "export --prefix b/"+from), "import - --prefix copy/ --overwrite")
 		epaxos(0, "expires in 2h", "", "get copy/b/code")
 	}
-	epaxos(1, "the export is incomplete", "no backup", "export --backup -")
+	epaxos(1, "has failed or was cut", epaxos(1, "the export is incomplete", "no backup", "export --backup -"), "import -")
+	epaxos(1, "has failed or was cut", epaxos(1, "none.yaml", "", "export --profile none.yaml"), "import - --dry-run")
+	epaxos(0, "1 key already had the same value", epaxos(0, "", "", "export --prefix b/"), "import -")
+	epaxos(1, "another value, TTL or lease", `{"key":"b/code","value":"7"}`, "import -")
 
 	other := `{"key":"a/large0","value":""} {"key":"a/large1","value":""} {"key":"new","value":"1","ttl":"90m"}
 		{"key":"old","value":"1","expires":"2001-01-01T00:00:00Z"}`
@@ -82,6 +90,9 @@ func TestImportAndExport(t *testing.T) {
 	asShop := " --profile " + filepath.Join(filepath.Dir(admin), "shop.yaml")
 	epaxos(0, "1 key exported", "", "export --prefix b/"+asShop)
 	epaxos(1, "the export is incomplete", "", "export"+asShop)
+	epaxos(0, "", "", "access add shop --write b/ --read c/")
+	epaxos(1, "nothing was written: key c/1: ", `{"key":"b/1","value":""} {"key":"c/1","value":""}`, "import - --dry-run"+asShop)
+	epaxos(1, "b/1 not found", "", "get b/1")
 	epaxos(1, "written 1 key, and is safe to repeat: key c/1: ", `{"key":"b/1","value":""} {"key":"c/1","value":""}`, "import -"+asShop)
 	epaxos(2, "import needs a file", "import -", "shell")
 	epaxos(2, "must be consul, epaxos or etcd", "", "import - --format csv")
@@ -91,6 +102,10 @@ func TestImportAndExport(t *testing.T) {
 func serveRedisReplies(t *testing.T, replies map[string]string) (addr string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	return serveRedisRepliesAt(t, listener, replies)
+}
+
+func serveRedisRepliesAt(t *testing.T, listener net.Listener, replies map[string]string) (addr string) {
 	t.Cleanup(func() { listener.Close() })
 	go func() {
 		conn, err := listener.Accept()
@@ -103,7 +118,7 @@ func serveRedisReplies(t *testing.T, replies map[string]string) (addr string) {
 			if err != nil {
 				return
 			}
-			reply, known := replies[strings.Join(words[:min(len(words), 2)], " ")]
+			reply, known := replies[strings.TrimSuffix(strings.Join(words[:min(len(words), 4)], " "), " MATCH *")]
 			fmt.Fprint(conn, strings.ReplaceAll(cli.Choose(known, reply, "-ERR")+"|", "|", "\r\n"))
 		}
 	}()
@@ -128,4 +143,37 @@ func TestImportFromRedis(t *testing.T) {
 	epaxos(0, "expires in 2h", "", "get redis/2/b")
 	epaxos(1, "nothing was written: read Redis", "", "import redis://"+serveRedisReplies(t, nil))
 	epaxos(2, "the URL must be", "", "import redis://"+addr+"/two")
+	epaxos(2, "--format only applies to a file", "", "import redis://"+addr+" --format etcd")
+	epaxos(2, "require TLS", "", "import redis://"+addr+" --redis-cert c --redis-key k")
+	epaxos(2, "--redis-match requires the URL", "", "import - --redis-match a*")
+
+	replies := func(info string) map[string]string {
+		return map[string]string{
+			"AUTH secret": "+OK", "INFO": info, "SCAN 0": "*2|$1|0|*3|$1|x|$1|a|$1|w", "SCAN 0 MATCH a*": "*2|$1|0|*1|$1|a",
+			"TYPE a": "+string", "STRLEN a": ":1", "GET a": "$1|1", "PTTL a": ":-1",
+			"TYPE x": "-NOPERM this user has no permissions to access one of the keys used as arguments",
+			"TYPE w": "+string", "STRLEN w": ":1", "GET w": "-NOPERM No permissions to access a key", "PTTL w": ":-1",
+		}
+	}
+	from := func(info string) string { return "import --overwrite redis://" + serveRedisReplies(t, replies(info)) }
+	epaxos(1, "nothing was written: read Redis", "", from("+master_link_status:down"))
+	epaxos(1, "1 key written, with the prefix redis/0/ 2 keys left out, such as redis/0/x: the user of Redis may not", "", from("+role:master"))
+	epaxos(0, "1 key written", "", from("+master_link_status:up")+" --redis-match a*")
+	epaxos(1, "allow the user +info", "", from("-NOPERM no permissions to run the 'info' command")+" --redis-match a*")
+
+	web := httptest.NewTLSServer(nil) // it has a certificate for 127.0.0.1
+	web.Close()
+	pair := web.TLS.Certificates[0]
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "all.pem")
+	require.NoError(t, os.WriteFile(file, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600))
+	fromSecure := func() string {
+		listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: web.TLS.Certificates, ClientAuth: tls.RequireAnyClientCert})
+		require.NoError(t, err)
+		return "import --overwrite --redis-match a* --redis-ca " + file + " rediss://" + serveRedisRepliesAt(t, listener, replies("+"))
+	}
+	epaxos(1, "it asks for a client certificate", "", fromSecure())
+	epaxos(0, "1 key written", "", fromSecure()+" --redis-cert "+file+" --redis-key "+file)
 }

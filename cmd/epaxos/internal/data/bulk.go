@@ -20,8 +20,9 @@ import (
 type record struct {
 	key     string
 	value   []byte
-	expires time.Time // zero if it has no TTL
-	leftOut string    // why it cannot be carried over, or ""
+	expires time.Time     // zero if it has no TTL
+	ttl     time.Duration // set if expires only follows from the time of the import
+	leftOut string        // why it cannot be carried over, or ""
 }
 
 // source passes records to emit, until there are no more or emit returns an error.
@@ -37,6 +38,13 @@ type recordJSON struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
+// The first and the last line of an export have these values, and an empty key. They have the form of all other lines,
+// so that filters for jq accept them. They are lines of their own, so that grep keeps both or none.
+const (
+	exportBegin = "epaxos export: begin"
+	exportEnd   = "epaxos export: end"
+)
+
 // addBulkFlags adds the flags of the connection.
 func addBulkFlags(c *cli.ClientFlags, cmd *cobra.Command) {
 	c.AddFlags(cmd, bulkTimeout)
@@ -47,12 +55,12 @@ func addBulkFlags(c *cli.ClientFlags, cmd *cobra.Command) {
 // errOmitted means that the values of several keys did not fit into one response.
 var errOmitted = errors.New("the response is incomplete")
 
-// commitInParts commits a transaction with an operation for each record, and passes the results to visit. If the
+// commitInParts commits a transaction to which add has added each record, and passes the results to visit. If the
 // cluster refuses it for its size or for one of its keys, or if visit returns errOmitted, the two halves follow as
 // transactions of their own. So an error names a single key, and all earlier records are done.
 func commitInParts(
 	ctx context.Context, timeout time.Duration, newTxn func(context.Context) *clients.Txn, records []record,
-	op func(*record) clients.Op, visit func([]record, []clients.Result) error,
+	add func(*clients.Txn, *record), visit func([]record, []clients.Result) error,
 ) error {
 	if len(records) == 0 {
 		return nil
@@ -61,7 +69,7 @@ func commitInParts(
 	defer cancel()
 	txn := newTxn(requestCtx)
 	for i := range records {
-		txn.Then(op(&records[i]))
+		add(txn, &records[i])
 	}
 	result, err := txn.Commit()
 	if err == nil {
@@ -73,13 +81,13 @@ func commitInParts(
 	case len(records) == 1:
 		return fmt.Errorf("key %s: %w", cli.Sanitize(records[0].key), err)
 	}
-	if err := commitInParts(ctx, timeout, newTxn, records[:len(records)/2], op, visit); err != nil {
+	if err := commitInParts(ctx, timeout, newTxn, records[:len(records)/2], add, visit); err != nil {
 		return err
 	}
-	return commitInParts(ctx, timeout, newTxn, records[len(records)/2:], op, visit)
+	return commitInParts(ctx, timeout, newTxn, records[len(records)/2:], add, visit)
 }
 
-func opGet(r *record) clients.Op { return clients.OpGet(r.key) }
+func addGet(txn *clients.Txn, r *record) { txn.Then(clients.OpGet(r.key)) }
 
 // progress prints from time to time how many keys are done.
 type progress struct {

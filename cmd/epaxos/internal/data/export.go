@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os/signal"
 	"strings"
 	"sync"
@@ -26,11 +27,13 @@ import (
 const exportHelp = `Prints the keys with a prefix, or all keys, for "epaxos import". They are from one snapshot
 of the cluster, or from a backup. Each key is a line of JSON:
 
+  {"key":"","value":"` + exportBegin + `"}
   {"key":"cart/7","value":"3 books","expires":"2030-01-02T15:04:05Z"}
   {"key":{"base64":"/w=="},"value_base64":"AP8="}
+  {"key":"","value":"` + exportEnd + `"}
 
-Keys with a lease, such as locks, are left out. The output is only complete if the exit code
-is 0. See docs/import-export.md.`
+The first and the last line are no keys: they tell an import that the export is complete.
+Keys with a lease, such as locks, are left out. See docs/import-export.md.`
 
 type exporter struct {
 	cli.ClientFlags
@@ -62,8 +65,8 @@ func exportCommand(env *cli.Env) *cobra.Command {
 		defer stop()
 		ctx, restore := signal.NotifyContext(ctx, syscall.SIGPIPE)
 		defer restore()
-		return e.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
-			return e.print(ctx, func(ctx context.Context, emit func(record) error) error {
+		return e.print(ctx, func(ctx context.Context, emit func(record) error) error {
+			return e.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
 				return e.readCluster(ctx, client, emit)
 			})
 		})
@@ -71,8 +74,12 @@ func exportCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// print writes the records to standard output, and their number to standard error.
+// print writes the records to standard output, and their number to standard error. The first line comes before anything
+// can fail, so that the failure also shows in a file to which several exports append.
 func (e *exporter) print(ctx context.Context, read source) error {
+	if err := printMark(e.Env.Stdout, exportBegin); err != nil {
+		return err
+	}
 	out, done, leased := bufio.NewWriterSize(e.Env.Stdout, 64<<10), newProgress(e.Env.Stderr), 0
 	err := read(ctx, func(r record) error {
 		if r.leftOut != "" {
@@ -80,8 +87,15 @@ func (e *exporter) print(ctx context.Context, read source) error {
 			return nil
 		}
 		done.add(1)
-		return cli.PrintJSONLine(out, recordJSON{kvjson.Key(r.key), kvjson.NewValue(r.value), r.expires.UTC()})
+		value := kvjson.NewValue(r.value)
+		if string(r.value) == exportBegin || string(r.value) == exportEnd {
+			value = kvjson.Value{Bytes: r.value} // in base64, it is no mark
+		}
+		return cli.PrintJSONLine(out, recordJSON{kvjson.Key(r.key), value, r.expires.UTC()})
 	})
+	if err == nil {
+		err = printMark(out, exportEnd)
+	}
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return fmt.Errorf("the export is incomplete, and ends after %s: %w", formatKeyCount(done.keys), err)
 	}
@@ -90,6 +104,10 @@ func (e *exporter) print(ctx context.Context, read source) error {
 		fmt.Fprintf(e.Env.Stderr, "%s left out: %s\n", formatKeyCount(leased), reasonLeased)
 	}
 	return nil
+}
+
+func printMark(out io.Writer, mark string) error {
+	return cli.PrintJSONLine(out, recordJSON{Text: &mark})
 }
 
 func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit func(record) error) error {
@@ -111,7 +129,7 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 			records[i] = record{key: pair.Key, value: pair.Value}
 		}
 		// A range has neither expiries nor leases. A get has both, even if its value is omitted.
-		err = commitInParts(ctx, e.Timeout, snapshot.Txn, records, opGet, func(part []record, gets []clients.Result) error {
+		err = commitInParts(ctx, e.Timeout, snapshot.Txn, records, addGet, func(part []record, gets []clients.Result) error {
 			for i, r := range part {
 				r.expires, r.leftOut = gets[i].Expires, cli.Choose(gets[i].Lease.IsZero(), "", reasonLeased)
 				if err := emit(r); err != nil {

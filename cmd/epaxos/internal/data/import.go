@@ -19,8 +19,8 @@ import (
 const importHelp = `Writes the keys of FILE, or of standard input for -. --format says what has written it:
 
   epaxos   epaxos export, or your own JSON Lines: {"key": "a", "value": "1", "ttl": "1h"}
-  etcd     etcdctl get --prefix PREFIX -w json
-  consul   consul kv export
+  etcd     etcdctl get --prefix PREFIX -w json, or etcd's HTTP gateway
+  consul   consul kv export, or Consul's HTTP API with ?recurse
 
 With redis://HOST:PORT/DATABASE, or rediss:// for TLS, it copies the strings of a running
 Redis with their TTLs. The password is in the URL or in $` + redisPasswordEnv + `. Unless you set
@@ -30,12 +30,14 @@ Keys that exist stay as they are, unless you set --overwrite. An import is not a
 an error or an interruption, run it again.
 
 It says how many keys it has left out, and why. The exit code is then 1, unless they have
-only expired. See docs/import-export.md.`
+only expired. It is also 1 if the source is empty or incomplete, such as an export that was
+cut. See docs/import-export.md.`
 
 func importCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env}
 	var options importOptions
 	var format string
+	redis := redisSource{flags: c}
 	cmd := &cobra.Command{
 		Use: "import FILE | - | REDIS-URL", Short: "Write many keys: from an export, etcd, Consul or Redis",
 		Long: importHelp + cli.ExitHelpSuffix, GroupID: cli.GroupData, Args: cobra.ExactArgs(1),
@@ -50,19 +52,27 @@ func importCommand(env *cli.Env) *cobra.Command {
 	flags.StringVar(&options.prefix, "prefix", "", "put this `prefix` before each key")
 	cli.AllowEmpty(flags, "prefix")
 	flags.BoolVar(&options.overwrite, "overwrite", false, "replace keys that exist, with their TTLs")
-	flags.BoolVar(&options.dryRun, "dry-run", false, "read everything and compare it with the cluster, but write nothing")
+	flags.BoolVar(&options.dryRun, "dry-run", false,
+		"check the input and your rights, and compare with the cluster, but write nothing")
+	redis.addFlags(cmd)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		c.WarnAboutPrefix(options.prefix)
 		var read source
-		switch name := args[0]; {
-		case strings.Contains(name, "://"):
-			redis, err := newRedisSource(c, name)
-			if err != nil {
+		name, isURL := args[0], strings.Contains(args[0], "://")
+		misplaced := cli.RefuseFlags(flags, "requires the URL of a Redis", redisFlagNames...)
+		switch {
+		case isURL && flags.Changed("format"):
+			return cli.UsageErrorf("--format only applies to a file")
+		case isURL:
+			if err := redis.setURL(name); err != nil {
 				return err
 			}
-			if read = redis.read; !flags.Changed("prefix") {
+			read = redis.read
+			if !flags.Changed("prefix") {
 				options.prefix = redis.agentPrefix()
 			}
+		case misplaced != nil:
+			return misplaced
 		case importFormats[format] == nil:
 			return cli.UsageErrorf("--format %q: must be %s", format, formats)
 		case name == cli.Stdio && env.SharedClient != nil:
@@ -91,7 +101,7 @@ type importSummary struct {
 	DryRun    bool                `json:"dry_run,omitempty"`
 	Prefix    kvjson.Key          `json:"prefix,omitempty"`
 	Written   int                 `json:"written"`
-	Unchanged int                 `json:"unchanged"`         // the cluster had them with the same value
+	Unchanged int                 `json:"unchanged"`         // the cluster had them with the same value and TTL
 	Expired   int                 `json:"expired"`           // their TTL had ended
 	Unknown   int                 `json:"unknown,omitempty"` // they may have been written
 	LeftOut   map[string]*leftOut `json:"left_out"`          // by reason
@@ -138,6 +148,8 @@ func (s *importSummary) exitError(err error) error {
 	switch {
 	case err == nil:
 		return failUnless(len(s.LeftOut) == 0)
+	case s.DryRun && errors.Is(err, clients.ErrOutcomeUnknown): // the check of the rights has no effect
+		return &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("nothing was written: the cluster does not respond")}
 	case s.DryRun || s.Written+s.Unknown == 0:
 		return fmt.Errorf("nothing was written: %w", err)
 	}

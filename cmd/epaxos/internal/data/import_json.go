@@ -2,16 +2,13 @@ package data
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
-	"github.com/epaxos/epaxos/agent/consul"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
@@ -29,7 +26,8 @@ func jsonSource(name string, in io.Reader, format importFormat) source {
 		if err == nil {
 			return nil
 		}
-		if err = explainJSONError(err); r.records == 0 {
+		err = explainJSONError(err)
+		if !r.hasEntries && !errors.Is(err, errEmptyInput) {
 			err = fmt.Errorf("%w; is it the format that --format names?", err)
 		}
 		return fmt.Errorf("%s, line %d: %w", name, r.line(), err)
@@ -70,7 +68,7 @@ type jsonReader struct {
 	decoder *jsontext.Decoder // reads from this jsonReader
 	emit    func(record) error
 
-	records           int            // how many it has emitted
+	hasEntries        bool           // whether it has read a valid entry
 	current           jsontext.Value // the record that is being decoded, or nil
 	newlines, pending int            // newlines that the decoder has read, and bytes since the last value
 }
@@ -96,11 +94,17 @@ func (r *jsonReader) line() int {
 	return 1 + r.newlines - bytes.Count(rest, []byte("\n")) - bytes.Count(r.current, []byte("\n"))
 }
 
-// entry is a key in one of the formats.
-type entry interface{ record() (record, error) }
+var errNoKey = errors.New(`the field "key" is missing or empty`)
 
-// readEntry reads and emits the next entry. It returns io.EOF at the end of the file.
-func readEntry[E entry](r *jsonReader) (err error) {
+func (r *jsonReader) emitRecord(rec record) error {
+	if rec.key == "" {
+		return errNoKey
+	}
+	return r.emit(rec)
+}
+
+// readEntry reads the next entry, and passes it to use.
+func (r *jsonReader) readEntry[E any](use func(*E) error) (err error) {
 	if r.current, err = r.decoder.ReadValue(); err != nil {
 		return err
 	}
@@ -108,30 +112,21 @@ func readEntry[E entry](r *jsonReader) (err error) {
 	if err := json.Unmarshal(r.current, &e, json.RejectUnknownMembers(true)); err != nil {
 		return err
 	}
-	rec, err := e.record()
-	switch {
-	case err != nil:
+	if err := use(&e); err != nil {
 		return err
-	case rec.key == "":
-		return errors.New(`the field "key" is missing or empty`)
 	}
-	r.records, r.current, r.pending = r.records+1, nil, 0
-	return r.emit(rec)
+	r.hasEntries, r.current, r.pending = true, nil, 0
+	return nil
 }
 
-// readEntries reads an array of entries.
-func readEntries[E entry](r *jsonReader) error {
-	return r.readEach('[', ']', func() error { return readEntry[E](r) })
-}
-
-// readEach reads an array or an object, and calls read for each of its elements.
-func (r *jsonReader) readEach(begin, end jsontext.Kind, read func() error) error {
-	token, err := r.decoder.ReadToken()
-	if err == nil && token.Kind() != begin {
-		err = fmt.Errorf("expected %v", begin)
+// readEntries reads an array of entries, or a single one.
+func (r *jsonReader) readEntries[E any](use func(*E) error) error {
+	if r.decoder.PeekKind() != '[' {
+		return r.readEntry(use)
 	}
-	for err == nil && r.decoder.PeekKind() != end {
-		err = read()
+	_, err := r.decoder.ReadToken()
+	for err == nil && r.decoder.PeekKind() != ']' {
+		err = r.readEntry(use)
 	}
 	if err == nil {
 		_, err = r.decoder.ReadToken()
@@ -139,118 +134,18 @@ func (r *jsonReader) readEach(begin, end jsontext.Kind, read func() error) error
 	return err
 }
 
+var errEmptyInput = errors.New("the input is empty, so the program that should write it may have failed")
+
 // readToEnd calls read until nothing is left, because several outputs may have been concatenated.
 func (r *jsonReader) readToEnd(read func() error) error {
-	for {
-		if r.decoder.PeekKind() == 0 { // the end, or an error
-			if _, err := r.decoder.ReadToken(); !errors.Is(err, io.EOF) {
-				return err
-			}
-			return nil
-		}
+	atEnd := errEmptyInput
+	for ; r.decoder.PeekKind() != 0; atEnd = nil { // 0 is the end, or an error
 		if err := read(); err != nil {
 			return err
 		}
 	}
-}
-
-// epaxosEntry is a line of an export, or one that a person or a program has written.
-type epaxosEntry struct {
-	recordJSON
-	TTL     string `json:"ttl"`
-	Version uint64 `json:"version"` // "epaxos range" prints it; the cluster assigns new ones
-}
-
-func readEpaxos(r *jsonReader) error {
-	return r.readToEnd(func() error {
-		if r.decoder.PeekKind() == '[' {
-			return readEntries[epaxosEntry](r)
-		}
-		return readEntry[epaxosEntry](r)
-	})
-}
-
-func (e epaxosEntry) record() (record, error) {
-	r := record{key: string(e.Key), value: e.Data(), expires: e.Expires}
-	if e.FieldsSet() != 1 {
-		return r, errors.New(`it must have either "value" or "value_base64"`)
-	}
-	if e.TTL == "" {
-		return r, nil
-	}
-	ttl := keyTTLFlag()
-	if err := ttl.Set(e.TTL); err != nil {
-		return r, fmt.Errorf(`the field "ttl" %w`, err)
-	}
-	if r.expires = time.Now().Add(ttl.TTL); !e.Expires.IsZero() {
-		return r, errors.New(`it cannot have both "ttl" and "expires"`)
-	}
-	return r, nil
-}
-
-// etcdEntry is an element of "kvs" in a response of etcd. Empty values are omitted.
-type etcdEntry struct {
-	Key            []byte `json:"key"`
-	Value          []byte `json:"value"`
-	Lease          int64  `json:"lease"`
-	Version        int64  `json:"version"`
-	CreateRevision int64  `json:"create_revision"`
-	ModRevision    int64  `json:"mod_revision"`
-}
-
-func (e etcdEntry) record() (record, error) {
-	return record{key: string(e.Key), value: e.Value, leftOut: cli.Choose(e.Lease != 0, reasonLeased, "")}, nil
-}
-
-func readEtcd(r *jsonReader) error {
-	var more bool // whether the last response says that etcd has further keys
-	readField := func() error {
-		name, err := r.decoder.ReadToken()
-		if err != nil {
-			return err
-		}
-		switch name.String() {
-		case "kvs":
-			return readEntries[etcdEntry](r)
-		case "more":
-			return json.UnmarshalDecode(r.decoder, &more)
-		case "header", "count":
-			return r.decoder.SkipValue()
-		}
-		return fmt.Errorf("unknown field %.40q", name.String())
-	}
-	readResponse := func() error {
-		more, r.pending = false, 0
-		return r.readEach('{', '}', readField)
-	}
-	if err := readResponse(); err != nil { // an empty input means that etcdctl has failed
+	if _, err := r.decoder.ReadToken(); !errors.Is(err, io.EOF) {
 		return err
 	}
-	err := r.readToEnd(readResponse)
-	if more {
-		err = cmp.Or(err, errors.New("etcd has further keys: run etcdctl without --limit, or import the next page"))
-	}
-	return err
-}
-
-// consulEntry is an element of the output of "consul kv export".
-type consulEntry struct {
-	Key   string `json:"key"`
-	Flags uint64 `json:"flags"`
-	Value []byte `json:"value"`
-}
-
-func (e consulEntry) record() (record, error) {
-	if e.Value == nil {
-		return record{}, errors.New(`the field "value" is missing`)
-	}
-	return record{key: e.Key, value: consul.StoredValue(e.Value, e.Flags)}, nil
-}
-
-func readConsul(r *jsonReader) error {
-	readExport := func() error { return readEntries[consulEntry](r) }
-	if err := readExport(); err != nil { // an empty input means that consul has failed
-		return err
-	}
-	return r.readToEnd(readExport)
+	return atEnd
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -36,7 +37,7 @@ type group struct {
 	err                         error
 }
 
-const reasonConflict = "the cluster has another value, which --overwrite replaces"
+const reasonConflict = "the cluster has another value, TTL or lease, which --overwrite replaces"
 
 // importRecords writes the records of a source. After an error of the source, all earlier records are written. If ctx
 // ends, it awaits the open requests, so that the summary is exact.
@@ -102,10 +103,14 @@ func importRecords(
 	return summary, context.Cause(ctx)
 }
 
-// readGroups sends the records of a source in groups, also those right before an error.
+// readGroups sends the records of a source in groups, also those right before an error or a pause.
 func readGroups(ctx context.Context, read source, prefix string, groups chan<- *group) error {
+	var mu sync.Mutex // protects g, and keeps the groups in order
 	g := new(group)
 	send := func() error {
+		if len(g.records)+len(g.skipped) == 0 {
+			return nil
+		}
 		select {
 		case groups <- g:
 			g = &group{records: make([]record, 0, len(g.records))}
@@ -114,7 +119,16 @@ func readGroups(ctx context.Context, read source, prefix string, groups chan<- *
 			return context.Cause(ctx)
 		}
 	}
+	flush := func() error {
+		mu.Lock()
+		defer mu.Unlock()
+		return send()
+	}
+	timer := time.AfterFunc(groupDelayMax, func() { _ = flush() }) // the last flush returns the same error
+	defer timer.Stop()
 	err := read(ctx, func(r record) error {
+		mu.Lock()
+		defer mu.Unlock()
 		r.key = prefix + r.key
 		if r.leftOut = cmp.Or(r.leftOut, exceededLimit(len(r.key), len(r.value))); r.leftOut != "" {
 			r.value = nil
@@ -125,14 +139,18 @@ func readGroups(ctx context.Context, read source, prefix string, groups chan<- *
 				return err
 			}
 		}
-		if g.bytes += size; r.leftOut != "" || !r.expires.IsZero() && time.Until(r.expires) <= 0 {
+		if len(g.records)+len(g.skipped) == 0 {
+			timer.Reset(groupDelayMax)
+		}
+		g.bytes += size
+		if r.leftOut != "" || !r.expires.IsZero() && time.Until(r.expires) <= 0 {
 			g.skipped = append(g.skipped, r)
 		} else {
 			g.records = append(g.records, r)
 		}
 		return nil
 	})
-	return cmp.Or(send(), err)
+	return cmp.Or(flush(), err)
 }
 
 // exceededLimit returns why the cluster cannot store a key and a value of these sizes, or "".
@@ -151,17 +169,21 @@ func exceededLimit(keyBytes, valueBytes int) string {
 // write writes the records, and then compares those that the cluster already had. A dry run compares all of them.
 func (g *group) write(ctx context.Context, client *clients.Client, o importOptions) error {
 	if o.dryRun {
+		if err := g.checkRights(ctx, client, o); err != nil {
+			return err
+		}
 		return g.compare(ctx, client, o, g.records)
 	}
 	newOp := clients.OpPutIfAbsent
 	if o.overwrite {
 		newOp = clients.OpPut
 	}
-	put := func(r *record) clients.Op {
+	put := func(txn *clients.Txn, r *record) {
 		if r.expires.IsZero() {
-			return newOp(r.key, r.value)
+			txn.Then(newOp(r.key, r.value))
+		} else {
+			txn.Then(newOp(r.key, r.value, clients.WithExpiry(r.expires)))
 		}
-		return newOp(r.key, r.value, clients.WithExpiry(r.expires))
 	}
 	var existing []record
 	err := commitInParts(ctx, o.timeout, client.Txn, g.records, put, func(part []record, results []clients.Result) error {
@@ -183,8 +205,15 @@ func (g *group) write(ctx context.Context, client *clients.Client, o importOptio
 	return g.compare(ctx, client, o, existing)
 }
 
+// checkRights lets the cluster decide whether the user may write the records. It checks both branches of a transaction,
+// but one without conditions never runs its second.
+func (g *group) checkRights(ctx context.Context, client *clients.Client, o importOptions) error {
+	put := func(txn *clients.Txn, r *record) { txn.Else(clients.OpPut(r.key, nil)) }
+	return commitInParts(ctx, o.timeout, client.Txn, g.records, put, func([]record, []clients.Result) error { return nil })
+}
+
 func (g *group) compare(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
-	return commitInParts(ctx, o.timeout, client.Txn, records, opGet, func(part []record, results []clients.Result) error {
+	return commitInParts(ctx, o.timeout, client.Txn, records, addGet, func(part []record, results []clients.Result) error {
 		if slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted }) {
 			return errOmitted
 		}
@@ -192,7 +221,7 @@ func (g *group) compare(ctx context.Context, client *clients.Client, o importOpt
 			switch current := &results[i]; {
 			case o.dryRun && (o.overwrite || !current.Found):
 				g.written++
-			case current.Found && bytes.Equal(current.Value, part[i].value):
+			case part[i].isSame(current):
 				g.unchanged++
 			default:
 				g.conflicts = append(g.conflicts, part[i].key)
@@ -200,6 +229,12 @@ func (g *group) compare(ctx context.Context, client *clients.Client, o importOpt
 		}
 		return nil
 	})
+}
+
+// isSame reports whether the cluster has the value of a record, and keeps it for as long.
+func (r *record) isSame(current *clients.Result) bool {
+	return current.Found && bytes.Equal(current.Value, r.value) && current.Lease.IsZero() &&
+		current.Expires.Sub(r.expires).Abs() <= max(expirySlack, r.ttl/ttlSlackDivisor)
 }
 
 func (s *importSummary) add(g *group) {

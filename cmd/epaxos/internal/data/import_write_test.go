@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -37,6 +38,40 @@ func TestInterruptedImportIsExact(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, page.Count, summary.Written)
 	require.GreaterOrEqual(t, summary.Written, 8*groupKeysMax)
+}
+
+func TestPausedSourceHoldsNothingBack(t *testing.T) {
+	groups := make(chan *group)
+	read := func(_ context.Context, emit func(record) error) error {
+		for _, key := range []string{"a", "b"} {
+			require.NoError(t, emit(record{key: key}))
+			require.Equal(t, []record{{key: key}}, (<-groups).records)
+		}
+		return nil
+	}
+	require.NoError(t, readGroups(t.Context(), read, "", groups))
+}
+
+func TestKeyIsOnlyTheSameWithItsTTL(t *testing.T) {
+	at := func(d time.Duration) time.Time { return time.Unix(1e9, 0).Add(d) }
+	for i, c := range []struct {
+		source  record
+		current clients.Result
+		same    bool
+	}{
+		{record{}, clients.Result{}, true},
+		{record{}, clients.Result{Expires: at(0)}, false},
+		{record{}, clients.Result{Lease: clients.LeaseID{1}}, false},
+		{record{expires: at(0)}, clients.Result{}, false},
+		{record{expires: at(time.Hour)}, clients.Result{Expires: at(time.Hour + time.Second)}, true},
+		{record{expires: at(time.Hour)}, clients.Result{Expires: at(59 * time.Minute)}, false},
+		{record{expires: at(time.Hour)}, clients.Result{Expires: at(61 * time.Minute)}, false},
+		{record{expires: at(time.Hour), ttl: time.Hour}, clients.Result{Expires: at(55 * time.Minute)}, true},
+		{record{expires: at(time.Hour), ttl: time.Hour}, clients.Result{Expires: at(50 * time.Minute)}, false},
+	} {
+		c.current.Found = true
+		require.Equal(t, c.same, c.source.isSame(&c.current), i)
+	}
 }
 
 // BenchmarkImport writes b.N keys to three new replicas: from JSON Lines, and with clients.Batch. Both have the same

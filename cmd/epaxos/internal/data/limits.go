@@ -16,12 +16,22 @@ const (
 	// 70 ms, they allow 230,000 keys or 60 MB per second.
 	importGroupsMax = 128
 	importBytesMax  = 4 << 20
+	// heldKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
+	heldKeysMax = 1 << 16
 	// pageKeysMax is the number of keys that an export reads at a time, and an import from Redis.
 	pageKeysMax = 2048
 
 	// bulkTimeout is the default time limit for one request of an export or import. On a slow link, it waits for
 	// importBytesMax of others.
 	bulkTimeout = time.Minute
+	// groupDelayMax is how long an import waits for more keys to fill a request.
+	groupDelayMax = 100 * time.Millisecond
+	// expirySlack is the difference up to which two ends of a TTL count as the same. Clients tolerate as much between
+	// their clock and that of the cluster.
+	expirySlack = 2 * time.Second
+	// ttlSlackDivisor lets a "ttl" differ by a tenth. It begins anew with each import, so repeating one would otherwise
+	// report all keys that the first has written.
+	ttlSlackDivisor = 10
 	// exportSnapshotTTL is how long replicas keep the snapshot of an export that was killed.
 	exportSnapshotTTL = time.Minute
 	// progressInterval is the time between two lines about the progress.
