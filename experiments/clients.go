@@ -62,6 +62,8 @@ var scaleExperiment = experiment{
 const (
 	// shortRunClientsMin is the number of clients above which we use a shorter measured time.
 	shortRunClientsMin = 100
+	// scaleReplicaCount is the size of the cluster for a growing number of clients.
+	scaleReplicaCount = 5
 	// scaleClients names the runs with a growing number of clients.
 	scaleClients = "scale: clients"
 )
@@ -76,7 +78,7 @@ func scalePoints(o *Options) ([]measure.Point, error) {
 		return nil, err
 	}
 	growing := *o
-	growing.ReplicaCounts = []int{5}
+	growing.ReplicaCounts = []int{scaleReplicaCount}
 	for _, clients := range o.ClientCounts {
 		growing.Load = workload.Load{ClientCount: clients}.String()
 		err := growing.forEachBasePoint(func(p measure.Point) {

@@ -26,6 +26,7 @@ type Options struct {
 	TxnPercent       float64
 	ValueBytes       int
 	RTTProfile       string       // name of a profile, or a file
+	Sites            []string     // the sites of RTTProfile that are used; by default, the first ones
 	RoundTrips       *wan.Profile // the table of a file or of an earlier run; see LoadRoundTrips
 	Load             string
 	Warmup           time.Duration

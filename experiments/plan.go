@@ -95,7 +95,7 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 		return nil, err
 	}
 	if len(full.Sites) > placementSitesMax {
-		return nil, fmt.Errorf("profile %q has %d sites: plan supports at most %d", full.Name, len(full.Sites),
+		return nil, fmt.Errorf("profile %q has %d sites: select at most %d with --sites", full.Name, len(full.Sites),
 			placementSitesMax)
 	}
 	protocols, err := measure.ParseProtocols(o.Protocols, n)

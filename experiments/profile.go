@@ -25,7 +25,7 @@ func (o *Options) LoadRoundTrips() (notes []string, err error) {
 	if o.RoundTrips != nil || o.hasNamedProfile() || strings.HasPrefix(o.RTTProfile, uniformPrefix) {
 		return nil, nil
 	}
-	p, notes, err := rtt.Load(o.RTTProfile)
+	p, notes, err := rtt.Load(o.RTTProfile, o.usedSites())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w (or use one of %v, %v, uniform:MILLISECONDS)", err, wan.PublishedNames(), wan.Names())
 	} else if err != nil {
@@ -33,6 +33,21 @@ func (o *Options) LoadRoundTrips() (notes []string, err error) {
 	}
 	o.RoundTrips = &p
 	return notes, nil
+}
+
+// usedSites returns the sites that any run of the experiment needs.
+func (o *Options) usedSites() rtt.Selection {
+	used := rtt.Selection{Names: o.Sites}
+	if o.Name == "plan" { // it chooses among all
+		return used
+	}
+	for _, n := range o.ReplicaCounts {
+		used.Count = max(used.Count, n)
+	}
+	if len(o.ClientCounts) > 0 {
+		used.Count = max(used.Count, scaleReplicaCount)
+	}
+	return used
 }
 
 // profile returns a profile with n sites.
@@ -50,6 +65,15 @@ func (o *Options) profile(n int) (wan.Profile, error) {
 
 // fullProfile returns all sites that n replicas can choose from.
 func (o *Options) fullProfile(n int) (wan.Profile, error) {
+	p, err := o.allSites(n)
+	if err != nil || len(o.Sites) == 0 {
+		return p, err
+	}
+	return o.usedSites().Apply(p)
+}
+
+// allSites returns the profile of RTTProfile. A uniform one has n sites.
+func (o *Options) allSites(n int) (wan.Profile, error) {
 	name := o.RTTProfile
 	if text, uniform := strings.CutPrefix(name, uniformPrefix); uniform {
 		millis, err := strconv.ParseFloat(text, 64)

@@ -37,6 +37,7 @@ type Options struct {
 	ConflictPercent  float64       // percentage of operations that use one key shared by all regions
 	WritePercent     float64       // percentage of puts; the other operations are gets
 	RTTProfile       string        // wan3, wan5, wan7, a file for rtt.Load, or RTTNone
+	Sites            []string      // the sites of RTTProfile that are used; by default, the first ones
 	Kill             *Kill         // the replica to crash, or nil
 	// Verify selects a check that the history is linearizable and that all replicas have the same state.
 	Verify      bool
@@ -103,14 +104,19 @@ func isPercentage(p float64) bool { return p >= 0 && p <= 100 }
 // profile returns the round trips between the regions, or nil if nothing is emulated, and the notes of rtt.Load.
 func (o *Options) profile() (_ *wan.Profile, notes []string, err error) {
 	var p wan.Profile
+	used := rtt.Selection{Names: o.Sites, Count: o.ReplicaCount}
 	switch {
+	case o.RTTProfile == RTTNone && len(o.Sites) > 0:
+		return nil, nil, errors.New("--sites requires a table in --rtt")
 	case o.RTTProfile == RTTNone:
 		return nil, nil, nil
 	case slices.Contains(wan.Names(), o.RTTProfile):
 		// All named tables begin with the same sites.
-		p, err = wan.Named("wan7")
+		if p, err = wan.Named("wan7"); err == nil {
+			p, err = used.Apply(p)
+		}
 	default:
-		p, notes, err = rtt.Load(o.RTTProfile)
+		p, notes, err = rtt.Load(o.RTTProfile, used)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, nil, fmt.Errorf("round trips %q: there is no such file: use %s, %s, or a file with a table",
 				o.RTTProfile, strings.Join(wan.Names(), ", "), RTTNone)

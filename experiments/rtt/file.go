@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -17,26 +18,29 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
-// Load reads a table from a file, which is CSV if its name ends in .csv, and otherwise JSON. The path is the name of
-// the profile. The notes are those of Table.Profile.
-func Load(path string) (p wan.Profile, notes []string, err error) {
+// Load reads some sites of a table from a file, which is CSV if its name ends in .csv, .tsv or .txt, and otherwise JSON.
+// The path is the name of the profile. The notes are those of Table.Profile.
+func Load(path string, used Selection) (p wan.Profile, notes []string, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return p, nil, fmt.Errorf("round trips: %w", err)
 	}
 	defer f.Close()
 	parse := parseJSON
-	if strings.EqualFold(filepath.Ext(path), ".csv") {
+	if slices.Contains([]string{".csv", ".tsv", ".txt"}, strings.ToLower(filepath.Ext(path))) {
 		parse = parseCSV
 	}
-	if p, notes, err = read(f, parse); err != nil {
+	if p, notes, err = read(f, parse, used); err != nil {
 		return p, nil, fmt.Errorf("round trips in %s: %w", path, err)
 	}
 	p.Name = path
 	return p, notes, nil
 }
 
-func read(in io.Reader, parse func([]byte) (Table, error)) (p wan.Profile, notes []string, err error) {
+// parser reads one format.
+type parser func(text []byte) (measurements, error)
+
+func read(in io.Reader, parse parser, used Selection) (p wan.Profile, notes []string, err error) {
 	text, err := io.ReadAll(io.LimitReader(transform.NewReader(in, unicode.BOMOverride(transform.Nop)), fileBytesMax+1))
 	switch {
 	case err != nil:
@@ -46,17 +50,25 @@ func read(in io.Reader, parse func([]byte) (Table, error)) (p wan.Profile, notes
 	case !utf8.Valid(text) || bytes.Contains(text, []byte{0}):
 		return p, nil, errors.New("the file is not text in UTF-8: save it as CSV or JSON with this encoding")
 	}
-	t, err := parse(text)
+	all, err := parse(text)
+	if err != nil {
+		return p, nil, err
+	}
+	t, err := used.table(all)
 	if err != nil {
 		return p, nil, err
 	}
 	return t.Profile()
 }
 
-func parseJSON(text []byte) (t Table, err error) {
+func parseJSON(text []byte) (measurements, error) {
+	var t Table
 	if err := json.Unmarshal(text, &t, json.RejectUnknownMembers(true), json.MatchCaseInsensitiveNames(true)); err != nil {
-		return t, fmt.Errorf(`%w: write {"sites": ["A", "B"], "rtt_ms": [[0, 80], [80, 0]]}, or CSV in a file named *.csv`,
+		return nil, fmt.Errorf(`%w: write {"sites": ["A", "B"], "rtt_ms": [[0, 80], [80, 0]]}, or CSV in a file named *.csv`,
 			err)
 	}
-	return t, nil
+	for i := range t.Sites {
+		t.Sites[i] = tidy(t.Sites[i])
+	}
+	return t, t.checkShape()
 }

@@ -37,14 +37,11 @@ func (t Table) Profile() (p wan.Profile, notes []string, err error) {
 	if p.Sites, err = siteNames(t.Sites); err != nil {
 		return p, nil, err
 	}
-	if len(t.RTT) != len(t.Sites) {
-		return p, nil, fmt.Errorf("%d rows of round trips for %d sites", len(t.RTT), len(t.Sites))
+	if err := t.checkShape(); err != nil {
+		return p, nil, err
 	}
 	difference, hasDiagonal := 0.0, false
 	for i, row := range t.RTT {
-		if len(row) != len(t.Sites) {
-			return p, nil, t.rowLengthError(i, len(row))
-		}
 		hasDiagonal = hasDiagonal || row[i] != nil && *row[i] != 0
 		p.RTT = append(p.RTT, make([]float64, len(row)))
 		for j := range i {
@@ -72,7 +69,7 @@ func (t Table) Profile() (p wan.Profile, notes []string, err error) {
 func (t Table) pair(a, b int) (low, high float64, err error) {
 	there, back := cmp.Or(t.RTT[a][b], t.RTT[b][a]), cmp.Or(t.RTT[b][a], t.RTT[a][b])
 	if there == nil {
-		return 0, 0, errors.New("is missing: add it, or remove a site")
+		return 0, 0, errors.New("is missing: add it, or choose other sites with --sites")
 	}
 	low, high = min(*there, *back), max(*there, *back)
 	switch {
@@ -84,9 +81,26 @@ func (t Table) pair(a, b int) (low, high float64, err error) {
 	return low, high, err
 }
 
-func (t Table) rowLengthError(row, length int) error {
-	return fmt.Errorf("the row of %q has %d round trips for %d sites", t.Sites[row], length, len(t.Sites))
+// checkShape returns an error unless the table is square.
+func (t Table) checkShape() error {
+	if len(t.RTT) != len(t.Sites) {
+		return fmt.Errorf("%d rows of round trips for %d sites", len(t.RTT), len(t.Sites))
+	}
+	for i, row := range t.RTT {
+		if len(row) != len(t.Sites) {
+			return rowLengthError(t.Sites[i], len(row), len(t.Sites))
+		}
+	}
+	return nil
 }
+
+func rowLengthError(site string, length, sites int) error {
+	return fmt.Errorf("the row of %.70q has %d round trips for %d sites", site, length, sites)
+}
+
+func (t Table) names() []string { return t.Sites }
+
+func (t Table) roundTrip(from, to int) (*float64, error) { return t.RTT[from][to], nil }
 
 // siteNames tidies and checks the names of all sites.
 func siteNames(names []string) (sites []string, err error) {

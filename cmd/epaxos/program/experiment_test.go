@@ -32,6 +32,8 @@ func TestExperimentUsage(t *testing.T) {
 		{[]string{"family", "--check"}, "--check requires --mode both"},
 		{[]string{"workloads", "--workloads", "g"}, "use each of a, b"},
 		{[]string{"family", "--requests"}, "--requests requires --out"},
+		{[]string{"family", "--sites", "CA,Moon"}, `"Moon" is none of`},
+		{[]string{"family", "--sites", "CA,VA,EU"}, "has 3 sites, but there are 5 replicas"},
 		{[]string{"family", "3"}, "unknown command"},
 	} {
 		end := runCommand(t.Context(), "", nil, append([]string{"experiment"}, c.args...)...)
@@ -57,9 +59,10 @@ func TestExperimentRuns(t *testing.T) {
 
 func TestExperimentRunsAgainWithoutItsTable(t *testing.T) {
 	table, first, second := filepath.Join(t.TempDir(), "rtt.csv"), t.TempDir(), t.TempDir()
-	require.NoError(t, os.WriteFile(table, []byte(",A,B,C D\nA,1,20,30\nB,21,1,40\nC D,31,,1\n"), 0o600))
+	require.NoError(t, os.WriteFile(table, []byte(";Gap;A;B;C, D\nA;;1;20;30\nB;;21;1;40\nC, D;;31;;1\n"), 0o600))
 	end := runCommand(t.Context(), "", nil, "experiment", "conflict-rate", "--replicas", "3", "--protocols", "epaxos",
-		"--conflicts", "50", "--duration", "500ms", "--warmup", "0s", "--seed", "7", "--rtt", table, "--out", first, "--requests")
+		"--conflicts", "50", "--duration", "500ms", "--warmup", "0s", "--seed", "7", "--rtt", table, "--out", first, "--requests",
+		"--sites", `"C, D",A,B`)
 	require.Zero(t, end.exitCode, end.stderr)
 	require.Contains(t, end.stderr, "note: the directions of a round trip differ by up to 1 ms")
 	require.NoError(t, os.Remove(table))

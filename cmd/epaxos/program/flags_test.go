@@ -80,7 +80,7 @@ func TestEveryFlagIsObeyedOrRefused(t *testing.T) {
 	slices.Sort(repeated)
 	require.Equal(t, []string{
 		"addr", "admin-os-users", "at", "consul-datacenters", "endpoint", "endpoints", "join", "name", "os-users", "read",
-		"replica", "user", "write",
+		"replica", "sites", "user", "write",
 	}, slices.Compact(repeated))
 	require.Equal(t, []string{"by", "by"}, negative)
 }

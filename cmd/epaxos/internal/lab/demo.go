@@ -55,6 +55,7 @@ func demoCommand(env *cli.Env) *cobra.Command {
 	flags.Float64Var(&o.ConflictPercent, "conflict", 0, "percentage of operations on one key that all regions share")
 	flags.Float64Var(&o.WritePercent, "writes", demo.WritePercentDefault, "percentage of writes; the rest are reads")
 	flags.StringVar(&o.RTTProfile, "rtt", demo.RTTDefault, "round-trip times: wan3, wan5, wan7, a file, or none")
+	flags.StringSliceVar(&o.Sites, "sites", nil, sitesHelp)
 	flags.StringVar(&kill, "kill", "", "crash a replica, as REPLICA@TIME since the start of the measurement, such as 2@5s")
 	flags.BoolVar(&o.Verify, "verify", false, "check that all results are linearizable and that the replicas agree")
 	flags.StringVar(&o.JSONPath, "json", "", "write the report to this file, as JSON")

@@ -143,6 +143,8 @@ func (e *experiment) run(ctx context.Context, env *cli.Env) error {
 	return nil
 }
 
+const sitesHelp = "`names` of the sites of --rtt to use, separated by commas (default: the first ones)"
+
 func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
 	flags.StringVar(&o.Protocols, "protocols", o.Protocols,
 		"list of "+measure.ProtocolSyntax)
@@ -152,6 +154,7 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.BoolVar(&o.MustAgree, "check", false, "with --mode both: fail if medians differ by more than 10 % and 10 ms")
 	flags.StringVar(&o.RTTProfile, "rtt", o.RTTProfile,
 		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a CSV or JSON file")
+	flags.StringSliceVar(&o.Sites, "sites", nil, sitesHelp)
 	flags.StringVar(&o.Load, "load", o.Load, "load in each region: open:RATE (requests per second) or closed:CLIENTS")
 	flags.IntVar(&o.ValueBytes, "value", o.ValueBytes, "size of a value in bytes, at least 16")
 	cli.SetMinimum(flags, "value", valueBytesMin)

@@ -88,7 +88,9 @@ func commandLine(path string, flags *pflag.FlagSet) []string {
 			return
 		}
 		values := []string{f.Value.String()}
-		if list, isList := f.Value.(pflag.SliceValue); isList {
+		if f.Value.Type() == "stringSlice" { // its text is CSV in brackets, with quotes around a name that has a comma
+			values[0] = values[0][1 : len(values[0])-1]
+		} else if list, isList := f.Value.(pflag.SliceValue); isList {
 			values = list.GetSlice()
 		}
 		for _, value := range values {
