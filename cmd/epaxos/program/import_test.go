@@ -58,7 +58,7 @@ func TestImportAndExport(t *testing.T) {
 	epaxos(0, "", "", "snapshot save "+backup)
 	for _, from := range []string{"", " --backup " + backup} {
 		exported := epaxos(0, "2103 keys exported 1 key left out: attached to a lease", "", "export --prefix a"+from)
-		require.True(t, exported == `{"key":"","value":"epaxos export: begin"}`+"\n"+file.String()+`{"key":"","value":"epaxos export: end"}`+"\n", "the export%s differs from the import", from)
+		require.True(t, exported == `{"key":"","value":"(epaxos export ...)"}`+"\n"+file.String()+`{"key":"","value":"(... epaxos export)"}`+"\n", "the export%s differs from the import", from)
 		epaxos(0, "1 key written", epaxos(0, `"expires"`, "", "export --prefix b/"+from), "import - --prefix copy/ --overwrite")
 		epaxos(0, "expires in 2h", "", "get copy/b/code")
 	}

@@ -39,10 +39,11 @@ type recordJSON struct {
 }
 
 // The first and the last line of an export have these values, and an empty key. They have the form of all other lines,
-// so that filters for jq accept them. They are lines of their own, so that grep keeps both or none.
+// so that filters for jq accept them. They are lines of their own with the same words, so that a filter keeps both or
+// none.
 const (
-	exportBegin = "epaxos export: begin"
-	exportEnd   = "epaxos export: end"
+	exportBegin = "(epaxos export ...)"
+	exportEnd   = "(... epaxos export)"
 )
 
 // addBulkFlags adds the flags of the connection.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 // epaxosEntry is a line of an export, or one that a person or a program has written.
@@ -34,12 +36,8 @@ func readEpaxos(r *jsonReader) error {
 	if err := r.readToEnd(func() error { return r.readEntries(use) }); err != nil || unfinished == 0 {
 		return err
 	}
-	found, missing := exportBegin, exportEnd
-	if unfinished < 0 {
-		found, missing = missing, found
-	}
-	return fmt.Errorf("the export has failed or was cut, because its line %q is missing: export it again. To import "+
-		"only a part on purpose, remove the line %q, too", missing, found)
+	return fmt.Errorf("the export has failed or was cut, because its %s line is missing: export it again. To import only "+
+		"a part on purpose, remove the line with an empty key", cli.Choose(unfinished > 0, "last", "first"))
 }
 
 func (e *epaxosEntry) emit(r *jsonReader) error {

@@ -26,8 +26,8 @@ func readAll(format string, in io.Reader) (all []record, err error) {
 }
 
 const (
-	begin = `{"key":"","value":"epaxos export: begin"}` + "\n"
-	end   = `{"key":"","value":"epaxos export: end"}` + "\n"
+	begin = `{"key":"","value":"(epaxos export ...)"}` + "\n"
+	end   = `{"key":"","value":"(... epaxos export)"}` + "\n"
 
 	etcdA, etcdB, etcdC = `{"key":"YQ==","value":"MQ=="}`, `{"key":"Yg==","value":"Mg=="}`, `{"key":"Yw=="}`
 	etcdFirstPage       = `{"kvs":[` + etcdA + `],"more":true,"count":3}`
@@ -39,10 +39,10 @@ var importSamples = []struct{ format, text, records, err string }{
 	{"epaxos", "[]", "", ""},
 	{"epaxos", begin + end, "", ""},
 	{"epaxos", end + begin + `{"key":"a","value":"1"}`, `"a"="1"`, ""},
-	{"epaxos", `{"key":"x/","value":"epaxos export: begin","ttl":"1h"}` + end, "", ""},
-	{"epaxos", begin + begin + end, "", `its line "epaxos export: end" is missing`},
-	{"epaxos", `{"key":"a","value":"1"}` + end, `"a"="1"`, `its line "epaxos export: begin" is missing`},
-	{"epaxos", `{"key":"","value":"EPAXOS EXPORT: BEGIN"}`, "", "remove them with jq"},
+	{"epaxos", `{"key":"x/","value":"(epaxos export ...)","ttl":"1h"}` + end, "", ""},
+	{"epaxos", begin + begin + end, "", "its last line is missing"},
+	{"epaxos", `{"key":"a","value":"1"}` + end, `"a"="1"`, "its first line is missing"},
+	{"epaxos", `{"key":"","value":"(EPAXOS EXPORT ...)"}`, "", "remove them with jq"},
 	{"epaxos", `{"key":"a","value":"1","ttl":""}`, "", "with a unit"},
 	{"epaxos", `{"key":"a","value":"1","value_base64":null,"ttl":null,"expires":null}`, `"a"="1"`, ""},
 	{"epaxos", "\ufeff{\"key\":\"a\",\"value\":\"\"}\r\n\r\n{\n\"key\": {\"base64\":\"/w==\"},\n\"value_base64\": \"AA==\"}", `"a"="" "\xff"="\x00"`, ""},
@@ -154,6 +154,7 @@ func TestIncompleteExportNeverImports(t *testing.T) {
 		require.Error(t, err, text)
 	}
 
+	require.ElementsMatch(t, []byte(exportBegin), []byte(exportEnd), "a search for a letter would only find one mark")
 	lines := strings.SplitAfter(whole, "\n")
 	for text, want := range map[string][]record{
 		whole: records, whole + whole: slices.Concat(records, records),
