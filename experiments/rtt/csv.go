@@ -33,6 +33,7 @@ type sheet struct {
 	sites     []string
 	known     map[string]bool
 	cells     map[[2]string]cell // by the sites from and to
+	strays    []string           // the sites of a matrix that have no column
 }
 
 // parseCSV reads a matrix or a list of pairs. It skips empty rows, titles and notes.
@@ -124,6 +125,9 @@ func (s *sheet) readMatrix(columns []string, rows []line) error {
 			return fmt.Errorf("line %d: %w", row.number, rowLengthError(from, len(texts), len(columns)))
 		}
 		hasRow[from] = true
+		if !s.known[from] {
+			s.strays = append(s.strays, from)
+		}
 		s.addSite(from)
 		for to, text := range texts {
 			if text != "" {
@@ -158,6 +162,14 @@ func (s *sheet) addSite(name string) {
 }
 
 func (s *sheet) names() []string { return s.sites }
+
+func (s *sheet) notes() []string {
+	if len(s.strays) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("the rows %.500s have no column, so they count as further sites: check their spelling",
+		fmt.Sprintf("%.70q", s.strays))}
+}
 
 // groupedThousands matches a number whose comma may be no decimal point.
 var groupedThousands = regexp.MustCompile(`^[1-9]\d?,\d{3}$`)

@@ -19,7 +19,7 @@ import (
 )
 
 // Load reads some sites of a table from a file, which is CSV if its name ends in .csv, .tsv or .txt, and otherwise JSON.
-// The path is the name of the profile. The notes are those of Table.Profile.
+// The path is the name of the profile. The notes tell the user how it differs from the file.
 func Load(path string, used Selection) (p wan.Profile, notes []string, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -58,7 +58,8 @@ func read(in io.Reader, parse parser, used Selection) (p wan.Profile, notes []st
 	if err != nil {
 		return p, nil, err
 	}
-	return t.Profile()
+	p, notes, err = t.Profile()
+	return p, append(all.notes(), notes...), err
 }
 
 func parseJSON(text []byte) (measurements, error) {

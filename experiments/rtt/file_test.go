@@ -124,6 +124,12 @@ func TestRoundTripOfZeroGetsANote(t *testing.T) {
 	require.Equal(t, []string{`the round trip between "A" and "B" takes 0 ms`}, notes)
 }
 
+func TestMisspeltRowGetsANote(t *testing.T) {
+	_, notes, err := parseSome(",Lima,Oslo\nLimma,0,210\nOslo,211,0", Selection{Count: 2})
+	require.NoError(t, err)
+	require.Contains(t, notes[0], `the rows ["Limma"] have no column`)
+}
+
 func TestLoad(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "two.json")
 	_, _, err := Load(path, Selection{})

@@ -16,6 +16,8 @@ type Selection struct {
 // measurements is a table as it was read.
 type measurements interface {
 	names() []string
+	// notes says what may be a mistake.
+	notes() []string
 	// roundTrip returns milliseconds, or nil if they were not measured.
 	roundTrip(from, to int) (*float64, error)
 }

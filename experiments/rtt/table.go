@@ -100,6 +100,8 @@ func rowLengthError(site string, length, sites int) error {
 
 func (t Table) names() []string { return t.Sites }
 
+func (t Table) notes() []string { return nil }
+
 func (t Table) roundTrip(from, to int) (*float64, error) { return t.RTT[from][to], nil }
 
 // siteNames tidies and checks the names of all sites.
