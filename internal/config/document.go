@@ -60,8 +60,24 @@ They fail instead if there is an unknown variable that begins with EPAXOS.
 |---|---|---|
 `)
 	describeKeys(&b, profileKeys)
+	b.WriteString(commandLineRules)
 	return b.String()
 }
+
+// commandLineRules describes the checks of package cli.
+var commandLineRules = strings.ReplaceAll(`
+## Flags of all commands
+
+A command obeys each flag, or exits with code 2 before it does anything. It refuses:
+
+| mistake | example | exceptions |
+|---|---|---|
+| an empty value | '--lease "$UNSET"' | if it has a meaning, as for '--prefix' or '--expect' |
+| two different values | '--prefix a --prefix b' | lists, to which each flag adds |
+| a negative number | '--limit -1' | '--by' |
+| a leading zero | '--by 010' | |
+| flags that contradict each other | '--admin --read shop/' | |
+`, "'", "`")
 
 func describeKeys(b *strings.Builder, table []Key) {
 	for _, k := range table {
