@@ -18,8 +18,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
-// Load reads some sites of a table from a file, which is CSV if its name ends in .csv, .tsv or .txt, and otherwise JSON.
-// The path is the name of the profile. The notes tell the user how it differs from the file.
+// Load reads some sites of a table from a file, which is CSV if its name ends in .csv, .tsv or .txt, and otherwise
+// JSON. The path is the name of the profile. The notes tell the user how it differs from the file.
 func Load(path string, used Selection) (p wan.Profile, notes []string, err error) {
 	f, err := os.Open(path)
 	if err != nil {

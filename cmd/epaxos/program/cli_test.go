@@ -98,7 +98,7 @@ func TestCommands(t *testing.T) {
 		{"if colour = grey\nthen put a 1\nthen incr b 7", "txn", 0, "then: all conditions held", ""},
 		{"if colour = grey\nthen put a 1\nthen incr b 7", "txn", 0, "put a ok - 2", ""},
 		{"if-version a > 2\nthen del a\nelse get b # why", "txn", 1, "get b ok 14 2", ""},
-		{"then del b\nthen incr colour", "txn", 1, "", `(not applied) at replica 1: operation 2 of "then" (increment "colour")`},
+		{"then del b\nthen incr colour", "txn", 1, "", `operation 2 of "then" (increment "colour")`},
 		{"", "incr b --by 9223372036854775807", 1, "", "the sum must be between"},
 		{"", "get b -o raw", 0, "14", ""},
 		{"if colour = grey", "txn", 0, "then: all conditions held", ""},

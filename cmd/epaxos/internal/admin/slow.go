@@ -135,7 +135,7 @@ func keepSlowest(all []commandList, limit int) (writes []slowWrite) {
 		for _, command := range all[i].Commands {
 			writes = append(writes, slowWrite{&all[i], command})
 		}
-		all[i].Commands = all[i].Commands[:0]
+		all[i].Commands = []clients.CommandInfo{}
 	}
 	slices.SortStableFunc(writes, func(a, b slowWrite) int { return cmp.Compare(b.Micros, a.Micros) })
 	writes = writes[:min(len(writes), cmp.Or(limit, len(writes)))]

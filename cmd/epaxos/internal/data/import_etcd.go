@@ -134,13 +134,13 @@ func (d *etcdDump) add(e *etcdEntry) error {
 	case !d.hasValues:
 		return nil
 	}
-	held := d.held
-	d.held, d.heldBytes = d.held[:0], 0
-	for _, rec := range held {
+	for _, rec := range d.held {
 		if err := d.reader.emitRecord(rec); err != nil {
 			return err
 		}
 	}
+	clear(d.held)
+	d.held, d.heldBytes = d.held[:0], 0
 	return nil
 }
 

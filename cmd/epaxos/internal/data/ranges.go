@@ -221,7 +221,8 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	}
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if prefixed() {
-			return c.deletePrefix(flags.prefix, !c.cmd.Flags().Changed("request"), func(span clients.Span) (clients.Page, error) {
+			allSteps := !c.cmd.Flags().Changed("request") // a request ID is for one write
+			return c.deletePrefix(flags.prefix, allSteps, func(span clients.Span) (clients.Page, error) {
 				return client.DeleteRange(ctx, span)
 			})
 		}
