@@ -76,6 +76,9 @@ type Status struct {
 	CertificateExpiry time.Time    `json:"certificate_expiry"`
 	Warnings          []string     `json:"warnings,omitempty"` // problems that an operator should fix
 	Peers             []PeerStatus `json:"peers"`
+	// Functions contains the application's commands that have failed or hung here since the start.
+	Functions []FunctionStatus `json:"functions,omitempty"`
+
 	// Waiting contains the empty replicas that have asked this one to let them join.
 	Waiting []WaitingReplica `json:"waiting,omitempty"`
 }
@@ -251,4 +254,12 @@ type WaitingReplica struct {
 	Incarnation string `json:"incarnation"`
 	Refusal     string `json:"refusal,omitempty"`   // why it cannot be approved, and what to do
 	Temporary   bool   `json:"temporary,omitempty"` // whether the refusal ends by itself within seconds
+}
+
+// FunctionStatus describes the troubles of one command of the application.
+type FunctionStatus struct {
+	Command  string `json:"command"`
+	Failures uint64 `json:"failures"`            // calls that have failed for another reason than a commands.Error
+	FailedMS int64  `json:"failed_ms,omitempty"` // time since the last of them
+	Hanging  int    `json:"hanging,omitempty"`   // runs of its function that are overdue, and have not ended
 }

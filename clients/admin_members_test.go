@@ -37,7 +37,7 @@ func TestMembersAfterALostResponse(t *testing.T) {
 		report(before)
 		after := before.Clone()
 		after.Epoch, after.Voters[0].Addr = 2, "lima:1"
-		r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+		r.proposer.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
 			report(after)
 			refuseWith(wire.CodeInternal, wire.OutcomeUnknown, false)(request, done)
 		})
@@ -85,7 +85,7 @@ type fakeMembers struct {
 	applied int
 }
 
-func (m *fakeMembers) propose(request gateway.Request, done func(gateway.Answer)) {
+func (m *fakeMembers) propose(request gateway.Request, done func(wire.ClientResponse)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	control, _ := wire.DecodeControl(request.Payload) // the client has encoded it
@@ -97,7 +97,7 @@ func (m *fakeMembers) propose(request gateway.Request, done func(gateway.Answer)
 		m.applied++
 	}
 	result.Members = m.current
-	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendControlResult(nil, &result)})
+	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendControlResult(nil, &result)})
 }
 
 // beginEpoch begins an epoch in which replica 2 has the given name. If it already has this name, the members stay the
@@ -152,7 +152,7 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 					})
 				}
 				first, other := w.replicas[1], ""
-				first.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+				first.proposer.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
 					first.proposer.setHandler(m.propose)
 					first.socket.setPlugged(!strings.HasSuffix(c.steps, "crash"))
 					for step := range strings.FieldsSeq(strings.TrimSuffix(c.steps, "crash")) {

@@ -58,7 +58,7 @@ func TestPutsOfABatchShareRequests(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w, m := newFakeCluster(t, 10*ms), newMachine()
 			var requests atomic.Int64
-			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 				if r.Kind == wire.RequestCommand {
 					requests.Add(1)
 				}
@@ -82,13 +82,13 @@ func TestPutsOfABatchShareRequests(t *testing.T) {
 
 // A put fails by itself, although it has shared a request. It must not be repeated if that may have taken effect.
 func TestRefusedPutDoesNotFailItsBatch(t *testing.T) {
-	for _, refusal := range []gateway.Answer{
+	for _, refusal := range []wire.ClientResponse{
 		{Code: wire.CodeForbidden, Outcome: wire.OutcomeNotApplied}, {Code: wire.CodeQuota, Outcome: wire.OutcomeNotApplied},
 		{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied}, {Code: wire.CodeForbidden, Outcome: wire.OutcomeUnknown},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w, m := newFakeCluster(t, 10*ms), newMachine()
-			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 				if bytes.Contains(r.Payload, []byte("refused")) {
 					done(refusal)
 					return

@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // dialLoopback serves one replica on a real socket and returns a client.
@@ -29,7 +30,9 @@ func dialLoopback(t testing.TB, p gateway.Proposer, opts ...clients.Option) *cli
 // echoProposer responds to each request before Propose returns.
 type echoProposer struct{}
 
-func (echoProposer) Propose(request gateway.Request, done func(gateway.Answer)) { echo(request, done) }
+func (echoProposer) Propose(request gateway.Request, done func(wire.ClientResponse)) {
+	echo(request, done)
+}
 
 func TestOnARealSocket(t *testing.T) {
 	c := dialLoopback(t, echoProposer{})

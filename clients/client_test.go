@@ -191,7 +191,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 				w, c := dialThreeReplicas(t, clients.WithPolicy(policy), clients.WithTimeout(30*time.Second))
 				release := make(chan struct{})
 				defer close(release)
-				w.replicas[1].proposer.setHandler(func(gateway.Request, func(gateway.Answer)) { <-release })
+				w.replicas[1].proposer.setHandler(func(gateway.Request, func(wire.ClientResponse)) { <-release })
 				var futures []*clients.Future
 				for i := range 40 {
 					payload := make([]byte, 40<<10)
@@ -303,7 +303,7 @@ func TestResponsesMatchTheirRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
 		var turn atomic.Int64
-		r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+		r.proposer.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
 			delay := time.Duration(turn.Add(7)%13) * ms
 			time.AfterFunc(delay, func() { echo(request, done) })
 		})

@@ -60,16 +60,16 @@ func (r *fakeReplica) wantNoClients(t *testing.T) {
 // manualProposer is a proposer that keeps each request open until the test answers it.
 type manualProposer struct {
 	mu        sync.Mutex
-	callbacks []func(gateway.Answer)
+	callbacks []func(wire.ClientResponse)
 }
 
-func (p *manualProposer) propose(_ gateway.Request, done func(gateway.Answer)) {
+func (p *manualProposer) propose(_ gateway.Request, done func(wire.ClientResponse)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.callbacks = append(p.callbacks, done)
 }
 
-func (p *manualProposer) answerAll(answer gateway.Answer) int {
+func (p *manualProposer) answerAll(answer wire.ClientResponse) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, done := range p.callbacks {
@@ -124,7 +124,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 			t.Errorf("%d requests went to the former member", n-before)
 		}
 		time.Sleep(time.Second)
-		if n := open.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}); n != 2 {
+		if n := open.answerAll(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}); n != 2 {
 			t.Errorf("the former member had %d requests, want 2", n)
 		}
 		if reply, err := write.Wait(); err != nil || reply.Replica != 3 {
@@ -157,7 +157,7 @@ func TestAbortedRequestsMoveToAnotherReplica(t *testing.T) {
 		}
 		time.Sleep(100 * ms)
 		w.announceMembers(2, 1, 2)
-		open.answerAll(gateway.Answer{
+		open.answerAll(wire.ClientResponse{
 			Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: "aborted",
 		})
 		for _, f := range futures {
@@ -174,7 +174,7 @@ type executionCounter struct {
 	countByPayload map[string]int
 }
 
-func (c *executionCounter) execute(request gateway.Request, done func(gateway.Answer)) {
+func (c *executionCounter) execute(request gateway.Request, done func(wire.ClientResponse)) {
 	c.mu.Lock()
 	c.countByPayload[string(request.Payload)]++
 	c.mu.Unlock()
@@ -319,7 +319,7 @@ func TestOnlyMembersAnnounceMembers(t *testing.T) {
 		w.replicas[3].gateway.SetMembers(1000, w.memberInfos(3))
 		time.Sleep(time.Second)
 		wantConnected(t, c, 1, 2)
-		open.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
+		open.answerAll(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
 		if _, err := write.Wait(); err != nil {
 			t.Error(err)
 		}

@@ -241,10 +241,10 @@ func TestAnIsolatedReplicaIsLeftAtOnce(t *testing.T) {
 }
 
 func TestShortTimeoutsDoNotHideAStall(t *testing.T) {
-	timeOut := func(_ gateway.Request, done func(gateway.Answer)) {
-		time.AfterFunc(400*ms, func() { done(gateway.Answer{Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown}) })
+	timeOut := func(_ gateway.Request, done func(wire.ClientResponse)) {
+		time.AfterFunc(400*ms, func() { done(wire.ClientResponse{Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown}) })
 	}
-	for name, answer := range map[string]func(gateway.Request, func(gateway.Answer)){
+	for name, answer := range map[string]func(gateway.Request, func(wire.ClientResponse)){
 		"by the client": neverRespond, "by the replica": timeOut,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -341,7 +341,7 @@ func TestRefusalsOfTheOnlyReplicaAreRetriedUntilTheDeadline(t *testing.T) {
 		if n := p.requestCount(); n < 5 || n > 40 {
 			t.Errorf("%d attempts in 10 s, want backoff up to a second", n)
 		}
-		p.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+		p.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
 			if p.requestCount()%3 != 0 {
 				refuseWith(wire.CodeOverloaded, wire.OutcomeNotApplied, true)(request, done)
 				return

@@ -15,8 +15,8 @@ import (
 
 // All times in these tests are virtual.
 
-func echoAfter(by time.Duration) func(gateway.Request, func(gateway.Answer)) {
-	return func(r gateway.Request, done func(gateway.Answer)) { time.AfterFunc(by, func() { echo(r, done) }) }
+func echoAfter(by time.Duration) func(gateway.Request, func(wire.ClientResponse)) {
+	return func(r gateway.Request, done func(wire.ClientResponse)) { time.AfterFunc(by, func() { echo(r, done) }) }
 }
 
 func TestFailoverIsShort(t *testing.T) {
@@ -24,7 +24,7 @@ func TestFailoverIsShort(t *testing.T) {
 		"crash":        func(w *fakeCluster, _ *machine) { w.replicas[1].socket.setPlugged(false) },
 		"hanging disk": func(w *fakeCluster, _ *machine) { w.replicas[1].proposer.setHandler(neverRespond) },
 		"lost responses": func(w *fakeCluster, m *machine) {
-			w.replicas[1].proposer.setHandler(func(r gateway.Request, _ func(gateway.Answer)) { m.execute(&r) })
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, _ func(wire.ClientResponse)) { m.execute(&r) })
 		},
 		"the next replica has crashed": func(w *fakeCluster, _ *machine) {
 			w.replicas[1].proposer.setHandler(neverRespond)
@@ -89,7 +89,7 @@ func TestLateRefusalIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			time.AfterFunc(300*ms, func() { refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, false)(r, done) })
 		})
 		w.replicas[2].proposer.setHandler(echoAfter(500 * ms))
@@ -104,7 +104,7 @@ func TestStaleReadsDoNotHideALostQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if r.Consistency == wire.Stale {
 				echo(r, done)
 			}
@@ -123,13 +123,13 @@ func TestStaleReadsDoNotHideALostQuorum(t *testing.T) {
 }
 
 // serveLocally responds to reads with the payload "local" like a local reader, and passes other requests on.
-func serveLocally(others func(gateway.Request, func(gateway.Answer))) func(gateway.Request, func(gateway.Answer)) {
-	return func(r gateway.Request, done func(gateway.Answer)) {
+func serveLocally(others func(gateway.Request, func(wire.ClientResponse))) func(gateway.Request, func(wire.ClientResponse)) {
+	return func(r gateway.Request, done func(wire.ClientResponse)) {
 		if string(r.Payload) != "local" {
 			others(r, done)
 			return
 		}
-		done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Local: true})
+		done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Local: true})
 	}
 }
 

@@ -64,11 +64,11 @@ var serverTLS, clientTLS = func() (*tls.Config, *tls.Config) {
 // fakeProposer is a fake replica. The test can change its responses while it is running.
 type fakeProposer struct {
 	mu       sync.Mutex
-	handler  func(gateway.Request, func(gateway.Answer))
+	handler  func(gateway.Request, func(wire.ClientResponse))
 	requests []gateway.Request
 }
 
-func (p *fakeProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
+func (p *fakeProposer) Propose(request gateway.Request, done func(wire.ClientResponse)) {
 	p.mu.Lock()
 	p.requests = append(p.requests, request)
 	answer := p.handler
@@ -76,7 +76,7 @@ func (p *fakeProposer) Propose(request gateway.Request, done func(gateway.Answer
 	answer(request, done)
 }
 
-func (p *fakeProposer) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
+func (p *fakeProposer) setHandler(answer func(gateway.Request, func(wire.ClientResponse))) {
 	p.mu.Lock()
 	p.handler = answer
 	p.mu.Unlock()
@@ -89,15 +89,15 @@ func (p *fakeProposer) requestCount() int {
 	return len(p.requests)
 }
 
-func echo(request gateway.Request, done func(gateway.Answer)) {
-	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: request.Payload})
+func echo(request gateway.Request, done func(wire.ClientResponse)) {
+	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: request.Payload})
 }
 
-func neverRespond(gateway.Request, func(gateway.Answer)) {}
+func neverRespond(gateway.Request, func(wire.ClientResponse)) {}
 
-func refuseWith(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.Request, func(gateway.Answer)) {
-	return func(_ gateway.Request, done func(gateway.Answer)) {
-		done(gateway.Answer{Code: code, Outcome: outcome, Retry: retry, Detail: "from the test"})
+func refuseWith(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.Request, func(wire.ClientResponse)) {
+	return func(_ gateway.Request, done func(wire.ClientResponse)) {
+		done(wire.ClientResponse{Code: code, Outcome: outcome, Retry: retry, Detail: "from the test"})
 	}
 }
 

@@ -31,7 +31,7 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 		old := c.ReadToken()
 		var asked []wire.ReadToken
 		after := newMachineInHistory(2)
-		w.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if r.Kind != wire.RequestRead {
 				after.Propose(r, done)
 				return
@@ -41,7 +41,7 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 				t.Error(err)
 			}
 			if asked = append(asked, token); token.HistoryID == 1 {
-				done(gateway.Answer{Code: wire.CodeOtherHistory, Outcome: wire.OutcomeNotApplied})
+				done(wire.ClientResponse{Code: wire.CodeOtherHistory, Outcome: wire.OutcomeNotApplied})
 				return
 			}
 			after.Propose(r, done)

@@ -33,10 +33,10 @@ func (emptyStore) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
 func (emptyStore) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
 
-func (p *kvProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
+func (p *kvProposer) Propose(request gateway.Request, done func(wire.ClientResponse)) {
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
-		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
+		done(wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
 		return
 	}
 	p.mu.Lock()
@@ -45,7 +45,7 @@ func (p *kvProposer) Propose(request gateway.Request, done func(gateway.Answer))
 	if err != nil {
 		panic(err)
 	}
-	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: result})
+	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: result})
 }
 
 // dialKVReplica returns a client of a replica that runs a key-value machine.
@@ -203,8 +203,8 @@ func TestResultsOfAnotherStateMachine(t *testing.T) {
 func TestCommitChecksTheNumberOfResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
-		r.proposer.setHandler(func(_ gateway.Request, done func(gateway.Answer)) {
-			done(gateway.Answer{
+		r.proposer.setHandler(func(_ gateway.Request, done func(wire.ClientResponse)) {
+			done(wire.ClientResponse{
 				Code: wire.CodeOK, Outcome: wire.OutcomeApplied,
 				Result: wire.AppendResult(nil, &wire.Result{Status: wire.OpOK, Succeeded: true}),
 			})

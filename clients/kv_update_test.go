@@ -186,7 +186,7 @@ func TestUpdateConcludesNothingFromAnOldState(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runUpdateTest(t, func(t *testing.T, u updateTest) {
 				behind := newMachine()
-				u.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+				u.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 					if r.Consistency == wire.SessionConsistency {
 						behind.Propose(r, done)
 					} else {
@@ -208,7 +208,7 @@ func TestUpdateConcludesNothingFromAnOldState(t *testing.T) {
 
 func TestUpdateNeedsNoRightToWriteWhatItOnlyReads(t *testing.T) {
 	runUpdateTest(t, func(t *testing.T, u updateTest) {
-		u.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		u.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if op, err := wire.DecodeOp(r.Payload); err == nil && len(op.Else) > 0 && op.Else[0].Kind == wire.OpClaim {
 				refuseWith(wire.CodeForbidden, wire.OutcomeNotApplied, false)(r, done)
 			} else {

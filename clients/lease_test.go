@@ -30,7 +30,7 @@ type keepAliveRecorder struct {
 	delayMax       time.Duration // maximum delay before the execution
 }
 
-func (r *keepAliveRecorder) execute(request *gateway.Request) gateway.Answer {
+func (r *keepAliveRecorder) execute(request *gateway.Request) wire.ClientResponse {
 	if request.Kind == wire.RequestSession {
 		if op, err := wire.DecodeSessionOp(request.Payload); err == nil &&
 			(op.Kind.Opens() || op.Kind == wire.SessionKeepAlive) {
@@ -43,12 +43,12 @@ func (r *keepAliveRecorder) execute(request *gateway.Request) gateway.Answer {
 	return r.machine.execute(request)
 }
 
-func (r *keepAliveRecorder) Propose(request gateway.Request, done func(gateway.Answer)) {
+func (r *keepAliveRecorder) Propose(request gateway.Request, done func(wire.ClientResponse)) {
 	done(r.execute(&request))
 }
 
 // proposeLossy calls Propose after a random time, or never.
-func (r *keepAliveRecorder) proposeLossy(request gateway.Request, done func(gateway.Answer)) {
+func (r *keepAliveRecorder) proposeLossy(request gateway.Request, done func(wire.ClientResponse)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.silent || r.random.IntN(100) < r.lossPercent {
@@ -81,7 +81,7 @@ func (r *keepAliveRecorder) count() int {
 }
 
 // setHandler makes all replicas of a fake cluster return the same responses.
-func (fc *fakeCluster) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
+func (fc *fakeCluster) setHandler(answer func(gateway.Request, func(wire.ClientResponse))) {
 	for _, r := range fc.replicas {
 		r.proposer.setHandler(answer)
 	}

@@ -30,12 +30,12 @@ func newMachineInHistory(history epaxos.HistoryID) *machine {
 	return m
 }
 
-func (m *machine) Propose(request gateway.Request, done func(answer gateway.Answer)) {
+func (m *machine) Propose(request gateway.Request, done func(answer wire.ClientResponse)) {
 	done(m.execute(&request))
 }
 
 // execute executes one copy of a request.
-func (m *machine) execute(request *gateway.Request) gateway.Answer {
+func (m *machine) execute(request *gateway.Request) wire.ClientResponse {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := epaxos.Request{Session: request.Session, Number: request.Number, Payload: request.Payload}
@@ -52,7 +52,7 @@ func (m *machine) execute(request *gateway.Request) gateway.Answer {
 		footprint = state.SessionFootprint(&r, footprint)
 	}
 	if err != nil {
-		return gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()}
+		return wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()}
 	}
 	m.slot++
 	results, err := m.state.Execute(kv.Machine{}, &graph.Vertex{
@@ -60,9 +60,9 @@ func (m *machine) execute(request *gateway.Request) gateway.Answer {
 		Command: &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: footprint},
 	})
 	if err != nil {
-		return gateway.Answer{Detail: err.Error()}
+		return wire.ClientResponse{Detail: err.Error()}
 	}
-	answer := gateway.Answer{
+	answer := wire.ClientResponse{
 		Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: results[0].Value,
 		Token: wire.AppendReadToken(nil, &wire.ReadToken{HistoryID: m.historyID, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
 	}

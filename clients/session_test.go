@@ -64,7 +64,7 @@ func TestExactlyOnceAcrossFailover(t *testing.T) {
 		_, err := c.Increment(t.Context(), "n", 1)
 		require.NoError(t, err)
 		at := currentReplica(c)
-		w.replicas[at].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[at].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			m.execute(&r) // the response is lost
 		})
 		r, err := c.Increment(t.Context(), "n", 1)
@@ -113,7 +113,7 @@ func TestOutcome(t *testing.T) {
 		_, err := c.Increment(t.Context(), "n", 1)
 		require.NoError(t, err)
 		lose := func(execute bool) clients.RequestID {
-			w.replicas[1].proposer.setHandler(func(r gateway.Request, _ func(gateway.Answer)) {
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, _ func(wire.ClientResponse)) {
 				if execute {
 					m.execute(&r)
 				}
@@ -161,7 +161,7 @@ func TestSessionWindowMoves(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if r.Kind == wire.RequestCommand && r.Number%2 == 0 {
 				m.execute(&r)
 			}
@@ -205,13 +205,13 @@ func TestLostCheckpoint(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		w.replicas[1].proposer.setHandler(func(gateway.Request, func(gateway.Answer)) {})
+		w.replicas[1].proposer.setHandler(func(gateway.Request, func(wire.ClientResponse)) {})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.Increment(ctx, "n", 1)
 		lost := requestIDOf(t, err)
 		var dropped atomic.Bool
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			op, err := wire.DecodeSessionOp(r.Payload)
 			if r.Kind == wire.RequestSession && err == nil && op.Kind == wire.SessionCheckpoint && !dropped.Swap(true) {
 				m.execute(&r)
@@ -243,7 +243,7 @@ func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 			w, m := newFakeCluster(t, 10*ms), newMachine()
 			m.setFormat(wire.FormatMin)
 			var highest, highestWhileSlow atomic.Uint64
-			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 				highest.Store(max(highest.Load(), r.Number))
 				if r.Kind == wire.RequestCommand && r.Number == 2 {
 					time.AfterFunc(2*time.Second, func() {
@@ -280,7 +280,7 @@ func TestCheckpointsEndAtASector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var checkpoints atomic.Int32
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if op, _ := wire.DecodeSessionOp(r.Payload); r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint {
 				checkpoints.Add(1)
 				assert.Zero(t, op.Number%wire.SessionSector)
@@ -312,7 +312,7 @@ func TestRequestsAfterSessionExpiry(t *testing.T) {
 			t.Errorf("%v in session %v: a request with one copy, which had no effect, may go on in another", err, c.SessionID())
 		}
 		at := currentReplica(c)
-		w.replicas[at].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[at].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			m.execute(&r)
 			m.expireSession(r.Session) // before the copy arrives
 		})
@@ -334,7 +334,7 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var kinds [wire.SessionClose + 1]atomic.Int32
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if op, err := wire.DecodeSessionOp(r.Payload); err == nil && r.Kind == wire.RequestSession {
 				kinds[op.Kind].Add(1)
 			}
@@ -364,10 +364,10 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var denied atomic.Int32
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			if op, err := wire.DecodeSessionOp(r.Payload); err == nil && r.Kind == wire.RequestSession && !op.Kind.Opens() {
 				denied.Add(1)
-				done(gateway.Answer{Code: wire.CodeForbidden, Outcome: wire.OutcomeNotApplied})
+				done(wire.ClientResponse{Code: wire.CodeForbidden, Outcome: wire.OutcomeNotApplied})
 				return
 			}
 			m.Propose(r, done)
@@ -400,7 +400,7 @@ type flakyProposer struct {
 	machine   *machine
 }
 
-func (p *flakyProposer) propose(r gateway.Request, done func(gateway.Answer)) {
+func (p *flakyProposer) propose(r gateway.Request, done func(wire.ClientResponse)) {
 	p.mu.Lock()
 	roll, late := p.rand.IntN(100), time.Duration(p.rand.IntN(8000))*ms
 	if p.faultsOff {
@@ -409,12 +409,12 @@ func (p *flakyProposer) propose(r gateway.Request, done func(gateway.Answer)) {
 	p.mu.Unlock()
 	switch {
 	case roll < 5:
-		done(gateway.Answer{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
+		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
 	case roll < 10: // the replica stops, but the command may have been decided
 		if roll%2 == 0 {
 			p.machine.execute(&r)
 		}
-		done(gateway.Answer{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown})
+		done(wire.ClientResponse{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown})
 	case roll < 15: // the copy is executed after others, possibly when the client no longer waits
 		time.AfterFunc(late, func() { p.machine.Propose(r, done) })
 	case roll < 20: // the response is lost
@@ -536,7 +536,7 @@ func TestCheckpointsBySizeAndAge(t *testing.T) {
 func loseRequest(t *testing.T, w *fakeCluster, c *clients.Client) clients.RequestID {
 	t.Helper()
 	must(c.Put(t.Context(), "k", nil)) // opens the session
-	w.replicas[1].proposer.setHandler(func(gateway.Request, func(gateway.Answer)) {})
+	w.replicas[1].proposer.setHandler(func(gateway.Request, func(wire.ClientResponse)) {})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := c.Put(ctx, "k", nil)
@@ -552,11 +552,11 @@ func TestCheckpointWithUnknownOutcome(t *testing.T) {
 		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var failed atomic.Bool
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			answer := m.execute(&r)
 			op, _ := wire.DecodeSessionOp(r.Payload)
 			if r.Kind == wire.RequestSession && op.Number > lost.Number && !failed.Swap(true) {
-				answer = gateway.Answer{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown}
+				answer = wire.ClientResponse{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown}
 			}
 			done(answer)
 		})
@@ -578,10 +578,10 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var floor atomic.Uint64
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			switch op, _ := wire.DecodeSessionOp(r.Payload); {
 			case r.Number > floor.Load():
-				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
 				return
 			case r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint:
 				floor.Store(op.Number)
@@ -608,10 +608,10 @@ func TestOutcomeAtTheLimitOfRecords(t *testing.T) {
 		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var floor atomic.Uint64
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			switch op, _ := wire.DecodeSessionOp(r.Payload); {
 			case op.Kind == wire.SessionSettle && op.Number >= floor.Load():
-				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
 				return
 			case op.Kind == wire.SessionCheckpoint:
 				floor.Store(op.Number)
@@ -638,15 +638,15 @@ func TestEndedSessionAtTheLimitOfRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 		ended := c.SessionID()
-		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			switch {
 			case r.Session != ended:
 				done(m.execute(&r))
 			case r.Number > 0:
-				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
 			default:
 				result := wire.AppendSessionResult(nil, &wire.SessionResult{NotFound: true})
-				done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
+				done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
 			}
 		})
 		if _, err := c.Put(ctx, "k", nil); err != nil {

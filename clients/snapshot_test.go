@@ -22,14 +22,14 @@ var testSnapshotID, _ = clients.ParseSnapshotID(wire.SnapshotID{
 	HistoryID: 7, Instance: epaxos.InstanceID{Epoch: 2, Replica: 3, Slot: 400},
 }.String())
 
-func serveSnapshotRead(request gateway.Request, done func(gateway.Answer)) {
+func serveSnapshotRead(request gateway.Request, done func(wire.ClientResponse)) {
 	id, err := wire.DecodeSnapshotID(request.Token)
 	if err != nil || id.String() != testSnapshotID.String() || request.Consistency != wire.SnapshotConsistency || request.Kind != wire.RequestRead {
-		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied})
+		done(wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied})
 		return
 	}
 	result := wire.AppendResult(nil, &wire.Result{Status: wire.OpOK, Found: true, Value: []byte("old")})
-	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
+	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
 }
 
 var refuseSnapshotGone = refuseWith(wire.CodeSnapshotGone, wire.OutcomeNotApplied, false)
@@ -122,9 +122,9 @@ func TestReleaseReachesAllReplicas(t *testing.T) {
 
 // serveSnapshotParts returns a handler that serves a snapshot with the keys a, b and c, one in each part. For the parts
 // up to the key since, it responds that the snapshot is gone.
-func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer)) {
-	return func(request gateway.Request, done func(gateway.Answer)) {
-		answer := gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
+func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(wire.ClientResponse)) {
+	return func(request gateway.Request, done func(wire.ClientResponse)) {
+		answer := wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 		after := string(request.Payload)
 		switch {
 		case request.Kind == wire.RequestExtendSnapshot:
@@ -184,7 +184,7 @@ func TestSaveSnapshot(t *testing.T) {
 			t.Errorf("with a broken writer: %v", err)
 		}
 		for _, r := range w.replicas {
-			r.proposer.setHandler(func(gateway.Request, func(gateway.Answer)) {}) // never responds
+			r.proposer.setHandler(func(gateway.Request, func(wire.ClientResponse)) {}) // never responds
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
@@ -208,8 +208,8 @@ func TestSaveRejectsMalformedParts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, c := dialSingleReplica(t)
-				r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
-					done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendSnapshotPart(nil, &part)})
+				r.proposer.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
+					done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendSnapshotPart(nil, &part)})
 				})
 				if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), io.Discard); err == nil {
 					t.Error("no error")

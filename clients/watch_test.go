@@ -35,7 +35,7 @@ type watchCluster struct {
 type watchReplica struct {
 	cluster       *watchCluster
 	watches       *watch.Watches
-	openPolls     map[epaxos.ProposalID]func(gateway.Answer)
+	openPolls     map[epaxos.ProposalID]func(wire.ClientResponse)
 	executedCount int  // number of commands that it has executed
 	lagging       bool // whether the replica has stopped executing commands
 	lastPollID    epaxos.ProposalID
@@ -47,7 +47,7 @@ func newWatchCluster(t *testing.T, rtts ...time.Duration) *watchCluster {
 	wc := &watchCluster{fakeCluster: newFakeCluster(t, rtts...), machine: newMachine(), watchReplicas: map[epaxos.ReplicaID]*watchReplica{}}
 	wc.machine.state.RecordChanges()
 	for id, r := range wc.replicas {
-		s := &watchReplica{cluster: wc, openPolls: map[epaxos.ProposalID]func(gateway.Answer){}}
+		s := &watchReplica{cluster: wc, openPolls: map[epaxos.ProposalID]func(wire.ClientResponse){}}
 		wc.watchReplicas[id] = s
 		s.restart(0)
 		r.proposer.setHandler(s.propose)
@@ -84,7 +84,7 @@ func (wr *watchReplica) Scan(from, to string, visit func(key string, value []byt
 
 func (wr *watchReplica) Work() uint64 { return wr.cluster.machine.state.Work() }
 
-func (wr *watchReplica) propose(request gateway.Request, done func(gateway.Answer)) {
+func (wr *watchReplica) propose(request gateway.Request, done func(wire.ClientResponse)) {
 	wc := wr.cluster
 	wc.mu.Lock()
 	defer wc.mu.Unlock()
@@ -99,7 +99,7 @@ func (wr *watchReplica) propose(request gateway.Request, done func(gateway.Answe
 		}
 		done(answer)
 	case wr.refuses:
-		done(gateway.Answer{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
+		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
 	default:
 		wr.poll(request, done)
 	}
@@ -108,7 +108,7 @@ func (wr *watchReplica) propose(request gateway.Request, done func(gateway.Answe
 	}
 }
 
-func (wr *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) {
+func (wr *watchReplica) poll(request gateway.Request, done func(wire.ClientResponse)) {
 	r, err := wire.DecodeWatchRequest(request.Payload)
 	poll := watch.Poll{From: string(r.From), End: string(r.End), WithState: r.WithState, BytesMax: 1 << 10}
 	if len(r.Token) > 0 && err == nil {
@@ -125,7 +125,7 @@ func (wr *watchReplica) poll(request gateway.Request, done func(gateway.Answer))
 		err = wr.watches.Open(poll)
 	}
 	if err != nil {
-		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
+		done(wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
 		return
 	}
 	wr.openPolls[poll.ID] = done
@@ -152,9 +152,9 @@ func (wr *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
 	switch {
 	case done == nil:
 	case result == nil:
-		done(gateway.Answer{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
+		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
 	default:
-		done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
+		done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
 	}
 }
 
@@ -162,7 +162,7 @@ func (wr *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
 func (wc *watchCluster) put(key, value string) {
 	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)}
 	wc.watchReplicas[1].propose(
-		gateway.Request{Kind: wire.RequestCommand, Payload: wire.AppendOp(nil, &op)}, func(gateway.Answer) {})
+		gateway.Request{Kind: wire.RequestCommand, Payload: wire.AppendOp(nil, &op)}, func(wire.ClientResponse) {})
 }
 
 // restartReplica restarts a replica. Its journal and its polls are then lost.

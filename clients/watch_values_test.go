@@ -34,7 +34,7 @@ func TestWatchWithValues(t *testing.T) {
 
 		// Change the key before the client reads it.
 		interfere := ""
-		wc.replicas[1].proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+		wc.replicas[1].proposer.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
 			if request.Kind == wire.RequestRead && interfere != "" {
 				value := interfere
 				interfere = ""
@@ -52,7 +52,7 @@ func TestWatchWithValues(t *testing.T) {
 
 		// No event must be lost if a read fails.
 		add(1)
-		wc.replicas[1].proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+		wc.replicas[1].proposer.setHandler(func(request gateway.Request, done func(wire.ClientResponse)) {
 			if request.Kind == wire.RequestRead {
 				refuseWith(wire.CodeInternal, wire.OutcomeNotApplied, false)(request, done)
 				return

@@ -1,5 +1,5 @@
 // Package commands runs functions of an application inside the cluster, beside the key-value store and on the same
-// keys. A command reads and writes its keys in one step, which takes as long as a put and never has to be repeated.
+// keys. A command reads and writes its keys in one step, which takes as long as a put and the caller never has to repeat it.
 //
 // One definition serves the replicas and their clients:
 //
@@ -14,11 +14,10 @@
 //	replica, err := server.Open(config, commands.Machine(Visit)) // or program.Main(Visit)
 //	count, err := Visit.Call(ctx, client, "home")
 //
-// Each replica runs the function, perhaps several times. So it must only depend on its arguments and its [Tx], have no
-// other effect, and end soon: no clocks, random numbers, order of maps, I/O or variables outside the function. If it
-// returns an error, panics or uses a key that it has not declared, the call has no effect and fails, and the replicas
-// continue.
+// The function runs at the replica that leads the call, and the others check and apply what it has done. So it may use
+// clocks and random numbers, and you may edit and deploy it like any other code. But it may run more than once for a
+// call, also on a state that never comes about, so it must have no effect outside its [Tx]. If it returns an error,
+// panics, hangs or uses a key that it has not declared, the call has no effect and fails, and the replicas continue.
 //
-// Once a cluster uses a command, what it does must not change. Define a new one instead, such as "visit@2". The guide,
-// docs/commands.md, has the steps.
+// The guide is docs/commands.md.
 package commands

@@ -60,6 +60,7 @@
 //	execute.go      Execute: decisions become answers, within the limits of budget.go
 //	control.go      execution of commands that are not for the state machine
 //	deferred.go     requests that need a larger budget, and are proposed again
+//	calls.go        the leader of a call adds its effects, with slow_runs.go and places.go
 //
 // Requests that need not be commands:
 //

@@ -18,7 +18,6 @@ func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 	if !r.denied && n.needsCommand(r) {
 		command := Request{Proposal: r.Proposal, Payload: r.Payload, User: r.User, Description: r.Description}
 		if err = n.Propose(n.now, command); err == nil {
-			n.reads.proposed[r.Proposal] = struct{}{}
 			if n.config.OnReadProposed != nil {
 				n.config.OnReadProposed(n.now, r.Proposal)
 			}

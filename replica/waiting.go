@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -8,13 +9,14 @@ import (
 
 // waitingRequests contains the commands that the node has accepted, but cannot pass to the core yet. Each waits for a
 // condition, is admitted again, and is then proposed. Each condition has its own queue, because it has its own order.
-// Cancelling a request, and ending all of them, is the same for both.
+// Cancelling a request, and ending all of them, is the same for all.
 type waitingRequests struct {
 	byProposal map[epaxos.ProposalID]*waitingRequest
 
 	// The queues may contain requests that are no longer in byProposal.
 	forExpiry []*waitingRequest // for overdue keys or the agreed time (expiry.go), in the order of their next checks
 	forBudget []*waitingRequest // for room for a larger budget (deferred.go), oldest first
+	forCalls  []*waitingRequest // for the places or functions of calls (calls.go), oldest first
 
 	deferred deferredTotals
 }
@@ -22,9 +24,11 @@ type waitingRequests struct {
 // waitingRequest is a command on its way to the core.
 type waitingRequest struct {
 	Request
-	expiry expiryWait
+	expiry       expiryWait
+	placesBefore uint64 // the number of the last place that it must wait for
+	attempts
 
-	// A deferred request stays in byProposal until it is executed again.
+	// A call or a deferred request stays in byProposal until it is executed.
 	proposed  bool
 	copyBytes int // its part of deferredTotals.copyBytes
 }
@@ -63,6 +67,15 @@ func (w *waitingRequests) dropInternal() {
 	}
 }
 
+// wait keeps a new command in a queue, unless its user has no room for it even now.
+func (n *Node) wait(queue *[]*waitingRequest, r waitingRequest) error {
+	err := cmp.Or(n.admit(&r.Request), n.sessions.AdmitRecord(r.replicated()))
+	if err == nil {
+		n.waiting.add(queue, new(r))
+	}
+	return err
+}
+
 // proposeWaiting ends a turn. It proposes the requests whose keys have expired, and the deletes that others wait for.
 // If this replica cannot propose, it aborts all waiting requests of its clients instead.
 func (n *Node) proposeWaiting(answers []Answer) []Answer {
@@ -76,6 +89,7 @@ func (n *Node) proposeWaiting(answers []Answer) []Answer {
 		}
 		n.waiting.forBudget = slices.DeleteFunc(n.waiting.forBudget, abort)
 		n.waiting.forExpiry = slices.DeleteFunc(n.waiting.forExpiry, abort)
+		n.waiting.forCalls = slices.DeleteFunc(n.waiting.forCalls, abort)
 	} else {
 		answers = n.proposeAfterExpiry(budget, answers)
 	}
@@ -91,6 +105,7 @@ func (n *Node) refuse(r *Request, reason error, answers []Answer) []Answer {
 		return append(answers, Answer{Proposal: r.Proposal, Aborted: true, Cause: reason})
 	}
 	if original, forwarded := n.epaxos.AbandonForwarded(&r.Request); forwarded {
+		n.waiting.remove(original)
 		return append(answers, Answer{Proposal: original, Unknown: true, Cause: reason})
 	}
 	return answers

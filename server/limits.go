@@ -105,7 +105,3 @@ func (c *Config) memoryLimits() memoryLimits {
 		handshakeBytes:  part(16, 16<<20, transport.DefaultHandshakesMax*transport.HandshakeBytes),
 	}
 }
-
-// commandWaitMax is how long a call waits for its command to be enabled. That takes a few round trips after all members
-// have connected. The caller then learns which members are missing, before its own deadline passes.
-const commandWaitMax = 2 * time.Second

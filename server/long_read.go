@@ -176,6 +176,9 @@ func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]b
 	if c.isSnapshotPart {
 		return l.readSnapshotPart(saved, c.Payload)
 	}
+	if c.Command != "" {
+		return l.functions.read(saved, unsaved, l.machine, c)
+	}
 	return state.Query(saved, unsaved, l.machine, c.Footprint, c.Payload)
 }
 

@@ -57,6 +57,15 @@ func counter(name, help string, read func(*Status, emitFunc), labels ...string) 
 	return m
 }
 
+// perFunction returns a metric.read function that emits one value for each command that has had troubles.
+func perFunction(value func(*api.FunctionStatus) float64) func(*Status, emitFunc) {
+	return func(s *Status, emit emitFunc) {
+		for i := range s.Functions {
+			emit(value(&s.Functions[i]), s.Functions[i].Command)
+		}
+	}
+}
+
 // singleValue returns a metric.read function that emits one value without labels.
 func singleValue[T int | int64 | uint64](value func(*Status) T) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) { emit(float64(value(s))) }
@@ -172,6 +181,10 @@ var metrics = []metric{
 	gauge("certificate_expiry_timestamp_seconds",
 		"Unix time at which the certificate of this replica or that of its authority expires, whichever is first.",
 		singleValue(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),
+	counter("function_failures_total", "Calls that have failed because the function of their command has a bug or hangs.",
+		perFunction(func(f *api.FunctionStatus) float64 { return float64(f.Failures) }), "command"),
+	gauge("functions_hanging", "Runs of the function of a command that are overdue, and have not ended.",
+		perFunction(func(f *api.FunctionStatus) float64 { return float64(f.Hanging) }), "command"),
 
 	gauge("peer_up", "Whether this replica is connected to the peer and receives its heartbeats.",
 		perPeer(func(p *api.PeerStatus) float64 { return oneIf(p.Up && !p.Suspected) }), "peer", "name"),

@@ -89,7 +89,7 @@ func (l *loop) publishStatus() {
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
-	status.Commands = commandNames(l.node.Program())
+	status.Commands = l.commandNames()
 	status.Queued += l.queue.Len()
 	status.Name, status.Rejoining = l.dir.Record.Name, l.node.CatchingUp()
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)

@@ -41,6 +41,7 @@ func (l *loop) addWarnings(status *Status, n *replica.Status, usage storage.Usag
 	if l.published.users.Load().hasUnconfirmed() {
 		status.Warnings = append(status.Warnings, "the users have no access: "+errUnconfirmed.Error())
 	}
+	l.functions.addStatus(status)
 	status.CertificateExpiry = l.credential.Expiry()
 	status.Warnings = append(status.Warnings, l.credential.Warnings(time.Now())...)
 }

@@ -44,6 +44,11 @@ func (f *Failure) named(m *Machine, payload []byte) *Failure {
 	return f
 }
 
+// CallFailure returns the *Failure of a call whose function has not returned.
+func CallFailure(id, text string) error {
+	return &Failure{text: fmt.Sprintf("command %q: %s", wire.CommandName(id), text)}
+}
+
 // unwind is the panic with which a view ends Apply. The reason is in the view, because Apply may recover.
 type unwind struct{}
 

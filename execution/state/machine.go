@@ -21,6 +21,7 @@ type Machine struct {
 
 	// Each of these is app, or nil.
 	builtin     builtin
+	caller      caller
 	merger      execution.Merger
 	leaser      execution.Leaser
 	expirer     execution.Expirer
@@ -43,12 +44,21 @@ type builtin interface {
 	Describe(payload []byte) (execution.Description, error) // decodes the payload only once
 	IsDamage(err error) bool                                // whether an error shows that the saved state is damaged
 	Commands() (offered, retired []string)
+	Repeat(view execution.View, e *wire.Effects) (same bool, err error)
+}
+
+// caller is implemented by the machine of package commands.
+type caller interface {
+	// RunCall is Apply for a call with this footprint. It sets the steps and the digest of e, even if it panics, and
+	// wire.EndDeclined if this program cannot run the call.
+	RunCall(view execution.View, payload []byte, footprint epaxos.Footprint, e *wire.Effects) ([]byte, error)
 }
 
 // NewMachine returns the adapter for a state machine.
 func NewMachine(app execution.StateMachine) *Machine {
 	m := &Machine{app: app, mergeBytesMax: math.MaxInt, offer: wire.Program{Machine: "unnamed"}}
 	m.builtin, _ = app.(builtin)
+	m.caller, _ = app.(caller)
 	m.merger, _ = app.(execution.Merger)
 	m.leaser, _ = app.(execution.Leaser)
 	m.expirer, _ = app.(execution.Expirer)
@@ -74,6 +84,9 @@ func NewMachine(app execution.StateMachine) *Machine {
 
 // Program returns the name of the machine with the commands that it offers, and its retired commands.
 func (m *Machine) Program() (offer wire.Program, retired []string) { return m.offer, m.retired }
+
+// AppliesEffects reports whether the machine is the key-value store or embeds it, so that a request may be a call.
+func (m *Machine) AppliesEffects() bool { return m.builtin != nil }
 
 // Describe validates a request. A machine that cannot tell whether a request grows the state says that it does, see
 // KnowsGrowth.
@@ -113,7 +126,7 @@ func (m *Machine) committedFootprint(payload []byte) (epaxos.Footprint, error) {
 }
 
 // CommandOf returns the ID of the command that a payload calls, if it is such a call. A replica must also recognize the
-// calls of commands that its program lacks (rule Y3).
+// calls of commands that its program lacks (rule Y5).
 func (m *Machine) CommandOf(payload []byte) (id string, isCall bool) {
 	if m.builtin == nil {
 		return "", false

@@ -35,16 +35,3 @@ func (s *State) SetProgram(p *wire.Program) {
 	s.program = p
 	s.Put(epaxos.SpaceControl, wire.ProgramKey, wire.AppendProgram(nil, p))
 }
-
-// checkEnabled returns a failure if a payload calls a command that is not enabled (rule Y3).
-func (s *State) checkEnabled(m *Machine, payload []byte) (*Failure, error) {
-	id, isCall := m.CommandOf(payload)
-	if !isCall {
-		return nil, nil
-	}
-	p, err := s.Program()
-	if err != nil || p.Has(id) {
-		return nil, err
-	}
-	return newFailure(errors.New("it has been retired")).named(m, payload), nil
-}

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 	"sort"
+	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -24,6 +25,29 @@ func (s *State) Unsaved() Unsaved {
 	return s.unsavedCopy
 }
 
+// UnsavedOf is like Unsaved, but may leave out the writes that a footprint does not need. For a few single keys, its
+// time does not depend on the other writes.
+func (s *State) UnsavedOf(footprint epaxos.Footprint) Unsaved {
+	const keysMax = 16
+	isWide := func(a epaxos.Access) bool { return a.Range || a.Mode == epaxos.Everything }
+	if s.unsavedCopy != nil || len(footprint) > keysMax || slices.ContainsFunc(footprint, isWide) {
+		return s.Unsaved()
+	}
+	var u Unsaved
+	add := func(space epaxos.Space, key string) {
+		if c := s.entries[string(s.storageKey(space, key))]; c != nil && (c.dirty || c.saving) {
+			u = append(u, cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
+		}
+	}
+	add(epaxos.SpaceTombstones, floorKey)
+	for _, a := range footprint {
+		add(a.Space, a.Key)
+		add(epaxos.SpaceTombstones, a.Key)
+	}
+	slices.SortFunc(u, func(a, b cacheEntry) int { return strings.Compare(a.key, b.key) })
+	return slices.CompactFunc(u, func(a, b cacheEntry) bool { return a.key == b.key })
+}
+
 // Same reports whether u and other share their memory.
 func (u Unsaved) Same(other Unsaved) bool { return len(u) > 0 && len(other) > 0 && &u[0] == &other[0] }
 
@@ -42,6 +66,11 @@ func (u Unsaved) Bytes() (bytes int) {
 func Query(
 	saved Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, payload []byte,
 ) (result []byte, err error) {
+	return stateOf(saved, unsaved, footprint).Run(m, footprint, payload)
+}
+
+// stateOf returns a state in which a footprint can be read.
+func stateOf(saved Reader, unsaved Unsaved, footprint epaxos.Footprint) *State {
 	s := New(saved)
 	s.LimitCache(0) // several queries run at a time
 	for i, used := range unsaved.usedBy(footprint) {
@@ -52,7 +81,7 @@ func Query(
 			s.dirty = append(s.dirty, &c)
 		}
 	}
-	return s.Run(m, footprint, payload)
+	return s
 }
 
 // Narrow returns a copy with only the writes that Query needs for a footprint. If these have more than about bytesMax,

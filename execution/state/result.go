@@ -25,8 +25,8 @@ const (
 	RequestIDReused
 	// Forbidden means that the user is not allowed to do this. The request was not executed and never will be.
 	Forbidden
-	// Deferred means that this copy had no effect, because it needs a larger budget. Its leader proposes it again (rule
-	// X12), so no client sees this.
+	// Deferred means that this copy had no effect, because it needs a larger budget, or is a call whose effects do not
+	// decide it. Its leader proposes it again (rules X12 and Y5), so no client sees this.
 	Deferred
 	// OverBudget means that the request exceeds the largest budget (rule X11). It had no effect and never will.
 	OverBudget
@@ -78,6 +78,6 @@ type Result struct {
 	Status        Status
 	Undone        bool     // for Executed: it has a result, but counts as not applied, see execution.View.Undo
 	Failure       *Failure // for Failed
-	NextBudget    int      // for Deferred: the budget of the next attempt, in bytes
+	NextBudget    int      // for Deferred: the budget of the next attempt, in bytes; 0 if it needs no larger one
 	RecordedBytes int      // by how many bytes the records of the session have grown; negative for a checkpoint
 }

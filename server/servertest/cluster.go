@@ -113,7 +113,7 @@ func (c *Cluster) Start(i int) *server.Server {
 func (c *Cluster) TryStart(i int) error {
 	c.t.Helper()
 	config := c.config(i, true)
-	s, err := server.Open(config, c.machine())
+	s, err := server.Open(config, c.Machine)
 	if err != nil {
 		closeConn(config)
 		return err

@@ -45,7 +45,7 @@ type EmptyReplica struct {
 // StartEmpty starts a replica that is not a member yet. It does not wait.
 func (c *Cluster) StartEmpty(i int) *EmptyReplica {
 	c.t.Helper()
-	config, machine := c.config(i, true), c.machine()
+	config, machine := c.config(i, true), c.Machine
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &EmptyReplica{cluster: c, index: i, cancel: cancel, done: make(chan struct{})}
 	r.reason.Store(new(""))

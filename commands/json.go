@@ -1,0 +1,183 @@
+package commands
+
+import (
+	"bytes"
+	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Values in JSON. During an upgrade, or after going back, a function reads records to which a newer program has added
+// members. It must not erase them.
+
+var (
+	strictOptions = jsonv2.JoinOptions(jsonOptions, jsonv2.RejectUnknownMembers(true))
+	// putOptions are those of json.Marshal, which replaces bytes that are not UTF-8 without an error.
+	putOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
+)
+
+// partialRead is a value of which GetJSON has ignored some members.
+type partialRead struct {
+	stored []byte
+	seen   []byte // the encoding of what GetJSON has returned
+}
+
+// GetJSON decodes the value of a key. It returns the zero value if the key does not exist.
+func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
+	stored, found := tx.Get(key)
+	if !found || tx.effects != nil && jsonv2.Unmarshal(stored, &value, strictOptions) == nil {
+		return value, found
+	}
+	var partial T
+	tx.checkKey(key, jsonv2.Unmarshal(stored, &partial, jsonOptions))
+	if tx.effects == nil {
+		return partial, true
+	}
+	if seen, err := json.Marshal(partial); err == nil {
+		tx.setIgnored(key, partialRead{stored: stored, seen: seen})
+	}
+	return partial, true
+}
+
+// PutJSON is Put for the JSON encoding of a value, whose texts must be UTF-8. It keeps the members that GetJSON has
+// ignored in this call, because their type has no field for them. To remove these, use Put.
+func (tx *Tx) PutJSON(key string, value any, ttl ...time.Duration) {
+	options := putOptions
+	if tx.onAllReplicas {
+		options = json.DefaultOptionsV1()
+	}
+	encoded, err := jsonv2.Marshal(value, options)
+	if read := tx.ignoredIn(key); err == nil && read.stored != nil {
+		encoded, err = keepIgnored(read.stored, read.seen, encoded)
+	}
+	tx.checkKey(key, err)
+	tx.put(key, encoded, ttl)
+}
+
+func (tx *Tx) ignoredIn(key string) partialRead {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	return tx.ignored[key]
+}
+
+func (tx *Tx) setIgnored(key string, read partialRead) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	switch {
+	case read.stored == nil:
+		delete(tx.ignored, key)
+	case tx.ignored == nil:
+		tx.ignored = map[string]partialRead{key: read}
+	default:
+		tx.ignored[key] = read
+	}
+}
+
+// keepIgnored returns next with the members that stored has and seen lacks, at any depth. If there are none, it returns
+// next itself.
+func keepIgnored(stored, seen, next jsontext.Value) (jsontext.Value, error) {
+	switch kind := stored.Kind(); {
+	case kind != seen.Kind() || kind != next.Kind():
+		return next, nil
+	case kind == '{':
+		return keepMembers(stored, seen, next)
+	case kind == '[':
+		return keepInElements(stored, seen, next)
+	default:
+		return next, nil
+	}
+}
+
+// object is a JSON object.
+type object map[string]json.RawMessage
+
+// find returns the name that a struct would match, which may be in another case.
+func (o object) find(name string, others []string) (string, bool) {
+	if _, found := o[name]; found {
+		return name, true
+	}
+	i := slices.IndexFunc(others, func(other string) bool { return strings.EqualFold(other, name) })
+	if i < 0 {
+		return "", false
+	}
+	return others[i], true
+}
+
+// namesNotIn returns the names that another object lacks.
+func (o object) namesNotIn(other object) (names []string) {
+	for name := range o {
+		if _, found := other[name]; !found {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
+	var all, known, out object
+	if err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out)); err != nil {
+		return nil, err
+	}
+	respelled, changed := known.namesNotIn(all), false
+	for name, value := range all {
+		field, isKnown := known.find(name, respelled)
+		switch {
+		case !isKnown && out[name] == nil:
+			out[name], changed = value, true
+		case isKnown && out[field] != nil:
+			merged, err := keepIgnored(jsontext.Value(value), jsontext.Value(known[field]), jsontext.Value(out[field]))
+			if err != nil {
+				return nil, err
+			}
+			changed = changed || !bytes.Equal(merged, out[field])
+			out[field] = json.RawMessage(merged)
+		}
+	}
+	if !changed {
+		return next, nil
+	}
+	return json.Marshal(out)
+}
+
+var errElementChanged = errors.New("it changes an element of an array that has members which this program does not " +
+	"know: call it with the newer program")
+
+// keepInElements keeps the members of each element that the function has left as it was, wherever that is now. Elements
+// have no names, so it cannot tell a changed one from a new one that has replaced it.
+func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
+	var all, known, out []json.RawMessage
+	if err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out)); err != nil {
+		return nil, err
+	}
+	whole, hasIgnored := map[string][]jsontext.Value{}, false // by what the function has seen of them
+	for i := range min(len(all), len(known)) {
+		element, err := keepIgnored(jsontext.Value(all[i]), jsontext.Value(known[i]), jsontext.Value(known[i]))
+		if err != nil {
+			return nil, err
+		}
+		whole[string(known[i])] = append(whole[string(known[i])], element)
+		hasIgnored = hasIgnored || !bytes.Equal(element, known[i])
+	}
+	if !hasIgnored {
+		return next, nil
+	}
+	hasNew := false
+	for i, element := range out {
+		candidates := whole[string(element)]
+		if len(candidates) == 0 {
+			hasNew = true
+			continue
+		}
+		out[i], whole[string(element)] = json.RawMessage(candidates[0]), candidates[1:]
+	}
+	for visible, gone := range whole {
+		if hasNew && slices.ContainsFunc(gone, func(element jsontext.Value) bool { return string(element) != visible }) {
+			return nil, errElementChanged
+		}
+	}
+	return json.Marshal(out)
+}

@@ -1,0 +1,52 @@
+package epaxos
+
+// What the leader of an instance needs to add effects to its requests (docs/internals/protocol.md, rules Y4 and Y6).
+
+// Draft is a command that is about to become an instance.
+type Draft struct {
+	ID      InstanceID
+	Command *Command
+	// These have one element for each request. Footprints is only valid during the call. After a no-op, it repeats the
+	// footprint of the whole command.
+	Proposals  []ProposalID
+	Footprints []Footprint
+}
+
+// SetPrepare sets a function that returns the command for each instance that this replica creates. It may only change
+// the Effects of the requests, in a copy. It may call OpenCommands and HasForwarded, and no other method.
+func (r *Replica) SetPrepare(prepare func(Draft) *Command) { r.prepare = prepare }
+
+// prepared returns the command that the next instance proposes for a group.
+func (r *Replica) prepared(g *commandGroup, command *Command, proposals []ProposalID) *Command {
+	if r.prepare == nil {
+		return command
+	}
+	footprints := r.scratchFootprints[:0]
+	for _, p := range g.commands {
+		for range p.command.Requests {
+			footprints = append(footprints, p.command.Footprint)
+		}
+	}
+	id := r.members.ID(r.column, r.nextSlot)
+	command = r.prepare(Draft{ID: id, Command: command, Proposals: proposals, Footprints: footprints})
+	r.scratchFootprints = emptied(footprints)
+	return command
+}
+
+// OpenCommands returns the known commands that interfere with a footprint and are not executed, with their current
+// dependencies. Unless within is nil, it only returns those that these dependencies cover.
+func (r *Replica) OpenCommands(f Footprint, within Dependencies) (open []Decision) {
+	if r.isUncontended(f) {
+		return nil
+	}
+	for _, at := range r.index.Above(f, r.appliedPrefix) {
+		in := r.instances.at(at.Column, at.Slot)
+		if in == nil || in.executed || in.noOp || in.command == nil {
+			continue
+		}
+		if within == nil || within.Covers(at.Column, at.Slot) {
+			open = append(open, Decision{ID: in.id, Command: in.command, Deps: in.deps})
+		}
+	}
+	return open
+}

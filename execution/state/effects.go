@@ -1,0 +1,62 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// All replicas check and apply what the function of a call has done at its leader (rule Y5 of
+// docs/internals/protocol.md). None of this uses code of the application.
+
+// executeEffects is executeIfPermitted for a call from format level 3 on. The rights are those for its steps: the
+// replica that has accepted the call has checked those for all its keys.
+func (s *State) executeEffects(m *Machine, a attempt) (Result, error) {
+	e, err := wire.DecodeEffects(a.Effects)
+	if err != nil {
+		return Result{Status: Failed, Failure: newFailure(err).named(m, a.Payload)}, nil
+	}
+	u, err := s.User(a.User)
+	if err != nil {
+		return Result{}, err
+	}
+	if !u.Admin && !permits(u, e.Footprint()) {
+		return Result{Status: Forbidden}, nil
+	}
+	return s.applyEffects(m, a, &e)
+}
+
+// applyEffects returns Deferred without a NextBudget if an attempt does not decide its call.
+func (s *State) applyEffects(m *Machine, a attempt, e *wire.Effects) (Result, error) {
+	switch e.Ending {
+	case wire.EndReturned, wire.EndFailed:
+	case wire.EndOverBudget:
+		return s.budgets.exceededResult(a.Request, e.NeededBytes), nil
+	default:
+		return Result{Status: Deferred}, nil
+	}
+	isStale := true // also if a step exceeds the budget, which it has not done at the leader
+	_, err := s.runFunction(m, a.footprint, a.budget, func(view execution.View) ([]byte, error) {
+		same, err := m.builtin.Repeat(view, e)
+		isStale = err == nil && !same
+		if err == nil && (isStale || e.Ending == wire.EndFailed) {
+			view.Undo()
+		}
+		return nil, err
+	})
+	failure, failed := errors.AsType[*Failure](err)
+	switch {
+	case failed: // the leader has recorded a step that no replica can take
+	case err != nil && !errors.Is(err, OverBudget):
+		return Result{}, fmt.Errorf("repeat the steps of a call: %w", err)
+	case isStale:
+		return Result{Status: Deferred}, nil
+	case e.Ending == wire.EndReturned:
+		return Result{Value: e.Result}, nil
+	default:
+		failure = &Failure{Refusal: execution.Refusal(e.Refusal), text: e.Text}
+	}
+	return Result{Status: Failed, Failure: failure.named(m, a.Payload)}, nil
+}

@@ -1,0 +1,155 @@
+package state
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Forecast is the applied state together with requests that are not executed yet. The leader of a call runs its
+// function on it (rule Y6 of docs/internals/protocol.md). It is never saved, and a wrong one only costs another attempt.
+//
+// It reads the applied state, which must not change or be used meanwhile. Detach and Close end this, and may be called
+// while another goroutine is in Run or Read.
+type Forecast struct {
+	state   *State
+	machine *Machine
+	base    baseReader
+}
+
+// Mutex is a sync.Locker. The caller provides it, together with the goroutines.
+type Mutex interface {
+	Lock()
+	Unlock()
+}
+
+// Forecast returns a forecast without requests.
+func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
+	f := &Forecast{machine: m, base: baseReader{mu: mu, state: s}}
+	f.state = newState(&f.base)
+	f.state.LimitCache(0)
+	f.state.budgets, f.state.format, f.state.noTombstones = s.budgets, s.format, s.noTombstones
+	return f
+}
+
+// ForecastOf returns a forecast for an immutable state, as Query takes it.
+func ForecastOf(saved Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, mu Mutex) *Forecast {
+	return stateOf(saved, unsaved, footprint).Forecast(m, mu)
+}
+
+// Read is Query, but can be ended by Close.
+func (f *Forecast) Read(footprint epaxos.Footprint, payload []byte) ([]byte, error) {
+	return f.state.Run(f.machine, footprint, payload)
+}
+
+// Add adds the i-th request of a command. It ignores sessions and rights, which rarely stop one.
+func (f *Forecast) Add(c *epaxos.Command, i int) {
+	s, r := f.state, &c.Requests[i]
+	if r.Number == 0 && !r.Session.IsZero() {
+		return
+	}
+	s.requestUnixMillis = r.UnixMillis
+	a := attempt{Request: r, footprint: c.Footprint, budget: s.budgets.Of(c, i)}
+	if r.Effects == nil {
+		_, _ = s.RunWithin(f.machine, a.footprint, a.Payload, a.budget) // its execution reports any error
+	} else if e, err := wire.DecodeEffects(r.Effects); err == nil {
+		_, _ = s.applyEffects(f.machine, a, &e)
+	}
+}
+
+// Run runs the function of a call with its own footprint, and adds its writes if it returns a result. It ends with
+// wire.EndDeclined and a text if the cause lies with this replica.
+func (f *Forecast) Run(r *epaxos.Request, footprint epaxos.Footprint, budget int) (e wire.Effects) {
+	s, m := f.state, f.machine
+	if m.caller == nil {
+		return wire.Effects{Ending: wire.EndDeclined, Text: "this program has no commands"}
+	}
+	s.requestUnixMillis = r.UnixMillis
+	result, err := s.runFunction(m, footprint, budget, func(view execution.View) ([]byte, error) {
+		return m.caller.RunCall(view, r.Payload, footprint, &e)
+	})
+	failure, failed := errors.AsType[*Failure](err)
+	switch {
+	case err == nil:
+		e.Ending, e.Result = wire.EndReturned, result
+	case errors.Is(err, OverBudget):
+		e = wire.Effects{Ending: wire.EndOverBudget, NeededBytes: s.view.usedBytes}
+	case failed && e.Ending != wire.EndDeclined:
+		e.Ending, e.Refusal, e.Text = wire.EndFailed, string(failure.Refusal), failure.text
+	default:
+		e = wire.Effects{Ending: wire.EndDeclined, Text: err.Error()}
+	}
+	return e
+}
+
+// Detach lets the forecast read a copy of the applied state from now on. pin returns that copy, as for Query. The
+// applied state may be used by pin, and again after it. After an error, the forecast is closed.
+func (f *Forecast) Detach(footprint epaxos.Footprint, pin func() (Reader, Unsaved, error)) error {
+	f.base.mu.Lock()
+	defer f.base.mu.Unlock()
+	f.base.state = nil
+	saved, unsaved, err := pin()
+	if err == nil {
+		f.base.state = stateOf(saved, unsaved, footprint)
+	}
+	return err
+}
+
+// Close makes all further reads fail, which ends a function that still runs as soon as it uses the state.
+func (f *Forecast) Close() {
+	f.base.mu.Lock()
+	defer f.base.mu.Unlock()
+	f.base.state = nil
+}
+
+var errForecastClosed = errors.New("the replica has stopped waiting for the function")
+
+// baseReader is a headReader for the state below a forecast.
+type baseReader struct {
+	mu    Mutex
+	state *State // nil after Close
+}
+
+func (r *baseReader) use(read func(*State) error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.state == nil {
+		return errForecastClosed
+	}
+	return read(r.state)
+}
+
+func (r *baseReader) Get(key []byte) (value []byte, found bool, err error) {
+	err = r.use(func(s *State) error {
+		value, found, err = s.Get(epaxos.Space(key[0]), string(key[1:]))
+		return err
+	})
+	return value, found, err
+}
+
+func (r *baseReader) Head(key []byte) (head []byte, size int, found bool, err error) {
+	err = r.use(func(s *State) error {
+		c, err := s.load(epaxos.Space(key[0]), string(key[1:]))
+		if err == nil {
+			head, size, found = c.value, c.valueSize, c.found
+		}
+		return err
+	})
+	return head, size, found, err
+}
+
+// ScanHeads only scans one space, as State does. So the end is either in that space, or the beginning of the next.
+func (r *baseReader) ScanHeads(from, to []byte, visit headVisitor) error {
+	return r.use(func(s *State) (err error) {
+		key := []byte{from[0]}
+		scanErr := s.scanHeads(epaxos.Space(from[0]), string(from[1:]), string(to[1:]), func(e scanEntry) bool {
+			key = append(key[:1], e.key...)
+			err = visit(key, e.head, e.valueSize, e.load)
+			return err == nil
+		})
+		return cmp.Or(scanErr, err)
+	})
+}

@@ -1,0 +1,114 @@
+package wire
+
+import (
+	"math"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// What the function of a call has done at its leader (rules Y4 to Y9 of docs/internals/protocol.md).
+
+// Ending is how an attempt to run a function has ended.
+type Ending uint8
+
+// The first two endings decide the call if their steps return the same on all replicas. The others have no steps.
+const (
+	EndReturned   Ending = iota + 1 // it has returned Result
+	EndFailed                       // it has failed with Refusal and Text
+	EndOverBudget                   // it needs a budget of at least NeededBytes (rule X12)
+	EndRunning                      // it continues at its leader (rule Y8)
+	EndPostponed                    // its leader has not run it yet
+	EndDeclined                     // this leader cannot run it, so the replica that has forwarded it must (rule Y9)
+)
+
+// Effects is the content of epaxos.Request.Effects.
+type Effects struct {
+	Ending Ending
+	// Place is not 0 if the call keeps its place after this attempt, unless that decides it (rule Y7). It identifies the
+	// call among those of its leader.
+	Place  uint64
+	Steps  []Step
+	Digest [16]byte // of all that the steps have returned
+
+	Result        []byte
+	Refusal, Text string
+	NeededBytes   int
+}
+
+// StepKind is the kind of a Step.
+type StepKind uint8
+
+// These are the methods of kv.Store.
+const (
+	StepGet     StepKind = iota + 1 // returns the value, and whether the key exists
+	StepVersion                     // returns the version
+	StepPut
+	StepDelete // returns whether the key existed
+	StepScan   // returns keys and values
+)
+
+// Step is one access of a function to the key-value store.
+type Step struct {
+	Kind  StepKind
+	Key   string // for StepScan: the first key
+	Value []byte // for StepPut
+	TTL   int64  // for StepPut, as a time.Duration
+	End   string // for StepScan; no upper bound if empty
+	Limit int    // for StepScan: the number of keys
+}
+
+// Footprint returns the keys that the steps use.
+func (e *Effects) Footprint() epaxos.Footprint {
+	f := make(epaxos.Footprint, len(e.Steps))
+	for i := range e.Steps {
+		s := &e.Steps[i]
+		f[i] = epaxos.Access{Mode: epaxos.Read, Key: s.Key, Range: s.Kind == StepScan, End: s.End}
+		if s.Kind == StepPut || s.Kind == StepDelete {
+			f[i].Mode = epaxos.Write
+		}
+	}
+	return f
+}
+
+// AppendEffects appends the effects of an attempt.
+func AppendEffects(dst []byte, v *Effects) []byte { return write(dst, v, (*coder).effects) }
+
+// DecodeEffects decodes the output of AppendEffects. The values and the result are parts of body.
+func DecodeEffects(body []byte) (Effects, error) { return read("Effects", body, (*coder).effects) }
+
+func (c *coder) effects(e *Effects) {
+	defer c.end(c.begin("effects"))
+	c.between("ending", &e.Ending, EndReturned, EndDeclined)
+	c.uint("place", &e.Place)
+	if e.Ending == EndReturned || e.Ending == EndFailed {
+		c.list("steps", &e.Steps, math.MaxInt, (*coder).functionStep)
+	}
+	if len(e.Steps) > 0 {
+		c.id("digest", &e.Digest)
+	}
+	switch e.Ending {
+	case EndReturned:
+		c.view("result", &e.Result, PeerFrameMax)
+	case EndFailed:
+		c.blob("refusal", &e.Refusal, DetailMax)
+		c.blob("text", &e.Text, 4*DetailMax) // DetailMax characters
+	case EndOverBudget:
+		c.between("needed bytes", &e.NeededBytes, 1, math.MaxInt32)
+	default:
+	}
+}
+
+func (c *coder) functionStep(s *Step) {
+	defer c.end(c.begin("step"))
+	c.between("kind", &s.Kind, StepGet, StepScan)
+	c.blob("key", &s.Key, PeerFrameMax)
+	switch s.Kind {
+	case StepPut:
+		c.view("value", &s.Value, ValueMax)
+		c.int("ttl", &s.TTL)
+	case StepScan:
+		c.blob("end", &s.End, PeerFrameMax)
+		c.between("limit", &s.Limit, 1, math.MaxInt32)
+	default:
+	}
+}

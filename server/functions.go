@@ -1,0 +1,201 @@
+package server
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"maps"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/api"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// The goroutines in which the functions of commands run (rule Y8 of docs/internals/protocol.md).
+
+// functionRunner implements replica.Runner. It also runs the calls that only read, and keeps the troubles of each
+// command.
+type functionRunner struct {
+	log  *slog.Logger
+	wake func()
+
+	// Only the event loop uses these.
+	worker *functionWorker // nil until it is needed, and after the loop has left it behind
+	wait   *time.Timer
+
+	mu       sync.Mutex
+	troubles map[string]*functionTroubles // by the ID of the command
+	anyHangs atomic.Bool                  // whether a function has ever been overdue
+}
+
+// functionTroubles is what has gone wrong with one command at this replica.
+type functionTroubles struct {
+	failures uint64
+	failedAt time.Time
+	hanging  int
+}
+
+// functionWorker is a goroutine that runs one function after another.
+type functionWorker struct {
+	functions chan func()
+	ended     chan struct{} // receives after each function, and is closed when the goroutine ends
+}
+
+func newFunctionRunner(log *slog.Logger, wake func()) *functionRunner {
+	return &functionRunner{log: log, wake: wake, wait: time.NewTimer(0), troubles: map[string]*functionTroubles{}}
+}
+
+func startFunctionWorker() *functionWorker {
+	w := &functionWorker{functions: make(chan func(), 1), ended: make(chan struct{}, 1)}
+	go w.run()
+	return w
+}
+
+func (w *functionWorker) run() {
+	defer close(w.ended) // also if a function calls runtime.Goexit
+	for function := range w.functions {
+		runFunction(function)
+		w.ended <- struct{}{}
+	}
+}
+
+// runFunction marks the stack of a goroutine while it runs a function.
+//
+//go:noinline
+func runFunction(function func()) { function() }
+
+// NewMutex implements replica.Runner.
+func (*functionRunner) NewMutex() state.Mutex { return new(sync.Mutex) }
+
+// Run implements replica.Runner.
+func (r *functionRunner) Run(command string, function func()) (hasEnded func() bool) {
+	if r.worker == nil {
+		r.worker = startFunctionWorker()
+	}
+	w := r.worker
+	r.wait.Reset(replica.CallWaitMax)
+	defer r.wait.Stop()
+	w.functions <- function
+	select {
+	case _, isAlive := <-w.ended:
+		if !isAlive {
+			r.worker = nil
+		}
+		return nil
+	case <-r.wait.C:
+	}
+	r.stop()
+	var ended atomic.Bool
+	go func() {
+		if !r.await(command, w, replica.CallTimeMax-replica.CallWaitMax) {
+			<-w.ended
+			r.noteHanging(command, -1)
+		}
+		ended.Store(true)
+		r.wake()
+	}()
+	return ended.Load
+}
+
+// stop ends the worker of the event loop after its function.
+func (r *functionRunner) stop() {
+	if r.worker != nil {
+		close(r.worker.functions)
+		r.worker = nil
+	}
+}
+
+// await reports whether a function ends in time. If not, it counts it as hanging, and logs where it is.
+func (r *functionRunner) await(command string, w *functionWorker, limit time.Duration) bool {
+	select {
+	case <-w.ended:
+		return true
+	case <-time.After(limit):
+	}
+	r.noteHanging(command, 1)
+	r.log.Error("the function of a command does not end, so its call fails", "command", wire.CommandName(command),
+		"after", replica.CallTimeMax, "stack", stacksWith("server.runFunction("))
+	return false
+}
+
+// read is state.Query for a call, whose function may hang.
+func (r *functionRunner) read(saved state.Reader, unsaved state.Unsaved, m *state.Machine, c *call) ([]byte, error) {
+	query := state.ForecastOf(saved, unsaved, m, c.Footprint, r.NewMutex())
+	defer query.Close()
+	result, err := []byte(nil), state.CallFailure(c.Command, replica.ExitedText)
+	w := startFunctionWorker()
+	w.functions <- func() { result, err = query.Read(c.Footprint, c.Payload) }
+	close(w.functions)
+	if r.await(c.Command, w, replica.CallTimeMax) {
+		return result, err
+	}
+	go func(command string) {
+		<-w.ended
+		r.noteHanging(command, -1)
+	}(c.Command)
+	return nil, state.CallFailure(c.Command, replica.OverdueText)
+}
+
+// stacksWith returns the stacks of the goroutines that have a frame with this text.
+func stacksWith(frame string) string {
+	const allBytesMax, bytesMax = 16 << 20, 16 << 10
+	all := make([]byte, allBytesMax)
+	stacks := slices.DeleteFunc(bytes.Split(all[:runtime.Stack(all, true)], []byte("\n\n")), func(stack []byte) bool {
+		return !bytes.Contains(stack, []byte(frame))
+	})
+	return fmt.Sprintf("%.*s", bytesMax, bytes.Join(stacks, []byte("\n\n")))
+}
+
+func (r *functionRunner) update(command string, change func(*functionTroubles)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.troubles[command] == nil {
+		r.troubles[command] = &functionTroubles{}
+	}
+	change(r.troubles[command])
+}
+
+func (r *functionRunner) noteHanging(command string, change int) {
+	r.anyHangs.Store(true)
+	r.update(command, func(t *functionTroubles) { t.hanging += change })
+}
+
+// noteFailure counts a call that has failed for another reason than a commands.Error.
+func (r *functionRunner) noteFailure(command string) {
+	r.update(command, func(t *functionTroubles) { t.failures, t.failedAt = t.failures+1, time.Now() })
+}
+
+// isStuck reports whether so many functions of a command hang that this replica refuses its calls.
+func (r *functionRunner) isStuck(command string) bool {
+	if !r.anyHangs.Load() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := r.troubles[command]
+	return t != nil && t.hanging >= replica.SlowRunsMax
+}
+
+// addStatus adds the commands that have had troubles, and a warning for each that hangs.
+func (r *functionRunner) addStatus(status *Status) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(r.troubles)) {
+		t := r.troubles[id]
+		one := api.FunctionStatus{Command: wire.CommandName(id), Failures: t.failures, Hanging: t.hanging}
+		if t.failures > 0 {
+			one.FailedMS = time.Since(t.failedAt).Milliseconds()
+		}
+		status.Functions = append(status.Functions, one)
+		if t.hanging > 0 {
+			status.Warnings = append(status.Warnings, fmt.Sprintf("the function of command %q does not end, and may keep a "+
+				"processor busy: the log has its stack; fix it, and restart the replica", one.Command))
+		}
+	}
+}
