@@ -131,6 +131,9 @@ var (
 	// ErrOutcomeForgotten means that the outcome of a request can no longer be looked up, because a checkpoint of its
 	// session has deleted the record of the request.
 	ErrOutcomeForgotten = errors.New("outcome forgotten")
+	// ErrSessionFull means that the number of a request is too far above the first one that its session remembers. Make a
+	// checkpoint with Raw.CheckpointSession. Then repeat the request with the same ID, or ask for its outcome.
+	ErrSessionFull = errors.New("session full")
 	// ErrSnapshotGone means that the snapshot is no longer available at any replica that can be reached.
 	ErrSnapshotGone = errors.New("snapshot gone")
 	// ErrHistory means that a token or snapshot belongs to an earlier history: the cluster was restored from a snapshot,
@@ -186,6 +189,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == CodeRequestIDReused
 	case ErrOutcomeForgotten:
 		return e.Code == CodeSessionCovered
+	case ErrSessionFull:
+		return e.Code == CodeSessionWindow
 	case ErrHistory:
 		return e.Code == CodeHistory
 	case ErrSnapshotGone:

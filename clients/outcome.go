@@ -30,13 +30,13 @@ func (r Resolution) Value() (Result, error) {
 // its execution for good. A client that is still waiting for it receives an error. Thus, the result is final.
 //
 // Outcome is as expensive as a write. If the outcome can no longer be determined, ErrSessionExpired or
-// ErrOutcomeForgotten is returned. After other errors, you can try again. For requests of other clients, the outcome
-// is available until their session expires or deletes their records in a checkpoint. For its own requests, this client
-// remembers an unknown outcome for at least 250 further requests, or 8 MiB of their results, unless its user reaches
-// the limit for recorded results (CodeTooManyRecords). At twice that limit, only an administrator can settle a request
-// that has no record. For other users, Outcome tries again until the context ends. If the request is this client's
-// own, it also makes a checkpoint, which may forget unknown outcomes. If an error says "not applied", it means this
-// call, and not the request.
+// ErrOutcomeForgotten is returned. ErrSessionFull means that the session needs a checkpoint first. After other errors,
+// you can try again. For requests of other clients, the outcome is available until their session expires or deletes
+// their records in a checkpoint. For its own requests, this client remembers an unknown outcome for at least 250
+// further requests, or 8 MiB of their results, unless its user reaches the limit for recorded results
+// (CodeTooManyRecords). At twice that limit, only an administrator can settle a request that has no record. For other
+// users, Outcome tries again until the context ends. If the request is this client's own, it also makes a checkpoint,
+// which may forget unknown outcomes. If an error says "not applied", it means this call, and not the request.
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
 	for {
 		outcome, checkpointed := c.session.lookupOutcome(id)
@@ -54,6 +54,9 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 		case result.Outcome == wire.OutcomeApplied, result.Outcome == wire.OutcomeNotApplied:
 			c.session.markResolved(id)
 			return Resolution{Outcome: Outcome(result.Outcome), Result: result.Result}, nil
+		case id.Number >= result.Session.Floor: // a late copy could still be executed after a checkpoint
+			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionWindow,
+				"the session is full, and has not accepted the request so far: make a checkpoint, and ask again")
 		case checkpointed == nil:
 			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionCovered,
 				"the session has forgotten the request")
