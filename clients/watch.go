@@ -73,7 +73,7 @@ type Event struct {
 	More bool
 }
 
-// WatchOption is an option of Client.Watch: WithState, FromToken, WithValues or AllowStale.
+// WatchOption is an option of Client.Watch: WithState, FromToken, WithValues, WithSharedValues or AllowStale.
 type WatchOption interface{ applyWatch(w *Watch) }
 
 type watchOption func(*Watch)
@@ -86,7 +86,7 @@ func (o watchOption) applyWatch(w *Watch) { o(w) }
 func WithState() WatchOption { return watchOption(func(w *Watch) { w.withState = true }) }
 
 // FromToken continues another watch, which may belong to a different client. The new watch returns exactly the events
-// that the other one has not returned. The span must be the same.
+// that the other one has not returned. If the span is not the same, Client.Watch returns ErrInvalid.
 func FromToken(token WatchToken) WatchOption {
 	return watchOption(func(w *Watch) { w.token, w.started = token.clone(), true })
 }
@@ -94,6 +94,10 @@ func FromToken(token WatchToken) WatchOption {
 // AllowStale makes a watch wait for as long as the client is cut off from a quorum, instead of returning ErrIsolated.
 // It loses no event, but the caller cannot tell that it is behind.
 func AllowStale() WatchOption { return watchOption(func(w *Watch) { w.allowStale = true }) }
+
+// WithSharedValues lets watches of the same keys share the memory of Event.Value, which must then not be modified. It is
+// for a client with thousands of such watches, each of which would otherwise get a copy at the same moment.
+func WithSharedValues() WatchOption { return watchOption(func(w *Watch) { w.sharesValues = true }) }
 
 const (
 	// watchPollDuration is how long a poll stays open if nothing changes.
@@ -119,13 +123,14 @@ const (
 // consumer is thus harmless. The replicas keep the most recent changes, 16 MiB by default. If the consumer is farther
 // behind, EventResync is returned.
 type Watch struct {
-	client     *Client
-	span       Span
-	withState  bool
-	allowStale bool
-	isolated   bool           // whether the last poll has ended with ErrIsolated
-	started    bool           // whether token is valid
-	values     *watchedValues // nil unless WithValues is used
+	client       *Client
+	span         Span
+	withState    bool
+	allowStale   bool
+	sharesValues bool
+	isolated     bool           // whether the last poll has ended with ErrIsolated
+	started      bool           // whether token is valid
+	values       *watchedValues // nil unless WithValues is used
 
 	token         WatchToken // covers the events that Next has returned
 	pendingEvents []wire.WatchEvent
@@ -150,6 +155,9 @@ func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (
 	w := &Watch{client: c, span: span}
 	for _, option := range options {
 		option.applyWatch(w)
+	}
+	if w.started && w.token.token.RangeHash != wire.RangeHash([]byte(span.From), []byte(span.End)) {
+		return nil, invalidError(errors.New("the token belongs to a watch of other keys"))
 	}
 	for !w.started {
 		if err := w.poll(ctx); err != nil {
@@ -206,6 +214,9 @@ func (w *Watch) popEvent() (Event, bool) {
 	case len(w.pendingEvents) > 0:
 		e := w.pendingEvents[0]
 		w.pendingEvents = w.pendingEvents[1:]
+		if len(w.pendingEvents) == 0 {
+			w.pendingEvents = nil // the array would keep all values until the next response
+		}
 		w.advanceToken(&e)
 		rest := w.token.token.Partial
 		return Event{
@@ -285,7 +296,12 @@ func (w *Watch) sendPoll(
 	if err != nil {
 		return wire.WatchResult{}, 0, err
 	}
-	result, err := wire.DecodeWatchResult(reply.Result)
+	var result wire.WatchResult
+	if w.sharesValues {
+		result, err = reply.sharedResult()
+	} else {
+		result, err = wire.DecodeWatchResult(reply.Result)
+	}
 	if err != nil {
 		return result, reply.Replica, protocolError(reply.Replica, err)
 	}

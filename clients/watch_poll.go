@@ -2,15 +2,22 @@ package clients
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// pollReply is the response to a poll.
+type pollReply struct {
+	Reply
+	sharedResult func() (wire.WatchResult, error) // decodes it once, for all watches with WithSharedValues
+}
+
 // sharedPoll is a poll in flight, for which other watches may wait.
 type sharedPoll struct {
 	done  chan struct{} // closed when reply and err are set
-	reply Reply
+	reply pollReply
 	err   error
 }
 
@@ -19,7 +26,7 @@ type sharedPoll struct {
 //
 // A poll belongs to the watch that has sent it, and ends with its context. If it fails, the others send their own.
 // The result must not be modified.
-func (c *Client) pollShared(ctx context.Context, request Request, timeout time.Duration) (Reply, error) {
+func (c *Client) pollShared(ctx context.Context, request Request, timeout time.Duration) (pollReply, error) {
 	key, own := string(request.Payload), &sharedPoll{done: make(chan struct{})}
 	found, isShared := c.polls.LoadOrStore(key, own)
 	if !isShared {
@@ -40,7 +47,7 @@ func (c *Client) pollShared(ctx context.Context, request Request, timeout time.D
 }
 
 // pollAlone sends the poll of a watch, and waits for the response.
-func (c *Client) pollAlone(ctx context.Context, request Request, timeout time.Duration) (Reply, error) {
+func (c *Client) pollAlone(ctx context.Context, request Request, timeout time.Duration) (pollReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	f := c.startOperation(ctx, request, wire.RequestWatch)
@@ -50,5 +57,7 @@ func (c *Client) pollAlone(ctx context.Context, request Request, timeout time.Du
 	case <-c.pool.quorumLost(): // there may be no replica that could refuse the poll
 		f.fail(CodeIsolated, "the client reaches no replica that has a quorum")
 	}
-	return f.Wait()
+	reply, err := f.Wait()
+	decode := func() (wire.WatchResult, error) { return wire.DecodeWatchResult(reply.Result) }
+	return pollReply{reply, sync.OnceValues(decode)}, err
 }

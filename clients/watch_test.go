@@ -443,8 +443,7 @@ func TestWatchErrors(t *testing.T) {
 			t.Errorf("no keys: %v", err)
 		}
 		w := startWatch(t, c, clients.SingleKey("k"))
-		other := startWatch(t, c, clients.SingleKey("l"), clients.FromToken(w.Token()))
-		if _, err := other.Next(t.Context()); !errors.Is(err, clients.ErrInvalid) {
+		if _, err := c.Watch(t.Context(), clients.SingleKey("l"), clients.FromToken(w.Token())); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("a token of other keys: %v", err)
 		}
 		for _, text := range []string{"", "?", "AAAA"} {
@@ -508,5 +507,26 @@ func TestWatchesOfTheSameKeysShareTheirPolls(t *testing.T) {
 		require.Equal(t, 1, change("y", "put a=y@2"))
 		require.Empty(t, owner)
 		require.Empty(t, unrelated)
+	})
+}
+
+func TestWatchesOnlyShareValuesIfAsked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
+		firstByte := func(options ...clients.WatchOption) <-chan *byte {
+			w, got := startWatch(t, c, clients.Prefix("a"), options...), make(chan *byte, 1)
+			go func() {
+				e, _ := w.Next(t.Context())
+				got <- &e.Value[0]
+			}()
+			return got
+		}
+		one, other, own := firstByte(clients.WithSharedValues()), firstByte(clients.WithSharedValues()), firstByte()
+		synctest.Sleep(100 * ms)
+		wc.put("a", "x")
+		shared := <-one
+		require.Same(t, shared, <-other)
+		require.NotSame(t, shared, <-own)
 	})
 }
