@@ -19,12 +19,18 @@ import (
 func LockFor(
 	ctx context.Context, client *clients.Client, lease clients.LeaseID, name string, wait bool,
 ) (token uint64, err error) {
+	return acquireFor(ctx, client, lease, "lock", name, wait)
+}
+
+func acquireFor(
+	ctx context.Context, client *clients.Client, lease clients.LeaseID, action, name string, wait bool, extra ...keyValue,
+) (token uint64, err error) {
 	// Each call has its own IDs, so that a failed one cannot remove the keys of another (rule F3).
 	s := &Session{store: clientStore{client}, lease: foreignLease(lease), lastID: rand.Uint64() >> 1}
 	s.ctx, s.stop = context.WithCancelCause(context.Background())
 	defer s.stop(ErrClosed)
-	a := NewMutex(s, name).newAcquisition()
-	lock, err := a.lock(ctx, "lock", wait)
+	a := NewMutex(s, name).newAcquisition(extra...)
+	lock, err := a.lock(ctx, action, wait)
 	if err == nil {
 		return lock.Token(), nil
 	}
