@@ -34,6 +34,14 @@ func Errorf(status int, format string, args ...any) error {
 	return &Error{status, fmt.Sprintf(format, args...)}
 }
 
+// Shorten cuts the middle out of a long error message, which is where it repeats its input.
+func Shorten(text string) string {
+	if len(text) <= errorBytesMax {
+		return text
+	}
+	return strings.ToValidUTF8(text[:errorBytesMax/2]+" ... "+text[len(text)-errorBytesMax/2:], "")
+}
+
 // These errors have no effect on the cluster, like all others of this package.
 var (
 	ErrUnknownSecret = Errorf(http.StatusForbidden, "Permission denied: the agent does not know this secret")
@@ -88,27 +96,45 @@ func Admit(
 	return user, query, nil
 }
 
-// ReadBody reserves memory for copies of an admitted request, and reads its body of up to limit bytes.
+// ReadBody reserves memory for copies of an admitted request, and reads its body of up to limit bytes. A body without a
+// declared length counts as it arrives.
 func ReadBody(
 	w http.ResponseWriter, req *http.Request, query url.Values, reserved *memory.Reservation, limit int64, copies int,
 ) ([]byte, error) {
-	size := min(req.ContentLength, limit)
-	if size < 0 {
-		size = limit
-	}
-	if !reserved.Take(copies * (int(size) + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(query))) {
+	declared := int(min(max(req.ContentLength, 0), limit))
+	if !reserved.Take(copies * (declared + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(query))) {
 		return nil, ErrOutOfMemory
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, limit))
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+	var in io.Reader = http.MaxBytesReader(w, req.Body, limit)
+	if req.ContentLength < 0 {
+		in = io.TeeReader(in, reservingWriter{reserved, copies})
+	}
+	body, err := io.ReadAll(in)
+	switch _, large := errors.AsType[*http.MaxBytesError](err); {
+	case large:
 		return nil, Errorf(http.StatusRequestEntityTooLarge, "Request body too large, max size: %d bytes", limit)
-	} else if err != nil {
+	case errors.Is(err, ErrOutOfMemory):
+		return nil, err
+	case err != nil:
 		return nil, Errorf(http.StatusBadRequest, "Failed to read the body: %v", err)
 	}
 	if c, limited := req.Context().Value(connKey{}).(*headerLimitedConn); limited {
 		c.releaseHeaders() // the user's memory counts them now
 	}
 	return body, nil
+}
+
+// reservingWriter reserves memory for copies of what is written to it.
+type reservingWriter struct {
+	reserved *memory.Reservation
+	copies   int
+}
+
+func (w reservingWriter) Write(p []byte) (int, error) {
+	if !w.reserved.Take(w.copies * len(p)) {
+		return 0, ErrOutOfMemory
+	}
+	return len(p), nil
 }
 
 // Send sends a response.

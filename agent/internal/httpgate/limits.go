@@ -5,6 +5,9 @@ import "time"
 // TransferTimeout limits how long a program may take to send a request or to read a response, which hold memory.
 const TransferTimeout = 30 * time.Second
 
+// errorBytesMax leaves room for our longest messages. No user's memory counts an error.
+const errorBytesMax = 1000
+
 // Headers and parameters are parsed before we know the user. Short lines take far more memory than their bytes suggest.
 // So we limit the lines, and the connections with long headers that no user's memory counts yet.
 const (
