@@ -130,6 +130,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		r.body, err = httpgate.ReadBody(w, req, r.query, r.memory, valueBytesMax, bufferCopies)
 		err = cmp.Or(err, r.checkScope(req.Header))
 	}
+	if err == nil && (differ(req.Header.Values("X-Consul-Token")) || differ(req.Header.Values("Authorization"))) {
+		err = errorf(http.StatusBadRequest, "Conflicting tokens: send the header only once")
+	}
 	if err == nil {
 		err = r.route(req.Method, req.URL.Path)
 	}
@@ -138,7 +141,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		if r.ctx.Err() == nil { // it is normal that a program abandons a blocking query
 			h.metrics.Errors.WithLabelValues(strconv.Itoa(e.Status)).Inc()
 		}
-		httpgate.Send(w, e.Status, "text/plain; charset=utf-8", []byte(e.Text))
+		httpgate.Send(w, e.Status, "text/plain; charset=utf-8", []byte(httpgate.Shorten(e.Text)))
 	}
 }
 
@@ -160,20 +163,21 @@ var errOutOfMemory = httpgate.ErrOutOfMemory
 // routes lists the endpoints. If a path ends with a slash, the rest of the URL's path is passed to serve.
 var routes = []struct {
 	method, path string
+	params       string // the names of its query parameters, besides commonParams
 	serve        func(r *request, rest string) error
 }{
-	{http.MethodGet, "/v1/kv/", (*request).getKV},
-	{http.MethodPut, "/v1/kv/", (*request).putKV},
-	{http.MethodDelete, "/v1/kv/", (*request).deleteKV},
-	{http.MethodPut, "/v1/txn", (*request).serveTxn},
-	{http.MethodPut, "/v1/session/create", withPriorityClient((*request).createSession)},
-	{http.MethodPut, "/v1/session/renew/", withPriorityClient((*request).renewSession)},
-	{http.MethodPut, "/v1/session/destroy/", withPriorityClient((*request).destroySession)},
-	{http.MethodGet, "/v1/session/info/", (*request).sessionInfo},
-	{http.MethodGet, "/v1/session/list", (*request).listSessions},
-	{http.MethodGet, "/v1/session/node/", (*request).listNodeSessions},
-	{http.MethodGet, "/v1/agent/self", (*request).agentSelf},
-	{http.MethodGet, "/v1/status/leader", (*request).statusLeader},
+	{http.MethodGet, "/v1/kv/", getParams, (*request).getKV},
+	{http.MethodPut, "/v1/kv/", "cas acquire release flags", (*request).putKV},
+	{http.MethodDelete, "/v1/kv/", "cas recurse", (*request).deleteKV},
+	{http.MethodPut, "/v1/txn", "", (*request).serveTxn},
+	{http.MethodPut, "/v1/session/create", "", withPriorityClient((*request).createSession)},
+	{http.MethodPut, "/v1/session/renew/", "", withPriorityClient((*request).renewSession)},
+	{http.MethodPut, "/v1/session/destroy/", "", withPriorityClient((*request).destroySession)},
+	{http.MethodGet, "/v1/session/info/", "index", (*request).sessionInfo},
+	{http.MethodGet, "/v1/session/list", "index", (*request).listSessions},
+	{http.MethodGet, "/v1/session/node/", "index", (*request).listNodeSessions},
+	{http.MethodGet, "/v1/agent/self", "", (*request).agentSelf},
+	{http.MethodGet, "/v1/status/leader", "", (*request).statusLeader},
 }
 
 func (r *request) route(method, path string) error {
@@ -183,10 +187,14 @@ func (r *request) route(method, path string) error {
 		if !found || rest != "" && !strings.HasSuffix(route.path, "/") {
 			continue
 		}
-		if route.method == method {
-			return route.serve(r, rest)
+		if route.method != method {
+			allowed = append(allowed, route.method)
+			continue
 		}
-		allowed = append(allowed, route.method)
+		if err := r.checkParams(route.params); err != nil {
+			return err
+		}
+		return route.serve(r, rest)
 	}
 	if allowed == nil {
 		return errorf(http.StatusNotImplemented, supportedAPIText)
@@ -223,32 +231,6 @@ func (r *request) statusLeader(string) error {
 		}
 	}
 	return r.reply("")
-}
-
-// uintParam returns a query parameter, or 0 if it is missing.
-func (r *request) uintParam(name string) (uint64, error) {
-	if !r.query.Has(name) {
-		return 0, nil
-	}
-	n, err := strconv.ParseUint(r.query.Get(name), 10, 64)
-	if err != nil {
-		return 0, errorf(http.StatusBadRequest, "Invalid %s: must be an unsigned 64-bit number", name)
-	}
-	return n, nil
-}
-
-// checkExclusiveParams returns an error if more than one of the query parameters is set.
-func (r *request) checkExclusiveParams(names ...string) error {
-	var set []string
-	for _, name := range names {
-		if r.query.Has(name) {
-			set = append(set, name)
-		}
-	}
-	if len(set) > 1 {
-		return errorf(http.StatusBadRequest, "Conflicting flags: %s", strings.Join(set, ", "))
-	}
-	return nil
 }
 
 func (r *request) reply(value any) error { return r.replyWithStatus(http.StatusOK, value) }

@@ -510,7 +510,7 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 	large := strings.Repeat("x", 20_000)
 	b.wantResponse("PUT kv/big "+large, "200 true")
 	requests := []string{
-		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?" + large, txnRequest("get big"), txnRequest("get-tree b"),
+		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?near=" + large, txnRequest("get big"), txnRequest("get-tree b"),
 		"GET kv/small?index=99", "PUT session/create",
 	}
 	full := a.handler.MemoryPool().Reserve("admin")

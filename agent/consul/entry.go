@@ -131,6 +131,8 @@ func checkKey(key string, prefix bool) error {
 		return errorf(http.StatusBadRequest, "Missing key name")
 	case len(key) > keyBytesMax:
 		return errorf(http.StatusBadRequest, "Key too long, max size: %d bytes", keyBytesMax)
+	case strings.HasPrefix(key, "/"): // Consul's clients could not read it; without the slash, "/" would be all keys
+		return errorf(http.StatusBadRequest, "Invalid key: must not begin with a slash")
 	case isHiddenKey(key):
 		return errorf(http.StatusBadRequest, "Invalid key: must not contain a zero byte or begin with %q", reservedPrefix)
 	}

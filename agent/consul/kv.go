@@ -3,6 +3,7 @@ package consul
 import (
 	"cmp"
 	"errors"
+	"net/http"
 	"strings"
 
 	"github.com/epaxos/epaxos/clients"
@@ -10,16 +11,16 @@ import (
 
 func (r *request) getKV(key string) error {
 	tree := r.query.Has("recurse") || r.query.Has("keys")
-	if err := checkKey(key, tree); err != nil {
-		return err
-	}
+	separator := cmp.Or(r.query.Get("separator"), r.query.Get(oldSeparatorParam))
+	err := cmp.Or(checkKey(key, tree), r.checkExclusiveParams("raw", "recurse"), r.checkExclusiveParams("raw", "keys"),
+		r.checkExclusiveParams("separator", oldSeparatorParam))
 	switch {
+	case err != nil:
+		return err
 	case r.query.Has("keys"):
-		separator := r.query.Get("seperator") //nolint:misspell // Consul still accepts its first spelling
-		if r.query.Has("separator") {
-			separator = r.query.Get("separator")
-		}
 		return r.serveQuery(query{kind: queryNames, span: clients.Prefix(key), separator: separator})
+	case separator != "":
+		return errorf(http.StatusBadRequest, "Invalid query parameter: separator requires keys")
 	case tree:
 		return r.serveQuery(query{kind: queryTree, span: clients.Prefix(key)})
 	case r.query.Has("raw"):

@@ -46,11 +46,12 @@ type answer struct {
 
 // serveQuery responds to a query. If the program already has the current index, it first waits for a change.
 func (r *request) serveQuery(q query) error {
-	knownIndex, wait, err := r.parseBlockingParams()
-	if err != nil {
+	knownIndex, wait, badBlocking := r.parseBlockingParams()
+	stale, badConsistency := r.allowsStale()
+	if err := cmp.Or(badBlocking, badConsistency); err != nil {
 		return err
 	}
-	q.user, q.stale, q.pretty = r.user, r.query.Has("stale"), r.query.Has("pretty")
+	q.user, q.stale, q.pretty = r.user, stale, r.query.Has("pretty")
 	if knownIndex != 0 {
 		return r.serveBlockingQuery(q, knownIndex, wait)
 	}
@@ -111,15 +112,19 @@ func later(a, b time.Time) time.Time {
 // parseBlockingParams returns the query parameters "index" and "wait". wait defaults to waitDefault and is limited to
 // waitMax.
 func (r *request) parseBlockingParams() (index uint64, wait time.Duration, err error) {
-	if text := r.query.Get("wait"); text != "" {
-		if wait, err = time.ParseDuration(text); err != nil || wait < 0 {
-			return 0, 0, errorf(http.StatusBadRequest, "Invalid wait time: must be a duration such as 30s")
-		}
-	}
-	if r.query.Get("index") != "" {
+	wait, err = r.durationParam("wait", waitDefault)
+	if err == nil && r.query.Get("index") != "" {
 		index, err = r.uintParam("index")
 	}
-	return index, min(cmp.Or(wait, waitDefault), waitMax), cmp.Or(err, r.checkExclusiveParams("stale", "consistent"))
+	return index, min(wait, waitMax), err
+}
+
+// allowsStale reports whether the answer may come from the nearest replica. Only a linearizable read is sure to keep
+// within max_stale.
+func (r *request) allowsStale() (bool, error) {
+	_, err := r.durationParam("max_stale", 0)
+	err = cmp.Or(err, r.checkExclusiveParams("stale", "consistent"), r.checkExclusiveParams("stale", "leader"))
+	return r.query.Has("stale") && r.query.Get("max_stale") == "", err
 }
 
 func (r *request) sendAnswer(kind queryKind, a answer) {

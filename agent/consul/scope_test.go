@@ -32,7 +32,7 @@ func TestRequestsForOtherStoresHaveNoEffect(t *testing.T) {
 func TestKeysAreTakenLiterally(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	a.wantResponse("PUT kv/a/b live", "200 true")
-	for _, path := range []string{"/a/b", "a//b", "a/./b", "a/c/../b", "a/c/%2E%2E/b", "a%252Fb", "a/b/", "../kv/a/b"} {
+	for _, path := range []string{"a//b", "a/./b", "a/c/../b", "a/c/%2E%2E/b", "a%252Fb", "a/b/", "../kv/a/b"} {
 		a.wantResponse("GET kv/"+path, "404 ")
 		a.wantResponse("PUT kv/"+path+" other", "200 true")
 		a.wantResponse("GET kv/"+path+"?raw", "200 other")
@@ -41,6 +41,12 @@ func TestKeysAreTakenLiterally(t *testing.T) {
 	}
 	a.wantResponse("GET kv/a%2Fb?raw", "200 live")
 	for _, key := range []string{"\xff", `\ud800`, `\ufffd`} {
-		a.wantResponse(`PUT txn [{"KV":{"Verb":"set","Key":"`+key+`"}}]`, "400 Invalid key")
+		a.wantResponse(`PUT txn [{"KV":{"Verb":"set","Key":"`+key+`"}}]`, "400 ", "nvalid")
 	}
+	for _, request := range []string{
+		"GET kv//a/b", "PUT kv//a/b other", "PUT kv/%2Fa/b other", "DELETE kv//a/b", "DELETE kv//?recurse", txnRequest("set /a/b"),
+	} {
+		a.wantResponse(request, "400 Invalid key: must not begin with a slash")
+	}
+	a.wantResponse("GET kv/?keys", `200 ["a/b"]`)
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/strictjson"
 )
 
 const (
@@ -58,11 +59,13 @@ func (d *lockDelay) UnmarshalJSON(data []byte) error {
 		*d = lockDelay(parsed.Truncate(time.Microsecond)) // a stored value below 1000 ns would be read back as seconds
 		return err
 	}
-	err := json.Unmarshal(data, (*int64)(d))
+	if json.Unmarshal(data, (*int64)(d)) != nil {
+		return errors.New(`must be a duration such as "15s", or a whole number`)
+	}
 	if 0 < *d && *d < 1000 {
 		*d *= lockDelay(time.Second)
 	}
-	return err
+	return nil
 }
 
 func formatSessionID(id clients.LeaseID) string {
@@ -129,17 +132,17 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 	wanted := struct {
 		session
 		scope
-		Checks []string
+		Checks        []string
+		ServiceChecks []any
 	}{LockDelay: lockDelay(lockDelayDefault)}
 	if len(r.body) > sessionBytesMax {
 		return s, 0, errorf(http.StatusRequestEntityTooLarge, "Session too large, max size: %d bytes", sessionBytesMax)
 	}
-	if err := json.Unmarshal(r.body, &wanted); err != nil && len(r.body) > 0 {
+	if err := strictjson.UnmarshalV1(r.body, &wanted, sessionBytesMax); err != nil && len(r.body) > 0 {
 		return s, 0, errorf(http.StatusBadRequest, "Request decode failed: %v", err)
 	}
 	s = wanted.session
 	s.Node, s.Behavior = cmp.Or(s.Node, r.options.Node), cmp.Or(s.Behavior, "release")
-	s.LockDelay = min(max(s.LockDelay, 0), lockDelay(lockDelayMax))
 	unknown := func(check string) bool { return check != nodeCheckName }
 	switch ttl, err = time.ParseDuration(cmp.Or(s.TTL, "0s")); {
 	case err != nil || ttl != 0 && (ttl < sessionTTLMin || ttl > clients.LeaseTTLMax):
@@ -147,9 +150,14 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 			"Invalid Session TTL '%s', must be between [%v=%v]", s.TTL, sessionTTLMin, clients.LeaseTTLMax)
 	case s.Behavior != "release" && s.Behavior != "delete":
 		err = errorf(http.StatusInternalServerError, "Invalid Behavior setting '%s'", s.Behavior)
+	case s.LockDelay < 0 || s.LockDelay > lockDelay(lockDelayMax):
+		err = errorf(http.StatusBadRequest, "Invalid LockDelay %v, must be between 0s and %v", time.Duration(s.LockDelay),
+			lockDelayMax)
+	case s.ID != "":
+		err = errorf(http.StatusBadRequest, "Invalid ID: the agent chooses it, so omit it")
 	case wanted.check() != nil:
 		err = wanted.check()
-	case len(s.ServiceChecks) > 0 || slices.ContainsFunc(append(wanted.Checks, s.NodeChecks...), unknown):
+	case len(wanted.ServiceChecks) > 0 || slices.ContainsFunc(append(wanted.Checks, s.NodeChecks...), unknown):
 		err = errorf(http.StatusNotImplemented, "Health checks are not supported: use a session with a TTL")
 	case ttl == 0 && (wanted.Checks != nil || s.NodeChecks != nil) && len(wanted.Checks)+len(s.NodeChecks) == 0:
 		err = errorf(http.StatusNotImplemented, "Sessions that never end are not supported: set a TTL, or the check %s",

@@ -1,20 +1,17 @@
 package consul
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
+	"github.com/epaxos/epaxos/agent/internal/httpgate"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -26,27 +23,6 @@ const (
 	// retryTimeout is how long we repeat a transaction that loses against other writes.
 	retryTimeout = 10 * time.Second
 )
-
-// kvOp is an operation of a transaction in JSON.
-type kvOp struct {
-	scope
-	Verb    string
-	Key     string
-	Value   []byte
-	Flags   uint64
-	Index   uint64
-	Session string
-}
-
-func (op *kvOp) isTreeOp() bool { return strings.HasSuffix(op.Verb, "-tree") }
-
-// check validates a decoded operation.
-func (op *kvOp) check() error {
-	if strings.ContainsRune(op.Key, utf8.RuneError) { // JSON libraries put it in place of all bytes that are not UTF-8
-		return errorf(http.StatusBadRequest, "Invalid key: in a transaction, it must be UTF-8 without U+FFFD: use /v1/kv")
-	}
-	return cmp.Or(op.scope.check(), checkKey(op.Key, op.isTreeOp()))
-}
 
 type txnResult struct{ KV kvPair }
 
@@ -70,35 +46,6 @@ func (r *request) serveTxn(string) error {
 		code = http.StatusConflict
 	}
 	return r.replyWithStatus(code, map[string]any{"Results": t.results, "Errors": t.failures})
-}
-
-// parseTxn decodes and checks the operations in the body of a transaction. It decodes one at a time, so that we never
-// allocate more than txnOpsMax of them.
-func parseTxn(body []byte) (ops []kvOp, err error) {
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.DisallowUnknownFields() // with a misspelt Key, delete-tree would delete all keys
-	if first, _ := decoder.Token(); first != json.Delim('[') || !json.Valid(body) {
-		return nil, errorf(http.StatusBadRequest, "Failed to parse body: must be a JSON array of operations")
-	}
-	for decoder.More() {
-		var op struct {
-			KV                            *kvOp
-			Node, Service, Check, Session json.RawMessage
-		}
-		switch err := decoder.Decode(&op); {
-		case err != nil:
-			return nil, errorf(http.StatusBadRequest, "Failed to parse body: %v", err)
-		case op.KV == nil:
-			return nil, errorf(http.StatusNotImplemented, supportedAPIText)
-		case len(ops) == txnOpsMax:
-			return nil, errorf(http.StatusRequestEntityTooLarge, "Transaction contains too many operations (> %d)", txnOpsMax)
-		}
-		if err := op.KV.check(); err != nil {
-			return nil, err
-		}
-		ops = append(ops, *op.KV)
-	}
-	return ops, nil
 }
 
 // transaction is one attempt to execute some operations.
@@ -187,7 +134,7 @@ func (t *transaction) prepare(ops []kvOp) error {
 	}
 	for i := range ops {
 		if err := t.apply(&ops[i]); err != nil {
-			t.failures = append(t.failures, txnFailure{i, err.Error(), err})
+			t.failures = append(t.failures, txnFailure{i, httpgate.Shorten(err.Error()), err})
 		}
 	}
 	if len(t.failures) > 0 {
@@ -320,9 +267,7 @@ func (t *transaction) commit() (done bool, err error) {
 			return false, errors.New("the transaction was applied, but a tree had grown too large to read all of it")
 		}
 	}
-	if growth > 0 && !t.memory.Take(bufferCopies*growth) {
-		return false, errors.New("the transaction was applied, but a tree had grown, and this user has no memory left for it")
-	}
+	t.memory.Set(t.memory.Held() + bufferCopies*max(growth, 0)) // it has taken effect, so its results are sent in any case
 	for _, output := range t.resultBuilders {
 		for _, e := range output(committed.Results) {
 			t.results = append(t.results, txnResult{e.toKVPair()})
