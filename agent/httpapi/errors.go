@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/danielgtaylor/huma/v2"
-
 	"github.com/epaxos/epaxos/agent/internal/httpgate"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
@@ -25,12 +23,6 @@ type failure struct {
 	status int
 }
 
-func (f *failure) Error() string  { return f.Text }
-func (f *failure) GetStatus() int { return f.status }
-
-var errResultDropped = errors.New("the request has taken effect, but its result is dropped, because this user holds " +
-	"too much of the agent's memory")
-
 // reasons lists the status and the code for each error. The first match applies.
 var reasons = []struct {
 	err    error
@@ -42,6 +34,7 @@ var reasons = []struct {
 	{clients.ErrQuota, http.StatusInsufficientStorage, "quota"},
 	{recipes.ErrHeld, http.StatusConflict, "held"},
 	{clients.ErrRequestIDReused, http.StatusConflict, "key_reused"},
+	{clients.ErrSessionFull, http.StatusConflict, "session_full"},
 	{clients.ErrWrongType, http.StatusConflict, "not_a_number"},
 	{clients.ErrLeaseGone, http.StatusGone, "lease_gone"},
 	{recipes.ErrLost, http.StatusGone, "lease_gone"},
@@ -53,14 +46,13 @@ var reasons = []struct {
 	{clients.ErrLimit, http.StatusBadRequest, "invalid"},
 	{recipes.ErrName, http.StatusBadRequest, "invalid"},
 	{clients.ErrOverloaded, http.StatusTooManyRequests, "overloaded"},
-	{errResultDropped, http.StatusTooManyRequests, "overloaded"},
 	{context.DeadlineExceeded, http.StatusGatewayTimeout, "timeout"},
 }
 
 // codesOfStatus has the code for the errors of the agent itself.
 var codesOfStatus = map[int]string{
-	http.StatusBadRequest: "invalid", http.StatusUnprocessableEntity: "invalid",
-	http.StatusRequestEntityTooLarge: "invalid", http.StatusNotFound: "not_found", http.StatusForbidden: "forbidden",
+	http.StatusBadRequest: "invalid", http.StatusRequestEntityTooLarge: "invalid",
+	http.StatusNotFound: "not_found", http.StatusForbidden: "forbidden",
 	http.StatusTooManyRequests: "overloaded", http.StatusServiceUnavailable: "unavailable",
 }
 
@@ -90,8 +82,6 @@ func (r *request) newError(err error) *failure {
 	switch {
 	case !r.mayWrite:
 		outcome = clients.NotApplied
-	case errors.Is(err, errResultDropped):
-		outcome, f.Retryable = clients.Applied, false
 	case outcome != clients.Unknown && errors.Is(err, clients.ErrOutcomeUnknown):
 		outcome, f.Retryable = clients.Unknown, false
 	}
@@ -102,22 +92,13 @@ func (r *request) newError(err error) *failure {
 // refusal returns the error for a request that has had no effect.
 func refusal(status int, text string) *failure {
 	return &failure{
-		status: status, Text: text, Code: codesOfStatus[status], Outcome: clients.NotApplied.String(),
+		status: status, Text: httpgate.Shorten(text), Code: codesOfStatus[status], Outcome: clients.NotApplied.String(),
 		Retryable: status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable,
 	}
 }
 
-func invalid(err error) error { return httpgate.Errorf(http.StatusBadRequest, "%v", err) }
+func invalid(err error) error { return invalidf("%v", err) }
 
-// convertHumaError gives the errors with which huma refuses a request the form of ours.
-func convertHumaError(_ huma.Context, _ string, body any) (any, error) {
-	model, ok := body.(*huma.ErrorModel)
-	if !ok {
-		return body, nil
-	}
-	text := model.Detail
-	if len(model.Errors) > 0 {
-		text = model.Errors[0].Location + ": " + model.Errors[0].Message
-	}
-	return refusal(model.Status, text), nil
+func invalidf(format string, args ...any) error {
+	return httpgate.Errorf(http.StatusBadRequest, format, args...)
 }

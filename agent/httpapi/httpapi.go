@@ -9,13 +9,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"strconv"
 	"sync"
 	"time"
 
+	"github.com/danielgtaylor/huma/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/epaxos/epaxos/agent"
@@ -33,20 +34,21 @@ const Prefix = "/epaxos/"
 // Options configures a handler. All fields are optional.
 type Options struct {
 	Commands []commands.Command // the application's commands that programs can call
-	// Timeout limits the start of a watch, and a lock that does not wait. Other requests have the timeout of the user's
-	// client. The default is 10 s.
+	// Timeout limits the start of a watch, a lock or campaign that does not wait, and the read of a leader. Other
+	// requests have the timeout of the user's client. The default is 10 s.
 	Timeout time.Duration
 }
 
 // Handler is an http.Handler for the API. It is safe for concurrent use.
 type Handler struct {
-	users   *agent.Users
-	options Options
-	routes  *http.ServeMux
-	origins http.CrossOriginProtection
-	memory  *memory.Pool
-	metrics *metrics.Protocol
-	waiters *waiters.Pool
+	users      *agent.Users
+	options    Options
+	operations operations
+	origins    http.CrossOriginProtection
+	memory     *memory.Pool
+	metrics    *metrics.Protocol
+	waiters    *waiters.Pool
+	values     map[*agent.User]*sharedValues
 
 	ctx     context.Context // ends with Close
 	stop    context.CancelFunc
@@ -58,7 +60,11 @@ func NewHandler(users *agent.Users, options Options) *Handler {
 	options.Timeout = cmp.Or(options.Timeout, 10*time.Second)
 	h := &Handler{users: users, options: options, memory: memory.NewPool(), waiters: waiters.NewPool()}
 	h.ctx, h.stop = context.WithCancel(context.Background())
-	h.metrics, h.routes = metrics.NewProtocol("http", h.memory), h.newRoutes()
+	h.metrics, h.operations = metrics.NewProtocol("http", h.memory), newOperations(&options)
+	h.values = map[*agent.User]*sharedValues{}
+	for _, user := range users.All() {
+		h.values[user] = newSharedValues(h.memory.Reserve(user.Name))
+	}
 	return h
 }
 
@@ -78,76 +84,89 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 	return httpgate.LimitConnections(server, l, limit, h.users, h.metrics.Connections)
 }
 
-// request is one HTTP request of a known user. It collects the response, whose memory is reserved before it is sent.
+// request is one HTTP request.
 type request struct {
 	*Handler
-	user     *agent.User
-	reserved *memory.Reservation
-	w        http.ResponseWriter
+	w          http.ResponseWriter
+	user       *agent.User
+	reserved   *memory.Reservation
+	parameters url.Values
+	body       []byte
 
 	mayWrite bool // whether it may change the state of the cluster
 	streamed bool // whether the response has gone to w already
-	status   int
-	response bytes.Buffer
 }
-
-type requestKey struct{}
-
-func (r *request) Header() http.Header         { return r.w.Header() }
-func (r *request) WriteHeader(status int)      { r.status = status }
-func (r *request) Write(p []byte) (int, error) { return r.response.Write(p) }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	h.metrics.Requests.Inc()
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
-	r := &request{Handler: h, w: w, status: http.StatusOK}
-	user, query, err := httpgate.Admit(h.users, w, req, httpgate.Bearer)
-	if err == nil && h.origins.Check(req) != nil { // a web page can send a POST to loopback
-		err = httpgate.Errorf(http.StatusForbidden, "Permission denied: the request comes from a page of another origin")
-	}
+	r := &request{Handler: h, w: w}
+	err := r.admit(req)
 	if err == nil {
-		r.user, r.reserved = user, h.memory.Reserve(user.Name)
+		r.reserved = h.memory.Reserve(r.user.Name)
 		defer r.reserved.Set(0)
-		var body []byte
-		if body, err = httpgate.ReadBody(w, req, query, r.reserved, bodyBytesMax, bodyCopies); err == nil {
-			err = r.route(req, body)
-		}
+		err = r.serve(req)
 	}
 	if err != nil {
-		r.fail(err)
-	}
-	if r.status >= http.StatusBadRequest && req.Context().Err() == nil {
-		h.metrics.Errors.WithLabelValues(strconv.Itoa(r.status)).Inc()
-	}
-	if !r.streamed {
-		httpgate.Send(w, r.status, "application/json", r.response.Bytes())
+		f := r.newError(err)
+		if req.Context().Err() == nil {
+			h.metrics.Errors.WithLabelValues(strconv.Itoa(f.status)).Inc()
+		}
+		httpgate.Send(w, f.status, "application/json", appendJSON(nil, f))
 	}
 }
 
-// route passes an admitted request to its operation, and reserves the memory for the response.
-func (r *request) route(req *http.Request, body []byte) error {
-	req = req.WithContext(context.WithValue(req.Context(), requestKey{}, r))
-	// We accept JSON under any content type, such as the default of curl, and after a byte order mark.
-	req.Header.Del("Content-Type")
-	req.Body = io.NopCloser(bytes.NewReader(bytes.TrimPrefix(body, []byte("\uFEFF"))))
-	r.routes.ServeHTTP(r, req)
+// admit finds the user.
+func (r *request) admit(req *http.Request) (err error) {
+	r.user, r.parameters, err = httpgate.Admit(r.users, r.w, req, httpgate.Bearer)
+	secrets := len(req.Header.Values("Authorization")) + len(req.Header.Values("X-Consul-Token"))
 	switch {
-	case r.status != http.StatusOK || r.reserved.Take(responseCopies*r.response.Len()):
-		return nil
-	case r.mayWrite:
-		return errResultDropped
-	default:
+	case err != nil:
+		return err
+	case r.origins.Check(req) != nil: // a web page can send a POST to loopback
+		return httpgate.Errorf(http.StatusForbidden, "Permission denied: the request comes from a page of another origin")
+	case r.users.HasSecrets() && (secrets > 1 || secrets == 1 && httpgate.Bearer(req, nil) == ""):
+		// It would get the rights of another user than it has asked for.
+		return httpgate.Errorf(http.StatusForbidden, `Permission denied: send one secret, as "Authorization: Bearer SECRET"`)
+	}
+	return nil
+}
+
+// serve executes an admitted request, and sends the response unless it returns an error.
+func (r *request) serve(req *http.Request) error {
+	body, err := httpgate.ReadBody(r.w, req, r.parameters, r.reserved, bodyBytesMax, bodyCopies)
+	if err != nil {
+		return err
+	}
+	// We accept JSON under any content type, such as the default of curl, and after a byte order mark.
+	r.body = bytes.TrimPrefix(body, []byte("\uFEFF"))
+	result, err := r.route(req)
+	if err != nil || r.streamed {
+		return err
+	}
+	var response bytes.Buffer
+	if err := encode(&response, result); err != nil {
+		return &clients.Error{Code: clients.CodeProtocol, Outcome: clients.Applied, Detail: "the result has no JSON"}
+	}
+	if size := responseCopies * response.Len(); r.mayWrite { // it may be the only copy of a value, see checkRoomForResult
+		r.reserved.Set(r.reserved.Held() + size)
+	} else if !r.reserved.Take(size) {
 		return httpgate.ErrOutOfMemory
 	}
+	httpgate.Send(r.w, http.StatusOK, "application/json", response.Bytes())
+	return nil
 }
 
-// fail replaces the response with an error.
-func (r *request) fail(err error) {
-	e := r.newError(err)
-	r.status, r.response = e.status, bytes.Buffer{}
-	_ = encode(&r.response, e) // it only has strings
+// encode writes one line of JSON, with the encoder of the command line.
+var encode = huma.DefaultJSONFormat.Marshal
+
+// appendJSON appends one line of JSON. The value must only have strings and whole numbers, so that this cannot fail.
+func appendJSON(to []byte, value any) []byte {
+	out := bytes.NewBuffer(to)
+	_ = encode(out, value)
+	return out.Bytes()
 }
 
 // wait returns a client for a request that waits, and a context that ends with the handler. The client has seen all

@@ -18,7 +18,6 @@ import (
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
 	"github.com/epaxos/epaxos/agent/httpapi"
-	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
@@ -78,8 +77,8 @@ func (f fixture) newAgent(accounts ...agent.Account) fixture {
 	return f
 }
 
-func (f fixture) with(name, value string) fixture {
-	f.header = http.Header{name: {value}}
+func (f fixture) with(name string, values ...string) fixture {
+	f.header = http.Header{name: values}
 	return f
 }
 
@@ -147,7 +146,7 @@ func TestKeys(t *testing.T) {
 		{"range", `{"from": {"base64": "ci//"}, "to": "s"}`, `"count": 1, "next": null`},
 		{"txn", `{"if": [{"key": "a", "exists": true}], "else": [{"op": "incr", "key": "else"}]}`, `"succeeded": false`},
 		{"txn", `{"if": [{"key": "else", "number": 1}], "then": [{"op": "del-range", "prefix": "r/"}]}`, `"succeeded": true`},
-		{"del-range", `{"prefix": ""}`, `"count": 1`},
+		{"del-range", `{"all": true}`, `"count": 1`},
 		{"call/pages/visit", `"home"`, `"result": 1`},
 		{"call/pages/visit", `"closed"`, `"status": 422, "code": "failed", "refusal": "closed", "outcome": "not applied"`},
 	} {
@@ -159,6 +158,10 @@ func TestKeys(t *testing.T) {
 		f.expect("expire", `{"key": "ttl"}`, ``)
 		f.expect("get", `{"key": "ttl"}`, `"found": true, "expires": null`)
 	}
+	snapshot := f.expect("snapshot/create", `{"ttl_s": 600}`, ``)["snapshot"].(string)
+	f.expect("get?snapshot="+snapshot, `{"key": "ttl"}`, `"found": true`)
+	f.expect("snapshot/release", `{"snapshot": "`+snapshot+`"}`, `"succeeded": true`)
+	f.expect("get?snapshot="+snapshot, `{"key": "a"}`, `"status": 410, "code": "snapshot_gone"`)
 	require.Zero(t, f.handler.MemoryPool().Total())
 }
 
@@ -179,49 +182,6 @@ func TestConsistencies(t *testing.T) {
 	})
 }
 
-func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
-	t.Parallel()
-	f := start(t, 1)
-	for _, c := range [][3]string{
-		{"put", ``, "body is required"},
-		{"put", `{"key": "a", "value": "b"`, "unexpected EOF"},
-		{"put", `{"key": "a", "value": 7}`, `"/value"`},
-		{"put", `{"key": "a", "value": "b", "ttl": 7}`, `"ttl"`},
-		{"put", `{"key": "a", "key": "b", "value": "b"}`, "duplicate"},
-		{"put", "{\"key\": \"\xff\", \"value\": \"b\"}", "UTF-8"},
-		{"put", `{"key": "a"}`, "requires either value"},
-		{"put", `{"value": "b"}`, "requires a key"},
-		{"put", `{"key": "a", "value": "b", "ttl_s": 1e30}`, "ttl_s"},
-		{"put", `{"key": "a", "value": "` + strings.Repeat("x", 1<<20+1) + `"}`, "1048576"},
-		{"put", strings.Repeat(" ", 8<<20+1), "too large"},
-		{"get", `{"op": "del", "key": "a"}`, "the path says get"},
-		{"del-range", `{}`, "requires prefix"},
-		{"txn", `{"else": [{"op": "del-range"}]}`, "requires prefix"},
-		{"txn", `{"then": [` + strings.Repeat("{},", 5000) + `{}]}`, "4096 elements"},
-		{"txn", `{"if": [` + strings.Repeat("{},", 5000) + `{}]}`, "4096 elements"},
-		{"get?consistency=eventual", `{"key": "a"}`, "linearizable, session, stale"},
-		{"get?stale=true", `{"key": "a"}`, "query.stale"},
-		{"get?token=x", `{"key": "a"}`, "needs consistency=session"},
-		{"get?snapshot=x", `{"key": "a"}`, "snapshot"},
-		{"lease/grant", `{}`, "ttl_s is 0"},
-		{"lease/keep", `{}`, "hexadecimal"},
-		{"lock", `{"lease": "` + f.grant() + `"}`, "invalid name"},
-		{"unlock", `{"name": "a"}`, "token"},
-		{"call/pages/visit", `7`, "arguments"},
-		{"call/other", `7`, `The program of this agent has no command "other"`},
-		{"other", `7`, "There is no POST"},
-	} {
-		got := f.call(http.MethodPost, c[0], c[1])
-		require.Contains(t, got["error"], c[2], c[0])
-		require.Contains(t, []any{"invalid", "not_found"}, got["code"], got)
-		requireFields(t, got, fmt.Sprintf(`"status": %v, "outcome": "not applied", "retryable": false`, got["status"]))
-	}
-	requireFields(t, f.call(http.MethodGet, "watch?key=a&prefix=b", ""), `"status": 400`)
-	requireFields(t, f.call(http.MethodGet, "watch?token=x", ""), `"status": 400`)
-	f.with("Idempotency-Key", "8e03978e").expect("incr", `{"key": "a"}`, `"status": 400`)
-	f.expect("range", `{"prefix": ""}`, `"count": 0`)
-}
-
 func TestRepeatedWriteTakesEffectOnce(t *testing.T) {
 	t.Parallel()
 	f := start(t, 1)
@@ -238,7 +198,13 @@ func TestRepeatedWriteTakesEffectOnce(t *testing.T) {
 	f.expect("session/settle", `{"request": "`+session+`/1"}`, `"outcome": "applied"`)
 	f.expect("session/settle", `{"request": "`+session+`/5"}`, `"outcome": "not applied"`)
 	numbered(f, 5).expect("incr", `{"key": "n"}`, `"status": 409, "code": "settled", "outcome": "not applied"`)
+	const full = `"status": 409, "code": "session_full", "retryable": false`
+	numbered(f, 8193).expect("incr", `{"key": "late"}`, full)
+	f.expect("session/settle", `{"request": "`+session+`/8193"}`, full)
 	f.expect("session/checkpoint", `{"session": "`+session+`", "number": 3}`, ``)
+	numbered(f, 8193).expect("incr", `{"key": "late"}`, `"value": "1"`)
+	numbered(f, 7).expect("get", `{"key": "late"}`, `"value": "1"`)
+	f.expect("session/settle", `{"request": "`+session+`/2"}`, `"status": 410, "code": "forgotten"`)
 	numbered(f, 1).expect("incr", `{"key": "n"}`, `"status": 410, "code": "forgotten", "outcome": "unknown"`)
 	f.expect("session/close", `{"session": "`+session+`"}`, ``)
 	numbered(f, 6).expect("incr", `{"key": "n"}`, `"status": 410, "code": "session_gone", "retryable": false`)
@@ -324,6 +290,39 @@ func TestLeasesAndLocks(t *testing.T) {
 	f.expect("put", `{"key": "a", "value": "", "lease": "`+ann+`"}`, gone)
 }
 
+func TestElections(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	ann, bob := f.grant(), f.grant()
+	body := func(lease, more string) string { return `{"name": "e", "lease": "` + lease + `", ` + more + `}` }
+	leader := func(want string) { t.Helper(); f.expect("election/leader", `{"name": "e"}`, want) }
+	leader(`"token": 0, "value": null`)
+	first := fmt.Sprint(`"token": `, f.expect("election/campaign", body(ann, `"value": "ann"`), ``)["token"])
+	leader(first + `, "value": "ann"`)
+	f.expect("election/campaign", body(bob, `"value": "bob"`), `"status": 409, "code": "held"`)
+	f.expect("election/proclaim", body(bob, first+`, "value": "bob"`), `"succeeded": false`)
+	f.expect("election/proclaim", body(ann, first+`, "value": "moved"`), `"succeeded": true`)
+	for seen, err := range recipes.Observe(t.Context(), f.client, "e") {
+		require.NoError(t, err)
+		require.Equal(t, "moved", string(seen.Value))
+		break
+	}
+
+	waited := make(chan object, 1)
+	go func() {
+		waited <- f.call(http.MethodPost, "election/campaign", body(bob, `"value": "bob", "wait_s": 600`))
+	}()
+	f.expect("election/resign", `{"name": "e", `+first+`}`, `"succeeded": true`)
+	second := fmt.Sprint(`"token": `, (<-waited)["token"])
+	f.expect("election/resign", `{"name": "e", `+first+`}`, `"succeeded": false`)
+	f.expect("election/proclaim", body(ann, first+`, "value": "late"`), `"succeeded": false`)
+	leader(second + `, "value": "bob"`)
+	f.expect("election/proclaim", body(bob, second+`, "value": ""`), `"succeeded": true`)
+	f.expect("lease/revoke", `{"lease": "`+bob+`"}`, ``)
+	f.expect("range", `{"from": "e/u", "to": "e0"}`, `"count": 0`) // the value ends with the lease
+	leader(`"token": 0`)
+}
+
 // stream is a watch.
 type stream struct {
 	t      testing.TB
@@ -337,6 +336,7 @@ func (f fixture) watch(query string) *stream {
 	f.t.Cleanup(func() { response.Body.Close() })
 	require.Equal(f.t, "text/event-stream", response.Header.Get("Content-Type"))
 	s := &stream{t: f.t, lines: bufio.NewScanner(response.Body)}
+	s.lines.Buffer(nil, 8<<20)
 	require.True(f.t, s.lines.Scan())
 	s.lastID = strings.TrimPrefix(s.lines.Text(), "id: ")
 	return s
@@ -407,32 +407,17 @@ func TestUsersAndWebPages(t *testing.T) {
 	shop.expect("call/pages/visit", `"home"`, denied)
 	shop.expect("lock", `{"name": "other", "lease": "`+shop.grant()+`"}`, denied)
 	requireFields(t, shop.call(http.MethodGet, "watch", ""), denied)
-}
+	resumed := "watch?key=other&token=" + open.watch("key=other").lastID
+	requireFields(t, shop.call(http.MethodGet, resumed, ""), denied)
+	shop.expect("snapshot/release", `{"snapshot": "`+open.expect("snapshot/create", `{"ttl_s": 600}`, ``)["snapshot"].(string)+`"}`, denied)
 
-func TestUserWithoutMemoryOnlyGetsSmallResponses(t *testing.T) {
-	t.Parallel()
-	f := start(t, 1)
-	large := `{"key": "a", "value": "` + strings.Repeat("x", 20<<10) + `"}`
-	f.expect("put", large, ``)
-	f.handler.MemoryPool().Reserve(f.users.Default().Name).Set(memory.CapacityBytes)
-	const refused = `"status": 429, "outcome": "not applied", "retryable": true`
-	f.expect("put", large, refused)
-	f.expect("get", `{"key": "a"}`, refused)
-	f.watch("key=a&state=true").expect(`"code": "overloaded"`)
-	f.expect("take", `{"key": "a"}`, `"status": 429, "outcome": "applied", "retryable": false`)
-	f.expect("get", `{"key": "a"}`, `"found": false`)
-}
-
-func TestOpenAPIDescribesEachOperation(t *testing.T) {
-	t.Parallel()
-	paths := start(t, 1).call(http.MethodGet, "openapi.json", "")["paths"].(object)
-	require.Contains(t, paths, "/epaxos/v1/call/pages/visit")
-	for path, methods := range paths {
-		for _, op := range methods.(object) {
-			require.NotEmpty(t, op.(object)["summary"], path)
-			require.Len(t, op.(object)["responses"], 2, path) // a result and our error
-		}
-	}
+	// A secret that is empty or in the wrong place does not give the rights of the agent's own user.
+	f = open.newAgent(agent.Account{Secret: "secret of the shop", Profile: file})
+	f.expect("put", put, ``)
+	f.with("Authorization", "Bearer ").expect("put", put, denied)
+	f.with("Authorization", "secret of the shop").expect("put", put, denied)
+	f.with("Authorization", "Bearer secret of the shop", "Bearer other").expect("put", put, denied)
+	f.with("X-Consul-Token", "secret of the shop").expect("put", put, denied)
 }
 
 // FuzzTransaction checks that what the API accepts keeps its meaning if it is encoded again, and can be converted.
@@ -441,13 +426,13 @@ func FuzzTransaction(f *testing.F) {
 	f.Add(`{"else": [{"op": "add", "key": "n", "delta": -1}, {"op": "range", "from": "a", "limit": 2}]}`)
 	f.Fuzz(func(t *testing.T, body string) {
 		var txn, again kvjson.Txn
-		if httpapi.Decode([]byte(body), &txn) != nil || txn.Validate() != nil {
+		if kvjson.Decode([]byte(body), &txn) != nil || txn.Validate() != nil {
 			return
 		}
 		txn.Build(new(clients.Client).Txn(t.Context()))
 		first, err := json.Marshal(txn)
 		require.NoError(t, err)
-		require.NoError(t, httpapi.Decode(first, &again))
+		require.NoError(t, kvjson.Decode(first, &again))
 		second, _ := json.Marshal(again)
 		require.Equal(t, string(first), string(second))
 	})

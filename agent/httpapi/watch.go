@@ -1,10 +1,8 @@
 package httpapi
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -17,71 +15,36 @@ import (
 	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
-type watchInput struct {
-	Key    string `query:"key" doc:"Watch one key. Without key, prefix, from and to, all keys are watched."`
-	Prefix string `query:"prefix"`
-	From   string `query:"from"`
-	To     string `query:"to" doc:"The first key that is not watched."`
-	State  bool   `query:"state" doc:"Begin with the current keys, and the event current."`
-	Stale  bool   `query:"stale" doc:"Keep waiting while there is no quorum."`
-	Token  string `query:"token" doc:"Continue after the event with this ID."`
-	LastID string `header:"Last-Event-ID" doc:"Like token, which it replaces."`
-}
-
-func (in *watchInput) parse() (span clients.Span, options []clients.WatchOption, err error) {
-	switch bounds := in.From + in.To; {
-	case in.Key != "" && in.Prefix+bounds != "", in.Prefix != "" && bounds != "":
-		return span, nil, errors.New("use either key, prefix, or from and to")
-	case in.Key != "":
-		span = clients.SingleKey(in.Key)
-	case in.Prefix != "":
-		span = clients.Prefix(in.Prefix)
-	default:
-		span = clients.Span{From: in.From, End: in.To}
+func (all operations) addWatch() {
+	all["watch"] = &operation{
+		summary: "Stream each change of some keys as a server-sent event", result: reflect.TypeFor[kvjson.Event](),
+		parameters: []*huma.Param{
+			query("key", "Watch one key. Without key, prefix, from and to, all keys are watched."),
+			mayBeEmpty(query("prefix", "Watch the keys with this prefix.")),
+			mayBeEmpty(query("from", "The first key that is watched.")),
+			query("to", "The first key that is not watched."),
+			queryFlag("state", "Unless the watch continues another one, begin with the current keys and the event current."),
+			queryFlag("stale", "Keep waiting while there is no quorum."),
+			query("token", "Continue after the event with this ID."),
+			lastEventID,
+		},
+		serve: func(ctx context.Context, r *request) (any, error) { return nil, r.watch(ctx) },
 	}
-	if in.Stale {
-		options = append(options, clients.AllowStale())
-	}
-	if id := cmp.Or(in.LastID, in.Token); id != "" {
-		token, err := clients.ParseWatchToken(id)
-		return span, append(options, clients.FromToken(token)), err
-	}
-	if in.State {
-		options = append(options, clients.WithState())
-	}
-	return span, options, nil
-}
-
-func addWatchRoute(api huma.API) {
-	op := newOperation(api, http.MethodGet, "watch", "Stream each change of some keys as a server-sent event")
-	event := api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[kvjson.Event](), true, "")
-	op.Responses["200"] = &huma.Response{
-		Description: "The data of each message is an Event. If the watch fails, the last one is named failure.",
-		Content:     map[string]*huma.MediaType{"text/event-stream": {Schema: event}},
-	}
-	huma.Register(api, op, func(ctx context.Context, in *watchInput) (*huma.StreamResponse, error) {
-		r := ctx.Value(requestKey{}).(*request)
-		if err := r.watch(ctx, in); err != nil {
-			return nil, r.newError(err)
-		}
-		return &huma.StreamResponse{Body: func(huma.Context) {}}, nil
-	})
 }
 
 // watch returns an error if the watch does not start. Otherwise, it sends events until the watch ends.
-func (r *request) watch(ctx context.Context, in *watchInput) error {
-	span, options, err := in.parse()
+func (r *request) watch(ctx context.Context) error {
+	r.mayWrite = false
+	span, err := r.watchedSpan()
 	if err != nil {
-		return invalid(err)
+		return err
 	}
 	ctx, client, release, err := r.wait(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	starting, cancel := context.WithTimeout(ctx, r.options.Timeout)
-	defer cancel()
-	watch, err := client.Watch(starting, span, options...)
+	watch, err := r.startWatch(ctx, client, span)
 	if err != nil {
 		return err
 	}
@@ -89,51 +52,126 @@ func (r *request) watch(ctx context.Context, in *watchInput) error {
 	r.w.Header().Set("Content-Type", "text/event-stream")
 	r.w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	// With this ID, a program loses nothing even if it is disconnected before the first change.
-	for err = r.stream(fmt.Appendf(nil, "id: %v\n\n", watch.Token())); err == nil; {
-		var messages []byte
-		if messages, err = nextMessages(ctx, watch); err == nil {
-			err = r.stream(messages)
-		}
+	err = r.stream(fmt.Appendf(nil, "id: %v\n\n", watch.Token()))
+	for err == nil {
+		err = r.streamNextEvents(ctx, watch)
 	}
-	last := bytes.NewBufferString("event: failure\ndata: ")
-	_ = encode(last, r.newError(cmp.Or(context.Cause(ctx), err)))
-	_ = r.stream(append(last.Bytes(), '\n')) // the program may have gone away
+	last := appendJSON([]byte("event: failure\ndata: "), r.newError(cmp.Or(context.Cause(ctx), err)))
+	_ = r.stream(append(last, '\n')) // the program may have gone away
 	return nil
 }
 
-// nextMessages waits for events, and returns all that the watch has received. So it holds no memory that is not
-// reserved while a program reads slowly. If there are none for some time, it returns a comment.
-func nextMessages(ctx context.Context, watch *clients.Watch) ([]byte, error) {
-	waiting, cancel := context.WithTimeout(ctx, heartbeatInterval)
-	defer cancel()
-	var messages bytes.Buffer
-	for messages.Len() == 0 || watch.Buffered() > 0 {
-		event, err := watch.Next(waiting)
-		if err != nil && waiting.Err() != nil && ctx.Err() == nil {
-			return []byte(":\n\n"), nil
-		} else if err != nil {
-			return nil, err
-		}
-		data := kvjson.NewEvent(&event, watch.Token())
-		fmt.Fprintf(&messages, "id: %s\ndata: ", data.Token)
-		if err := encode(&messages, data); err != nil {
-			return nil, err
-		}
-		messages.WriteByte('\n')
+func (r *request) watchedSpan() (clients.Span, error) {
+	keys := kvjson.Range{From: kvjson.Key(r.parameters.Get("from"))}
+	if r.parameters.Has("prefix") {
+		keys.Prefix = new(kvjson.Key(r.parameters.Get("prefix")))
 	}
-	return messages.Bytes(), nil
+	if r.parameters.Has("to") {
+		keys.To = new(kvjson.Key(r.parameters.Get("to")))
+	}
+	switch key, hasRange := r.parameters.Get("key"), keys != (kvjson.Range{}); {
+	case key != "" && hasRange:
+		return clients.Span{}, invalidf("use either key, or prefix, from and to")
+	case key != "":
+		return clients.SingleKey(key), nil
+	case hasRange:
+		if err := keys.Validate(); err != nil {
+			return clients.Span{}, invalid(err)
+		}
+	}
+	return keys.Span(), nil
 }
 
-// stream sends a part of the response at once.
-func (r *request) stream(part []byte) error {
-	if !r.reserved.Take(len(part)) {
-		return httpgate.ErrOutOfMemory
+// startWatch returns a watch that the cluster has accepted.
+func (r *request) startWatch(ctx context.Context, client *clients.Client, span clients.Span) (*clients.Watch, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.options.Timeout)
+	defer cancel()
+	options := []clients.WatchOption{clients.WithSharedValues()}
+	if r.flag("stale") {
+		options = append(options, clients.AllowStale())
 	}
-	defer r.reserved.Release(len(part))
+	id := cmp.Or(r.parameters.Get(lastEventID.Name), r.parameters.Get("token"))
+	if id == "" {
+		if r.flag("state") {
+			options = append(options, clients.WithState())
+		}
+		return client.Watch(ctx, span, options...)
+	}
+	token, err := clients.ParseWatchToken(id)
+	if err != nil {
+		return nil, invalidf("the watch cannot continue after %.40q: that is not the ID of an event", id)
+	}
+	// A watch with a token begins without asking the cluster, but programs only stop reconnecting at a status.
+	if _, err := client.Watch(ctx, span, options...); err != nil {
+		return nil, err
+	}
+	return client.Watch(ctx, span, append(options, clients.FromToken(token))...)
+}
+
+// streamNextEvents waits for events, and sends all that the watch has received. So it holds no memory that is not
+// reserved while a program reads slowly. If there are none for some time, it sends a comment.
+func (r *request) streamNextEvents(ctx context.Context, watch *clients.Watch) error {
+	waiting, cancel := context.WithTimeout(ctx, heartbeatInterval)
+	defer cancel()
+	m := messages{values: r.values[r.user], parts: make([][]byte, 1)}
+	defer m.release()
+	defer r.reserved.Set(r.reserved.Held())
+	for more := true; more; more = watch.Buffered() > 0 {
+		event, err := watch.Next(waiting)
+		if err != nil && waiting.Err() != nil && ctx.Err() == nil {
+			return r.stream([]byte(":\n\n"))
+		} else if err != nil {
+			return err
+		}
+		if ownBytes, ok := m.add(&event, watch.Token()); !ok || !r.reserved.Take(ownBytes) {
+			return httpgate.ErrOutOfMemory
+		}
+	}
+	return r.stream(m.parts...)
+}
+
+// messages collects server-sent events.
+type messages struct {
+	values *sharedValues
+	parts  [][]byte // text of this stream and shared values in turn; the last one is text
+	held   []*sharedValue
+}
+
+// add adds an event, and returns the size of what it does not share. It fails if the user has no memory for the value.
+func (m *messages) add(e *clients.Event, token clients.WatchToken) (ownBytes int, ok bool) {
+	var shared *sharedValue
+	if len(e.Value) >= sharedValueBytesMin {
+		shared = m.values.hold(e)
+		if shared == nil {
+			return 0, false
+		}
+		m.held, e.Value = append(m.held, shared), nil
+	}
+	data, text := kvjson.NewEvent(e, token), &m.parts[len(m.parts)-1]
+	if shared != nil {
+		data.Value = kvjson.Value{}
+	}
+	before := len(*text)
+	*text = append(appendJSON(fmt.Appendf(*text, "id: %s\ndata: ", data.Token), data), '\n')
+	ownBytes = len(*text) - before
+	if shared != nil { // the value becomes the last field
+		const end = "}\n\n"
+		*text = append((*text)[:len(*text)-len(end)], ',')
+		m.parts = append(m.parts, shared.field, []byte(end))
+	}
+	return ownBytes, true
+}
+
+func (m *messages) release() { m.values.release(m.held) }
+
+// stream sends parts of the response at once.
+func (r *request) stream(parts ...[]byte) error {
 	control := http.NewResponseController(r.w)
 	_ = control.SetWriteDeadline(time.Now().Add(httpgate.TransferTimeout)) // best effort
-	if _, err := r.w.Write(part); err != nil {
-		return err
+	for _, part := range parts {
+		if _, err := r.w.Write(part); err != nil {
+			return err
+		}
 	}
 	return control.Flush()
 }

@@ -65,7 +65,7 @@ func NewResult(op, key string, r clients.Result) Result {
 		s.Expires = r.Expires.UTC()
 	}
 	s.LeaseGone = r.LeaseGone
-	if StepKinds[op].UsesRange {
+	if StepKinds[op].Has("prefix") {
 		s.Pairs, s.Count, s.Next = NewPairs(r.Page.Pairs), &r.Page.Count, Key(r.Page.Next)
 		return s
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
+	"errors"
 	"unicode/utf8"
 )
 
@@ -31,7 +32,15 @@ func (v *Value) Data() []byte {
 }
 
 // FieldsSet counts how many of Text and Bytes are set.
-func (v *Value) FieldsSet() int { return countTrue(v.Text != nil, v.Bytes != nil) }
+func (v *Value) FieldsSet() (count int) {
+	if v.Text != nil {
+		count++
+	}
+	if v.Bytes != nil {
+		count++
+	}
+	return count
+}
 
 // Key is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, so that two keys never
 // look the same.
@@ -54,6 +63,9 @@ func (k *Key) UnmarshalJSONFrom(in *jsontext.Decoder) error {
 		Bytes []byte `json:"base64"`
 	}
 	err := jsonv2.UnmarshalDecode(in, &binary)
+	if err == nil && binary.Bytes == nil {
+		return errors.New(`must be a string, or {"base64": "..."}`)
+	}
 	*k = Key(binary.Bytes)
 	return err
 }

@@ -49,6 +49,8 @@ func TestHTTPExamples(t *testing.T) {
 			`"version":1`, `"value":"blue"`, `"key":"painted"`, `"count":2`)
 		expectLines(t, run(t, "sh", "-ec", httpExamples(t, "Repeat a write safely", agent)[0]),
 			`"value":"1"`, `"value":"1"`, `"outcome":"applied"`, `{"session"`, `{"session"`)
+		expectLines(t, run(t, "sh", "-ec", httpExamples(t, "Elections", agent)[0]),
+			`"token":1`, `"value":"db1:5432"`, `"revoked"`)
 	})
 	t.Run("a generated client", func(t *testing.T) {
 		requireCommand(t, "npm", "--prefix", "testdata/node", "ls")

@@ -2,7 +2,6 @@ package data
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/kvjson"
+	"github.com/epaxos/epaxos/internal/strictjson"
 )
 
 // parseScript parses a transaction in JSON or in lines of text. Errors begin with FILE:LINE:COLUMN, like those of
@@ -31,23 +31,10 @@ func parseScript(name string, content []byte) (kvjson.Txn, error) {
 
 func parseJSON(name string, content []byte) (kvjson.Txn, error) {
 	var s kvjson.Txn
-	decoder := json.NewDecoder(bytes.NewReader(content))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(&s)
-	if err == nil {
-		if rest := bytes.TrimLeft(content[decoder.InputOffset():], " \t\r\n"); len(rest) > 0 {
-			return kvjson.Txn{}, cli.UsageErrorf("%s:%s: unexpected data after the closing brace", name,
-				positionOf(content, int64(len(content)-len(rest)+1)))
-		}
-		return s, validateScript(name, &s)
+	if e, ok := errors.AsType[*strictjson.Error](kvjson.Decode(content, &s)); ok {
+		return kvjson.Txn{}, cli.UsageErrorf("%s:%s: invalid JSON: %v", name, positionOf(content, e.Offset+1), e)
 	}
-	offset := decoder.InputOffset()
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		offset = syntax.Offset
-	} else if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		offset = wrong.Offset
-	}
-	return kvjson.Txn{}, cli.UsageErrorf("%s:%s: invalid JSON: %v", name, positionOf(content, offset), err)
+	return s, validateScript(name, &s)
 }
 
 // positionOf returns the position of a byte as LINE:COLUMN. Both count from 1.

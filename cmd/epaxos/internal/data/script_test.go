@@ -84,12 +84,12 @@ func TestParseScriptRefused(t *testing.T) {
 		{`then put "a b`, "x:1:10: \"a b is not a valid quoted string"},
 		{`then put "a"b c`, "missing space"},
 		{`then put "\q" c`, "is not a valid quoted string"},
-		{"{\"then\": [{\"op\": \"get\",\n\"key\": \"a\"}]} x", "x:2:15: unexpected data after"},
-		{"{\n \"unless\": []}", "x:2:14: invalid JSON: json: unknown field"},
-		{`{"then": [{"op": "get", "key": "a", "value": "b"}]}`, "get does not support a value"},
+		{"{\"then\": [{\"op\": \"get\",\n\"key\": \"a\"}]} x", "x:2:15: invalid JSON: invalid character 'x' after"},
+		{"{\n \"unless\": []}", `x:2:2: invalid JSON: at "/unless": unknown field`},
+		{`{"then": [{"op": "get", "key": "a", "value": "b"}]}`, "get does not support value"},
 		{`{"then": [{"op": "put", "key": "a"}]}`, "requires either value or value_base64"},
 		{`{"then": [{"op": "put", "key": "a", "value": "b", "value_base64": "Yg=="}]}`, "requires either"},
-		{`{"else": [{"op": "del", "key": "a", "delta": 1}]}`, "del does not support a delta"},
+		{`{"else": [{"op": "del", "key": "a", "delta": 1}]}`, "del does not support delta"},
 		{`{"else": [{"op": "swap", "key": "a"}]}`, "operation 1 of else"},
 		{`{"if": [{"key": "a"}]}`, "exactly one of value, value_base64, number, version"},
 		{`{"if": [{"key": "a", "value": "b", "version": 1}]}`, "exactly one of"},
@@ -99,7 +99,7 @@ func TestParseScriptRefused(t *testing.T) {
 		{"then put a b under c", `lease "c"`},
 		{"then put a b over 1.1", "wrong number of arguments for put"},
 		{"then append a b under 1.1", "wrong number of arguments for append"},
-		{`{"then": [{"op": "get", "key": "a", "lease": "1.1"}]}`, "get does not support a lease"},
+		{`{"then": [{"op": "get", "key": "a", "lease": "1.1"}]}`, "get does not support lease"},
 		{"if-exists a b", "if-exists requires a key;"},
 		{"if-count q/ = x", `count "x" is not a whole number`},
 		{"then range a x", `"x" is not a whole number`},
@@ -107,11 +107,11 @@ func TestParseScriptRefused(t *testing.T) {
 		{"then take a b", "wrong number of arguments for take"},
 		{"then add a 1 2", "wrong number of arguments for add"},
 		{`{"if": [{"key": "a", "exists": true, "relation": ">"}]}`, "exists does not support a relation"},
-		{`{"if": [{"prefix": "a", "value": "b"}]}`, "does not support a range"},
-		{`{"if": [{"prefix": "a", "from": "b", "count": 1}]}`, "use either"},
-		{`{"then": [{"op": "range", "key": "a"}]}`, "range does not support a key"},
+		{`{"if": [{"prefix": "a", "value": "b"}]}`, "does not support prefix"},
+		{`{"if": [{"prefix": "a", "from": "b", "count": 1}]}`, "must begin with the prefix"},
+		{`{"then": [{"op": "range", "key": "a"}]}`, "range does not support key"},
 		{`{"then": [{"op": "range", "prefix": "a", "to": "b"}]}`, "use either"},
-		{`{"then": [{"op": "get", "prefix": "a"}]}`, "get: does not support a range"},
+		{`{"then": [{"op": "get", "prefix": "a"}]}`, "get does not support prefix"},
 		{`{"then": [{"op": "del-range", "prefix": "a", "limit": 1}]}`, "del-range does not support limit"},
 		{`{"then": [{"op": "put", "key": "a", "value_base64": "?"}]}`, "invalid JSON"},
 	} {
@@ -167,7 +167,7 @@ func FuzzParseScript(f *testing.F) {
 			return
 		}
 		for _, c := range s.If {
-			others := []bool{c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != ""}
+			others := []bool{c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != nil}
 			if kvjson.Relations[c.Relation] == 0 || c.FieldsSet()+len(slices.DeleteFunc(others, func(set bool) bool { return !set })) != 1 {
 				t.Errorf("violation of integrity: accepted %+v", c)
 			}

@@ -95,7 +95,7 @@ func parseCondition(words []string) (kvjson.Condition, error) {
 	}
 	switch words[0] {
 	case "if-lease":
-		return kvjson.Condition{Key: key, Relation: words[2], Lease: words[3]}, nil
+		return kvjson.Condition{Key: key, Relation: words[2], Lease: &words[3]}, nil
 	case "if":
 		number, err := strconv.ParseInt(words[3], 10, 64)
 		if words[2] != "=" && words[2] != "!=" {
@@ -131,13 +131,13 @@ func parseStep(words []string) (kvjson.Step, error) {
 	if !known {
 		return kvjson.Step{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Op, kvjson.StepNames())
 	}
-	if kind.AllowsLease && len(words) == 6 && words[4] == "under" {
-		s.Lease, words = words[5], words[:4]
+	if kind.Has("lease") && len(words) == 6 && words[4] == "under" {
+		s.Lease, words = &words[5], words[:4]
 	}
 	least, most := 3, 3
-	if kind.NeedsValue {
+	if kind.Has("value") {
 		least, most = 4, 4
-	} else if kind.AllowsDelta || kind.AllowsLimit {
+	} else if kind.Has("delta") || kind.Has("limit") {
 		most = 4
 	}
 	if len(words) < least || len(words) > most {
@@ -145,7 +145,7 @@ func parseStep(words []string) (kvjson.Step, error) {
 			"wrong number of arguments for %s: see \"epaxos txn --help\"; "+
 				"quote words that contain spaces", s.Op)
 	}
-	if kind.UsesRange {
+	if kind.Has("prefix") {
 		s.Prefix = new(kvjson.Key(words[2]))
 	} else {
 		s.Key = kvjson.Key(words[2])
@@ -153,7 +153,7 @@ func parseStep(words []string) (kvjson.Step, error) {
 	if len(words) == 3 {
 		return s, nil
 	}
-	if kind.NeedsValue {
+	if kind.Has("value") {
 		s.Value = kvjson.NewValue([]byte(words[3]))
 		return s, nil
 	}
@@ -161,12 +161,12 @@ func parseStep(words []string) (kvjson.Step, error) {
 	switch {
 	case err != nil:
 		return kvjson.Step{}, syntaxErrorf(3, "%q is not a whole number", words[3])
-	case kind.AllowsDelta:
+	case kind.Has("delta"):
 		s.Delta = &number
 	case number < 0:
 		return kvjson.Step{}, syntaxErrorf(3, "%s does not support limit %d", s.Op, number)
 	default:
-		s.Limit = int(number)
+		s.Limit = new(int(number))
 	}
 	return s, nil
 }

@@ -1,0 +1,128 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// Parameters are those in the query, and the two headers that we define.
+var (
+	idempotencyKey = header("Idempotency-Key", "SESSION/NUMBER: with it, a repeated write takes effect once.")
+	lastEventID    = header("Last-Event-ID", "Like token, which it replaces.")
+
+	writeParameters = []*huma.Param{idempotencyKey}
+	// readParameters are for operations that may only read. A read is safe to repeat, so it keeps the promise of a key.
+	readParameters = []*huma.Param{
+		query("consistency", "The default is linearizable.", "linearizable", "session", "stale"),
+		query("token", "The token of an earlier result, which a session read must include."),
+		query("snapshot", "The ID of a snapshot to read from."),
+		idempotencyKey,
+	}
+)
+
+// query describes a string in the query. If there are choices, it must be one of them.
+func query(name, doc string, choices ...any) *huma.Param {
+	return &huma.Param{Name: name, In: "query", Description: doc, Schema: &huma.Schema{Type: "string", Enum: choices}}
+}
+
+func queryFlag(name, doc string) *huma.Param {
+	return &huma.Param{Name: name, In: "query", Description: doc, Schema: &huma.Schema{Type: "boolean"}}
+}
+
+func header(name, doc string) *huma.Param {
+	return &huma.Param{Name: name, In: "header", Description: doc, Schema: &huma.Schema{Type: "string"}}
+}
+
+func mayBeEmpty(p *huma.Param) *huma.Param {
+	p.AllowEmptyValue = true
+	return p
+}
+
+// collectParameters refuses all parameters that an operation would not obey, and adds the headers to r.parameters.
+func (r *request) collectParameters(operation string, allowed []*huma.Param, headers http.Header) error {
+	check := func(in, name string, values []string) error {
+		at := slices.IndexFunc(allowed, func(p *huma.Param) bool { return p.In == in && p.Name == name })
+		if at < 0 {
+			return invalidf("%s does not support the %s parameter %.40q", operation, in, name)
+		}
+		return checkParameter(allowed[at], values)
+	}
+	for name, values := range r.parameters {
+		if err := check("query", name, values); err != nil {
+			return err
+		}
+	}
+	for _, p := range []*huma.Param{idempotencyKey, lastEventID} {
+		if values := headers.Values(p.Name); len(values) > 0 {
+			if err := check("header", p.Name, values); err != nil {
+				return err
+			}
+			r.parameters[p.Name] = values
+		}
+	}
+	return nil
+}
+
+func checkParameter(p *huma.Param, values []string) error {
+	_, notBoolean := strconv.ParseBool(values[0])
+	switch {
+	case len(values) > 1:
+		return invalidf("%s is repeated: a request can only have one", p.Name)
+	case p.Schema.Type == "boolean" && notBoolean != nil:
+		return invalidf("%s is %.40q, but must be true or false", p.Name, values[0])
+	case values[0] == "" && !p.AllowEmptyValue:
+		return invalidf("%s is empty: give it a value, or omit it", p.Name)
+	case p.Schema.Enum != nil && !slices.Contains(p.Schema.Enum, any(values[0])):
+		return invalidf("%s is %.40q, but must be one of %v", p.Name, values[0], p.Schema.Enum)
+	}
+	return nil
+}
+
+// flag returns a parameter of queryFlag.
+func (r *request) flag(name string) bool {
+	value, _ := strconv.ParseBool(r.parameters.Get(name))
+	return value
+}
+
+// clientOptions converts readParameters to the context and the option for the request to the cluster.
+func (r *request) clientOptions(ctx context.Context) (context.Context, clients.ReadOption, error) {
+	if key := r.parameters.Get(idempotencyKey.Name); key != "" {
+		id, err := clients.ParseRequestID(key)
+		if err != nil {
+			return nil, nil, invalidf("Idempotency-Key: %v, with a session from %ssession/open", err, base)
+		}
+		ctx = clients.WithRequestID(ctx, id)
+	}
+	option, err := r.readOption()
+	return ctx, option, err
+}
+
+func (r *request) readOption() (clients.ReadOption, error) {
+	consistency, token := r.parameters.Get("consistency"), r.parameters.Get("token")
+	switch snapshot := r.parameters.Get("snapshot"); {
+	case snapshot != "" && consistency+token != "":
+		return nil, invalidf("snapshot cannot be combined with consistency or token")
+	case snapshot != "":
+		id, err := parseSnapshotID(snapshot)
+		return clients.AtSnapshot(id), err
+	case token != "" && consistency != "session":
+		return nil, invalidf("token needs consistency=session")
+	case token != "":
+		parsed, err := clients.ParseReadToken(token)
+		if err != nil {
+			return nil, invalidf("token is %.40q, but must be the token of an earlier result", token)
+		}
+		return parsed, nil
+	case consistency == "session":
+		return clients.SessionConsistent, nil
+	case consistency == "stale":
+		return clients.Stale, nil
+	}
+	return clients.Linearizable, nil
+}
