@@ -16,7 +16,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/danielgtaylor/huma/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/epaxos/epaxos/agent"
@@ -48,11 +47,17 @@ type Handler struct {
 	memory     *memory.Pool
 	metrics    *metrics.Protocol
 	waiters    *waiters.Pool
-	values     map[*agent.User]*sharedValues
+	shared     map[*agent.User]userState
 
 	ctx     context.Context // ends with Close
 	stop    context.CancelFunc
 	locking sync.RWMutex // each request that waits for a lock holds it for reading
+}
+
+// userState is what the requests of one user share.
+type userState struct {
+	values        *sharedValues
+	excessResults chan struct{} // a semaphore, see respond
 }
 
 // NewHandler returns a handler for the given users. A bearer token selects a user, see agent.Users.Login.
@@ -61,9 +66,9 @@ func NewHandler(users *agent.Users, options Options) *Handler {
 	h := &Handler{users: users, options: options, memory: memory.NewPool(), waiters: waiters.NewPool()}
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.metrics, h.operations = metrics.NewProtocol("http", h.memory), newOperations(&options)
-	h.values = map[*agent.User]*sharedValues{}
+	h.shared = map[*agent.User]userState{}
 	for _, user := range users.All() {
-		h.values[user] = newSharedValues(h.memory.Reserve(user.Name))
+		h.shared[user] = userState{newSharedValues(h.memory.Reserve(user.Name)), make(chan struct{}, excessResultsMax)}
 	}
 	return h
 }
@@ -146,27 +151,7 @@ func (r *request) serve(req *http.Request) error {
 	if err != nil || r.streamed {
 		return err
 	}
-	var response bytes.Buffer
-	if err := encode(&response, result); err != nil {
-		return &clients.Error{Code: clients.CodeProtocol, Outcome: clients.Applied, Detail: "the result has no JSON"}
-	}
-	if size := responseCopies * response.Len(); r.mayWrite { // it may be the only copy of a value, see checkRoomForResult
-		r.reserved.Set(r.reserved.Held() + size)
-	} else if !r.reserved.Take(size) {
-		return httpgate.ErrOutOfMemory
-	}
-	httpgate.Send(r.w, http.StatusOK, "application/json", response.Bytes())
-	return nil
-}
-
-// encode writes one line of JSON, with the encoder of the command line.
-var encode = huma.DefaultJSONFormat.Marshal
-
-// appendJSON appends one line of JSON. The value must only have strings and whole numbers, so that this cannot fail.
-func appendJSON(to []byte, value any) []byte {
-	out := bytes.NewBuffer(to)
-	_ = encode(out, value)
-	return out.Bytes()
+	return r.respond(req.Context(), result)
 }
 
 // wait returns a client for a request that waits, and a context that ends with the handler. The client has seen all

@@ -135,13 +135,4 @@ func (r *request) reserveElements() error {
 	return nil
 }
 
-// checkRoomForResult refuses a write whose result may be large, unless the user has room for it. After the effect, the
-// result is sent in any case.
-func (r *request) checkRoomForResult() error {
-	if !r.reserved.Fits(responseCopies * wire.ResultMax) {
-		return httpgate.ErrOutOfMemory
-	}
-	return nil
-}
-
 func (r *request) readToken() string { return r.user.Client.ReadToken().String() }

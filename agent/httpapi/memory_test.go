@@ -62,6 +62,9 @@ func TestResultIsSentAfterItsEffect(t *testing.T) {
 		full.Release(1 << 20)
 	}
 	f.expect("get", `{"key": "a"}`, `"status": 429`)
+	for range 5 { // more than may be sent at a time
+		require.True(t, f.expect("txn", `{"then": [{"op": "get", "key": "a"}, {"op": "add", "key": "n"}]}`, ``)["results"] != nil)
+	}
 	require.True(t, f.expect("take", `{"key": "a"}`, ``)["value"] == string(value))
 }
 

@@ -113,7 +113,7 @@ func (r *request) startWatch(ctx context.Context, client *clients.Client, span c
 func (r *request) streamNextEvents(ctx context.Context, watch *clients.Watch) error {
 	waiting, cancel := context.WithTimeout(ctx, heartbeatInterval)
 	defer cancel()
-	m := messages{values: r.values[r.user], parts: make([][]byte, 1)}
+	m := messages{values: r.shared[r.user].values, parts: make([][]byte, 1)}
 	defer m.release()
 	defer r.reserved.Set(r.reserved.Held())
 	for more := true; more; more = watch.Buffered() > 0 {
