@@ -107,7 +107,7 @@ func TestCommands(t *testing.T) {
 			"2 conditions, then 1 operation, else 1; not run ACCESS KEY TO read a - read b - add n - read q/ q0", ""},
 		{"then put a 1\nelse range \"\"", "txn --dry-run", 0, `write a - read "" (the end)`, ""},
 		{"then put a 1\nthen get a", "txn --dry-run -o json", 0, `{ "footprint": [ { "access": "write", "key": "a" } ] }`, ""},
-		{"then put \"\" 1", "txn --dry-run", 1, "", "empty key"},
+		{"then put \"\" 1", "txn --dry-run", 2, "", "requires key"},
 		{"", "txn /dev/null/none", 1, "", "read the transaction"},
 
 		{"", "put a 1 --if-absent", 1, "a not as expected 1 2", ""},
