@@ -21,7 +21,7 @@ func TestParseScript(t *testing.T) {
 			`{"if": [{"key":"a","relation":"!=","value":"1"},{"key":"a","relation":"<","number":2},
 			{"key":"a","relation":">","number":0}]}`},
 		{"bytes", "if-bytes a >= x1\nif-bytes a <= y", `{"if": [{"key":"a","relation":">=","value":"x1"},{"key":"a","relation":"<=","value":"y"}]}`},
-		{"digits", "if-bytes a < 10\nif a < 010", `{"if": [{"key":"a","relation":"<","value":"10"},{"key":"a","relation":"<","number":10}]}`},
+		{"digits", "if-bytes a != 10\nif a < 010", `{"if": [{"key":"a","relation":"!=","value":"10"},{"key":"a","relation":"<","number":10}]}`},
 		{"version", "if-version a > 3", `{"if": [{"key": "a", "relation": ">", "version": 3}]}`},
 		{"branches", "then put a 1\nelse del a\nthen get b\nthen incr c\nelse incr c -2",
 			`{"then": [{"op":"put","key":"a","value":"1"}, {"op":"get","key":"b"}, {"op":"incr","key":"c"}],
