@@ -158,7 +158,7 @@ func TestAbortedRequestsMoveToAnotherReplica(t *testing.T) {
 		time.Sleep(100 * ms)
 		w.announceMembers(2, 1, 2)
 		open.answerAll(wire.ClientResponse{
-			Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: "aborted",
+			Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retryable: true, Detail: "aborted",
 		})
 		for _, f := range futures {
 			if reply, err := f.Wait(); err != nil || reply.Replica != 2 {

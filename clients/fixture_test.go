@@ -90,7 +90,7 @@ func (p *fakeProposer) requestCount() int {
 }
 
 func echo(request gateway.Request, done func(wire.ClientResponse)) {
-	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: request.Payload})
+	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, FastPath: true, Result: request.Payload})
 }
 
 func neverRespond(gateway.Request, func(wire.ClientResponse)) {}

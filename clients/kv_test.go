@@ -45,7 +45,7 @@ func (p *kvProposer) Propose(request gateway.Request, done func(wire.ClientRespo
 	if err != nil {
 		panic(err)
 	}
-	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: result})
+	done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, FastPath: true, Result: result})
 }
 
 // dialKVReplica returns a client of a replica that runs a key-value machine.

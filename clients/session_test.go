@@ -409,7 +409,7 @@ func (p *flakyProposer) propose(r gateway.Request, done func(wire.ClientResponse
 	p.mu.Unlock()
 	switch {
 	case roll < 5:
-		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
+		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retryable: true})
 	case roll < 10: // the replica stops, but the command may have been decided
 		if roll%2 == 0 {
 			p.machine.execute(&r)
@@ -581,7 +581,7 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			switch op, _ := wire.DecodeSessionOp(r.Payload); {
 			case r.Number > floor.Load():
-				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retryable: true})
 				return
 			case r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint:
 				floor.Store(op.Number)
@@ -611,7 +611,7 @@ func TestOutcomeAtTheLimitOfRecords(t *testing.T) {
 		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
 			switch op, _ := wire.DecodeSessionOp(r.Payload); {
 			case op.Kind == wire.SessionSettle && op.Number >= floor.Load():
-				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retryable: true})
 				return
 			case op.Kind == wire.SessionCheckpoint:
 				floor.Store(op.Number)
@@ -643,7 +643,7 @@ func TestEndedSessionAtTheLimitOfRecords(t *testing.T) {
 			case r.Session != ended:
 				done(m.execute(&r))
 			case r.Number > 0:
-				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(wire.ClientResponse{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retryable: true})
 			default:
 				result := wire.AppendSessionResult(nil, &wire.SessionResult{NotFound: true})
 				done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})

@@ -99,7 +99,7 @@ func (wr *watchReplica) propose(request gateway.Request, done func(wire.ClientRe
 		}
 		done(answer)
 	case wr.refuses:
-		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
+		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retryable: true})
 	default:
 		wr.poll(request, done)
 	}
@@ -152,7 +152,7 @@ func (wr *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
 	switch {
 	case done == nil:
 	case result == nil:
-		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
+		done(wire.ClientResponse{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retryable: true})
 	default:
 		done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
 	}

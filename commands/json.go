@@ -153,19 +153,21 @@ func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	if err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out)); err != nil {
 		return nil, err
 	}
-	whole, hasIgnored := map[string][]jsontext.Value{}, false // by what the function has seen of them
+	whole, hasIgnored := map[string][]jsontext.Value{}, map[string]bool{} // by what the function has seen of them
 	for i := range min(len(all), len(known)) {
 		element, err := keepIgnored(jsontext.Value(all[i]), jsontext.Value(known[i]), jsontext.Value(known[i]))
 		if err != nil {
 			return nil, err
 		}
 		whole[string(known[i])] = append(whole[string(known[i])], element)
-		hasIgnored = hasIgnored || !bytes.Equal(element, known[i])
+		if !bytes.Equal(element, known[i]) {
+			hasIgnored[string(known[i])] = true
+		}
 	}
-	if !hasIgnored {
+	if len(hasIgnored) == 0 {
 		return next, nil
 	}
-	hasNew := false
+	hasNew, taken := false, map[string]bool{}
 	for i, element := range out {
 		candidates := whole[string(element)]
 		if len(candidates) == 0 {
@@ -173,9 +175,11 @@ func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 			continue
 		}
 		out[i], whole[string(element)] = json.RawMessage(candidates[0]), candidates[1:]
+		taken[string(element)] = true
 	}
 	for visible, gone := range whole {
-		if hasNew && slices.ContainsFunc(gone, func(element jsontext.Value) bool { return string(element) != visible }) {
+		isAmbiguous := hasNew || taken[visible] // or it has removed one of several that look alike
+		if isAmbiguous && len(gone) > 0 && hasIgnored[visible] {
 			return nil, errElementChanged
 		}
 	}

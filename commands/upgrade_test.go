@@ -1,8 +1,12 @@
 package commands_test
 
 import (
-	"slices"
+	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/commands"
@@ -22,77 +26,92 @@ func upgrade(cluster *servertest.Cluster, replicas []int, all ...commands.Comman
 	}
 }
 
-func awaitCommands(t *testing.T, cluster *servertest.Cluster, names ...string) {
-	t.Helper()
-	for _, s := range cluster.Servers {
-		poll.Until(t, "a change of the commands", func() ([]string, bool) {
-			enabled := s.Status().Commands
-			return enabled, slices.Equal(enabled, names)
-		})
-	}
+// callAt calls a command at one replica, without a session, so that this replica leads it.
+func callAt[A, R any](
+	t *testing.T, cluster *servertest.Cluster, i int, d *commands.Definition[A, R], args A,
+) error {
+	_, err := cluster.Servers[i].Execute(t.Context(), commands.Payload(d, args))
+	return err
 }
 
-// Rules Y1 and Y2.
-func TestRollingUpgradeReplacesACommand(t *testing.T) {
+func TestRollingUpgradeAddsAndRetiresCommands(t *testing.T) {
 	ctx, next := t.Context(), commands.Define("restock@2", stockKey, add)
 	cluster, client := start(t, 3, restock)
 	must(restock.Call(ctx, client, order{"book", 1}))
-
-	upgrade(cluster, []int{0, 1}, restock, next)
 	_, err := next.Call(ctx, client, order{"book", 10})
-	wantError(t, err, clients.ErrInvalid, `command "restock@2"`)
-	upgrade(cluster, []int{2}, restock, next)
-	awaitCommands(t, cluster, "restock", "restock@2")
-	must(next.Call(ctx, client, order{"book", 1}))
+	wantError(t, err, clients.ErrInvalid, `no command "restock@2"`)
+
+	upgrade(cluster, []int{1}, restock, next)
+	require.Equal(t, []string{"restock", "restock@2"}, cluster.Servers[1].Status().Commands)
+	poll.Until(t, "the offer", func() (error, bool) {
+		err := callAt(t, cluster, 0, next, order{"book", 10})
+		return err, strings.Contains(err.Error(), "only the programs of other members")
+	})
+	must(restock.Call(ctx, client, order{"book", 0})) // so that all replicas have the next hello
+	cluster.Machine = kv.Machine{}
+	cluster.Restart(2) // it needs no code to apply the effects
+	poll.Until(t, "a call of the new command", func() (error, bool) {
+		_, err := next.Call(ctx, client, order{"book", 1})
+		return err, err == nil
+	})
+	require.Equal(t, "2", string(getAt(t, cluster, 2, "stock/book")))
 
 	otherTypes := commands.Define("restock", commands.WritePrefix, func(*commands.Tx, string) (int, error) { return 0, nil })
 	_, err = otherTypes.Call(ctx, client, "stock/")
 	wantError(t, err, clients.ErrInvalid, "other types")
-	cluster.Stop(0)
-	for want, machine := range map[string]execution.StateMachine{
-		`the command "restock@2"`:    commands.Machine(restock),
-		`"restock" with other types`: commands.Machine(otherTypes, next),
-		`the command "restock"`:      kv.Machine{},
-		`the program has "unnamed"`:  struct{ execution.StateMachine }{kv.Machine{}},
-	} {
-		cluster.Machine = machine
-		wantError(t, cluster.TryStart(0), server.ErrProgram, want)
-	}
 
-	cluster.Machine = commands.Machine(restock.Retired(), next)
-	cluster.Start(0)
-	must(restock.Call(ctx, client, order{"book", 1})) // the others still offer it
-	upgrade(cluster, []int{1, 2}, restock.Retired(), next)
-	awaitCommands(t, cluster, "restock@2")
-	upgrade(cluster, []int{0}, next)
-	_, err = restock.Call(ctx, client, order{"book", 10})
-	wantError(t, err, clients.ErrInvalid, `"restock"`)
-	if stock := must(next.Call(ctx, client, order{"book", 1})); stock != 4 {
-		t.Errorf("the stock is %d, want 4", stock)
-	}
+	upgrade(cluster, []int{0}, restock.Retired(), next)
+	require.ErrorContains(t, callAt(t, cluster, 0, restock, order{"book", 10}), `command "restock" is retired`)
+	require.Equal(t, []string{"restock@2"}, cluster.Servers[0].Status().Commands)
+
+	cluster.Stop(0)
+	cluster.Machine = struct{ execution.StateMachine }{kv.Machine{}}
+	wantError(t, cluster.TryStart(0), server.ErrProgram, `the program has "unnamed"`)
 }
 
-// Rule Y1.
-func TestNewMemberNeedsTheCommands(t *testing.T) {
-	cluster, client := start(t, 1, restock)
-	must(restock.Call(t.Context(), client, order{"book", 1}))
-	cluster.Machine = kv.Machine{}
-	i := cluster.NewReplica("late")
-	joining := cluster.StartEmpty(i)
-	added := make(chan error, 1)
-	go func() { // this only returns when the learner works
-		_, err := client.Admin().AddMember(t.Context(), "late", nil)
-		added <- err
-	}()
-	late := joining.Await()
-	poll.Until(t, "the learner stops", func() (server.Status, bool) { return late.Status(), late.Err() != nil })
-	wantError(t, late.Err(), server.ErrProgram, `"restock"`)
-
-	cluster.Crash(i) // waits until it has released its directory
-	cluster.Machine = commands.Machine(restock)
-	cluster.Start(i)
-	if err := <-added; err != nil {
-		t.Fatal(err)
+func TestOlderBodyKeepsNewFields(t *testing.T) {
+	type line struct{ Item string }
+	type before struct {
+		Visits int
+		Lines  []line
 	}
-	awaitCommands(t, cluster, "restock")
+	visit := commands.Define("visit", func(key string) commands.Keys { return commands.Write(key) },
+		func(tx *commands.Tx, key string) (int, error) {
+			record, _ := tx.GetJSON[before](key)
+			record.Visits, record.Lines = record.Visits+1, append(record.Lines, line{"pen"})
+			tx.PutJSON(key, record)
+			return record.Visits, nil
+		})
+	_, client := start(t, 1, visit)
+	must(client.Put(t.Context(), "user", []byte(`{"Visits": 1, "Email": "a@b", "Lines": [{"Item": "book", "Count": 2}]}`)))
+	require.Equal(t, 2, must(visit.Call(t.Context(), client, "user")))
+	require.JSONEq(t, `{"Visits": 2, "Email": "a@b", "Lines": [{"Item": "book", "Count": 2}, {"Item": "pen"}]}`,
+		string(must(client.Get(t.Context(), "user")).Value))
+}
+
+// Rule Y9: the home of a busy key lacks a command, or has other keys for it.
+func TestSenderLeadsWhatItsHomeDeclines(t *testing.T) {
+	wider := commands.Define("restock", func(o order) commands.Keys { return stockKey(o).Read("price") }, add)
+	machines := []execution.StateMachine{commands.Machine(restock), commands.Machine(wider), kv.Machine{}}
+	for first := range machines {
+		cluster := servertest.NewRegions(t, 3, 2*time.Millisecond)
+		for i := range machines {
+			cluster.Machine = machines[(first+i)%3]
+			cluster.Start(i)
+		}
+		var callers sync.WaitGroup
+		for i, client := range cluster.DialRegions(t.Context()) {
+			callers.Go(func() {
+				for range 10 {
+					if (first+i)%3 == 2 {
+						must(client.Increment(t.Context(), "stock/book", 1))
+					} else {
+						must(restock.Call(t.Context(), client, order{"book", 1}))
+					}
+				}
+			})
+		}
+		callers.Wait()
+		require.Equal(t, "30", string(getAt(t, cluster, 0, "stock/book")))
+	}
 }

@@ -58,6 +58,7 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 	f := &l.publishedMembers
 	before := f.peers
 	f.members, f.role, f.peers, f.peersVersion = members, role, nil, l.node.PeersVersion()
+	l.publishOffers()
 	for _, m := range l.node.Peers() {
 		if m.Replica == l.id {
 			continue
