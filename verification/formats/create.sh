@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Lets a program write a fixture, and records what this program reads from it. doc.go describes the files.
 #
-#   create.sh PROGRAM ARCHIVE          data directories, settings and a backup
+#   create.sh PROGRAM ARCHIVE          data directories, settings and a backup; PROGRAM is built from ./writer
 #   create.sh PROGRAM ARCHIVE backup   only a backup, with what the program supports
 #
 # This requires curl, jq, redis-cli and zip, and the ports 4701 to 4705.
@@ -28,6 +28,11 @@ start() {
     replicas[n]=$!
   done
   epaxos put started yes --timeout 1m
+}
+kill_all() {
+  # shellcheck disable=SC2046 # one word each
+  kill -KILL $(jobs -pr) || true
+  wait || true
 }
 long=long/$(digits 3900)
 century=867240h # 99 years: a TTL also runs while the fixture is in the repository
@@ -77,9 +82,9 @@ write_through_agent() {
   done
 }
 
-# record_keys prints all keys. "get" adds the lease and the expiry, unless the key cannot be an argument.
+# record_keys prints the keys with a prefix. "get" adds the lease and the expiry, unless the key cannot be an argument.
 record_keys() {
-  epaxos range --prefix '' --all -o json | jq -c '.pairs[] | select(.key != "overdue")' | while read -r pair; do
+  epaxos range --prefix "$1" --all -o json | jq -c '.pairs[] | select(.key != "overdue")' | while read -r pair; do
     key=$(jq -r '.key | select(type == "string" and (explode | min) > 0)' <<<"$pair")
     { echo "$pair"; [[ -z $key ]] || epaxos get "$key" -o json; } | jq -cs 'add | {
       key: (.key.base64? // (.key | @base64)), value: (.value_base64 // (.value | @base64)), version, lease, expires}'
@@ -116,21 +121,23 @@ if has agent; then write_through_agent; fi
 if [[ -z $only ]]; then
   printf '%s\n' 'then put "\xff\xfe" binary' | epaxos txn
   epaxos access add gone --write gone/ --quota 1MiB
+  epaxos call restock '{"Key": "stock/book", "Count": 5}'
+  epaxos call stamp '{"Key": "stock/stamp", "Count": 99}'
   epaxos lease list -o json >leases.json
 fi
 epaxos snapshot save backup.snapshot
-record_keys >keys.json
+record_keys '' >keys.json
 if has access; then epaxos access list -o json >users.json; fi
 if has agent; then consul GET 'kv/consul/?recurse' >consul.json; fi
 
-if [[ -z $only ]]; then
-  # The second replica has no time to save the effect of a write, and the first is left with one that it cannot commit.
-  redis-cli -p 4705 incr acknowledged
-  kill -KILL "${replicas[2]}"
-  consul PUT kv/uncommitted -d value --max-time 0.5 || true
+[[ -n $only ]] || epaxos crash "${replicas[1]}" "${replicas[2]}"
+kill_all
+if [[ -z $only ]]; then # the program replays the logs, and the fixture keeps them as they were
+  cp -a cluster "$work/crashed"
+  start
+  record_keys replay/ >replayed.json
+  kill_all
 fi
-# shellcheck disable=SC2046 # one word each
-kill -KILL $(jobs -pr)
-wait || true
-[[ -z $only ]] || rm -r cluster
+rm -r cluster
+[[ -n $only ]] || mv "$work/crashed" cluster
 zip -q -9 -r -X "$archive" .

@@ -8,6 +8,8 @@
 //	                  keys of its certificates protect nothing
 //	*.json            what that program has read when it saved the backup: keys, users, leases, members, and the
 //	                  entries of Consul
+//	replayed.json     the keys under replay/, as that program has read them after a restart of cluster/. The requests for
+//	                  them are only in the logs. Fixtures before ac75e43e have neither these nor the commands of ./stock
 //
 // The programs whose directories need not open only have a backup, and the content that they support.
 //

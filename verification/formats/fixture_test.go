@@ -16,6 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/commands"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/verification/formats/stock"
 	"github.com/epaxos/epaxos/verification/poll"
 	"github.com/epaxos/epaxos/verification/ramdisk"
 )
@@ -27,6 +31,7 @@ var digests = map[string]string{
 	"83c068c1": "97a665b292bc523a",
 	"format-3": "804b0407dcb88456",
 	"level-2":  "c69d99ddd598f75f",
+	"ac75e43e": "54f05228662ed0c5",
 }
 
 func TestMain(m *testing.M) {
@@ -56,12 +61,25 @@ func openFixture(t *testing.T, name string) fixture {
 	return fixture{archive}
 }
 
+func (f fixture) has(file string) bool {
+	_, err := fs.Stat(f, file)
+	return err == nil
+}
+
+// machine returns the state machine of the program that has written the fixture.
+func (f fixture) machine() execution.StateMachine {
+	if f.has("replayed.json") {
+		return commands.Machine(stock.All...)
+	}
+	return kv.Machine{}
+}
+
 // forEachFixture runs a test for the fixtures that contain a file.
 func forEachFixture(t *testing.T, file string, test func(*testing.T, fixture)) {
 	count := 0
 	for name := range digests {
 		f := openFixture(t, name)
-		if _, err := fs.Stat(f, file); err == nil {
+		if f.has(file) {
 			count++
 			t.Run(name, func(t *testing.T) { t.Parallel(); test(t, f) })
 		}
