@@ -21,8 +21,9 @@ build: ## build bin/epaxos
 snapshot: ## build the archives, packages and checksums of a release in bin/release; requires goreleaser
 	goreleaser release --snapshot --clean
 
-formats: build ## let this release write a fixture: VERSION= is its version, such as 0.2; requires curl, jq, redis-cli and zip
-	verification/formats/create.sh bin/epaxos verification/formats/testdata/$(or $(VERSION),$(error VERSION is missing)).zip >/dev/null
+formats: ## let this release write a fixture: VERSION= is its version, such as 0.2; requires curl, jq, redis-cli and zip
+	$(GO) build -o bin/writer ./verification/formats/writer
+	verification/formats/create.sh bin/writer verification/formats/testdata/$(or $(VERSION),$(error VERSION is missing)).zip >/dev/null
 
 clean: ## delete binaries, and cached test results and fuzz inputs
 	rm -rf bin
@@ -79,8 +80,8 @@ drill: ## let regions fail for a long time under load, with 2 GiB of data: 25 mi
 journey: ## form, heal, grow, upgrade and restore a cluster under load: 2 minutes; needs openssl, and root or "unshare -r"
 	.ci/must-test $(GO) test -count=1 -v -run TestJourney ./verification/process -args -journey $(test_flags)
 
-upgrade: ## upgrade three replicas of commit 83c068c1 under load, with old and new clients; needs the history of git
-	.ci/must-test $(GO) test -count=1 -v -run TestUpgrade ./verification/upgrade -args -from=83c068c1
+upgrade: ## upgrade three replicas of commit ac75e43e under load, with old and new clients; needs the history of git
+	.ci/must-test $(GO) test -count=1 -v -run TestUpgrade ./verification/upgrade -args -from=ac75e43e
 
 chart: ## install the Helm chart on a real control plane, with pods as processes; needs root: see verification/kubernetes
 	.ci/must-test $(GO) test -count=1 -timeout 30m -v -exec 'unshare --net --pid --kill-child --mount-proc' \

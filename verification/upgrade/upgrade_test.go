@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/poll"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 	"github.com/epaxos/epaxos/verification/process/traffic"
@@ -36,38 +37,47 @@ func TestUpgrade(t *testing.T) {
 	u := start(t, old, current)
 	u.awaitLoad()
 	u.administer(old)
+	oldLevel := u.status(u.cluster.Replicas[0]).Members.Format
+	first, second, third := u.cluster.Replicas[0], u.cluster.Replicas[1], u.cluster.Replicas[2]
 
-	for i, r := range u.cluster.Replicas {
-		t.Logf("upgrade replica %d", r.ID)
-		u.restart(r, current)
-		if rest := u.cluster.Replicas[i+1:]; len(rest) > 0 {
-			u.restart(rest[len(rest)-1], old) // it has to catch up from a new replica
-			require.Contains(t, u.run(current, "member", "raise-format"), "the format level is 1 already")
-		}
-		u.administer(old)
-		u.administer(current)
-	}
+	t.Log("upgrade replica 1, which gets its state from an old one")
+	u.restartWithTransfer(first, current)
+	u.restart(third, old, u.awaitLoad)
+	u.administer(old)
+	u.administer(current)
 
-	t.Log("raise the format level")
-	require.Contains(t, u.run(current, "member", "raise-format"), fmt.Sprintf("format level %d from epoch", wire.Format))
+	t.Log("upgrade replica 2; the last old one then gets its state from a new one")
+	u.restart(second, current, u.awaitLoad)
+	u.restartWithTransfer(third, old)
+	require.Contains(t, u.run(current, "member", "raise-format"), fmt.Sprintf("level is %d already", oldLevel))
+	u.administer(old)
+	u.administer(current)
+
+	t.Log("upgrade replica 3")
+	u.restart(third, current, u.awaitLoad)
+
+	t.Logf("raise the format level from %d to %d", oldLevel, wire.Format)
+	u.run(current, "member", "raise-format")
 	u.awaitLoad()
 	for _, r := range u.cluster.Replicas {
-		u.restart(r, current)
+		u.restart(r, current, u.awaitLoad)
+		require.EqualValues(t, wire.Format, u.status(r).Members.Format)
 	}
 	u.administer(old)
 	u.administer(current)
 	u.finish()
 
-	first := u.cluster.Replicas[0]
-	first.Binary = old.epaxos
-	require.NoError(t, first.StartMayExit())
-	code, err := first.Wait(u.ctx)
-	require.NoError(t, err)
-	require.Equal(t, 1, code, "the old program must refuse the directory, and not retire it")
+	if oldLevel < wire.Format {
+		first.Binary = old.program
+		require.NoError(t, first.StartMayExit())
+		code, err := first.Wait(u.ctx)
+		require.NoError(t, err)
+		require.Equal(t, 1, code, "the old program must refuse the directory, and not retire it")
+	}
 }
 
-// version has the programs of one version.
-type version struct{ name, epaxos, application string }
+// version is testdata/application, built with one version.
+type version struct{ name, program string }
 
 // checkOut returns a directory with the source of a commit, and with today's application.
 func checkOut(t *testing.T, commit string) string {
@@ -81,8 +91,8 @@ func checkOut(t *testing.T, commit string) string {
 
 func build(t *testing.T, name, source string) version {
 	dir := t.TempDir()
-	execute(t, source, "go", "build", "-buildvcs=false", "-o", dir, "./cmd/epaxos", "./"+applicationDir)
-	return version{name, filepath.Join(dir, "epaxos"), filepath.Join(dir, "application")}
+	execute(t, source, "go", "build", "-buildvcs=false", "-o", dir, "./"+applicationDir)
+	return version{name, filepath.Join(dir, "application")}
 }
 
 func execute(t *testing.T, dir, program string, args ...string) {
@@ -96,6 +106,7 @@ func execute(t *testing.T, dir, program string, args ...string) {
 type upgrade struct {
 	t            *testing.T
 	ctx          context.Context
+	current      version
 	cluster      *cluster.Cluster
 	load         *traffic.Load
 	applications []*application
@@ -106,7 +117,7 @@ func start(t *testing.T, old, current version) *upgrade {
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	t.Cleanup(cancel)
 	c, err := cluster.New(ctx, cluster.Options{
-		Binary: old.epaxos, Dir: t.TempDir(), ReplicaCount: 3,
+		Binary: old.program, Dir: t.TempDir(), ReplicaCount: 3,
 		Flags: []string{"--storage-compare-period=1s"}, // a replica whose data differs then retires
 	})
 	require.NoError(t, err)
@@ -122,7 +133,7 @@ func start(t *testing.T, old, current version) *upgrade {
 		}
 	})
 	require.NoError(t, c.Start(ctx))
-	u := &upgrade{t: t, ctx: ctx, cluster: c}
+	u := &upgrade{t: t, ctx: ctx, current: current, cluster: c}
 	u.load, err = traffic.Start(ctx, c, traffic.RoamingOnly, 1)
 	require.NoError(t, err)
 	t.Cleanup(func() { u.load.Close() })
@@ -133,13 +144,13 @@ func start(t *testing.T, old, current version) *upgrade {
 	return u
 }
 
-// restart stops a replica, lets the others go on without it, and waits as docs/operations.md says.
-func (u *upgrade) restart(r *cluster.Replica, v version) {
+// restart stops a replica, calls meanwhile, starts the replica, and waits as docs/operations.md says.
+func (u *upgrade) restart(r *cluster.Replica, v version, meanwhile func()) {
 	code, err := r.Terminate(u.ctx)
 	require.NoError(u.t, err)
 	require.Zero(u.t, code)
-	u.awaitLoad()
-	r.Binary = v.epaxos
+	meanwhile()
+	r.Binary = v.program
 	require.NoError(u.t, r.Start(u.ctx))
 	poll.Until(u.t, "a healthy cluster", func() (string, bool) {
 		output, err := u.command(v, "check")
@@ -147,6 +158,23 @@ func (u *upgrade) restart(r *cluster.Replica, v version) {
 		return output, err == nil || onlyVersion || !cluster.Sleep(u.ctx)
 	})
 	u.awaitLoad()
+}
+
+// restartWithTransfer lets a replica miss two epochs. The others then no longer have the commands that it needs.
+func (u *upgrade) restartWithTransfer(r *cluster.Replica, v version) {
+	u.restart(r, v, func() {
+		for _, prefix := range []string{"missed/", "missed-too/"} {
+			u.run(v, "reads", "set", prefix, "--at", fmt.Sprint(1+r.ID%3))
+		}
+		u.awaitLoad()
+	})
+	require.NotZero(u.t, u.status(r).Transfer.Rounds, "replica %d has caught up without a state transfer", r.ID)
+}
+
+func (u *upgrade) status(r *cluster.Replica) server.Status {
+	all, err := u.cluster.Status(u.ctx)
+	require.NoError(u.t, err)
+	return all[r.ID-1].Status
 }
 
 // administer runs commands that interfere with everything, or begin an epoch.
@@ -157,12 +185,12 @@ func (u *upgrade) administer(v version) {
 	u.run(v, "access", "remove", user)
 	u.run(v, "reads", "set", "unused/", "--at", fmt.Sprint(1+u.userCount%3))
 	u.run(v, "snapshot", "save", backup)
-	u.run(v, "snapshot", "verify", backup)
+	u.run(u.current, "snapshot", "verify", backup) // the old program cannot read a later format level
 	u.awaitLoad()
 }
 
 func (u *upgrade) command(v version, args ...string) (string, error) {
-	cmd := exec.CommandContext(u.ctx, v.epaxos, args...)
+	cmd := exec.CommandContext(u.ctx, v.program, args...)
 	cmd.Env = append(os.Environ(), "EPAXOS_PROFILE="+filepath.Join(u.cluster.Dir(), "client.yaml"))
 	output, err := cmd.CombinedOutput()
 	return string(output), err
@@ -218,7 +246,7 @@ type application struct {
 }
 
 func (u *upgrade) startApplication(v version) *application {
-	cmd := exec.CommandContext(u.ctx, v.application, filepath.Join(u.cluster.Dir(), v.name+".yaml"), v.name+"/")
+	cmd := exec.CommandContext(u.ctx, v.program, "load", filepath.Join(u.cluster.Dir(), v.name+".yaml"), v.name+"/")
 	cmd.Stderr = os.Stderr
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()

@@ -1,5 +1,5 @@
-// Application uses a cluster as a restricted user, and exits with 1 at the first error or wrong result. Its arguments are
-// a profile and its prefix.
+// Application is the epaxos program with typed commands. As "application load PROFILE PREFIX", it uses a cluster as a
+// restricted user, and exits with 1 at the first error or wrong result.
 //
 // It answers each line of its input when all its workers have made progress. At the end of the input, it checks what it
 // has written, and prints how often it has added to shared/counter.
@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"strconv"
 	"strings"
@@ -20,6 +21,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/cmd/epaxos/program"
+	"github.com/epaxos/epaxos/commands"
 )
 
 const (
@@ -38,16 +41,19 @@ var (
 type worker func() (round func(n int), end func(rounds int))
 
 func main() {
-	prefix = os.Args[2]
+	if os.Args[1] != "load" {
+		program.Main(deposit)
+	}
+	prefix = os.Args[3]
 	log.SetPrefix(prefix + " ")
 	log.SetFlags(log.Lshortfile | log.Ltime)
-	client = must(profile.Source{File: os.Args[1]}.Dial(ctx, clients.WithTimeout(time.Minute)))
+	client = must(profile.Source{File: os.Args[2]}.Dial(ctx, clients.WithTimeout(time.Minute)))
 	defer client.Close()
 
 	var running sync.WaitGroup
 	var progress []chan struct{}
 	stop := make(chan struct{})
-	for _, w := range []worker{count, transfer, expire, lease, lock, watch, repeat, trespass} {
+	for _, w := range []worker{count, transfer, expire, lease, lock, watch, repeat, trespass, call, update, overstep} {
 		done := make(chan struct{})
 		progress = append(progress, done)
 		round, end := w()
@@ -196,6 +202,64 @@ func trespass() (func(int), func(int)) {
 	return func(int) {
 		_, err := client.Put(ctx, "forbidden", nil)
 		expect(fmt.Sprintf("whether %v is a denial", err), errors.Is(err, clients.ErrForbidden), true)
+	}, func(int) {}
+}
+
+type payment struct {
+	Account string
+	Amount  int
+}
+
+const errOverdrawn = commands.Error("overdrawn")
+
+// deposit writes before it refuses, so that a refusal has something to undo.
+var deposit = commands.Define("deposit", func(p payment) commands.Keys { return commands.Write(p.Account).WithTime() },
+	func(tx *commands.Tx, p payment) (int, error) {
+		balance, _ := tx.GetJSON[int](p.Account)
+		balance += p.Amount
+		tx.PutJSON(p.Account, balance, time.Hour)
+		if balance < 0 {
+			return 0, errOverdrawn
+		}
+		return balance, nil
+	})
+
+// call calls a typed command, which takes effect once, or not at all if it refuses.
+func call() (func(int), func(int)) {
+	account := prefix + "account"
+	return func(n int) {
+		expect("the balance", must(deposit.Call(ctx, client, payment{account, 1})), n)
+		_, err := deposit.Call(ctx, client, payment{account, -n - 1})
+		expect(fmt.Sprintf("whether %v is a refusal", err), errors.Is(err, errOverdrawn), true)
+	}, func(rounds int) { expect("the last balance", number(must(client.Get(ctx, account))), rounds) }
+}
+
+// update makes each Update lose two attempts, so that it claims the key.
+func update() (func(int), func(int)) {
+	key := prefix + "updated"
+	return func(n int) {
+		attempt := 0
+		must(client.Update(ctx, []string{key}, func([]clients.Result) ([]clients.Op, error) {
+			if attempt++; attempt <= 2 {
+				must(client.Increment(ctx, key, 1))
+			}
+			return []clients.Op{clients.OpIncrement(key, 1)}, nil
+		}))
+		expect("an updated counter", number(must(client.Get(ctx, key))), 3*n)
+	}, func(int) {}
+}
+
+// overstep sends requests whose effects depend on the format level. The replicas compare their data, so one that
+// applies the rules of the next level too early retires.
+func overstep() (func(int), func(int)) {
+	text, largest := prefix+"text", prefix+"largest"
+	must(client.Put(ctx, text, []byte("no number")))
+	return func(int) {
+		must(client.Put(ctx, largest, []byte(strconv.Itoa(math.MaxInt64))))
+		for _, key := range []string{text, largest} {
+			_, err := client.Txn(ctx).Then(clients.OpIncrement(prefix+"beside", 1), clients.OpIncrement(key, 1)).Commit()
+			expect(fmt.Sprintf("whether %v has an unknown outcome", err), clients.OutcomeOf(err) == clients.Unknown, false)
+		}
 	}, func(int) {}
 }
 
