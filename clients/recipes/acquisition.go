@@ -30,8 +30,9 @@ type acquisition struct {
 	blockingQueues []string   // earlier waiters in these queues go first
 	ownQueue       string     // the attempt's own queue
 
-	ticket    uint64
-	waiterKey string // key of the place in the queue; empty if there is none
+	ticket        uint64
+	waiterKey     string // key of the place in the queue; empty if there is none
+	holderVersion uint64 // of holderKey, once the attempt has acquired the lock
 }
 
 type keyValue struct {
@@ -179,6 +180,7 @@ func (a *acquisition) acquireOps() []clients.Op {
 // acquiredToken returns the token if the transaction or an earlier copy of it has acquired the lock, and 0 otherwise.
 func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token uint64, err error) {
 	holder := r.Results[holderResultIndex]
+	a.holderVersion = holder.Version
 	switch {
 	case !r.Succeeded && (!holder.Found || string(holder.Value) != a.id):
 		return 0, nil

@@ -50,6 +50,7 @@ func (h *Hold) Open(ctx context.Context) error {
 }
 
 func (h *Hold) open(ctx context.Context) error {
+	h.lock.stopWatching()
 	a := h.lock.acquisition
 	ctx, release := a.session.bindContext(ctx)
 	defer release()

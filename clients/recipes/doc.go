@@ -36,6 +36,8 @@
 //   - The process is suspended: its lease expires and the next process gets the lock. When it resumes, it finds Lost
 //     closed. Until then, its token is too small for every resource that the next holder has used.
 //   - The process crashes: its locks and its places in queues disappear when the lease expires.
+//   - Somebody deletes or overwrites the key of the holder, for example to force a new election: Lost is closed as soon
+//     as a watch reports this, and the session keeps its other locks. The next holder may already have begun by then.
 //   - The network is partitioned: a process that cannot reach a quorum loses its lease, and Lost is closed in time.
 //     The others get the lock after the time to live if they can reach a quorum. Calls of a session wait for the quorum
 //     as long as the lease lasts. NewSession, Observe and Election.Leader fail with clients.ErrIsolated.
@@ -61,8 +63,8 @@
 // # Cost
 //
 // It takes one command to lock a free Mutex, and another one to unlock it. If a process has to wait, two or three
-// commands and a watch are required. For the lease, there is one command for every third of its time to live,
-// regardless of the number of locks. A lease can have up to 512 keys.
+// commands and a watch are required. A lock that is held for more than 50 ms has a watch. For the lease, there is one
+// command for every third of its time to live, regardless of the number of locks. A lease can have up to 512 keys.
 //
 // # Limitations
 //

@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// Election elects one of its candidates as leader until it resigns or loses its lease. The other candidates wait in
-// order. An Election is a Mutex whose holder publishes a value. It is safe for concurrent use.
+// Election elects one of its candidates as leader until it resigns, or loses its lease or its key. The other candidates
+// wait in order. An Election is a Mutex whose holder publishes a value. It is safe for concurrent use.
 //
 //	NAME/holder              the ID of the leader; its version is the token of the term
 //	NAME/value               the value of the leader; exists as long as NAME/holder does
@@ -37,6 +37,9 @@ func (l *Leadership) Token() uint64 { return l.lock.Token() }
 
 // Lost returns a channel that is closed when another candidate may be the leader, see Lock.Lost.
 func (l *Leadership) Lost() <-chan struct{} { return l.lock.Lost() }
+
+// Err returns nil until Lost is closed, and then the reason, see Lock.Err.
+func (l *Leadership) Err() error { return l.lock.Err() }
 
 // Held returns a condition that is true during this term, see Lock.Held.
 func (l *Leadership) Held() clients.Compare { return l.lock.Held() }
@@ -67,12 +70,7 @@ func (l *Leadership) proclaim(ctx context.Context, value []byte) error {
 }
 
 // Resign ends the term. The errors are the same as for Lock.Unlock.
-func (l *Leadership) Resign(ctx context.Context) error {
-	if err := l.lock.acquisition.release(ctx); err != nil {
-		return fmt.Errorf("resign from %q: %w", l.lock.acquisition.name, err)
-	}
-	return nil
-}
+func (l *Leadership) Resign(ctx context.Context) error { return l.lock.release(ctx, "resign from") }
 
 // Leader is the leader at one moment.
 type Leader struct {
@@ -109,6 +107,9 @@ func (o observer) readLeader(ctx context.Context) (Leader, keyVersion, error) {
 		return Leader{}, keyVersion{}, fmt.Errorf("read the leader of %q: %w", o.name, err)
 	}
 	holder, value := r.Results[0], r.Results[1]
+	if !holder.Found { // somebody has deleted it, and the value is still there
+		value = clients.Result{Version: value.Version}
+	}
 	return Leader{Token: holder.Version, Value: value.Value}, keyVersion{o.name + "/value", value.Version}, nil
 }
 

@@ -4,8 +4,9 @@ import "errors"
 
 // These errors can be used with errors.Is.
 var (
-	// ErrLost means that the lease of the session has ended or may have ended. The caller may have lost all its locks.
-	ErrLost = errors.New("the lease was lost")
+	// ErrLost means that the lease of the session has ended or may have ended, or that the key of one lock was deleted or
+	// overwritten. In the first case, Session.Err returns it too, and the caller may have lost all its locks.
+	ErrLost = errors.New("the lease or the lock was lost")
 	// ErrClosed means that the session or the mirror was closed.
 	ErrClosed = errors.New("it was closed")
 	// ErrName means that the name of a recipe is empty or too long.

@@ -51,7 +51,7 @@ func mayPass(err error) bool {
 	return !errors.Is(err, clients.ErrClosed) && (clients.IsRetryable(err) || errors.Is(err, clients.ErrOutcomeUnknown))
 }
 
-// runTerm campaigns, runs the function and closes the session. It reports whether the session was lost before that.
+// runTerm campaigns, runs the function and closes the session. It reports whether the term was lost before that.
 func (c Candidate) runTerm(
 	ctx context.Context, session *Session, run func(context.Context, *Leadership) error,
 ) (lost bool, err error) {
@@ -64,8 +64,8 @@ func (c Candidate) runTerm(
 	if err != nil {
 		return errors.Is(err, ErrLost), err
 	}
-	leading, release := session.bindContext(ctx)
+	leading, release := bind(ctx, term.lock.loss)
 	defer release()
 	err = run(leading, term)
-	return session.Err() != nil || errors.Is(err, ErrLost), err
+	return term.Err() != nil || errors.Is(err, ErrLost), err
 }

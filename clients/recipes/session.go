@@ -21,9 +21,10 @@ type Session struct {
 	stop context.CancelCauseFunc
 	wg   sync.WaitGroup
 
-	mu     sync.Mutex
-	closed bool
-	lastID uint64 // the number in the last result of newID
+	mu           sync.Mutex
+	closed       bool
+	lastID       uint64       // the number in the last result of newID
+	spareSignals []lossSignal // of locks that were released
 }
 
 func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, error) {
@@ -82,10 +83,38 @@ func (s *Session) checkUsable(ctx context.Context, name string) error {
 	return cmp.Or(s.Err(), context.Cause(ctx))
 }
 
+// lossSignal ends when one lock is lost, at the latest with the session.
+type lossSignal struct {
+	context.Context
+	raise context.CancelCauseFunc
+}
+
+// takeLossSignal returns a signal for a new lock. The session has to keep the signal of a released lock, because a
+// goroutine may still wait for it. It uses these again, so that it does not grow with each lock.
+func (s *Session) takeLossSignal() (signal lossSignal) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if last := len(s.spareSignals) - 1; last >= 0 {
+		signal, s.spareSignals = s.spareSignals[last], s.spareSignals[:last]
+		return signal
+	}
+	signal.Context, signal.raise = context.WithCancelCause(s.ctx)
+	return signal
+}
+
+func (s *Session) returnLossSignal(signal lossSignal) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.spareSignals = append(s.spareSignals, signal)
+}
+
 // bindContext returns a context that ends with ctx and with the session.
-func (s *Session) bindContext(ctx context.Context) (context.Context, func()) {
+func (s *Session) bindContext(ctx context.Context) (context.Context, func()) { return bind(ctx, s.ctx) }
+
+// bind returns a context that ends with ctx and with other.
+func bind(ctx, other context.Context) (context.Context, func()) {
 	bound, cancel := context.WithCancelCause(ctx)
-	unbind := context.AfterFunc(s.ctx, func() { cancel(s.Err()) })
+	unbind := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
 	return bound, func() {
 		unbind()
 		cancel(nil)

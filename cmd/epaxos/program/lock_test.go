@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestLock checks that a command can use the token in its environment, and that epaxos returns its exit code.
@@ -113,6 +114,18 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 	require.NoError(t, client.RevokeLease(ctx, lease))
 	if got := <-code; got != cli.ExitLockLost {
 		t.Errorf("code %d after the lock was lost: %s", got, errs.String())
+	}
+
+	for _, args := range [][]string{{"lock", "b"}, {"lock", "b", "--", "sleep", "600"}, {"elect", "b", "value"}} {
+		ended := make(chan commandResult, 1)
+		go func() { ended <- runCommand(ctx, "", vars, args...) }()
+		poll.Until(t, "a holder to delete", func() (error, bool) {
+			deleted, err := client.Delete(ctx, "b/holder")
+			return err, deleted.Found
+		})
+		got := <-ended
+		require.Equal(t, cli.ExitLockLost, got.exitCode, args)
+		require.Contains(t, got.stderr, `the key "b/holder" was deleted or overwritten`)
 	}
 }
 

@@ -23,10 +23,10 @@ With --observe, it prints the current leader and each new one, as TOKEN and VALU
 Token 0 means that there is no leader. It may skip leaders that were replaced soon.
 
 The keys that begin with NAME/ belong to the election. Choose a name that no other data
-uses: whoever deletes or writes these keys can end the leadership.
+uses. To force a new election, delete NAME/holder.
 
 The exit code is 7 if the leadership was lost, because the cluster did not hear from
-this process for --ttl.`
+this process for --ttl, or because its key was deleted or overwritten.`
 
 func electCommand(env *cli.Env) *cobra.Command {
 	r := &lockRunner{Env: env, Formats: cli.AllFormats}
@@ -70,7 +70,7 @@ func (r *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, 
 	if err := r.print(&kvjson.Lock{Name: name, Token: leadership.Token(), Value: kvjson.NewValue(value)}); err != nil {
 		return err
 	}
-	return r.holdUntilSignal(ctx, leadership.Lost(), leadership.Resign)
+	return r.holdUntilSignal(ctx, leadership, leadership.Resign)
 }
 
 // observe prints leaders until it is interrupted.

@@ -25,8 +25,9 @@ Each holder gets a larger token. Pass it to the resource that the lock protects,
 have the resource reject smaller tokens than it has seen. Only this protects against
 a holder that was paused, for example because the machine slept.
 
-The keys that begin with NAME/ belong to the lock. Choose a name that no other data uses:
-whoever deletes or writes these keys can take the lock away from its holder.
+The keys that begin with NAME/ belong to the lock. Choose a name that no other data uses.
+If somebody deletes or overwrites the key of the holder, the lock is lost and the
+command is stopped, but the next holder may already have begun.
 
 The lock is lost if the cluster does not hear from this process for --ttl. All
 processes that the command has started end before anyone else can get the lock: they
@@ -131,11 +132,11 @@ func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, 
 		if err := r.print(&kvjson.Lock{Name: name, Token: lock.Token()}); err != nil {
 			return err
 		}
-		return r.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
+		return r.holdUntilSignal(ctx, lock, lock.Unlock)
 	}
 	vars := append(os.Environ(), cli.LockNameEnv+"="+name, fmt.Sprintf("%s=%d", cli.LockTokenEnv, lock.Token()))
 	code, err := r.runChild(ctx, lock.Lost(), vars, command)
-	if lost := s.Err(); lost != nil {
+	if lost := lock.Err(); lost != nil {
 		return &cli.ExitError{
 			Code: cli.ExitLockLost, Err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost)),
 		}
@@ -179,14 +180,18 @@ func (r *lockRunner) acquireError(ctx context.Context, err error) error {
 	return err
 }
 
+// holding is a lock or a leadership.
+type holding interface {
+	Lost() <-chan struct{}
+	Err() error
+}
+
 // holdUntilSignal waits until a signal cancels ctx, and then calls release. If the lock or leadership is lost first, it
 // fails with ExitLockLost.
-func (r *lockRunner) holdUntilSignal(
-	ctx context.Context, lost <-chan struct{}, release func(context.Context) error,
-) error {
+func (r *lockRunner) holdUntilSignal(ctx context.Context, held holding, release func(context.Context) error) error {
 	select {
-	case <-lost:
-		return &cli.ExitError{Code: cli.ExitLockLost, Err: recipes.ErrLost}
+	case <-held.Lost():
+		return &cli.ExitError{Code: cli.ExitLockLost, Err: held.Err()}
 	case <-ctx.Done():
 	}
 	releaseCtx, cancel := context.WithTimeout(context.Background(), r.Timeout)
