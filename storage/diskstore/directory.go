@@ -26,7 +26,7 @@ func listDir(dir string) ([]string, error) {
 	for _, e := range entries {
 		switch e.Name() {
 		case "lost+found", identityFileName + ".tmp", retiredFileName + ".tmp",
-			lockFileName, secretFileName, secretFileName + ".tmp":
+			lockFileName, secretFileName, secretFileName + ".tmp", inodeFileName, inodeFileName + ".tmp":
 		default:
 			names = append(names, e.Name())
 		}

@@ -14,6 +14,8 @@
 //	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started
 //	secret     random bytes, from which the keys for the headers in both logs are derived; see Store.Secret
 //	mark       the highest group that is known to be durable, in two alternating slots with checksums
+//	inode      text: the inode number and birth time of this very file, which reveal a copy; see copy.go
+//	copied     exists while the directory may be a copy that the other replicas have not confirmed
 //	lock       locked with flock(2) while a process uses the directory
 //	condemned  text: why this incarnation must never start again; see Retire
 //
@@ -53,9 +55,9 @@
 //   - Open compares all keys with the checksum in the log. This detects keys that are missing or have an old value.
 //   - Scrub finds damage while the store is running.
 //
-// This cannot detect that the directory was erased or replaced with an older copy, because its mark would match. Only
-// the peers are able to notice this, because they remember how long the log was (rule S8 in
-// docs/internals/protocol.md).
+// This cannot detect that the directory was erased or replaced with an older copy, because its mark would match.
+// Store.IsCopy reports a copy of the files, but only the peers know whether it is old, because they remember how long
+// the log was (rule S8 in docs/internals/protocol.md).
 //
 // Some failures kill the process instead of returning an error. Badger maps its files into memory, so a full disk or a
 // failed read raises SIGBUS. To avoid this, Save requires a reserve of free space, and compactions half of it.

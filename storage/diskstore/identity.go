@@ -50,6 +50,9 @@ func Create(o Options) error {
 	if err := createSecret(o.Dir); err != nil {
 		return err
 	}
+	if err := writeInodeFile(o.Dir); err != nil {
+		return err
+	}
 	if err := writeIdentity(o.Dir, o.Identity, false); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func makePrivate(dir string) error {
 	}
 	unix.Umask(unix.Umask(groupAndOthers) | groupAndOthers)
 	names, err := listDir(dir)
-	for _, name := range append(names, secretFileName, lockFileName) {
+	for _, name := range append(names, secretFileName, lockFileName, inodeFileName) {
 		// Where the user changes between starts, the files of the previous one reach us through the group.
 		if mode, failed := closeToOthers(filepath.Join(dir, name)); failed != nil && mode&others != 0 {
 			err = errors.Join(err, failed)

@@ -19,12 +19,20 @@ const lockWaitMax = 2 * time.Second
 
 // WriteDurably replaces a file. After a crash, the file contains either the old content or the new one.
 func WriteDurably(dir, name string, content []byte) error {
+	return CreateDurably(dir, name, func(*os.File) ([]byte, error) { return content, nil })
+}
+
+// CreateDurably is like WriteDurably, for a content that depends on the new file.
+func CreateDurably(dir, name string, contentOf func(*os.File) ([]byte, error)) error {
 	path := filepath.Join(dir, name)
 	file, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = file.Write(content)
+	content, err := contentOf(file)
+	if err == nil {
+		_, err = file.Write(content)
+	}
 	if err == nil {
 		err = file.Sync()
 	}
