@@ -53,7 +53,9 @@ func TestUpgrade(t *testing.T) {
 	u.administer(old)
 	u.administer(current)
 
-	t.Log("upgrade replica 3")
+	t.Log("upgrade replica 3, go back, and upgrade it again")
+	u.restart(third, current, u.awaitLoad)
+	u.restart(third, old, func() {})
 	u.restart(third, current, u.awaitLoad)
 
 	t.Logf("raise the format level from %d to %d", oldLevel, wire.Format)
