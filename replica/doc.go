@@ -119,5 +119,5 @@
 // A replica starts on probation, which means that it does not vote. Probation ends when n-f replicas, including
 // itself, have exchanged hellos, provided that none of them has seen records that are now missing. Otherwise, a
 // replica whose disk was erased or restored from an old copy would break promises that it no longer remembers (rule
-// S8).
+// S8). If the store knows that it is a copy, all voters must do so.
 package replica

@@ -31,7 +31,7 @@ import (
 
 var (
 	// ErrProbation is returned until we can be sure that the replica is allowed to vote.
-	ErrProbation = wire.RefuseForNow(wire.CodeUnavailable, "the replica has not yet heard from a quorum since it started")
+	ErrProbation = wire.RefuseForNow(wire.CodeUnavailable, "the replica waits for other voters to confirm its log")
 	// ErrDiskFull is returned while the disk is almost full.
 	ErrDiskFull = wire.RefuseForNow(wire.CodeUnavailable, "the disk of the replica is almost full")
 	// ErrDataLost means that a peer has seen records of this replica that are no longer on its disk.

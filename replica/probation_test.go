@@ -97,6 +97,29 @@ func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
 	}
 }
 
+// A copy needs the hellos of all voters, including those of a later epoch, in which the original may have voted.
+func TestCopyAwaitsAllVoters(t *testing.T) {
+	for name, later := range map[string][]wire.Member{"same epoch": nil, "later epoch": {{Replica: 4, Incarnation: 1}}} {
+		config, confirmed := configOfThree(t, 2, memstore.New(memstore.Options{})), 0
+		config.ConfirmCopy = func() error { confirmed++; return nil }
+		n, err := replica.New(config)
+		require.NoError(t, err)
+		endProbation(t, n)
+		require.Equal(t, config.Members.Voters[:1], n.AwaitedVoters(), name)
+
+		hello := newNodeOfThree(t, 1, memstore.New(memstore.Options{})).Hello(2)
+		if later != nil {
+			hello.Members.Epoch, hello.Members.Voters = 2, append(hello.Members.Voters, later...)
+		}
+		for range 2 {
+			require.NoError(t, n.HandleHello(0, hello))
+		}
+		require.Equal(t, later, n.AwaitedVoters(), "violation of durability: %s", name)
+		require.Equal(t, later == nil, n.ProbationOver(), name)
+		require.Equal(t, 1-len(later), confirmed, name)
+	}
+}
+
 // The members of the first epoch come from each directory. If these differ, quorums may not intersect (rule M4).
 func TestFirstMembersMustAgree(t *testing.T) {
 	open := func(id epaxos.ReplicaID, change func(*wire.Members)) *replica.Node {

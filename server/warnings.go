@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
@@ -29,9 +31,12 @@ func (l *loop) addWarnings(status *Status, n *replica.Status, usage storage.Usag
 	if status.SlownessMS = l.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
+	awaited := l.node.AwaitedVoters()
 	switch status.Isolated = l.node.Isolated(); {
 	case status.DiskFree < n.Transfer.NeededFreeBytes:
 		status.Warnings = append(status.Warnings, transferSpaceWarning)
+	case len(awaited) > 0 && l.now() > l.config.Timing.Suspect: // voters that are up have connected by then
+		status.Warnings = append(status.Warnings, l.copyWarning(awaited))
 	case status.Isolated && !status.IsCatchingUp():
 		status.Warnings = append(status.Warnings, isolatedWarning)
 	}
@@ -54,6 +59,18 @@ const headroomWarning = "the disk has no room for a further copy of the data, so
 
 const transferSpaceWarning = "the replica cannot catch up, because the disk has no room for a state transfer: " +
 	`free disk space up to disk_free_min in "epaxos status -o json"`
+
+// copyWarning explains why a replica stays on probation (rule S8).
+func (l *loop) copyWarning(awaited []wire.Member) string {
+	var names []string
+	for _, m := range awaited {
+		names = append(names, m.Name)
+	}
+	return fmt.Sprintf("the files of this replica may be a copy, so it does not vote until all voters have confirmed "+
+		"its log: start %s. If a voter is gone for good, run \"epaxos member remove\" for it. If that finds no quorum, "+
+		"and no replica has run on the original files since they were copied, delete %s and restart this replica. "+
+		"Otherwise, see \"A replica runs on a copy\" in docs/operations.md", strings.Join(names, ", "), l.store.CopiedFile())
+}
 
 // diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
 func (l *loop) diskWarning(usage storage.Usage, diskFull bool) string {

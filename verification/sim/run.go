@@ -40,6 +40,7 @@ func (sim *simulator) run() {
 	sim.scheduleFaults()
 	sim.scheduleMachinePauses()
 	sim.scheduleDisaster()
+	sim.scheduleCopies()
 	sim.runUntil(sim.options.FaultDuration)
 	sim.healAndFinish()
 }

@@ -138,6 +138,9 @@ func (o Options) ReplayCommand() string {
 	if o.LocalReads {
 		command += " -local-reads"
 	}
+	if o.Copies {
+		command += " -copies"
+	}
 	switch o.Epochs {
 	case EpochsMany:
 		command += " -epochs=many"

@@ -31,6 +31,7 @@ var (
 	contended  = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
 	renewals   = flag.Bool("renewals", false, "begin new epochs often, and take a voter down for long")
 	localReads = flag.Bool("local-reads", false, "give some prefixes local readers in every run")
+	copies     = flag.Bool("copies", false, "restart replicas on copies of their disks")
 	keep       = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
 )
 
@@ -104,7 +105,7 @@ func TestSeeds(t *testing.T) {
 func runOneSeed(t *testing.T) {
 	options := sim.Options{
 		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
-		Trace: *printTrace, Contended: *contended, Renewals: *renewals, LocalReads: *localReads,
+		Trace: *printTrace, Contended: *contended, Renewals: *renewals, LocalReads: *localReads, Copies: *copies,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -205,7 +206,7 @@ func (s *seedRunner) work() {
 		}
 		options := sim.Options{
 			Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals,
-			LocalReads: *localReads,
+			LocalReads: *localReads, Copies: *copies,
 		}
 		s.next++
 		s.mu.Unlock()
