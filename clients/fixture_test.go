@@ -97,7 +97,7 @@ func neverRespond(gateway.Request, func(wire.ClientResponse)) {}
 
 func refuseWith(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.Request, func(wire.ClientResponse)) {
 	return func(_ gateway.Request, done func(wire.ClientResponse)) {
-		done(wire.ClientResponse{Code: code, Outcome: outcome, Retry: retry, Detail: "from the test"})
+		done(wire.ClientResponse{Code: code, Outcome: outcome, Retryable: retry, Detail: "from the test"})
 	}
 }
 
