@@ -41,7 +41,7 @@ func (p *kvProposer) Propose(request gateway.Request, done func(wire.ClientRespo
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	result, err := p.state.Run(kv.Machine{}, footprint, request.Payload)
+	result, err := p.state.Run(state.NewMachine(kv.Machine{}), footprint, request.Payload)
 	if err != nil {
 		panic(err)
 	}

@@ -55,7 +55,7 @@ func (m *machine) execute(request *gateway.Request) wire.ClientResponse {
 		return wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()}
 	}
 	m.slot++
-	results, err := m.state.Execute(kv.Machine{}, &graph.Vertex{
+	results, err := m.state.Execute(state.NewMachine(kv.Machine{}), &graph.Vertex{
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: m.slot},
 		Command: &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: footprint},
 	})

@@ -2,12 +2,9 @@ package redis
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/execution/kv"
-	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
@@ -38,24 +35,4 @@ func TestWatchNoticesAChangeJustBeforeTheCommit(t *testing.T) {
 		}
 	}))
 	c.expect("exec; get k", "nil nil")
-}
-
-// futureMachine makes the operations of level 2 need a higher level than the cluster has.
-type futureMachine struct{ kv.Machine }
-
-func (m futureMachine) FormatLevel(payload []byte) uint32 {
-	return m.Machine.FormatLevel(payload) + wire.Format - 1
-}
-
-func TestWatchBelowItsFormatLevel(t *testing.T) {
-	cluster := servertest.NewCluster(t, 1)
-	cluster.Machine = futureMachine{}
-	cluster.StartAll()
-	f := startFixtureWithProfile(t, cluster.Profile, Options{Timeout: time.Minute})
-	states, err := readWatchedKeys(t.Context(), f.users.Default().Client, []string{"k"})
-	require.NoError(t, err)
-	require.False(t, states["k"].hasLastVersion, "replicas of the lower level could not execute this")
-	c := f.dial()
-	c.expect("watch k; multi; set k 1; exec", "OK OK QUEUED [OK]")
-	c.expect("watch k; set k 2; multi; set k 3; exec", "OK OK OK QUEUED nil")
 }

@@ -34,7 +34,7 @@
 // In two of five seeds, turns are short and disks stop the scans of the service early, each replica at other points
 // (slow_commands.go).
 //
-// In one of 17, the replicas enable a command that fails and panics (buggy_commands.go).
+// In one of six, clients call a command for which each replica has another function, with random results (bank.go).
 //
 // At most f voters of an epoch can be lost for good. After a run, a disk from its middle begins new histories
 // (disaster.go).

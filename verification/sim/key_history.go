@@ -76,6 +76,12 @@ func (v *recordingView) Put(key string, saved []byte) {
 	v.add(key, keyWrite{kind: writePut, value: string(e.Value), version: e.Version})
 }
 
+// valueOf returns a saved value as clients see it.
+func valueOf(saved []byte) string {
+	e, _, _ := kv.Machine{}.Event(&execution.Change{Kind: execution.ChangePut, Value: saved})
+	return string(e.Value)
+}
+
 func (v *recordingView) DeleteWithTombstone(key string, tombstone []byte) {
 	v.View.DeleteWithTombstone(key, tombstone)
 	version := binary.BigEndian.Uint64(tombstone)
