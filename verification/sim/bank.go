@@ -55,7 +55,7 @@ func (m applicationMachine) Commands() (offered, retired []string) {
 
 // RunCall is the function of bankCommand. Its result or error says which balances it has seen.
 func (m applicationMachine) RunCall(view execution.View, _ []byte, _ epaxos.Footprint, e *wire.Effects) ([]byte, error) {
-	if m.rand.IntN(16) == 0 {
+	if m.sim.faultsActive && m.rand.IntN(16) == 0 {
 		e.Ending = wire.EndDeclined
 		return nil, errors.New("this program lacks the command")
 	}
@@ -122,7 +122,7 @@ func (functionRunner) Unlock()                 {}
 func (r functionRunner) Run(_ string, function func()) (hasEnded func() bool) {
 	sim, h := r.sim, r.sim.hosts[r.host]
 	draw := h.rand.IntN(50)
-	if draw > 5 {
+	if draw > 5 || draw < 2 && !sim.faultsActive {
 		function()
 		return nil
 	}

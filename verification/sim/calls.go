@@ -82,31 +82,43 @@ func (c *client) call(i int, request epaxos.Request) {
 			}
 		})
 	}
-	if !sim.faultsActive || c.rand.IntN(2) == 0 {
-		c.competeWithCall(isOpen, 0)
+	if sim.faultsActive && c.rand.IntN(2) == 0 {
+		return
+	}
+	for j := range sim.hosts {
+		c.competeWithCall(j, isOpen, 0)
 	}
 }
 
-// competeWithCall moves money with a transaction, which has no session and so is never forwarded. It continues while a
-// call is open, but only for a short time as long as there are faults.
-func (c *client) competeWithCall(isOpen func() bool, count int) {
-	sim := c.sim
-	if !isOpen() || sim.faultsActive && count >= 8 {
+// competeWithCall moves money at a host, with one transaction after another. They have no session, and so are never
+// forwarded. It continues while a call is open, but only a few times as long as there are faults.
+func (c *client) competeWithCall(i int, isOpen func() bool, count int) {
+	sim, h := c.sim, c.sim.hosts[i]
+	if !isOpen() || sim.faultsActive && count >= 3 || !sim.acceptsRequests(i) || h.tenantRequests[h.competitor] != nil {
 		return
 	}
-	sim.schedule(max(sim.setup.delayMax/2, 20*time.Millisecond), func() {
-		if j := c.rand.IntN(len(sim.hosts)); sim.acceptsRequests(j) {
-			from := c.rand.IntN(len(balances{}))
-			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
-				{Kind: wire.OpIncrement, Key: []byte(accountKey(from)), Delta: -int64(sim.seq)},
-				{Kind: wire.OpIncrement, Key: []byte(accountKey((from + 1) % len(balances{}))), Delta: int64(sim.seq)},
-			}})
-			footprint, _ := kv.Machine{}.Footprint(payload)
-			sim.proposeAndAbandon(j, epaxos.Request{Payload: payload}, footprint)
-			sim.turn(j)
-		}
-		c.competeWithCall(isOpen, count+1)
-	})
+	sim.seq++
+	id := epaxos.ProposalID(sim.seq)
+	payload, footprint := c.transfer()
+	if h.node.Propose(sim.localTime(i), newRequest(id, epaxos.Request{Payload: payload}, footprint)) != nil {
+		return
+	}
+	h.competitor = id
+	h.tenantRequests[id] = func(*replica.Answer) {
+		sim.schedule(randomDuration(c.rand, 0, 40*time.Millisecond), func() { c.competeWithCall(i, isOpen, count+1) })
+	}
+	sim.turn(i)
+}
+
+// transfer returns a transaction that moves money.
+func (c *client) transfer() (payload []byte, footprint epaxos.Footprint) {
+	from, amount := c.rand.IntN(len(balances{})), int64(c.sim.seq)
+	payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+		{Kind: wire.OpIncrement, Key: []byte(accountKey(from)), Delta: -amount},
+		{Kind: wire.OpIncrement, Key: []byte(accountKey((from + 1) % len(balances{}))), Delta: amount},
+	}})
+	footprint, _ = kv.Machine{}.Footprint(payload)
+	return payload, footprint
 }
 
 // proposeAndAbandon proposes a request whose answer does not matter, even if the replica refuses it.
