@@ -161,8 +161,8 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 // command, and there is no way back from a higher level.
 const formatSubject = "format"
 
-const lacksBelowLevel3 = "a transaction can be applied in part, an increment can wrap around, and Update can change " +
-	"the version of a key that it only reads"
+const lacksBelowLevel3 = "a transaction can be applied in part, an increment can wrap around, Update can change " +
+	"the version of a key that it only reads, and an edited command makes the replicas differ"
 
 // checkDataComparison reports a difference that any replica has found in its last comparison, or else the newest
 // result.
