@@ -25,8 +25,9 @@ type Status struct {
 	SlownessMS int64     `json:"slowness_ms"` // delay of each write due to being much slower than its peers, or 0
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
-	HasGrants  bool      `json:"has_grants"`  // whether it is a local reader with enough read grants
-	LocalReads uint64    `json:"local_reads"` // linearizable reads that it has served by itself since its start
+	Anchor     ReplicaID `json:"anchor,omitempty"` // the voter that leads contended keys in one round trip, if there is one
+	HasGrants  bool      `json:"has_grants"`       // whether it is a local reader with enough read grants
+	LocalReads uint64    `json:"local_reads"`      // linearizable reads that it has served by itself since its start
 	// Counters of the current epoch. Lists have one entry per voter, in the order of Members.Voters.
 	Executed     []uint64 `json:"executed"`  // contiguous executed prefix of each column
 	HighestSlots []uint64 `json:"tops"`      // highest known slot of each column

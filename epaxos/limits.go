@@ -18,7 +18,7 @@ type Limits struct {
 // DefaultLimits returns limits that are suitable for the default storage options.
 func DefaultLimits() Limits {
 	return Limits{
-		InFlight: 1024, InFlightBytes: 2 << 20, InFlightPerKey: 16, Queue: 16384, Gather: 64, Pack: 64, Homes: 4096,
+		InFlight: 1024, InFlightBytes: 2 << 20, InFlightPerKey: 16, Queue: 16384, Gather: 64, Pack: 64, Homes: 1,
 	}
 }
 

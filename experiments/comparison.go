@@ -81,13 +81,16 @@ func protocolTitle(r *measure.Result) string { return r.Title }
 func (c comparison) protocol() measure.Protocol { return c.first().Point().Protocol }
 
 // leaderFor returns the runs of the protocol with a leader that another one is measured against: preferably Multi-Paxos
-// with the same assumptions about clocks.
+// with the same assumptions about clocks. Our followers count votes (rule P7), so its followers should, too.
 func (c comparison) leaderFor(p measure.Protocol) (leader comparison, found bool) {
 	best := 0
 	for _, runs := range c.split(protocolTitle) {
 		other := runs.protocol()
 		score := map[string]int{"multipaxos": 3, "flexiblepaxos": 1}[other.Family]
 		if score > 0 && other.LocalReads == p.LocalReads {
+			score++
+		}
+		if other.Early && !p.NoHomes && !p.LocalReads {
 			score++
 		}
 		if score > best && other != p {

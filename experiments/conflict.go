@@ -182,8 +182,8 @@ func (s *sweep) verdict(runs, leader comparison) report.Finding {
 func (s *sweep) cause(g repetitions) string {
 	switch at := s.phrase(&g[0]); {
 	case g.mean(forwardedPercent) > 0:
-		return fmt.Sprintf("When writes of a key conflict, the replicas forward them to one replica, the home of the key, "+
-			"which acts as a leader for this key alone. At %s, %s of the writes are forwarded, and %s take the slow path.",
+		return fmt.Sprintf("When writes of a key conflict, the replicas forward them to one replica, the home, "+
+			"which acts as a leader for such keys alone. At %s, %s of the writes are forwarded, and %s take the slow path.",
 			at, percent(g.mean(forwardedPercent)), percent(g.mean(slowPercent)))
 	case g.mean(slowPercent) > 0:
 		return fmt.Sprintf("If replicas see concurrent writes of a key in different orders, a write needs a second round "+
@@ -259,11 +259,11 @@ const pathPanelsMax = 3
 func (s *sweep) pathFigure() report.Figure {
 	f := report.Figure{
 		Name: s.fileName + "-paths", Title: "Which path the writes take, in percent", Subtitle: s.mixSubtitle(""),
-		Caption: "The fast path is one round trip from the client's replica to its nearest quorum. A forwarded write costs " +
-			"as much as with a leader: a round trip to the home of its key, and one from there to a quorum.",
+		Caption: "The fast path is one round trip from the client's replica to its nearest quorum. A forwarded write needs " +
+			"a round trip to the home, and with more than three replicas also one from there to a quorum.",
 		Legend: []report.LegendEntry{
 			{Name: "fast", Note: "one round trip", Style: 0}, {Name: "slow", Note: "two round trips", Style: 1},
-			{Name: "forwarded", Note: "to the home of the key", Style: 7},
+			{Name: "forwarded", Note: "to the home", Style: 7},
 		},
 	}
 	for _, runs := range s.variants() {

@@ -60,7 +60,7 @@ func findExperiment(name string) *experiment {
 }
 
 const (
-	allProtocols = "epaxos,epaxos-plain,multipaxos,flexiblepaxos,fastpaxos,basicpaxos"
+	allProtocols = "epaxos,epaxos-plain,multipaxos,flexiblepaxos,fastpaxos,basicpaxos,multipaxos-early"
 	// usualProtocols leaves out those that only matter for conflicts, and Basic Paxos, which is always far behind.
 	usualProtocols = "epaxos,multipaxos,flexiblepaxos,fastpaxos"
 )

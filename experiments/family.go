@@ -70,7 +70,7 @@ func familyProperties(c comparison) report.Table {
 	for _, row := range [][]string{
 		{
 			"epaxos", "EPaxos", "none: each replica leads the commands of its clients", "1 round trip to a fast quorum",
-			"through the home of the key; plain: 2 round trips, then waits for dependencies",
+			"through the home; plain: 2 round trips, then waits for dependencies",
 			"no election; other replicas recover its commands",
 		},
 		{

@@ -16,7 +16,7 @@ var hotKeyExperiment = experiment{
 		"combines waiting requests. With at most M commands in flight on each of n replicas, a cycle has at most n × M "+
 		"commands. Without a limit, it can grow forever. The open loop has %d requests per second in each region.",
 		hotOpenLoopRate),
-	defaults: Options{Protocols: "epaxos,multipaxos,epaxos-plain", Load: "closed:20"},
+	defaults: Options{Protocols: "epaxos,multipaxos,epaxos-plain,multipaxos-early", Load: "closed:20"},
 	points:   hotKeyPoints, report: hotKeyReport,
 }
 

@@ -104,7 +104,7 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 	}
 	var all [][]prediction
 	for _, protocol := range protocols {
-		if !protocol.NoHomes && protocol.Family != "multipaxos" && protocol.Family != "flexiblepaxos" {
+		if protocol.Early || !protocol.NoHomes && protocol.Family != "multipaxos" && protocol.Family != "flexiblepaxos" {
 			return nil, fmt.Errorf("plan supports epaxos-plain, multipaxos and flexiblepaxos, not %s", protocol.Name)
 		}
 		var selected []prediction

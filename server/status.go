@@ -78,7 +78,7 @@ func (l *loop) publishStatus() {
 		Formats: []uint32{wire.FormatMin, l.config.formatMax()},
 		Cluster: l.credential.Name.Cluster, Version: programVersion, Time: time.Now(),
 		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: l.now().Milliseconds(),
-		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
+		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(), Anchor: n.Anchor,
 		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: l.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: l.node.Queued(),

@@ -41,7 +41,8 @@ type Region struct {
 	Name    string  `json:"name"`
 	Replica int     `json:"replica"`
 	Killed  bool    `json:"killed"`
-	Ops     int     `json:"ops"` // successful operations
+	Anchor  bool    `json:"anchor"` // whether its replica was the anchor at the end
+	Ops     int     `json:"ops"`    // successful operations
 	P50MS   float64 `json:"p50_ms"`
 	P99MS   float64 `json:"p99_ms"`
 	// FastPathShare is the share of puts that were committed on the fast path, or null if there were none.
@@ -107,8 +108,10 @@ func (r *run) regionReport(i int) Region {
 	if p.Commands > 0 {
 		row.FastPathShare = new(float64(p.FastCommands) / float64(p.Commands))
 	}
+	status := r.cluster.Replicas[i].Status()
+	row.Anchor = status.Anchor == status.Replica
 	if r.cluster.Profile != nil {
-		quorum := r.cluster.Replicas[i].Status().FastQuorum
+		quorum := status.FastQuorum
 		if rtt := r.cluster.Profile.NearestQuorumRTT(i, quorum); !math.IsNaN(rtt) {
 			row.NearestQuorumRTTMS = &rtt
 		}

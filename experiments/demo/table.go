@@ -15,6 +15,9 @@ func (r *Report) print(out io.Writer) {
 	for i := range r.Regions {
 		row := &r.Regions[i]
 		replica := fmt.Sprint(row.Replica)
+		if row.Anchor {
+			replica += " anchor"
+		}
 		if row.Killed {
 			replica += " killed"
 		}

@@ -49,7 +49,7 @@ type Limits struct {
 	RequestKeys    int   `mapstructure:"request_keys"`      // different keys, ranges and leases in a request
 	PeerQueueBytes Bytes `mapstructure:"peer_queue_bytes"`  // queued messages per peer
 	TransferRate   Bytes `mapstructure:"transfer_rate"`     // bytes of state per second
-	Homes          int   `mapstructure:"homes"`             // contended keys with a home; 0 disables homes
+	Homes          int   `mapstructure:"homes"`             // 0 disables the home
 	Watches        int   `mapstructure:"watches"`           // watches at this replica
 	ExpiryBytes    Bytes `mapstructure:"expiry_bytes"`      // timers of the keys with a TTL
 	Memory         Bytes `mapstructure:"memory"`            // process memory; 0 is three quarters of what is available

@@ -23,6 +23,7 @@ type baseline struct {
 	name            string
 	kind            paxos.Kind
 	quorums         func(n int) paxos.Quorums
+	followersLearn  bool
 	skipQuorumCheck bool // whether the quorums need not intersect
 	noRestore       bool // whether a restart loses everything
 	noSync          bool // whether votes are sent before they are synced
@@ -32,6 +33,7 @@ func baselines() []baseline {
 	return []baseline{
 		{name: "basicpaxos", kind: paxos.KindBasic, quorums: paxos.Majority},
 		{name: "multipaxos", kind: paxos.KindMulti, quorums: paxos.Majority},
+		{name: "multipaxos-early", kind: paxos.KindMulti, quorums: paxos.Majority, followersLearn: true},
 		{name: "flexiblepaxos", kind: paxos.KindMulti, quorums: func(n int) paxos.Quorums {
 			return paxos.Flexible(n, max(2, n/2))
 		}},
@@ -61,7 +63,8 @@ func (b baseline) protocol(n int) *baselineProtocol {
 		newCore: func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error) {
 			baselineCore, err := paxos.NewAdapter(paxos.Config{
 				Kind: b.kind, ID: id, Quorums: q, Rand: r, LeaderOrder: m.Voters, AllowUnsafeQuorums: b.skipQuorumCheck,
-				Limits: paxos.Limits{InFlight: s.limits.InFlight, BatchSize: s.limits.Pack, Queue: s.limits.Queue},
+				FollowersLearn: b.followersLearn,
+				Limits:         paxos.Limits{InFlight: s.limits.InFlight, BatchSize: s.limits.Pack, Queue: s.limits.Queue},
 				Timing: paxos.Timing{
 					Resend: s.timing.Resend, Fetch: s.timing.Fetch, ElectionStagger: s.timing.Stagger, Gossip: s.timing.Gossip,
 					Backoff: s.timing.Fetch, VoteTimeout: s.timing.Resend,

@@ -57,10 +57,11 @@ type explanation struct {
 	lagging      []epaxos.ReplicaID    // replicas that have not executed commands which are finished
 	replicaCount int
 	quorumSize   int
+	anchor       epaxos.ReplicaID
 }
 
 func newExplanation(all []commandList, status *server.Status) *explanation {
-	e := &explanation{replicaCount: len(all), quorumSize: status.SlowQuorum}
+	e := &explanation{replicaCount: len(all), quorumSize: status.SlowQuorum, anchor: status.Anchor}
 	for _, one := range all {
 		if !one.Reachable && status.IsConnectedTo(one.Replica) {
 			e.hidden = append(e.hidden, one.Replica)
@@ -112,6 +113,9 @@ func (e *explanation) print(env *cli.Env, key string) error {
 		fmt.Fprintln(env.Stdout)
 	}
 	fmt.Fprintln(env.Stdout, e.advice(key))
+	if e.anchor != 0 && len(e.commands) > 0 {
+		fmt.Fprintf(env.Stdout, "Replica %d is the anchor: it leads the writes of keys that several replicas use.\n", e.anchor)
+	}
 	return nil
 }
 

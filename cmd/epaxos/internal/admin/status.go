@@ -29,8 +29,11 @@ func statusCommand(env *cli.Env) *cobra.Command {
   BEHIND     commands that the replica knows but has not executed yet
   LED        commands that this replica has led
   FAST       how many of them committed after one round trip
-  FORWARDED  requests that it has sent to the home of a key that several replicas write
+  FORWARDED  requests that it has sent to the home, because other replicas write their keys
   WAITING    commands and requests that are not finished
+
+Three voters in different sites choose an anchor. It is the home, and a request that is
+forwarded to it still takes one round trip.
 
 If there are local readers (see "epaxos reads"), another table follows:
 
@@ -76,8 +79,8 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 	if sample == nil {
 		return &cli.ExitError{Code: cli.ExitUnavailable, Err: fmt.Errorf("no replica responded")}
 	}
-	fmt.Fprintf(env.Stdout, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast\n\n",
-		cli.Sanitize(sample.Cluster), up, len(all), sample.SlowQuorum, sample.FastQuorum)
+	fmt.Fprintf(env.Stdout, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast%s\n\n",
+		cli.Sanitize(sample.Cluster), up, len(all), sample.SlowQuorum, sample.FastQuorum, formatAnchor(all))
 	t := cli.NewTable(env.Stdout, "REPLICA", "NAME", "ADDRESS", "STATE", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST",
 		"FORWARDED", "WAITING", "DISK", "FREE")
 	for _, one := range all {
@@ -106,6 +109,17 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 	printLaggingVoter(env, all)
 	printWaiting(env.Stdout, all)
 	return nil
+}
+
+// formatAnchor returns the end of the first line. Learners do not know the anchor.
+func formatAnchor(all []cli.ReplicaStatus) string {
+	epoch := cli.NewestStatus(all).Members.Epoch
+	for _, one := range all {
+		if one.Reachable && one.Status.Members.Epoch == epoch && one.Status.Anchor != 0 {
+			return fmt.Sprintf("; anchor: replica %d", one.Status.Anchor)
+		}
+	}
+	return ""
 }
 
 // printWarnings prints the warnings and the state transfers of all replicas.
