@@ -27,9 +27,11 @@ type CommandInfo struct {
 	Requests int       `json:"requests"`            // number of requests in the command, or queued for the same reason
 	User     string    `json:"user,omitempty"`      // only its leader knows the user and the client
 	Client   string    `json:"client,omitempty"`
-	Began    time.Time `json:"began"`           // when it arrived, or when this replica learned of it
-	Micros   int64     `json:"us"`              // time from Began until its response, or until now
-	Phase    Phase     `json:"phase,omitempty"` // the current phase; empty if the command is finished
+	Request  string    `json:"request,omitempty"` // the request ID, for its user and for administrators
+	Call     string    `json:"call,omitempty"`    // the application's command that it calls
+	Began    time.Time `json:"began"`             // when it arrived, or when this replica learned of it
+	Micros   int64     `json:"us"`                // time from Began until its response, or until now
+	Phase    Phase     `json:"phase,omitempty"`   // the current phase; empty if the command is finished
 	// Phases contains the microseconds in each phase so far. Only the command leader knows them.
 	Phases map[Phase]int64 `json:"phases_us,omitempty"`
 

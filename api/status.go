@@ -22,7 +22,8 @@ type Status struct {
 	Rejoining  bool      `json:"rejoining"`          // whether it refuses these requests until it has caught up
 	DiskFull   string    `json:"no_room,omitempty"`  // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
-	SlownessMS int64     `json:"slowness_ms"` // delay of each write due to being much slower than its peers, or 0
+	HangsMS    int64     `json:"hangs_ms,omitempty"` // for how long it has done nothing; the other fields are as old
+	SlownessMS int64     `json:"slowness_ms"`        // delay of each write due to being much slower than its peers, or 0
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
 	Anchor     ReplicaID `json:"anchor,omitempty"` // the voter that leads contended keys in one round trip, if there is one
@@ -77,6 +78,8 @@ type Status struct {
 	CertificateExpiry time.Time    `json:"certificate_expiry"`
 	Warnings          []string     `json:"warnings,omitempty"` // problems that an operator should fix
 	Peers             []PeerStatus `json:"peers"`
+	// Quotas contains the users with a quota. Only an administrator sees those of other users.
+	Quotas []QuotaStatus `json:"quotas,omitempty"`
 	// Functions contains the application's commands that have failed or hung here since the start.
 	Functions []FunctionStatus `json:"functions,omitempty"`
 
@@ -144,6 +147,8 @@ func (s *Status) IsCatchingUp() bool { return s.Role == RoleVoter && s.Transfer.
 // ready.
 func (s *Status) NotReady() string {
 	switch {
+	case s.HangsMS > 0:
+		return "hangs"
 	case s.DiskFull != "":
 		return "disk full"
 	case s.Role == RoleJoining, s.Role == RoleRemoved:
@@ -263,4 +268,11 @@ type FunctionStatus struct {
 	Failures uint64 `json:"failures"`            // calls that have failed for another reason than a commands.Error
 	FailedMS int64  `json:"failed_ms,omitempty"` // time since the last of them
 	Hanging  int    `json:"hanging,omitempty"`   // runs of its function that are overdue, and have not ended
+}
+
+// QuotaStatus says how much of the quota of a user is used.
+type QuotaStatus struct {
+	User      string `json:"user"`
+	Bytes     uint64 `json:"bytes"`
+	UsedBytes uint64 `json:"used_bytes"`
 }

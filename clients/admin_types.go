@@ -29,6 +29,10 @@ type (
 	TransferStatus = api.TransferStatus
 	// SnapshotStatus describes a snapshot that can be read at a replica.
 	SnapshotStatus = api.SnapshotStatus
+	// QuotaStatus says how much of the quota of a user is used.
+	QuotaStatus = api.QuotaStatus
+	// FunctionStatus describes the troubles of one command of the application.
+	FunctionStatus = api.FunctionStatus
 	// ComparisonStatus is the result of the last comparison of the voters' data.
 	ComparisonStatus = api.ComparisonStatus
 

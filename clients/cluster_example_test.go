@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -256,47 +255,4 @@ func ExampleWithObserver() {
 	// Output:
 	// 4 commands, 1 failed
 	// 1 read
-}
-
-// span and tracer have the same methods as those of OpenTelemetry.
-type span struct {
-	parent     string
-	name       string
-	attributes []string
-}
-
-func (s *span) SetName(name string) { s.name = name }
-
-func (s *span) SetAttributes(all ...string) { s.attributes = append(s.attributes, all...) }
-
-func (s *span) End() { fmt.Println(s.parent+"/"+s.name, strings.Join(s.attributes, " ")) }
-
-type parentKey struct{}
-
-func startSpan(ctx context.Context, name string) *span {
-	parent, _ := ctx.Value(parentKey{}).(string)
-	return &span{parent: parent, name: name}
-}
-
-// This observer creates a tracing span for each operation, as a child of the span in the caller's context.
-func ExampleWithObserver_tracing() {
-	observer := func(ctx context.Context, kind clients.Kind) func(clients.Report) {
-		span := startSpan(ctx, "epaxos."+kind.String())
-		return func(r clients.Report) {
-			span.SetName("epaxos." + r.Operation)
-			span.SetAttributes("key=" + r.Key) // or Copies, Reply.Fast, Reply.Replica, Took, …
-			if r.Err != nil {
-				span.SetAttributes("error=" + r.Err.Error())
-			}
-			span.End()
-		}
-	}
-	client := dialExample(clients.WithObserver(observer), clients.WithoutSession())
-	defer client.Close()
-	ctx := context.WithValue(context.Background(), parentKey{}, "request 17")
-	must(client.Put(ctx, "traced", []byte("x")))
-	must(client.Get(ctx, "traced"))
-	// Output:
-	// request 17/epaxos.put key=traced
-	// request 17/epaxos.get key=traced
 }

@@ -225,7 +225,7 @@ func (r *fakeReplica) start() {
 	r.gateway = gateway.New(gateway.Config{
 		Proposer: r.proposer, Cluster: clusterID, HistoryID: r.cluster.histories[r.id], Replica: r.id,
 		Members: r.cluster.members(),
-		Status: func() []byte {
+		Status: func(string) []byte {
 			if status := r.status.Load(); status != nil {
 				return *status
 			}

@@ -38,10 +38,10 @@ func (k Kind) String() string {
 // Report describes a finished operation.
 type Report struct {
 	Kind Kind
-	// Operation is a name for a span, such as "get", "put", "range", "txn" or "watch". For a raw request, it is
+	// Operation is a name for a span, such as "get", "put", "range", "txn", "watch" or the name of a command. For a raw request, it is
 	// Request.Operation. Where there is no such name, it is that of Kind.
 	Operation string
-	// Key is the key, the start of a range or a watch, or the first key of a transaction. Otherwise it is Request.Key.
+	// Key is the key, the start of a range or a watch, or the first key of a transaction or a call. Otherwise it is Request.Key.
 	Key string
 
 	Copies  int           // how often it was sent; 0 if it never was
@@ -55,6 +55,17 @@ type Report struct {
 // function is not nil, it is called once when the operation ends. It may be called on any goroutine, and must not block
 // or call the client. An Observer can create a span for each operation, or count and measure operations.
 type Observer func(ctx context.Context, kind Kind) func(Report)
+
+// Started returns what is known about an operation at its start, for the context that an Observer gets: its Kind,
+// Operation and Key, and its Request if the caller has chosen that. The client's own session assigns one later.
+func Started(ctx context.Context) Report {
+	if started, ok := ctx.Value(startedKey{}).(*Report); ok {
+		return *started
+	}
+	return Report{}
+}
+
+type startedKey struct{}
 
 // WithObserver calls an observer for every operation. This requires two clock readings per operation.
 func WithObserver(observer Observer) Option { return func(o *options) { o.observer = observer } }
@@ -99,15 +110,17 @@ func (f *Future) startObserver() {
 		return
 	}
 	kind, began := kindOf(f), time.Now()
-	ended := f.client.observer(f.ctx, kind)
+	started := Report{Kind: kind, Operation: cmp.Or(f.request.Operation, kind.String()), Key: f.request.Key, Request: f.request.ID}
+	if chosen, ok := f.ctx.Value(requestIDKey{}).(*callerRequestID); ok && kind == KindCommand {
+		started.Request = chosen.id
+	}
+	ended := f.client.observer(context.WithValue(f.ctx, startedKey{}, &started), kind)
 	if ended == nil {
 		return
 	}
 	f.notifyObserver = func() {
-		report := Report{
-			Kind: kind, Operation: cmp.Or(f.request.Operation, kind.String()), Key: f.request.Key,
-			Copies: int(f.copiesSent.Load()), Took: time.Since(began), Request: f.RequestID(), Reply: f.reply,
-		}
+		report := started
+		report.Copies, report.Took, report.Request, report.Reply = int(f.copiesSent.Load()), time.Since(began), f.RequestID(), f.reply
 		report.Reply.Result = nil
 		if f.err != nil {
 			report.Err = f.err

@@ -25,11 +25,15 @@ func (r Raw) Do(ctx context.Context, payload []byte) (Reply, error) {
 // Query sends a payload that only reads, and waits for the response. If the connection fails, the read is repeated,
 // possibly at another replica. The read is linearizable unless specified otherwise by an option.
 func (r Raw) Query(ctx context.Context, payload []byte, options ...ReadOption) (Reply, error) {
-	request := Request{Payload: payload, ReadOnly: true}
+	return r.Start(ctx, Request{Payload: payload, ReadOnly: true}.With(options...)).Wait()
+}
+
+// With returns a request that only reads, with these options.
+func (r Request) With(options ...ReadOption) Request {
 	for _, option := range options {
-		option.applyRead(&request)
+		option.applyRead(&r)
 	}
-	return r.Start(ctx, request).Wait()
+	return r
 }
 
 // Start starts an operation and returns without waiting for the response. It only blocks if WithInFlight operations

@@ -138,10 +138,7 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 		<-done
 	}()
 	file := backup.NewWriter(w)
-	request := Request{ReadOnly: true}
-	for _, option := range options {
-		option.applyRead(&request)
-	}
+	request := Request{ReadOnly: true}.With(options...)
 	s.applyRead(&request)
 	for {
 		reply, err := s.readPart(ctx, request)

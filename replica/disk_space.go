@@ -131,3 +131,6 @@ func (n *Node) checkStorage(u *wire.User, level diskLevel, d *execution.Descript
 	}
 	return nil
 }
+
+// Usage returns the bytes that count towards the quota of a user, as far as they are measured yet.
+func (n *Node) Usage(user string) uint64 { return n.state.Usage(user) }

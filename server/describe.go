@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
 
@@ -98,6 +100,10 @@ func (l *loop) addLeaderDetails(one *api.CommandInfo, c *call, v *viewer, ends .
 	one.Keys, one.MoreKeys = v.visibleKeys(c.Footprint)
 	if v.isAdmin {
 		one.User, one.Client = c.User, c.client
+	}
+	one.Call = wire.CommandName(c.Command)
+	if c.Number != 0 && (v.isAdmin || v.user == c.User) {
+		one.Request = fmt.Sprintf("%v/%d", c.Session, c.Number)
 	}
 	l.addTiming(one, ends[0], ends[last])
 	one.StalledMicros = max(0, min(ends[last], l.lastStall.to)-max(ends[0], l.lastStall.from)).Microseconds()

@@ -15,6 +15,8 @@ type instruments struct {
 	latency         latencyHistograms
 	phases          phaseHistograms
 	failures        *prometheus.CounterVec
+	users           userCounters
+	calls           *prometheus.HistogramVec
 	throttles       prometheus.Counter
 	allowance       prometheus.Gauge
 	pressure        *prometheus.GaugeVec
@@ -29,6 +31,12 @@ func newInstruments() instruments {
 			Name: "epaxos_request_failures_total",
 			Help: "Requests of clients that returned an error, by code.",
 		}, []string{"code"}),
+		users: newUserCounters(),
+		calls: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "epaxos_call_duration_seconds",
+			Help:    "Time from the arrival of a call of an application's command until its response.",
+			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
+		}, []string{"command"}),
 		throttles: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "epaxos_user_throttles_total",
 			Help: "Minutes in which a user has had to wait for its allowance, for each user. The log names the user.",
@@ -51,12 +59,28 @@ func newInstruments() instruments {
 
 func (i *instruments) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.allowance, i.pressure,
+		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.allowance, i.pressure, i.calls,
+		i.users.requests, i.users.errors, i.users.conflicts,
 	}
 }
 
 func (s *Server) countFailure(code wire.Code) {
 	s.instruments.failures.WithLabelValues(clientproto.CodeText(code)).Inc()
+}
+
+// userCounters show who causes the load.
+type userCounters struct{ requests, errors, conflicts *prometheus.CounterVec }
+
+func newUserCounters() userCounters {
+	counter := func(name, help string) *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "epaxos_user_" + name, Help: help}, []string{"user"})
+	}
+	return userCounters{
+		requests: counter("requests_total", "Requests of a user that this replica has accepted and answered."),
+		errors:   counter("errors_total", "Those of these requests that have returned an error."),
+		conflicts: counter("conflicts_total",
+			"Writes of a user that have met a write of another replica, and were forwarded or needed a second round trip."),
+	}
 }
 
 // latencyHistograms measures how long requests take, from their arrival until the response has been created.

@@ -181,6 +181,14 @@ var metrics = []metric{
 	gauge("certificate_expiry_timestamp_seconds",
 		"Unix time at which the certificate of this replica or that of its authority expires, whichever is first.",
 		singleValue(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),
+	gauge("hang_seconds", "For how long the replica has done nothing, or 0. Most other metrics are as old.",
+		singleValue(func(s *Status) int64 { return s.HangsMS / 1000 })),
+	gauge("quota_used_ratio", "How much of its quota a user has used; writes are refused from 1 on.",
+		func(s *Status, emit emitFunc) {
+			for _, q := range s.Quotas {
+				emit(float64(q.UsedBytes)/float64(q.Bytes), q.User)
+			}
+		}, "user"),
 	counter("function_failures_total", "Calls that have failed because the function of their command has a bug or hangs.",
 		perFunction(func(f *api.FunctionStatus) float64 { return float64(f.Failures) }), "command"),
 	gauge("functions_hanging", "Runs of the function of a command that are overdue, and have not ended.",

@@ -26,6 +26,10 @@ func (s *Server) Status() Status {
 	status := *s.published.status.Load()
 	status.Peers = nil
 	status.AgreedTime, _ = s.agreedTime()
+	if age := s.hangTime(); age > 0 {
+		status.HangsMS, status.Time = age.Milliseconds(), time.Now()
+		status.Warnings = append(slices.Clip(status.Warnings), hangWarning)
+	}
 	if s.host == nil {
 		return status
 	}
@@ -52,8 +56,13 @@ func nameOf(members *api.Members, id epaxos.ReplicaID) string {
 	return m.Name
 }
 
-func (s *Server) statusJSON() []byte {
-	body, err := json.Marshal(s.Status())
+// statusJSON returns the status as a user may see it.
+func (s *Server) statusJSON(user string) []byte {
+	status := s.Status()
+	if !s.published.isAdmin(user) {
+		status.Quotas = slices.DeleteFunc(slices.Clone(status.Quotas), func(q api.QuotaStatus) bool { return q.User != user })
+	}
+	body, err := json.Marshal(status)
 	if err != nil {
 		return nil
 	}
@@ -89,7 +98,7 @@ func (l *loop) publishStatus() {
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
-	status.Commands = l.commandNames()
+	status.Commands, status.Quotas = l.commandNames(), l.quotas()
 	status.Queued += l.queue.Len()
 	status.Name, status.Rejoining = l.dir.Record.Name, l.node.CatchingUp()
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -115,4 +117,15 @@ func (in *inbox) confirmRights(c *call) {
 		in.enqueueCommand(c)
 	}
 	in.catchUpWithRights(&call{deadline: c.deadline, clientNotReading: c.clientNotReading, done: done}, c.User)
+}
+
+// quotas returns how much of each quota is used, sorted by user.
+func (l *loop) quotas() (all []api.QuotaStatus) {
+	for name, u := range *l.published.users.Load() {
+		if u.Quota > 0 {
+			all = append(all, api.QuotaStatus{User: name, Bytes: u.Quota, UsedBytes: l.node.Usage(name)})
+		}
+	}
+	slices.SortFunc(all, func(a, b api.QuotaStatus) int { return strings.Compare(a.User, b.User) })
+	return all
 }

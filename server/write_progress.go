@@ -48,6 +48,9 @@ func (l *loop) recordWriteMetrics(c *call, a *replica.Answer, executed time.Dura
 	for i, phase := range l.instruments.phases.observers {
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
+	if a.Led.Disputed || a.Led.ID.Replica != l.id {
+		l.instruments.users.conflicts.WithLabelValues(c.User).Inc()
+	}
 	l.busyKeys.add(now, c.Footprint)
 	l.slowLog.add(now, now-p.arrivedAt, func() api.CommandInfo { return l.describeFinished(c, a, ends[:]) })
 }

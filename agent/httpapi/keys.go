@@ -111,7 +111,7 @@ func (r *request) prepare(ctx context.Context, steps ...kvjson.Step) (context.Co
 func (all operations) addCommand(command commands.Command) {
 	all["call/"+command.Name()] = &operation{
 		summary: "Call a command of the application", parameters: readParameters, body: &huma.Schema{},
-		result: reflect.TypeFor[kvjson.Call](),
+		result: reflect.TypeFor[kvjson.Call](), command: command,
 		serve: func(ctx context.Context, r *request) (any, error) {
 			if len(r.body) == 0 {
 				return nil, invalidf("the body is required: send the arguments in JSON")

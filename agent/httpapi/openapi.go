@@ -8,7 +8,9 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/internal/kvjson"
+	"github.com/epaxos/epaxos/internal/panics"
 )
 
 // describe returns the OpenAPI document. huma derives the schemas from our types.
@@ -42,12 +44,53 @@ func (all operations) describe() *huma.OpenAPI {
 				Required: true, Content: map[string]*huma.MediaType{"application/json": {Schema: op.body}},
 			}
 		}
+		if op.command != nil {
+			describeCommand(described, op.command, responses)
+		}
 		document.AddOperation(described)
 	}
 	for _, schema := range responses.Map() {
 		schema.AdditionalProperties = true // a generated client must accept the fields of later versions
 	}
 	return document
+}
+
+// describeCommand adds the types of the arguments and of the result to the operation for a command.
+func describeCommand(op *huma.Operation, command commands.Command, shared huma.Registry) {
+	args, result := command.Types()
+	op.RequestBody.Content["application/json"].Schema = valueSchema(args, false, nil)
+	response := huma.SchemaFromType(shared, reflect.TypeFor[kvjson.Call]())
+	response.Properties["result"], response.AdditionalProperties = valueSchema(result, true, nil), true
+	op.Responses["200"].Content["application/json"].Schema = response
+}
+
+// valueSchema describes a type of an application, without references: two commands may have types of the same name.
+// Arguments may lack any field, and results may gain some. A type that contains itself is open from there on.
+func valueSchema(t reflect.Type, isResult bool, outer []reflect.Type) *huma.Schema {
+	if slices.Contains(outer, t) {
+		return &huma.Schema{}
+	}
+	return panics.Or(&huma.Schema{}, func() *huma.Schema { // huma refuses some tags
+		s := huma.SchemaFromType(inlineRegistry{newRegistry(), isResult, append(slices.Clip(outer), t)}, t)
+		if s.Properties != nil {
+			s.AdditionalProperties = isResult
+		}
+		if !isResult {
+			s.Required = nil
+		}
+		return s
+	})
+}
+
+// inlineRegistry describes the parts of a type with valueSchema.
+type inlineRegistry struct {
+	huma.Registry
+	isResult bool
+	outer    []reflect.Type
+}
+
+func (r inlineRegistry) Schema(t reflect.Type, _ bool, _ string) *huma.Schema {
+	return valueSchema(t, r.isResult, r.outer)
 }
 
 func newRegistry() huma.Registry {

@@ -9,6 +9,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/epaxos/epaxos/agent/internal/httpgate"
+	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/internal/kvjson"
 	"github.com/epaxos/epaxos/internal/strictjson"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -25,6 +26,7 @@ type operation struct {
 	parameters []*huma.Param
 	body       *huma.Schema // nil if the method is GET
 	result     reflect.Type
+	command    commands.Command // the one that it calls, if any
 	// serve returns the result, unless it has streamed it. The request counts as a write unless it clears mayWrite.
 	serve func(ctx context.Context, r *request) (any, error)
 }

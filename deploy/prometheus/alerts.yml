@@ -25,6 +25,13 @@ groups:
           summary: "{{ $labels.instance }} and another replica have different data"
           description: "A replica that differs from a majority retires. \"epaxos check\" shows which ones differ."
 
+      - alert: EpaxosHangs
+        expr: epaxos_hang_seconds > 30
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has done nothing for {{ $value }} s"
+          description: "Its log shows where it hangs. Check its disk, and restart it."
+
       - alert: EpaxosDataNotCompared
         expr: epaxos_data_comparison_age_seconds > 3600 and on (instance) epaxos_role{role="voter"} == 1
         for: 15m

@@ -31,6 +31,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'epaxos_hang_seconds{job="epaxos",instance="bad"}', values: 0+60x60}
+      - {series: 'epaxos_hang_seconds{job="epaxos",instance="good"}', values: 0x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="EpaxosHangs",instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'epaxos_data_comparison_age_seconds{job="epaxos",instance="bad"}', values: 3600+60x60}
       - {series: 'epaxos_role{job="epaxos",instance="bad",role="voter"}', values: 1x60}
       - {series: 'epaxos_data_comparison_age_seconds{job="epaxos",instance="good"}', values: 300x60}

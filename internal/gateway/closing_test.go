@@ -24,7 +24,7 @@ func (f *fixture) stall(c *rawClient) (resume func()) {
 // A response stops counting when we begin to close its connection, whose end the client can delay.
 func TestClosingConnectionKeepsNoResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Status: func() []byte { return make([]byte, 2<<20) }})
+		r := newFixture(t, gateway.Config{Status: func(string) []byte { return make([]byte, 2<<20) }})
 		r.delay.Store(int64(70 * ms))
 		c := r.handshake()
 		c.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
@@ -76,7 +76,7 @@ func TestClosingConnectionKeepsNoRequests(t *testing.T) {
 func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{
-			Proposer: &manualProposer{}, RequestTimeout: 100 * ms, Status: func() []byte { <-t.Context().Done(); return nil },
+			Proposer: &manualProposer{}, RequestTimeout: 100 * ms, Status: func(string) []byte { <-t.Context().Done(); return nil },
 		})
 		removed := r.asUser("removed").handshake()
 		// Its reader would otherwise close the connection before the timer does.

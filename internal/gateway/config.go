@@ -25,7 +25,7 @@ type Config struct {
 	Authorize func(user string, issued uint64, deadline time.Time) error
 	// Status returns the status of the replica as JSON. It must be fast, because the goroutine that reads a client's
 	// requests calls it. If it is nil, status requests are rejected.
-	Status func() []byte
+	Status func(user string) []byte
 	// IsAdmin reports whether a user may use the reserve for administrators. It must not block. Nil means nobody.
 	IsAdmin func(user string) bool
 	// Congested reports whether requests are waiting because this replica is busy, and not only for replies of other

@@ -46,7 +46,7 @@ func (c *conn) statusResponse() wire.ClientResponse {
 	if c.gateway.config.Status == nil {
 		return wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: "this replica provides no status"}
 	}
-	return wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: c.gateway.config.Status()}
+	return wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: c.gateway.config.Status(c.user.name)}
 }
 
 // submit admits a request and passes it to the proposer, or rejects it. It only returns an error if a request ID is

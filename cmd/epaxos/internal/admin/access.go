@@ -148,7 +148,7 @@ func accessListCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List all users and their permissions",
-		Long:  "Lists all users and their permissions." + cli.ExitHelpSuffix,
+		Long:  "Lists all users, their permissions, and how much of their quotas they have used." + cli.ExitHelpSuffix,
 		Args:  cobra.NoArgs,
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
@@ -158,7 +158,11 @@ func accessListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printUsers(c, users)
+			status, err := cli.FetchStatus(ctx, client, 0)
+			if err != nil {
+				return err
+			}
+			return printUsers(c, users, status.Quotas)
 		})
 	})
 	return cmd
@@ -182,7 +186,7 @@ themselves.` + cli.ExitHelpSuffix,
 			if err != nil {
 				return err
 			}
-			return printUsers(c, users)
+			return printUsers(c, users, nil)
 		})
 	})
 	return cmd
@@ -191,22 +195,42 @@ themselves.` + cli.ExitHelpSuffix,
 const confirmAdvice = "The users of the backup have no access yet, because it lacks later removals.\n" +
 	"Repeat those with \"epaxos access remove\", and then run \"epaxos access confirm\".\n"
 
-func printUsers(c *cli.ClientFlags, users []clients.User) error {
+// listedUser is the JSON output of a user.
+type listedUser struct {
+	clients.User
+	QuotaUsed *uint64 `json:"quota_used,omitempty"`
+}
+
+func withUsage(users []clients.User, quotas []clients.QuotaStatus) []listedUser {
+	listed := make([]listedUser, len(users))
+	for i, u := range users {
+		listed[i].User = u
+		if at := slices.IndexFunc(quotas, func(q clients.QuotaStatus) bool { return q.User == u.Name }); at >= 0 {
+			listed[i].QuotaUsed = &quotas[at].UsedBytes
+		}
+	}
+	return listed
+}
+
+func printUsers(c *cli.ClientFlags, users []clients.User, quotas []clients.QuotaStatus) error {
 	if slices.ContainsFunc(users, func(u clients.User) bool { return u.Unconfirmed }) {
 		defer fmt.Fprint(c.Env.Stderr, confirmAdvice)
 	}
 	if c.Output == cli.FormatJSON {
-		return cli.PrintJSON(c.Env.Stdout, users)
+		return cli.PrintJSON(c.Env.Stdout, withUsage(users, quotas))
 	}
-	return printUserTable(c.Env, users)
+	return printUserTable(c.Env, users, quotas...)
 }
 
-func printUserTable(env *cli.Env, users []clients.User) error {
+func printUserTable(env *cli.Env, users []clients.User, quotas ...clients.QuotaStatus) error {
 	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
-	for _, u := range users {
+	for _, u := range withUsage(users, quotas) {
 		quota := "-"
 		if u.Quota > 0 {
 			quota = config.Bytes(u.Quota).String()
+		}
+		if u.Quota > 0 && u.QuotaUsed != nil {
+			quota += fmt.Sprintf(", %s used (%.0f%%)", formatBytes(*u.QuotaUsed), 100*float64(*u.QuotaUsed)/float64(u.Quota))
 		}
 		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota)
 	}

@@ -84,6 +84,10 @@ func checkRunningCluster(ctx context.Context, c *cli.ClientFlags) (all []finding
 		}()
 		replicas, err := cli.FetchAllStatuses(ctx, client)
 		all = checkCluster(replicas)
+		if c := differingComparison(replicas); c != nil {
+			data := &all[slices.IndexFunc(all, func(f finding) bool { return f.subject == "data" })]
+			data.advice = describeDifferentKeys(ctx, client, c.Equal[0], c.Different[0]) + "; " + data.advice
+		}
 		if err := <-conflict; err != nil {
 			all = append(all, finding{"history", "the endpoints serve different data", cli.Sanitize(err.Error())})
 			return nil // this also explains why the client may have failed
@@ -101,7 +105,7 @@ func printFindings(out io.Writer, all []finding) error {
 	for _, f := range all {
 		result := "ok"
 		switch {
-		case f.subject == formatSubject:
+		case f.subject == formatSubject || f.subject == commandSubject:
 			result = "warning"
 		case f.advice != "":
 			result = "FIX"
@@ -148,6 +152,7 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 		version.detail += "; the upgrade is not finished" // no failure, because each of its steps waits for this command
 	}
 	all = append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)
+	all = append(all, checkFunctions(replicas)...)
 	if len(raisable) == len(replicas) {
 		all = append(all, finding{
 			formatSubject, fmt.Sprintf("the cluster has level %d, and all replicas support a higher one", newest.Members.Format),
@@ -157,9 +162,41 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	return all
 }
 
-// formatSubject is the only finding that warns without failing, because the last step of an upgrade waits for this
-// command, and there is no way back from a higher level.
-const formatSubject = "format"
+// These findings warn without failing, because each step of an upgrade waits for this command. There is no way back from
+// a higher level, and an upgrade is what mends a function.
+const (
+	formatSubject  = "format"
+	commandSubject = "command"
+)
+
+// checkFunctions returns a finding for each command of the application whose calls have recently run into a bug.
+func checkFunctions(replicas []cli.ReplicaStatus) (found []finding) {
+	for _, one := range replicas {
+		if !one.Reachable {
+			continue
+		}
+		for _, f := range one.Status.Functions {
+			if age := time.Duration(f.FailedMS) * time.Millisecond; f.Failures > 0 && age < time.Hour {
+				found = append(found, finding{
+					commandSubject, fmt.Sprintf("%d calls of %s have failed at replica %d, the last one %v ago", f.Failures,
+						cli.Sanitize(f.Command), one.Replica, age.Round(time.Second)),
+					fmt.Sprintf("the log of replica %d has the errors of %s", one.Replica, cli.Sanitize(f.Command)),
+				})
+			}
+		}
+	}
+	return found
+}
+
+// differingComparison returns the last comparison of a replica that has found a difference, or nil.
+func differingComparison(replicas []cli.ReplicaStatus) *clients.ComparisonStatus {
+	for _, one := range replicas {
+		if one.Reachable && one.Status.Comparison != nil && len(one.Status.Comparison.Different) > 0 {
+			return one.Status.Comparison
+		}
+	}
+	return nil
+}
 
 const lacksBelowLevel3 = "a transaction can be applied in part, an increment can wrap around, Update can change " +
 	"the version of a key that it only reads, and an edited command makes the replicas differ"
@@ -205,6 +242,11 @@ func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.Repl
 		return f
 	}
 	s := one.Status
+	if s.HangsMS > 0 { // the rest of its status is old
+		f.detail = fmt.Sprintf("has hung for %v", (time.Duration(s.HangsMS) * time.Millisecond).Round(time.Second))
+		f.advice = "its log shows where; check its disk, and restart it"
+		return f
+	}
 	var advice []string
 	if s.IsCatchingUp() {
 		advice = append(advice, "wait until it has caught up; it "+s.Transfer.Progress())

@@ -161,13 +161,28 @@ func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 			}
 			cells = append(cells, cell)
 		}
-		t.AddRow(append(cells, slowReason(&r.CommandInfo))...)
+		t.AddRow(append(cells, slowReason(&r.CommandInfo)+formatOrigin(&r.CommandInfo))...)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	printUnresponsive(env, all)
 	return nil
+}
+
+// formatOrigin names the command that a write calls, and its request ID, by which a trace or "epaxos history" finds it.
+func formatOrigin(c *clients.CommandInfo) string {
+	var parts []string
+	if c.Call != "" {
+		parts = append(parts, "call of "+cli.Sanitize(c.Call))
+	}
+	if c.Request != "" {
+		parts = append(parts, "request "+cli.Sanitize(c.Request))
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
 }
 
 // printUnresponsive prints which replicas have not responded.

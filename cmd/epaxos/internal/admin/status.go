@@ -106,6 +106,9 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		return err
 	}
 	printWarnings(env, all)
+	for _, f := range checkFunctions(all) {
+		fmt.Fprintf(env.Stdout, "\n%s: see its log\n", f.detail)
+	}
 	printLaggingVoter(env, all)
 	printWaiting(env.Stdout, all)
 	return nil

@@ -72,6 +72,8 @@ func callCommand(env *cli.Env) *cobra.Command {
 		case e.Code == clients.CodeFailed && c.Output == cli.FormatJSON:
 			s.Error, s.Refusal = e.Detail, e.Refusal
 			return cmp.Or(c.printCall(&s), failUnless(false))
+		case e.Code == clients.CodeFailed: // the text may contain stored values
+			e.Detail = cli.Sanitize(e.Detail)
 		}
 		return err
 	}

@@ -1,0 +1,48 @@
+package server
+
+import (
+	"context"
+	"time"
+)
+
+// A replica whose event loop hangs must say so, whatever the cause is: its disk, a state machine of the application, or
+// a bug. The loop cannot report that itself, so other goroutines derive it from the age of its last status.
+
+// hangMin is how long the status must be overdue. The largest save takes about half as long on a slow disk.
+const hangMin = 5 * time.Second
+
+const hangWarning = "the replica hangs, and serves nothing: its log shows where; check its disk, and restart it"
+
+// hangTime returns for how long the event loop has done nothing, or 0 if that is not unusual.
+func (s *Server) hangTime() time.Duration {
+	age := s.StatusAge()
+	if age < hangMin+idleTickFactor*s.config.Timing.Tick || s.Err() != nil {
+		return 0
+	}
+	return age
+}
+
+// watchLoop logs where the event loop and its writer are when it begins to hang.
+func (s *Server) watchLoop(ctx context.Context) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for overdue := 0; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		hasHung := overdue > 1
+		overdue++
+		switch age := s.hangTime(); {
+		case age == 0 && hasHung:
+			s.log.Info("resolved: " + hangWarning)
+			overdue = 0
+		case age == 0:
+			overdue = 0
+		case overdue == 2: // at the first time, the whole process may just have been continued
+			s.log.Error(hangWarning, "for", age.Round(time.Second), "stack", stacksWith("server.(*loop).run("),
+				"writer", stacksWith("server.(*writer).run("))
+		}
+	}
+}
