@@ -131,11 +131,11 @@ func TestOperatorsSeeWhoAndWhatFails(t *testing.T) {
 	awaitOutput(t, "command warning 1 calls of echo have failed at replica 1", "check", "--profile", cluster.Profile)
 	require.Contains(t, run("status").stdout, "calls of echo have failed")
 	require.Regexp(t, `call of echo, request \w+/\d+`, run("slow").stdout)
-	awaitOutput(t, "used (5", "access", "list", "--profile", cluster.Profile)
+	awaitOutput(t, "used (49%)", "access", "list", "--profile", cluster.Profile)
 	for _, metric := range []string{
 		`epaxos_function_failures_total{command="echo"} 1`, `epaxos_call_duration_seconds_count{command="echo"} 1`,
 		`epaxos_user_errors_total{user="admin"} 1`, `epaxos_user_requests_total{user="admin"}`,
-		`epaxos_quota_used_ratio{user="shop"} 0.5`,
+		`epaxos_quota_used_ratio{user="shop"} 0.49`,
 	} {
 		require.Contains(t, metricsOf(replica), metric)
 	}
