@@ -87,9 +87,3 @@ func (m *machine) expireSession(id [16]byte) {
 	op := wire.SessionOp{Kind: wire.SessionClose}
 	m.execute(&gateway.Request{Kind: wire.RequestSession, Session: id, Payload: wire.AppendSessionOp(nil, &op)})
 }
-
-func (m *machine) setFormat(level uint32) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.state.SetFormat(level)
-}

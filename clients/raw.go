@@ -60,7 +60,7 @@ func (r Raw) KeepSession(ctx context.Context, id SessionID) error {
 }
 
 // CheckpointSession allows the cluster to forget the requests of a session below a number. Call it when their results
-// are known or not needed. A session remembers at most 8,192 requests, or 1,024 at format level 1, and rejects further
+// are known or not needed. A session remembers at most 8,192 requests, and rejects further
 // ones.
 func (r Raw) CheckpointSession(ctx context.Context, id SessionID, number uint64) error {
 	return r.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: number})

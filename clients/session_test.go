@@ -236,43 +236,39 @@ func TestLostCheckpoint(t *testing.T) {
 }
 
 // TestCheckpointsWaitForSlowRequests checks that a checkpoint does not cover a slow request if other requests
-// overtook it. They fill the window of the cluster's format level, even if that was raised after the session began.
+// overtook it. They fill the window.
 func TestCheckpointsWaitForSlowRequests(t *testing.T) {
-	for format, window := range map[uint32]uint64{wire.FormatMin: wire.SessionWindowMin, wire.Format: wire.SessionWindow} {
-		synctest.Test(t, func(t *testing.T) {
-			w, m := newFakeCluster(t, 10*ms), newMachine()
-			m.setFormat(wire.FormatMin)
-			var highest, highestWhileSlow atomic.Uint64
-			w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
-				highest.Store(max(highest.Load(), r.Number))
-				if r.Kind == wire.RequestCommand && r.Number == 2 {
-					time.AfterFunc(2*time.Second, func() {
-						highestWhileSlow.CompareAndSwap(0, highest.Load())
-						m.Propose(r, done)
-					})
-					return
-				}
-				m.Propose(r, done)
-			})
-			c := w.dial(withSession)
-			_, err := c.Increment(t.Context(), "n", 1)
-			require.NoError(t, err)
-			m.setFormat(format)
-			time.Sleep(time.Minute) // until a keep-alive
-			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
-			var futures []*clients.Future
-			for range window + 500 {
-				futures = append(futures, startWrite(t.Context(), c, op))
+	const window uint64 = wire.SessionWindow
+	synctest.Test(t, func(t *testing.T) {
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		var highest, highestWhileSlow atomic.Uint64
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(wire.ClientResponse)) {
+			highest.Store(max(highest.Load(), r.Number))
+			if r.Kind == wire.RequestCommand && r.Number == 2 {
+				time.AfterFunc(2*time.Second, func() {
+					highestWhileSlow.CompareAndSwap(0, highest.Load())
+					m.Propose(r, done)
+				})
+				return
 			}
-			for i, f := range futures {
-				if _, err := f.Wait(); err != nil {
-					t.Fatalf("violation of once: request %d: %v", i, err)
-				}
-			}
-			require.EqualValues(t, window+501, readCounter(t, c, "n"))
-			require.Equal(t, window+1, highestWhileSlow.Load())
+			m.Propose(r, done)
 		})
-	}
+		c := w.dial(withSession)
+		_, err := c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
+		op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
+		var futures []*clients.Future
+		for range window + 500 {
+			futures = append(futures, startWrite(t.Context(), c, op))
+		}
+		for i, f := range futures {
+			if _, err := f.Wait(); err != nil {
+				t.Fatalf("violation of once: request %d: %v", i, err)
+			}
+		}
+		require.EqualValues(t, window+501, readCounter(t, c, "n"))
+		require.Equal(t, window+1, highestWhileSlow.Load())
+	})
 }
 
 // Rule O1: a checkpoint that ended within a sector would interfere with the requests in flight.

@@ -86,8 +86,10 @@ func (n *Node) retainedBytes() int {
 }
 
 // renewIfDue proposes a renewal if the commands or the old states that we keep for other voters exceed their limits.
+// It also raises a format level that is only replayed.
 func (n *Node) renewIfDue() {
 	if !n.renewal.IsDue(epochs.Retained{
+		HasOldFormat: n.members.Format < wire.FormatMin,
 		CommandBytes: n.epaxos.RetainedBytes(), Executed: n.graph.HighestExecuted(),
 		IsMemoryShort: n.pressure.isMemoryShort(), BlocksReclaim: n.bases.EpochBlocksReclaim(),
 		CostlyStates: n.bases.NeedsRenewal(n.diskLevel == spaceCritical),
@@ -95,7 +97,7 @@ func (n *Node) renewIfDue() {
 		return
 	}
 	next := n.members.Clone()
-	next.Epoch++
+	next.Epoch, next.Format = next.Epoch+1, max(next.Format, wire.FormatMin)
 	if _, ok := n.proposeControl(&wire.Control{Kind: wire.ControlReconfigure, Members: &next}); ok {
 		n.renewal.NoteProposed()
 	}

@@ -38,6 +38,9 @@ func (l *loop) dispatchCalls(now time.Duration, arrived []*call) {
 	l.inbox.wake()
 }
 
+var errRaisingFormat = wire.RefuseForNow(wire.CodeUnavailable,
+	"the cluster has format level 1, and raises it as soon as a quorum runs this version")
+
 // start passes a call to the node, or answers it.
 func (l *loop) start(now time.Duration, c *call) {
 	var err error
@@ -52,6 +55,8 @@ func (l *loop) start(now time.Duration, c *call) {
 		if result, err = c.inspect(l); err == nil {
 			l.calls.remove(c.Proposal).done(wire.ClientResponse{Outcome: wire.OutcomeApplied, Result: result}, nil)
 		}
+	case l.publishedMembers.members.Format < wire.FormatMin:
+		err = errRaisingFormat
 	case c.ticket.Lane == admission.Quorum && l.node.Contended(&c.Request):
 		c.ticket.Release()
 		c.ticket.Lane = admission.Contended

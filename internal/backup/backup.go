@@ -37,7 +37,7 @@ var ErrDamaged = errors.New("not a sound snapshot")
 
 // Info describes the content of a snapshot.
 type Info struct {
-	CreatedAt time.Time // time by the clock of the client; zero in files of earlier versions
+	CreatedAt time.Time // time by the clock of the client; zero if the file does not have it
 	Cluster   [16]byte
 	Members   wire.Members // membership at the time of the snapshot
 	PartCount int

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -128,14 +127,6 @@ func FuzzDecodeClientRequest(f *testing.F) {
 // oldestClientRequest is a request in the format of the first versions.
 const oldestClientRequest = "\x97\x42\x07\x01\x05\xc0\x00\xc4\x01x"
 
-func TestOldestClientRequestDecodes(t *testing.T) {
-	want := ClientRequest{ID: 7, Kind: RequestCommand, TimeoutMicros: 5, Payload: []byte("x")}
-	got, err := DecodeClientRequest([]byte(oldestClientRequest))
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v, want %+v", got, err, want)
-	}
-}
-
 func TestClientMessageType(t *testing.T) {
 	for _, c := range []struct {
 		body []byte
@@ -202,24 +193,6 @@ func FuzzDecodeClientResponse(f *testing.F) {
 // oldestClientResponse is a response in the format of the first versions.
 const oldestClientResponse = "\x99\x43\x07\x01\x01\xc2\x02\xc3\xc4\x01x\xa0"
 
-func TestOldestClientResponseDecodes(t *testing.T) {
-	want := ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, FastPath: true, Result: []byte("x")}
-	got, err := DecodeClientResponse([]byte(oldestClientResponse))
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v, want %+v", got, err, want)
-	}
-}
-
-func TestClientResponseWithoutLocalDecodes(t *testing.T) {
-	want := ClientResponse{
-		ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Home: 3, Result: []byte("x"), Token: []byte("t"),
-	}
-	got, err := DecodeClientResponse([]byte("\x9c\x43\x07\x01\x01\xc2\x02\xc2\xc4\x01x\xa0\xc4\x01t\x00\x03"))
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v, want %+v", got, err, want)
-	}
-}
-
 var readTokenCodec = codec[ReadToken]{
 	name: "token", rejectsUnknownFields: true,
 	samples: []sample[ReadToken]{
@@ -275,13 +248,4 @@ func TestMergeReadTokens(t *testing.T) {
 			t.Errorf("got %v, want %v", c.a, c.want)
 		}
 	}
-}
-
-func TestServerHelloOfAnOlderReplica(t *testing.T) {
-	want := ServerHello{Cluster: clusterID, Format: 1, Replica: 1, Isolated: true}
-	body := AppendServerHello(nil, &want)
-	body[0] -= 2 // the number of fields, without CatchingUp and Revocations
-	got, err := DecodeServerHello(body[:len(body)-2])
-	require.NoError(t, err)
-	require.Equal(t, want, got)
 }

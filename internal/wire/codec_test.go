@@ -24,8 +24,8 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{"nil for the type", "\x91\xc0", "type"},
 		{"no array", "\x01", "array"},
 		{"map", "\x81\x01\x01", "array"},
-		{"missing field", "\x92\x02\x93\x01\x03\x2a", "PreAcceptReply: array"},
-		{"id of two numbers", "\x93\x02\x92\x01\x03\x90", "2 fields instead of 3"},
+		{"missing field", "\x92\x02\x93\x01\x03\x2a", "PreAcceptReply: deps"},
+		{"id of two numbers", "\x93\x02\x92\x01\x03\x90", "id: slot"},
 		{"id of four numbers", "\x93\x02\x94\x01\x03\x2a\x01\x90", "4 fields instead of 3"},
 		{"no id", "\x93\x02\xc0\x90", "PreAcceptReply: id"},
 		{"epoch 0", "\x93\x02\x93\x00\x03\x2a\x90", "PreAcceptReply: id"},
@@ -45,9 +45,9 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{"accept of an unknown kind", accept("\xc0", "\x91\x04"), "value"},
 		{"accept of nothing", accept("\xc0", "\xc0"), "value"},
 		{"value without a kind", accept("\xc0", "\x90"), "value"},
-		{"full without a command", accept("\xc0", "\x91\x02"), "value of kind 2 has 1 fields"},
+		{"full without a command", accept("\xc0", "\x91\x02"), "value"},
 		{"full with nil", accept("\xc0", "\x92\x02\xc0"), "value"},
-		{"no-op with a command", accept("\xc0", "\x92\x01\x92\x90\x90"), "value of kind 1 has 2 fields"},
+		{"no-op with a command", accept("\xc0", "\x92\x01\x92\x90\x90"), "2 fields instead of 1"},
 		{"command with a third field", accept("\xc0", "\x92\x02\x93\x90\x90\x90"), "3 fields instead of 2"},
 		{"mode 0", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x00\x00\xc4\x00\xc0"), "value"},
 		{"mode 5", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x05\x00\xc4\x00\xc0"), "5 is not between 1 and 4"},
@@ -98,8 +98,8 @@ func TestInvalidHellosAreRejected(t *testing.T) {
 // Decoders must accept other encodings of the same values: numbers that are longer than necessary or signed, and text
 // instead of bytes.
 func TestNonCanonicalEncodingsAreAccepted(t *testing.T) {
-	got, err := DecodeClientRequest([]byte("\x97\x42\xcf\x00\x00\x00\x00\x00\x00\x00\x07\xd0\x01\xd1\x00\x05\xc0\xd3" +
-		"\x00\x00\x00\x00\x00\x00\x00\x09\xa2hi"))
+	got, err := DecodeClientRequest([]byte("\x99\x42\xcf\x00\x00\x00\x00\x00\x00\x00\x07\xd0\x01\xd1\x00\x05\xc0\xd3" +
+		"\x00\x00\x00\x00\x00\x00\x00\x09\xa2hi\x00\xc0"))
 	if err != nil || got.ID != 7 || got.Kind != RequestCommand || got.TimeoutMicros != 5 || got.Number != 9 ||
 		string(got.Payload) != "hi" {
 		t.Errorf("got %+v, %v", got, err)
@@ -123,16 +123,16 @@ func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 		return append(body, strings.Repeat(element, n)...)
 	}
 	for _, element := range []string{
-		"\x93\x0d\x90\xc2", "\x9e\x0e\x01\xc0\xc0\xc0\xc0\x00\xc2\xc2\x90\x00\xa0\x90\x00",
+		"\x93\x0d\x90\xc2", "\x9f\x0e\x01\xc0\xc0\xc0\xc0\x00\xc2\xc2\x90\x00\xa0\x90\x00\x00",
 		"\x93\x04\x93\x01\x01\x01\xc0", "\x95\x01\x93\x01\x01\x01\x92\x90\x90\xc0\xc0",
 	} {
 		frameCodec.checkAccepted(t, append([]byte{0x92, 0x09, 0x00}, strings.Repeat(element, bytesMax/len(element))...))
 	}
 	frameCodec.checkAccepted(t, dense("\x92\x09\x00\x92\x0c", "\x93\x01\x01\x01", bytesMax))
 	record := "\x98\x93\x01\x01\x01\x00\xc0\xc0\xc2\xc0\xc0\xc0"
-	groupCodec.checkAccepted(t, append(dense("\x95", record, bytesMax), 0x90, 0x90, 0xc0, 0xc0))
-	groupCodec.checkAccepted(t, append(dense("\x95\x90", "\x93\x01\x01\x01", bytesMax), 0x90, 0xc0, 0xc0))
-	groupCodec.checkAccepted(t, append(dense("\x95\x90\x90", "\x94\x01\x00\x00\x00", bytesMax), 0xc0, 0xc0))
+	groupCodec.checkAccepted(t, append(dense("\x96", record, bytesMax), 0x90, 0x90, 0xc0, 0xc0, 1))
+	groupCodec.checkAccepted(t, append(dense("\x96\x90", "\x93\x01\x01\x01", bytesMax), 0x90, 0xc0, 0xc0, 1))
+	groupCodec.checkAccepted(t, append(dense("\x96\x90\x90", "\x94\x01\x00\x00\x00", bytesMax), 0xc0, 0xc0, 1))
 	opCodec.checkAccepted(t, append(dense("\x94\x06\x90", "\x92\x01\xc0", 390), 0x90))
 	resultCodec.checkAccepted(t, dense("\x96\x01\xc2\xc0\x00\xc2", "\x96\x01\xc2\xc0\x00\xc2\x90", 900))
 }

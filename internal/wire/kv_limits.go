@@ -79,3 +79,18 @@ func quoteKey(key []byte) string {
 	}
 	return fmt.Sprintf("%q", key)
 }
+
+// These are the limits for the effects of a single request, because the request itself may be very short.
+const (
+	ScanKeysMax      = 16 << 10  // keys in ranges that a request may read
+	WriteScanKeysMax = 4 << 10   // replaces ScanKeysMax for requests that write, because all replicas execute them
+	GrowthBytesMax   = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
+	PairOverhead     = 16        // size of a pair without its key and value, counted towards ResultMax
+)
+
+const (
+	// TTLMillisMax is the longest time to live of a key in milliseconds: 100 years.
+	TTLMillisMax = 100 * 365 * 86400_000
+	// TimersMax is the number of timers in one ControlExpire.
+	TimersMax = 256
+)

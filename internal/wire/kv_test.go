@@ -168,7 +168,7 @@ func TestOpRefused(t *testing.T) {
 		{"unknown kind", Op{Kind: OpLast + 1, Key: []byte("x")}, "kind"},
 		{"long key", Op{Kind: OpGet, Key: make([]byte, KeyMax+1)}, "key"},
 		{"long value", Op{Kind: OpPut, Value: make([]byte, ValueMax+1)}, "value"},
-		{"compare and set without a comparison", Op{Kind: OpCompareAndSet}, "3 fields, want 6"},
+		{"compare and set without a comparison", Op{Kind: OpCompareAndSet}, "compare target"},
 		{"compare and set with two", Op{Kind: OpCompareAndSet, Compares: []Compare{compare, compare}}, "lease"},
 		{"comparison of nothing", Op{Kind: OpTxn, Compares: []Compare{{Relation: Equal}}}, "compare target"},
 		{"comparison without relation", Op{Kind: OpTxn, Compares: []Compare{{Target: CompareValue}}}, "relation"},
@@ -185,7 +185,7 @@ func TestOpRefused(t *testing.T) {
 		{"lease outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareLease, Relation: Equal}},
 		}, "compare target"},
-		{"append under a lease", Op{Kind: OpAppend, Lease: sampleSessionID(1)}, "4 fields, want 3"},
+		{"append under a lease", Op{Kind: OpAppend, Lease: sampleSessionID(1)}, "lease"},
 		{"nested", Op{Kind: OpTxn, Then: []Op{{Kind: OpTxn}}}, "inside a transaction"},
 		{"nested in else", Op{Kind: OpTxn, Else: []Op{get, {Kind: OpTxn}}}, "inside a transaction"},
 		{"many operations", Op{Kind: OpTxn, Then: repeat(get, OpsMax+1)}, "operations"},

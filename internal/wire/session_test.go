@@ -63,7 +63,6 @@ var sessionResultCodec = codec[SessionResult]{
 		{"opened", SessionResult{ID: sampleSessionID(2), Session: Session{Floor: 1, TTLMillis: 30000}}},
 		{"settled", SessionResult{Session: Session{Floor: 1}, Outcome: OutcomeApplied, Result: []byte("x")}},
 		{"inspected", SessionResult{Session: Session{Floor: 1}, Keys: []string{"a", "\xff"}}},
-		{"window", SessionResult{Session: Session{Floor: 1}, Window: SessionWindow}},
 		{"covered", SessionResult{Session: Session{Floor: 9}, NotApplied: []uint64{3, 400}}},
 	},
 	generate: func(t *rapid.T) SessionResult {
@@ -72,9 +71,6 @@ var sessionResultCodec = codec[SessionResult]{
 			Outcome: Outcome(rapid.IntRange(0, int(OutcomeUnknown)).Draw(t, "outcome")), Result: drawBytes(t),
 			NotApplied: drawList(t, 9, drawUint64),
 			Keys:       drawList(t, 9, func(t *rapid.T) string { return string(drawBytes(t)) }),
-		}
-		if r.Outcome == 0 {
-			r.Result, r.Window = nil, drawUint64(t)
 		}
 		return r
 	},

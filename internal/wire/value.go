@@ -142,9 +142,10 @@ func (w *valueWalk) enter(elements, depth int) error {
 
 // Append appends the value to which pointer points.
 func (c *ValueCodec) Append(dst []byte, pointer any) ([]byte, error) {
-	e := newEncoder(dst)
+	writer := newWriter(dst)
+	e := &writer.w
 	err := c.encode(e, reflect.ValueOf(pointer).Elem(), &valueWalk{}, 0)
-	return e.finish(), err
+	return writer.written(), err
 }
 
 // encode encodes v, which must be addressable.

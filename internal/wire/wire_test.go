@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -45,6 +46,20 @@ func (c *codec[T]) test(t *testing.T) {
 	t.Run("no shared memory", c.testNoSharedMemory)
 	t.Run("oversized lengths", c.testOversizedLengths)
 	t.Run("nesting", c.testDeepNesting)
+	t.Run("concurrent writers", c.testConcurrentWriters)
+}
+
+// testConcurrentWriters lets the race detector find a writer that assigns to its value.
+func (c *codec[T]) testConcurrentWriters(t *testing.T) {
+	for _, s := range c.samples {
+		var bodies [2][]byte
+		var writers sync.WaitGroup
+		for i := range bodies {
+			writers.Go(func() { bodies[i] = c.encode(nil, s.value) })
+		}
+		writers.Wait()
+		require.Equal(t, bodies[0], bodies[1])
+	}
 }
 
 // testGolden compares the encoded samples with testdata, because other versions and existing disks use the same bytes.

@@ -54,7 +54,7 @@ func newSessionModel() *sessionModel {
 // beginEpoch follows the first execution of a Reconfigure, which is after those of all commands of the old epoch.
 func (s *sessionModel) beginEpoch(format uint32) {
 	s.format, s.window = format, wire.SessionWindowMin
-	if format >= wire.FormatOfSectors {
+	if format >= wire.FormatMin {
 		s.window = wire.SessionWindow
 	}
 }
@@ -162,7 +162,7 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 // checkSessionAnswer checks the response to an operation on a session.
 func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.SessionOp, r *wire.SessionResult) {
 	session := c.sessions.byID[id]
-	valid := r.Session.Floor <= session.floor && r.Window <= c.sessions.window
+	valid := r.Session.Floor <= session.floor
 	switch {
 	case r.NotFound:
 		valid = session.ended

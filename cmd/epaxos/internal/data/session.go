@@ -21,7 +21,7 @@ request ID: --request SESSION/NUMBER, with numbers from 1 on. If the outcome is 
 again. The write takes effect once, and you get the result of the first time. Or run "epaxos
 session settle" to find out whether it took effect. Do not repeat it after other exit codes.
 
-A session remembers 8192 requests, or 1024 at format level 1. Use a checkpoint to make room.
+A session remembers 8192 requests. Use a checkpoint to make room.
 It expires if it is not used for its time to live. Then the cluster no longer knows which
 requests took effect, and rejects all of them with exit code 8.`
 

@@ -6,145 +6,12 @@ import (
 	"io"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
-
-// These are the limits of the encodings. Decoders reject larger values.
-const (
-	PeerFrameMax   = 5 << 20 // body of a frame between replicas, in bytes
-	ClientFrameMax = 5 << 20 // body of a frame between a client and a replica, in bytes
-
-	// InitialPacketBytes is the size of the first packets of a connection. All networks must support it (RFC 9000). After
-	// that, QUIC tries a larger size.
-	InitialPacketBytes = 1200
-
-	// FrameFlushBytes is the size from which a replica must not add another message to a frame.
-	FrameFlushBytes = 256 << 10
-	// CommandMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths of
-	// RequestsMax requests and FootprintMax accesses, and for two dependency vectors.
-	CommandMax   = PeerFrameMax - FrameFlushBytes - 128<<10
-	RequestsMax  = 1024 // requests in one command
-	FootprintMax = 4096 // accesses of one command
-
-	KeyMax        = 4096       // bytes of a key
-	ValueMax      = 1 << 20    // bytes of a value
-	ResultMax     = 1088 << 10 // bytes of all values in the result of a transaction
-	ReadResultMax = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
-	BudgetMax     = 8 << 20    // bytes that one request reads, writes and returns
-	OpsMax        = 4096       // comparisons, and operations in each branch, of a transaction
-	RangesMax     = 128        // ranges among them, in each of the three lists
-
-	TxnLeaseOpsMax   = 512       // operations with a lease in a branch of a transaction
-	TxnLeaseBytesMax = 512 << 10 // bytes of their keys
-
-	NameMax        = 64   // bytes of the name of a client or a member
-	HolderBytesMax = 128  // bytes of the description of a session's owner
-	EndpointMax    = 256  // bytes of host:port
-	DetailMax      = 1024 // bytes of the error text in a response
-	MembersMax     = 256  // members in a message to a client
-	ReadTokenMax   = 1024 // bytes of a token
-
-	WatchTokenMax  = 40 << 10  // bytes of a watch token
-	WatchEventsMax = 512       // events in a response to a watch
-	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
-
-	// SessionWindow is how many request numbers a session accepts, starting with Session.Floor. A number stays in the
-	// window for two to three round trips, so this allows a client 40,000 writes per second at 70 ms.
-	SessionWindow    = 8192
-	SessionWindowMin = 1024 // replaces SessionWindow below FormatOfSectors
-	SessionSector    = 64   // a checkpoint does not delay later requests if its number is a multiple of this (rule O1)
-
-	LeaseKeysMax      = 512       // keys attached to one lease
-	LeaseBytesMax     = 64 << 10  // bytes of their names
-	LeaseTTLMillisMax = 86400_000 // maximum effective TTL of a session in milliseconds: one day
-)
-
-// ErrTooLarge is wrapped by errors about commands that do not fit into a frame.
-var ErrTooLarge = errors.New("too large")
-
-// CheckCommand returns an error if a command is too large to be proposed. Otherwise, all decoders accept the command,
-// and it fits into a frame together with the rest of its message. If it were larger, it could never be committed,
-// because all peers would reject it.
-func CheckCommand(c *epaxos.Command) error {
-	switch {
-	case len(c.Requests) > RequestsMax:
-		return fmt.Errorf("command with %d requests is %w: the limit is %d, use several commands",
-			len(c.Requests), ErrTooLarge, RequestsMax)
-	case len(c.Footprint) > FootprintMax:
-		return fmt.Errorf("command with %d keys is %w: the limit is %d, split it or use ranges",
-			len(c.Footprint), ErrTooLarge, FootprintMax)
-	case c.Size() > CommandMax:
-		return fmt.Errorf("command of %d bytes, including its keys, is %w: the limit is %d, split it",
-			c.Size(), ErrTooLarge, CommandMax)
-	}
-	return nil
-}
-
-// encoder appends msgpack values to a slice. The library writes to an io.Writer. Since writing to a slice cannot
-// fail, we can ignore the errors.
-type encoder struct {
-	msgpack *msgpack.Encoder
-	out     sliceWriter
-
-	notesSpans bool
-	spans      []Span
-}
-
-type sliceWriter struct{ buf []byte }
-
-func (o *sliceWriter) Write(p []byte) (int, error) {
-	o.buf = append(o.buf, p...)
-	return len(p), nil
-}
-
-func (o *sliceWriter) WriteByte(c byte) error {
-	o.buf = append(o.buf, c)
-	return nil
-}
-
-var encoders = sync.Pool{New: func() any {
-	e := &encoder{}
-	e.msgpack = msgpack.NewEncoder(&e.out)
-	return e
-}}
-
-// newEncoder returns an encoder that appends to dst. The caller must call finish.
-func newEncoder(dst []byte) *encoder {
-	e := encoders.Get().(*encoder)
-	e.out.buf = dst
-	return e
-}
-
-// finish returns the extended slice and releases the encoder.
-func (e *encoder) finish() []byte {
-	buf := e.out.buf
-	e.out.buf = nil
-	encoders.Put(e)
-	return buf
-}
-
-func (e *encoder) array(n int)   { _ = e.msgpack.EncodeArrayLen(n) }
-func (e *encoder) uint(n uint64) { _ = e.msgpack.EncodeUint(n) }
-func (e *encoder) int(n int64)   { _ = e.msgpack.EncodeInt(n) }
-func (e *encoder) bool(b bool)   { _ = e.msgpack.EncodeBool(b) }
-func (e *encoder) nil()          { _ = e.msgpack.EncodeNil() }
-
-// bytes encodes a byte string, and preserves the difference between nil and empty.
-func (e *encoder) bytes(b []byte) { _ = e.msgpack.EncodeBytes(b) }
-
-// text encodes a UTF-8 string. Use blob for keys.
-func (e *encoder) text(s string) { _ = e.msgpack.EncodeString(s) }
-
-// blob encodes a string as binary data, because msgpack strings must be UTF-8.
-func (e *encoder) blob(s string) {
-	_ = e.msgpack.EncodeBytesLen(len(s))
-	e.out.buf = append(e.out.buf, s...)
-}
 
 // ErrMalformed is wrapped by all errors of decoders.
 var ErrMalformed = errors.New("malformed")
@@ -156,10 +23,9 @@ const skipDepthMax = 16
 // read all fields of a message and then check for an error once. Loops over an array also end, because its length is
 // zero.
 type decoder struct {
-	msgpack     *msgpack.Decoder
-	in          sliceReader
-	messageName string // name of the message, for errors
-	err         error  // the first error
+	msgpack *msgpack.Decoder
+	in      sliceReader
+	err     error // the first error
 
 	vectorArena epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
 }
@@ -193,38 +59,18 @@ func (in *sliceReader) UnreadByte() error {
 	return nil
 }
 
-var decoders = sync.Pool{New: func() any {
-	d := &decoder{}
-	d.msgpack = msgpack.NewDecoder(&d.in)
-	return d
-}}
-
-// decode decodes a single value. It returns an error if more bytes follow.
-func decode[T any](messageName string, body []byte, read func(*decoder) T) (T, error) {
-	d := decoders.Get().(*decoder)
-	d.messageName, d.in = messageName, sliceReader{body: body}
-	value := read(d)
-	d.expectEnd()
-	err := d.err
-	d.in, d.err = sliceReader{}, nil
-	decoders.Put(d)
-	if err != nil {
-		var zero T
-		return zero, err
-	}
-	return value, nil
-}
-
 func (d *decoder) ok() bool       { return d.err == nil }
 func (d *decoder) remaining() int { return len(d.in.body) - d.in.offset }
 
 // fail sets the error, unless there is one already.
 func (d *decoder) fail(field, format string, args ...any) {
 	if d.err == nil {
-		d.err = fmt.Errorf("%w %s: %s, before byte %d of %d: %s",
-			ErrMalformed, d.messageName, field, d.in.offset, len(d.in.body), fmt.Sprintf(format, args...))
+		d.err = fmt.Errorf("%s, before byte %d of %d: %s", field, d.in.offset, len(d.in.body), fmt.Sprintf(format, args...))
 	}
 }
+
+// enclose adds the name of what encloses the field of the error.
+func (d *decoder) enclose(name string) { d.err = fmt.Errorf("%s: %w", name, d.err) }
 
 func (d *decoder) expectEnd() {
 	if d.remaining() > 0 {

@@ -1,0 +1,203 @@
+package wire
+
+import (
+	"bytes"
+	"math"
+)
+
+// IsTxn reports whether an encoded operation is a transaction. It only decodes the kind.
+func IsTxn(payload []byte) bool {
+	txn, err := decode("Op", payload, func(d *decoder) bool {
+		d.array("op", 1, math.MaxInt)
+		kind := OpKind(d.uint("kind", uint64(OpGet), callKind))
+		d.in.offset = len(d.in.body)
+		return kind == OpTxn
+	})
+	return err == nil && txn
+}
+
+// usesVersion reports whether the operand is Version.
+func (t CompareTarget) usesVersion() bool {
+	return t == CompareVersion || t == CompareCount || t == CompareSize || t == CompareClaim || t == CompareLastVersion
+}
+
+// AppendOp appends an operation. It is not validated here: DecodeOp rejects invalid ones on all replicas.
+func AppendOp(dst []byte, op *Op) []byte {
+	c := newWriter(dst)
+	c.op(op)
+	return c.written()
+}
+
+// DecodeOp decodes the output of AppendOp. Keys and values are parts of the payload. If a part is too large, the error
+// is that of Op.CheckLimits.
+func DecodeOp(payload []byte) (Op, error) {
+	var op Op
+	c := newReader("Op", payload)
+	c.op(&op)
+	if c.r.ok() {
+		c.r.err = op.CheckLimits()
+	}
+	return c.decoded(op)
+}
+
+func (c *coder) op(op *Op) {
+	defer c.end(c.begin("op"))
+	c.between("kind", &op.Kind, OpGet, OpLast)
+	if op.Kind != OpTxn {
+		c.opFields(op)
+		return
+	}
+	c.txnList("conditions", &op.Compares, (*coder).compare)
+	c.txnList("operations", &op.Then, (*coder).step)
+	c.txnList("operations", &op.Else, (*coder).step)
+}
+
+// step passes over an operation of a transaction.
+func (c *coder) step(op *Op) {
+	defer c.end(c.begin("op"))
+	c.between("kind", &op.Kind, OpGet, OpLast)
+	c.require(op.Kind != OpTxn, "op", "a transaction inside a transaction")
+	c.opFields(op)
+}
+
+// txnList is like list, with an error for users.
+func (c *coder) txnList[T any](unit string, all *[]T, element func(*coder, *T)) {
+	if !c.reading {
+		c.list(unit, all, OpsMax, element)
+		return
+	}
+	count := c.count + 1
+	if n := c.r.array(unit, 1, math.MaxInt); n > OpsMax {
+		c.r.err = txnLimitError(n, unit)
+	} else {
+		c.readElements(n, all, element)
+	}
+	c.count = count
+}
+
+func (c *coder) opFields(op *Op) {
+	c.view("key", &op.Key, math.MaxInt)
+	switch op.Kind {
+	case OpPut, OpAppend, OpSwap:
+		c.view("value", &op.Value, math.MaxInt)
+	case OpCompareAndSet:
+		c.view("value", &op.Value, math.MaxInt)
+		if c.reading {
+			op.Compares = []Compare{{Key: op.Key}}
+		}
+		for i := range op.Compares {
+			c.condition(&op.Compares[i], CompareVersion)
+		}
+	case OpIncrement, OpAdd:
+		c.int("delta", &op.Delta)
+	case OpClaim, OpRelease:
+		c.positive("rank", &op.Rank)
+		return
+	case OpRange, OpDeleteRange:
+		c.rangeFields(op)
+		return
+	}
+	hasExpiry := op.NoValue || op.Expiry != Expiry{}
+	if c.has(1, hasExpiry || !op.Lease.IsZero()) {
+		c.sessionID("lease", &op.Lease)
+		c.require(op.Lease.IsZero() || op.Kind.Leasable(), "lease", "this kind cannot have one")
+		c.require(!op.Lease.IsZero() || c.has(1, true), "lease", "it is missing")
+	}
+	if c.has(1, hasExpiry) {
+		c.expiry(&op.Expiry)
+		c.require(op.Kind.Expirable(), "expiry", "this kind cannot have one")
+	}
+	if c.has(1, op.NoValue) {
+		c.bool("no value", &op.NoValue)
+		c.require(op.Kind == OpCompareAndSet, "no value", "it is only for compare-and-set")
+	}
+}
+
+func (c *coder) rangeFields(op *Op) {
+	c.view("end", &op.End, math.MaxInt)
+	c.uint("limit", &op.Limit)
+	if op.Kind == OpRange {
+		c.between("options", &op.Options, 0, RangeCount)
+	}
+	if c.has(2, op.Folders.Separator != "") {
+		c.blob("separator", &op.Folders.Separator, KeyMax)
+		c.between("offset", &op.Folders.Offset, 0, KeyMax)
+		c.require(op.Kind == OpRange && op.Folders.Separator != "", "separator", "it is empty, or not for a range")
+	}
+}
+
+func (c *coder) compare(v *Compare) {
+	defer c.end(c.begin("compare"))
+	c.view("compare key", &v.Key, math.MaxInt)
+	c.condition(v, CompareLast)
+	if v.Target == CompareCount {
+		c.view("compare end", &v.End, math.MaxInt)
+	}
+}
+
+// condition passes over the fields of a comparison after its key. It rejects targets above last.
+func (c *coder) condition(v *Compare, last CompareTarget) {
+	c.between("compare target", &v.Target, CompareValue, last)
+	c.between("compare relation", &v.Relation, Equal, GreaterOrEqual)
+	switch {
+	case v.Target.usesVersion():
+		c.uint("compare version", &v.Version)
+	case v.Target == CompareNumber:
+		c.int("compare number", &v.Number)
+	default:
+		c.view("compare value", &v.Value, math.MaxInt)
+	}
+}
+
+func (c *coder) expiry(x *Expiry) {
+	defer c.end(c.begin("expiry"))
+	c.between("ttl", &x.TTLMillis, 0, TTLMillisMax)
+	c.between("expires at", &x.AtUnixMillis, 0, math.MaxInt64)
+	c.bool("keep ttl", &x.Keep)
+}
+
+// AppendResult appends the result of an operation. The last fields are omitted if they are not needed.
+func AppendResult(dst []byte, r *Result) []byte {
+	c := newWriter(dst)
+	c.result(r, OpsMax)
+	return c.written()
+}
+
+// DecodeResult decodes the output of AppendResult. Values share one copy of b.
+func DecodeResult(b []byte) (Result, error) {
+	var r Result
+	c := newReader("Result", bytes.Clone(b))
+	c.result(&r, OpsMax)
+	return c.decoded(r)
+}
+
+func (c *coder) result(r *Result, nestedMax int) {
+	defer c.endAndSkip(c.begin("result"))
+	c.between("status", &r.Status, OpOK, opStatusLast)
+	c.bool("found", &r.Found)
+	c.view("value", &r.Value, ValueMax)
+	c.uint("version", &r.Version)
+	c.bool("succeeded", &r.Succeeded)
+	c.list("results", &r.Results, nestedMax, func(c *coder, r *Result) { c.result(r, 0) })
+	hasLease := r.Claim != 0 || !r.Lease.IsZero() || r.ExpiresAt != 0
+	if !c.has(3, hasLease || len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil) {
+		return
+	}
+	c.list("pairs", &r.Pairs, ScanKeysMax, (*coder).pair)
+	c.uint("count", &r.Count)
+	c.view("next", &r.NextKey, KeyMax)
+	if c.has(1, hasLease) {
+		c.sessionID("lease", &r.Lease)
+	}
+	if c.has(1, hasLease) {
+		c.between("expires", &r.ExpiresAt, 0, math.MaxInt64)
+	}
+	c.trailing("claim", &r.Claim)
+}
+
+func (c *coder) pair(p *Pair) {
+	defer c.endAndSkip(c.begin("pair"))
+	c.view("pair key", &p.Key, KeyMax)
+	c.view("pair value", &p.Value, ValueMax)
+	c.uint("pair version", &p.Version)
+}

@@ -1,0 +1,79 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// These are the limits of the encodings. Decoders reject larger values.
+const (
+	PeerFrameMax   = 5 << 20 // body of a frame between replicas, in bytes
+	ClientFrameMax = 5 << 20 // body of a frame between a client and a replica, in bytes
+
+	// InitialPacketBytes is the size of the first packets of a connection. All networks must support it (RFC 9000). After
+	// that, QUIC tries a larger size.
+	InitialPacketBytes = 1200
+
+	// FrameFlushBytes is the size from which a replica must not add another message to a frame.
+	FrameFlushBytes = 256 << 10
+	// CommandMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths of
+	// RequestsMax requests and FootprintMax accesses, and for two dependency vectors.
+	CommandMax   = PeerFrameMax - FrameFlushBytes - 128<<10
+	RequestsMax  = 1024 // requests in one command
+	FootprintMax = 4096 // accesses of one command
+
+	KeyMax        = 4096       // bytes of a key
+	ValueMax      = 1 << 20    // bytes of a value
+	ResultMax     = 1088 << 10 // bytes of all values in the result of a transaction
+	ReadResultMax = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
+	BudgetMax     = 8 << 20    // bytes that one request reads, writes and returns
+	OpsMax        = 4096       // comparisons, and operations in each branch, of a transaction
+	RangesMax     = 128        // ranges among them, in each of the three lists
+
+	TxnLeaseOpsMax   = 512       // operations with a lease in a branch of a transaction
+	TxnLeaseBytesMax = 512 << 10 // bytes of their keys
+
+	NameMax        = 64   // bytes of the name of a client or a member
+	HolderBytesMax = 128  // bytes of the description of a session's owner
+	EndpointMax    = 256  // bytes of host:port
+	DetailMax      = 1024 // bytes of the error text in a response
+	MembersMax     = 256  // members in a message to a client
+	ReadTokenMax   = 1024 // bytes of a token
+
+	WatchTokenMax  = 40 << 10  // bytes of a watch token
+	WatchEventsMax = 512       // events in a response to a watch
+	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
+
+	// SessionWindow is how many request numbers a session accepts, starting with Session.Floor. A number stays in the
+	// window for two to three round trips, so this allows a client 40,000 writes per second at 70 ms.
+	SessionWindow    = 8192
+	SessionWindowMin = 1024 // replaces SessionWindow at FormatOnlyReplayed
+	SessionSector    = 64   // a checkpoint does not delay later requests if its number is a multiple of this (rule O1)
+
+	LeaseKeysMax      = 512       // keys attached to one lease
+	LeaseBytesMax     = 64 << 10  // bytes of their names
+	LeaseTTLMillisMax = 86400_000 // maximum effective TTL of a session in milliseconds: one day
+)
+
+// ErrTooLarge is wrapped by errors about commands that do not fit into a frame.
+var ErrTooLarge = errors.New("too large")
+
+// CheckCommand returns an error if a command is too large to be proposed. Otherwise, all decoders accept the command,
+// and it fits into a frame together with the rest of its message. If it were larger, it could never be committed,
+// because all peers would reject it.
+func CheckCommand(c *epaxos.Command) error {
+	switch {
+	case len(c.Requests) > RequestsMax:
+		return fmt.Errorf("command with %d requests is %w: the limit is %d, use several commands",
+			len(c.Requests), ErrTooLarge, RequestsMax)
+	case len(c.Footprint) > FootprintMax:
+		return fmt.Errorf("command with %d keys is %w: the limit is %d, split it or use ranges",
+			len(c.Footprint), ErrTooLarge, FootprintMax)
+	case c.Size() > CommandMax:
+		return fmt.Errorf("command of %d bytes, including its keys, is %w: the limit is %d, split it",
+			c.Size(), ErrTooLarge, CommandMax)
+	}
+	return nil
+}
