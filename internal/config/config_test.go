@@ -75,7 +75,7 @@ func TestDefaults(t *testing.T) {
 	if c.Limits != d.Limits || c.Timing != d.Timing || c.Storage != d.Storage || c.Log != d.Log {
 		t.Errorf("a file without settings differs from Default: %+v, %+v", c, d)
 	}
-	if want := (Limits{1024, 16, 16384, 4096, 4000, 8 * MiB, 32 * MiB, 4096, 16384, 512 * MiB, 0}); d.Limits != want {
+	if want := (Limits{1024, 16, 16384, 4096, 4000, 8 * MiB, 32 * MiB, 1, 16384, 512 * MiB, 0}); d.Limits != want {
 		t.Errorf("limits: %+v, want %+v", d.Limits, want)
 	}
 	l, timing := epaxos.DefaultLimits(), epaxos.DefaultTiming()
