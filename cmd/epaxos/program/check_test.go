@@ -44,3 +44,16 @@ func TestCheckStoppedMachine(t *testing.T) {
 		}
 	}
 }
+
+// The machine has the configuration that serve would use, and a flag of the connection adds the cluster.
+func TestCheckObeysTheEnvironmentAndTheEndpoint(t *testing.T) {
+	env := map[string]string{cli.ConfigEnv: initCluster(t).ConfigPaths[0]}
+	got := runCommand(t.Context(), "", env, "check", "--machine", "--timeout", "100ms")
+	if !strings.Contains(collapseSpaces(got.stdout), "certificate ok") {
+		t.Errorf("the configuration was not examined: %+v", got)
+	}
+	got = runCommand(t.Context(), "", env, "check", "--machine", "--timeout", "100ms", "--endpoint", "127.0.0.1:7402")
+	if !strings.Contains(got.stderr, "the settings of the client are incomplete") {
+		t.Errorf("the endpoint was ignored: %+v", got)
+	}
+}

@@ -37,7 +37,8 @@ whether its replicas have the same data, their warnings, and empty replicas that
 
 With --machine or --config, examines the machine of a replica instead: its settings in the
 environment or the file, certificate, clock, disk, socket buffers, its own address, and
-whether the replicas of --join respond. It changes nothing.
+whether the replicas of --join respond. With --profile or --endpoint, it examines the
+cluster as well. It changes nothing.
 
 The exit code is 1 if there is something to fix, or if a member cannot be examined from here.`,
 		Example: "  epaxos check --config cluster/n1/config.yaml\n" +
@@ -45,19 +46,23 @@ The exit code is 1 if there is something to fix, or if a member cannot be examin
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` of the replica on this machine")
-	cmd.Flags().BoolVar(&machine, "machine", false, "examine this machine, with the settings in the environment")
+	cmd.Flags().BoolVar(&machine, "machine", false, "examine this machine, with the settings in the environment and in $"+cli.ConfigEnv)
 	c.Formats = []string{cli.FormatTable}
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		var all []finding
-		if machine = machine || file != ""; machine {
+		if machine && file == "" {
+			file, _ = env.LookupEnv(cli.ConfigEnv)
+		}
+		machine = machine || file != ""
+		if machine {
 			settings, err := config.Load(config.Source{File: file, Env: env.LookupEnv})
 			if err != nil {
 				return fmt.Errorf("invalid configuration:\n%w", err)
 			}
 			all = checkMachine(ctx, settings)
 		}
-		if !machine || c.Profile != "" {
+		if !machine || slices.ContainsFunc(cli.SourceFlagNames, cmd.Flags().Changed) {
 			findings, err := checkRunningCluster(ctx, c)
 			if err != nil {
 				return err
