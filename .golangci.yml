@@ -39,6 +39,7 @@ linters:
             - ${base-path}/deps/**
             - ${base-path}/execution/**
             - ${base-path}/internal/admission/**
+            - ${base-path}/internal/steps/**
             - ${base-path}/internal/watch/**
             - ${base-path}/internal/wire/**
             - ${base-path}/experiments/paxos/**
@@ -49,6 +50,7 @@ linters:
             - github.com/epaxos/epaxos/execution
             - github.com/epaxos/epaxos/internal/panics
             - github.com/epaxos/epaxos/internal/share
+            - github.com/epaxos/epaxos/internal/steps
             - github.com/epaxos/epaxos/internal/wire
         no-users: # agreement and ordering never schedule by user
           files: ["${base-path}/epaxos/**", "${base-path}/deps/**", "${base-path}/execution/graph/**"]
@@ -78,6 +80,7 @@ linters:
             - github.com/epaxos/epaxos/internal/events
             - github.com/epaxos/epaxos/internal/panics
             - github.com/epaxos/epaxos/internal/share
+            - github.com/epaxos/epaxos/internal/steps
             - github.com/epaxos/epaxos/internal/watch
             - github.com/epaxos/epaxos/internal/wire
             - github.com/epaxos/epaxos/replica

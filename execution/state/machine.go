@@ -44,7 +44,7 @@ type builtin interface {
 	Describe(payload []byte) (execution.Description, error) // decodes the payload only once
 	IsDamage(err error) bool                                // whether an error shows that the saved state is damaged
 	Commands() (offered, retired []string)
-	Repeat(view execution.View, e *wire.Effects) (same bool, err error)
+	Repeat(view execution.View, effects any) (same bool, err error) // effects is a *wire.Effects
 }
 
 // caller is implemented by the machine of package commands.

@@ -15,7 +15,7 @@ import (
 var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
 	"internal/wire", "internal/watch", "internal/share", "internal/admission", "replica",
-	"experiments/paxos",
+	"internal/steps", "experiments/paxos",
 	"replica/epochs", "replica/peers", "replica/sessions", "replica/snapshots", "replica/transfer", "replica/ttl",
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/steps"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -59,7 +60,7 @@ func (m applicationMachine) RunCall(view execution.View, _ []byte, _ epaxos.Foot
 		e.Ending = wire.EndDeclined
 		return nil, errors.New("this program lacks the command")
 	}
-	stepper := kv.NewStepper(view)
+	stepper := steps.NewStepper(kv.Store{View: view})
 	defer func() { e.Digest = stepper.Digest() }()
 	var seen balances
 	take := func(step wire.Step) {
@@ -100,7 +101,8 @@ func (m applicationMachine) RunCall(view execution.View, _ []byte, _ epaxos.Foot
 }
 
 // Repeat records the writes of a call, so that the checks of reads and watches know them.
-func (m *checkedMachine) Repeat(view execution.View, e *wire.Effects) (bool, error) {
+func (m *checkedMachine) Repeat(view execution.View, effects any) (bool, error) {
+	e := effects.(*wire.Effects)
 	recording := &recordingView{View: view}
 	same, err := m.Machine.Repeat(recording, e)
 	if at, decides := m.sim.checker.calls.positionByResult[string(e.Result)]; decides && same && m.order.isExecuting {

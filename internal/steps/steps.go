@@ -1,4 +1,8 @@
-package kv
+// Package steps takes the steps of a command's function on a store: its reads and writes.
+//
+// The leader of a call records the steps, and all replicas repeat them. Both use a Stepper, so they compute the same
+// digest if the steps return the same (rule Y5 of docs/internals/protocol.md).
+package steps
 
 import (
 	"crypto/sha256"
@@ -6,14 +10,18 @@ import (
 	"hash"
 	"time"
 
-	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The leader of a call records the steps of its function, and all replicas repeat them. Both use a Stepper, so they
-// compute the same digest if the steps return the same (rule Y5 of docs/internals/protocol.md).
+// Store is what steps need of kv.Store.
+type Store interface {
+	Get(key string) (value []byte, version uint64, err error)
+	Put(key string, value []byte, ttl time.Duration) error
+	Delete(key string) (found bool, err error)
+	Scan(from, to string, visit func(key string, value []byte) bool) error
+}
 
-// Stepper takes steps on a store. It is for package commands, and not a stable API.
+// Stepper takes steps on a store.
 type Stepper struct {
 	store    Store
 	returned hash.Hash
@@ -21,8 +29,8 @@ type Stepper struct {
 }
 
 // NewStepper returns a Stepper that has taken no step.
-func NewStepper(view execution.View) *Stepper {
-	return &Stepper{store: Store{View: view}, returned: sha256.New()}
+func NewStepper(store Store) *Stepper {
+	return &Stepper{store: store, returned: sha256.New()}
 }
 
 // Take takes a step. It passes the values that it reads to visit, which must not keep or modify them. number is the
@@ -74,8 +82,8 @@ func (s *Stepper) add(b []byte) {
 func (s *Stepper) Digest() [16]byte { return [16]byte(s.returned.Sum(s.buffer[:0])) }
 
 // Repeat takes the steps of a function again, and reports whether they return what its leader has seen.
-func (Machine) Repeat(view execution.View, e *wire.Effects) (same bool, err error) {
-	s := NewStepper(view)
+func Repeat(store Store, e *wire.Effects) (same bool, err error) {
+	s := NewStepper(store)
 	for i := range e.Steps {
 		if _, err := s.Take(&e.Steps[i], func(string, []byte) {}); err != nil {
 			return false, err
