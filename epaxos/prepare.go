@@ -21,6 +21,7 @@ func (r *Replica) prepared(g *commandGroup, command *Command, proposals []Propos
 	if r.prepare == nil {
 		return command
 	}
+	clear(r.scratchFootprints)
 	footprints := r.scratchFootprints[:0]
 	for _, p := range g.commands {
 		for range p.command.Requests {

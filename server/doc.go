@@ -27,8 +27,8 @@
 //
 // # Concurrency
 //
-// The methods of Server are safe for concurrent use. Only one goroutine, the event loop, uses the protocol, the state
-// machine and the store. In each turn, it takes all inputs, processes them, saves once, sends the messages, executes
-// and responds. Other goroutines read from the network and pass their inputs to the event loop. As a result, batches
-// grow with the load, and there is no timer that would delay a request.
+// The methods of Server are safe for concurrent use. Only one goroutine, the event loop, uses the protocol and changes
+// the state. In each turn, it takes all inputs, processes them, executes and responds. Another goroutine
+// saves what has accumulated since the last save, so batches grow with the load, and no timer delays a request. Others
+// read from the network, serve long reads, and run the functions of an application's commands.
 package server

@@ -211,7 +211,7 @@ func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
 		return fmt.Errorf("only the user %s may form a cluster, and this is %s: use that certificate, or start the "+
 			"replicas with another --admin-user", admin, call.Caller)
 	case request.Plan != nil && request.Plan.Admin != admin:
-		return errors.New("the command is of an earlier version: upgrade it")
+		return errors.New("the plan of the cluster does not name its administrator: run this version of epaxos")
 	case request.Kind == forming.KindActivate:
 		return w.update(func(r forming.Record) (forming.Record, error) { return r.Activate(w.incarnation, request.Plan) })
 	case request.Kind != forming.KindPrepare:

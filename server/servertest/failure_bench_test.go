@@ -34,8 +34,12 @@ func BenchmarkHotKey(b *testing.B) {
 // measureRequests sends 25 requests of each kind per second from each client, and calls event after half a second. It
 // returns the mean, median, 99th percentile and maximum of each kind, in milliseconds.
 func measureRequests(b *testing.B, from []*clients.Client, duration time.Duration, event func()) (text string) {
-	put := func(ctx context.Context, c *clients.Client, key string) (clients.Result, error) { return c.Put(ctx, key, nil) }
-	get := func(ctx context.Context, c *clients.Client, key string) (clients.Result, error) { return c.Get(ctx, key) }
+	put := func(ctx context.Context, c *clients.Client, key string) (clients.Result, error) {
+		return c.Put(ctx, key, nil)
+	}
+	get := func(ctx context.Context, c *clients.Client, key string) (clients.Result, error) {
+		return c.Get(ctx, key)
+	}
 	kinds := []struct {
 		name  string
 		isHot bool

@@ -44,7 +44,9 @@ Quote words that contain spaces or binary data like Go strings: "two words\x00".
 
 The transaction can also be a JSON object. Use value_base64 for binary values, and from
 and to instead of prefix for other ranges. A put, swap or add can have "ttl_s", in seconds, and
-"expire" sets or removes it. The default relation is "=":
+"expire" sets or removes it. A range can have "keys_only" or "count_only", and continues with
+both "prefix" and "from". A del-range of all keys, or without an end, needs "all": true. The
+default relation is "=":
 
   {"if":   [{"key": "a", "relation": ">", "number": 5}, {"key": "b", "version": 0}, {"key": "c", "exists": true},
             {"prefix": "q/", "relation": "<", "count": 9}],
