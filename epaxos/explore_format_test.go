@@ -34,12 +34,16 @@ func (l *scriptLine) String() string {
 const deliverOnePrefix = "deliver one "
 
 func formatSchedule(x *exploration, schedule []input) string {
-	t := &scheduleFormatter{config: *x, members: x.quorums.membership()}
+	t := &scheduleFormatter{config: *x, members: x.membership()}
 	t.config.unreduced = true // keep the original messages
 	for column := range t.members.Voters {
 		t.replayers = append(t.replayers, newReplayer(&t.config, column))
 	}
-	t.addLine("cluster n=%d f=%d e=%d", x.quorums.n, x.quorums.f, x.quorums.e)
+	level := 3
+	if x.atLevel2 {
+		level = 2
+	}
+	t.addLine("cluster n=%d f=%d e=%d level=%d anchor=%d save=10", x.quorums.n, x.quorums.f, x.quorums.e, level, x.anchor)
 	for i := range schedule {
 		t.addInput(&schedule[i])
 	}
@@ -64,7 +68,7 @@ func (t *scheduleFormatter) addInput(in *input) {
 		t.addLine("propose r%d w:x", at)
 	case inputRecover:
 		t.addLine("recover r%d %v", at, in.id)
-	case inputFastTimeout:
+	case inputVoteTimeout:
 		t.addLine("wait 100ms r%d", at)
 	case inputCrashBeforeSave:
 		t.trace = append(t.trace, fmt.Sprintf("r%d proposes %v, crashes before it has saved this, and restarts", at, in.id))

@@ -25,7 +25,7 @@ type localGraph struct {
 
 func newLocalGraph(x *exploration) *localGraph {
 	c := &localGraph{
-		config: x, members: x.quorums.membership(), inputIDs: map[string]inputID{},
+		config: x, members: x.membership(), inputIDs: map[string]inputID{},
 		localStates: make([]localState, 1), localIDs: map[[16]byte]localID{}, stepIndex: map[uint64]int32{},
 		restrictedStates: map[restrictionKey]localID{},
 	}
@@ -48,7 +48,7 @@ func (c *localGraph) internInput(name string, in input) inputID {
 
 // localInputs contains the numbers of all inputs except messages.
 type localInputs struct {
-	propose, fastTimeout []inputID   // inputs by command
+	propose, voteTimeout []inputID   // inputs by command
 	crashBeforeSave      []inputID   // inputs by command
 	recover              [][]inputID // inputs by column and command
 	crash                [][]inputID // inputs by column and number of records kept
@@ -68,8 +68,8 @@ func (c *localGraph) numberInputs() {
 		c.localInputs.crashBeforeSave = append(c.localInputs.crashBeforeSave, c.internInput("crash before save "+name, input{
 			kind: inputCrashBeforeSave, column: at, id: id, commandIndex: command,
 		}))
-		c.localInputs.fastTimeout = append(c.localInputs.fastTimeout, c.internInput("fast timeout "+name, input{
-			kind: inputFastTimeout, column: at, id: id,
+		c.localInputs.voteTimeout = append(c.localInputs.voteTimeout, c.internInput("vote timeout "+name, input{
+			kind: inputVoteTimeout, column: at, id: id,
 		}))
 	}
 	for at := range c.members.Voters {
@@ -94,7 +94,9 @@ func (c *localGraph) internMessage(e epaxos.Envelope) inputID {
 	id := epaxos.InstanceOf(e.Message)
 	name := e
 	switch m := e.Message.(type) {
-	case epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.RecoverReply, epaxos.ValidateReply:
+	case epaxos.PreAcceptReply:
+		in.isReply = m.ID.Replica == e.To // a crash can give an open vote an effect again
+	case epaxos.AcceptReply, epaxos.RecoverReply, epaxos.ValidateReply:
 		in.isReply = true
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate:
 		in.isRequest = true
@@ -153,8 +155,11 @@ func (c *localGraph) internState(p *replayer, l localState) localID {
 			if p.replica.NextSlot() > id.Slot {
 				l.ledMask |= 1 << command
 			}
-			if p.replica.AwaitsFastQuorum(id) {
-				l.awaitingFastMask |= 1 << command
+			if p.replica.AwaitsVotes(id) {
+				l.awaitingMask |= 1 << command
+			}
+			if p.replica.HasOpenVote(id) {
+				l.openMask |= 1 << command
 			}
 		}
 	}
@@ -233,7 +238,7 @@ func (c *localGraph) restrictEvents(l localID, f possibleEvents) localID {
 	if id, known := c.restrictedStates[key]; known {
 		return id
 	}
-	from.possibleEvents, from.committedMask, from.ledMask, from.awaitingFastMask = f, 0, 0, 0
+	from.possibleEvents, from.committedMask, from.ledMask, from.awaitingMask, from.openMask = f, 0, 0, 0, 0
 	id := c.internState(c.replay(l), from)
 	c.restrictedStates[key] = id
 	return id

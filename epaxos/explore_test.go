@@ -19,7 +19,7 @@ import (
 // lists what is not included.
 
 var (
-	explore       = flag.String("explore", "", "what is explored: quick, r1, r2, early, three, five; several with commas")
+	explore       = flag.String("explore", "", "what is explored: quick, r1, r2, anchor, early, three, five; several with commas")
 	exploreMemory = flag.Float64("explore-memory", 4, "GiB of memory for each exploration")
 	exploreTime   = flag.Duration("explore-time", time.Hour, "time for each exploration")
 	exploreCPUs   = flag.Int("explore-cpus", 1, "processors; more than one serve the garbage collector only")
@@ -28,10 +28,10 @@ var (
 type replicas = []epaxos.ReplicaID
 
 var (
-	threeVoters         = quorumConfig{3, 1, 1}
-	threeVotersBaseline = quorumConfig{3, 1, 0}
-	fourVoters          = quorumConfig{4, 1, 1}
-	fiveVoters          = quorumConfig{5, 2, 2}
+	threeVoters          = quorumConfig{3, 1, 1}
+	threeVotersUnanimous = quorumConfig{3, 1, 0}
+	fourVoters           = quorumConfig{4, 1, 1}
+	fiveVoters           = quorumConfig{5, 2, 2}
 )
 
 // explorations contains the configurations for each value of -explore. "" is used for normal test runs.
@@ -39,8 +39,20 @@ var explorations = map[string][]exploration{
 	"": {
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, checkLiveness: true},
 		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1},
-		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, checkLiveness: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersUnanimous, leaders: replicas{1, 2}, checkLiveness: true},
 		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, checkLiveness: true},
+		{name: "n=3,anchor", quorums: threeVoters, anchor: 1, leaders: replicas{1}, recoveriesMax: 1, crashesMax: 1},
+	},
+	"anchor": {
+		{name: "calm", quorums: threeVoters, anchor: 1, leaders: replicas{1, 2}, checkLiveness: true},
+		{name: "crash", quorums: threeVoters, anchor: 1, leaders: replicas{1, 2}, crashesMax: 1},
+		{name: "recovery", quorums: threeVoters, anchor: 1, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
+		{
+			name: "forgets", quorums: threeVoters, anchor: 1, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1,
+			crashBeforeSave: true,
+		},
+		{name: "same-leader", quorums: threeVoters, anchor: 1, leaders: replicas{1, 1}, recoveriesMax: 1, crashesMax: 1},
+		{name: "both", quorums: threeVoters, anchor: 1, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1},
 	},
 	"quick": {
 		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1},
@@ -54,7 +66,7 @@ var explorations = map[string][]exploration{
 			statesMax: 150_000,
 		},
 		{
-			name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true,
+			name: "n=3,f=1,e=0", quorums: threeVotersUnanimous, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true,
 			statesMax: 60_000,
 		},
 		fiveVoterExplorations[8].withStatesMax(30_000), fiveVoterExplorations[7].withStatesMax(30_000),
@@ -69,14 +81,14 @@ var explorations = map[string][]exploration{
 			name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true,
 			noDuplicates: true,
 		},
-		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersUnanimous, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
 		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1},
-		{name: "n=3,f=1,e=0,crash", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1},
+		{name: "n=3,f=1,e=0,crash", quorums: threeVotersUnanimous, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1},
 		{name: "n=4,f=1,e=1", quorums: fourVoters, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
 	},
 	"r2": {
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
-		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersUnanimous, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
 		{ // it is too large to finish
 			name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, crashesMax: 1,
 			statesMax: 10_000_000,
@@ -85,18 +97,18 @@ var explorations = map[string][]exploration{
 	"early": {
 		{
 			name: "n=3,f=1,e=1,forgets", quorums: threeVoters, leaders: replicas{2, 2}, recoveriesMax: 1, crashesMax: 1,
-			crashBeforeSave: true,
+			crashBeforeSave: true, atLevel2: true, // at level 3, the second command would be in a skipped slot
 		},
 		{
 			name: "n=3,f=1,e=1,forgets,voter", quorums: threeVoters, leaders: replicas{2, 1}, recoveriesMax: 1, crashesMax: 1,
 			crashBeforeSave: true,
 		},
 		{
-			name: "n=3,f=1,e=0,forgets", quorums: threeVotersBaseline, leaders: replicas{2, 2}, recoveriesMax: 1, crashesMax: 1,
-			crashBeforeSave: true,
+			name: "n=3,f=1,e=0,forgets", quorums: threeVotersUnanimous, leaders: replicas{2, 2}, recoveriesMax: 1, crashesMax: 1,
+			crashBeforeSave: true, atLevel2: true,
 		},
 		{
-			name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersBaseline, leaders: replicas{2, 1}, recoveriesMax: 1, crashesMax: 1,
+			name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersUnanimous, leaders: replicas{2, 1}, recoveriesMax: 1, crashesMax: 1,
 			crashBeforeSave: true,
 		},
 	},
@@ -132,7 +144,7 @@ var fiveVoterExplorations = []exploration{
 		recoverEachOnce: true, checkLiveness: true,
 		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
 	},
-	{ // one more vote for A, so that line 66 does not end its recovery
+	{ // one more vote for A, so that it is not excluded
 		name: "n=5,f=2,e=2,one-more-vote", quorums: fiveVoters, leaders: replicas{1, 5}, recoveriesMax: 2,
 		crashedAfterPrefix: replicas{1, 5},
 		prefixSteps:        []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
@@ -167,7 +179,7 @@ var fiveVoterExplorations = []exploration{
 			"lose Commit", "lose PreAccept", "lose Accept",
 		},
 	},
-	{ // A has one more vote, and its leader is up but got no replies. Both recoveries wait, and line 74 ends one
+	{ // A has one more vote, and its leader is up but got no replies. Both recoveries wait, and a late reply ends one
 		name: "n=5,f=2,e=2,fast-quorum-ruled-out", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{5},
 		recoverEachOnce: true, checkLiveness: true,
 		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1", "lose"},
@@ -234,9 +246,14 @@ func TestExploreReductions(t *testing.T) {
 	compared := []exploration{
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}},
 	}
+	if strings.Contains(*explore, "anchor") {
+		compared = append(compared,
+			exploration{name: "anchor", quorums: threeVoters, anchor: 1, leaders: replicas{1, 2}, noDuplicates: true},
+			exploration{name: "anchor,crash", quorums: threeVoters, anchor: 1, leaders: replicas{1}, crashesMax: 1})
+	}
 	if strings.Contains(*explore, "r1") {
 		compared = append(compared,
-			exploration{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}},
+			exploration{name: "n=3,f=1,e=0", quorums: threeVotersUnanimous, leaders: replicas{1, 2}},
 			exploration{name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, noDuplicates: true},
 			exploration{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1},
 			exploration{

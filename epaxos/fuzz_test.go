@@ -296,7 +296,6 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 			}
 			return reply
 		},
-		"Waiting":    func(i int) epaxos.Message { return epaxos.Waiting{ID: id(i), InitialVotes: 1} },
 		"Refusal":    func(i int) epaxos.Message { return epaxos.Refusal{ID: id(i), Promised: ballot} },
 		"TryRecover": func(i int) epaxos.Message { return epaxos.TryRecover{IDs: ids(i)} },
 		"Fetch":      func(i int) epaxos.Message { return epaxos.Fetch{IDs: ids(i)} },
@@ -314,8 +313,8 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 // the replies, must be proportional to what was sent.
 func TestPeerCannotExhaustMemory(t *testing.T) {
 	kinds := unknownInstanceMessages()
-	// The range includes Hello, which is no protocol message, and lacks Pending, which is one.
-	if all := int(wire.TypeTruncated - wire.TypePreAccept + 1); len(kinds) != all {
+	// The range includes Hello and Waiting, which the core never gets, and lacks Pending.
+	if all := int(wire.TypeTruncated - wire.TypePreAccept); len(kinds) != all {
 		t.Errorf("%d types are tried, the protocol has %d", len(kinds), all)
 	}
 	for name, message := range kinds {

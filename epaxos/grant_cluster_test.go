@@ -42,6 +42,14 @@ func withReaders(readers ...epaxos.ReplicaID) func(*epaxos.Config) {
 // withSlowPath makes all commands take the slow path while a replica is missing.
 func withSlowPath(c *epaxos.Config) { c.Membership.E = 0 }
 
+// withoutHomes makes each replica lead its own commands.
+func withoutHomes(c *epaxos.Config) { c.Limits.Homes = 0 }
+
+// withAnchor sets format level 3 and its anchor, which may be 0.
+func withAnchor(id epaxos.ReplicaID) func(*epaxos.Config) {
+	return func(c *epaxos.Config) { c.Membership.OneSync, c.Membership.Anchor = true, id }
+}
+
 func newGrantCluster(t *testing.T, trip [][]int, options ...func(*epaxos.Config)) *grantCluster {
 	g := &grantCluster{
 		records: make([][]epaxos.Record, len(trip)), startedAt: make([]time.Duration, len(trip)),

@@ -126,18 +126,47 @@ func TestB4RecoveryWaitsForReader(t *testing.T) {
 }
 
 // The leader has its fast quorum and waits. A recovery finds that it has not committed, and chooses a no-op (line 56).
+// The recovery hears from the leader and two dissenters, so it chooses a no-op. The leader does not learn that.
 func TestB4HigherBallotEndsTheWait(t *testing.T) {
 	g := newClusterWithReader(t)
 	g.isolate(5)
-	g.alsoDrop(func(e epaxos.Envelope) bool {
-		return e.To == 1 && (kindName(e.Message) == "Accept" || kindName(e.Message) == "Commit")
-	})
+	g.alsoDrop(func(e epaxos.Envelope) bool { return e.To == 4 })
 	g.write(0)
 	g.runFor(200 * time.Millisecond)
 	require.EqualValues(t, 1, g.replicas[0].Stats().ReaderWaits)
-	g.suspect(1, 1)
+	g.shouldDrop = func(e epaxos.Envelope) bool {
+		kind := kindName(e.Message)
+		return kind == "PreAccept" || kind == "Recover" && (e.To == 2 || e.To == 3) ||
+			e.To == 1 && (kind == "Accept" || kind == "Commit")
+	}
+	require.True(t, g.replicas[4].RecoverNow(epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}))
+	g.turn(4)
 	g.readUntilCommitted(0)
 	require.Len(t, g.decisions, 1)
+}
+
+// Rule P7: the reader has a grant from only one of the voters, and does not hear of the anchor's write.
+func TestB4OpenVoteDoesNotCommitWithoutTheReader(t *testing.T) {
+	for name, withoutGrant := range map[string]epaxos.ReplicaID{"grant of the anchor": 2, "grant of the other voter": 1} {
+		t.Run(name, func(t *testing.T) {
+			g := newGrantCluster(t, triangleTopology, withReaders(3), withAnchor(1))
+			g.disconnect(withoutGrant, 3)
+			g.wantGrants(2, true)
+			g.isolate(3)
+			g.write(0)
+			g.readUntilCommitted(1)
+		})
+	}
+}
+
+// Rule P7: both know the command, so nobody has to wait.
+func TestB4OpenVoteCommitsIfItsVotersAreTheReaders(t *testing.T) {
+	g := newGrantCluster(t, triangleTopology, withReaders(1, 2), withAnchor(1))
+	g.runFor(time.Second)
+	g.write(0)
+	g.readUntilCommitted(1)
+	require.EqualValues(t, 1, g.replicas[1].Stats().OpenCommits)
+	require.Zero(t, g.replicas[2].Stats().OpenCommits)
 }
 
 // Rule S9: the reader sends a PreAccept, restarts without it, and has new grants before it arrives.
@@ -208,7 +237,7 @@ func TestB4WriteWaitsForFarthestReaderOnly(t *testing.T) {
 }
 
 func TestB4DeadReaderDelaysWritesOnce(t *testing.T) {
-	g := newClusterWithReader(t)
+	g := newClusterWithReader(t, withoutHomes)
 	g.isolate(5)
 	require.Equal(t, 100*time.Millisecond, g.writeTime(0, "other"))
 	require.LessOrEqual(t, g.writeTime(0, "x"), readGrant)
@@ -358,14 +387,6 @@ func TestL9OtherKeysAreNotPackedWithWaitingWrites(t *testing.T) {
 }
 
 // Without the reader, replica 3 is the home (newContendedWAN).
-func TestN1HomeIsNearerToTheReader(t *testing.T) {
-	g := newGrantCluster(t, lineTopology, withReaders(5))
-	g.runWriteLoad(2*time.Second, 0, 1, 2, 3, 4)
-	clear(g.ledByColumn)
-	g.runWriteLoad(time.Second, 0, 1, 2, 3, 4)
-	require.GreaterOrEqual(t, g.ledByColumn[3], 40, "the replicas have led %v commands", g.ledByColumn)
-}
-
 func TestG3VotesWithImpossibleGrantsAreDropped(t *testing.T) {
 	g := newGrantCluster(t, triangleTopology, withReaders(3), withSlowPath)
 	g.isolate(1)

@@ -2,6 +2,7 @@ package epaxos_test
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -166,15 +167,57 @@ func newContendedWAN(t *testing.T) *wanCluster {
 	return w
 }
 
-func TestHomeFollowsTheRequests(t *testing.T) {
-	w := newContendedWAN(t)
-	w.runWriteLoad(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
+// leaderOf proposes a request at a replica, and returns the column that leads it. It takes a quarter of the time for
+// which a key of lineTopology stays contended.
+func (w *wanCluster) leaderOf(i int, f epaxos.Footprint) int {
 	clear(w.ledByColumn)
-	w.runWriteLoad(time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
-	if w.ledByColumn[3] < 40 { // replica 4 is next to replica 5, which gets most requests, and nearer to the rest
-		t.Errorf("the replicas have led %v commands, but replica 4 should be the home", w.ledByColumn)
-	}
+	w.propose(i, f)
+	w.runFor(480 * time.Millisecond)
+	return slices.Index(w.ledByColumn, 1)
+}
+
+func TestN1KeyIsContendedForAWhileAfterAnotherLeaderHasUsedIt(t *testing.T) {
+	w := newContendedWAN(t)
+	y := writeFootprint("y")
+	require.Equal(t, 0, w.leaderOf(0, y), "a new key")
+	require.Equal(t, 0, w.leaderOf(0, y), "a key of only this leader")
+	require.Equal(t, 2, w.leaderOf(4, y), "a key of another leader")
+	require.Equal(t, 2, w.leaderOf(4, y), "a key of the home")
+	require.Equal(t, 4, w.leaderOf(4, writeFootprint("z")), "another key")
+	w.runFor(1200 * time.Millisecond) // eight round trips of 240 ms have passed
+	require.Equal(t, 4, w.leaderOf(4, y), "a key that is no longer used")
+	w.checkAnswers()
+}
+
+func TestN1KeyIsContendedUntilItsCommandIsExecuted(t *testing.T) {
+	w := newWAN(t, lineTopology)
+	w.shouldDrop = func(e epaxos.Envelope) bool { return kindName(e.Message) == "PreAcceptReply" }
+	w.write(0)
+	w.runFor(3 * time.Second)
+	require.True(t, w.replicas[4].IsContended(writeFootprint("x")))
+}
+
+func TestN1CommandsThatCommuteAreNotContended(t *testing.T) {
+	w := newContendedWAN(t)
+	add := epaxos.Footprint{{Mode: epaxos.Add, Key: "sum"}}
+	require.Equal(t, 0, w.leaderOf(0, add))
+	require.Equal(t, 4, w.leaderOf(4, add))
+	require.Equal(t, 2, w.leaderOf(4, writeFootprint("sum")))
+}
+
+// Otherwise, each snapshot or change of a user would send all writes to the home.
+func TestN1ControlCommandsMakeNoKeyContended(t *testing.T) {
+	w := newContendedWAN(t)
+	require.Equal(t, 0, w.leaderOf(0, epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceControl}}))
+	require.Equal(t, 4, w.leaderOf(4, writeFootprint("y")))
+}
+
+func TestN1HomeDoesNotFollowTheRequests(t *testing.T) {
+	w := newContendedWAN(t)
+	clear(w.ledByColumn)
+	w.runWriteLoad(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
 	w.runFor(time.Second)
+	require.Equal(t, []int{0, 0, 150, 0, 0}, w.ledByColumn)
 	w.checkAnswers()
 }
 
@@ -256,16 +299,8 @@ func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 	clear(w.ledByColumn)
 	require.NoError(t, w.replicas[0].Propose(w.now, 1<<40, epaxos.Request{}, writeFootprint("x")))
 	w.turn(0)
-	add := epaxos.Footprint{{Mode: epaxos.Add, Key: "x"}}
-	if err := w.replicas[0].Propose(w.now, 1<<41, epaxos.Request{Session: epaxos.SessionID{1}, Number: 1 << 20},
-		add); err != nil {
-		t.Fatal(err)
-	}
-	w.turn(0)
 	w.runFor(time.Second)
-	if w.ledByColumn[0] != 2 {
-		t.Errorf("replica 1 has led %d commands, want 2", w.ledByColumn[0])
-	}
+	require.Equal(t, []int{1, 0, 0, 0, 0}, w.ledByColumn)
 }
 
 func TestRequestsAreForwardedOnce(t *testing.T) {
@@ -370,9 +405,9 @@ func TestL5HomeHasTheWindowsOfAllVoters(t *testing.T) {
 	require.Equal(t, 5*perKey, w.replicas[2].Stats().InFlight)
 	w.runFor(time.Second)
 	for range 2 * perKey {
-		w.propose(2, writeFootprint("not contended"))
+		w.propose(1, writeFootprint("not contended"))
 	}
-	require.Equal(t, perKey, w.replicas[2].Stats().InFlight)
+	require.Equal(t, perKey, w.replicas[1].Stats().InFlight)
 	w.runFor(time.Second)
 	w.checkAnswers()
 }

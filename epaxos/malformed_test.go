@@ -23,7 +23,7 @@ func withCluster(t *testing.T, s quorumConfig, run func(*scriptedCluster)) {
 			t.Fatal(string(text))
 		}
 	}()
-	run(newScriptedCluster(s.membership(), epaxos.DefaultLimits()))
+	run(newScriptedCluster(s.membership(), epaxos.DefaultLimits(), 0))
 }
 
 func (p *scriptedCluster) wantMalformed(t *testing.T, at epaxos.ReplicaID, count uint64) {
@@ -60,9 +60,9 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		"no vector":                    epaxos.Commit{ID: a, Value: full},
 		"another epoch":                epaxos.Recover{ID: at(2, 1, 1), Ballot: ballotOfReplica2(5)},
 		"slot 0":                       epaxos.Recover{ID: at(1, 1, 0), Ballot: ballotOfReplica2(5)},
-		"the last slot":                epaxos.Waiting{ID: at(1, 1, 1<<64-1), InitialVotes: 1},
+		"the last slot":                epaxos.Recover{ID: at(1, 1, 1<<64-1), Ballot: ballotOfReplica2(5)},
 		"a leader that does not vote":  epaxos.Recover{ID: at(1, 9, 1), Ballot: ballotOfReplica2(5)},
-		"more votes than replicas":     epaxos.Waiting{ID: a, InitialVotes: 4},
+		"open vote without an anchor":  epaxos.PreAcceptReply{ID: at(1, 2, 1), Deps: zero},
 		"gossip of the wrong length": epaxos.Gossip{
 			Epoch: 1, Executed: zero, HighestSlots: make(epaxos.Dependencies, 2), Stable: zero,
 		},
@@ -166,7 +166,7 @@ func TestW5LateReportOfACommit(t *testing.T) {
 // lost. This must be noticed even if a command is proposed in the same turn, possibly using the same slot. The messages
 // of that turn must not be sent.
 func TestS8LostInstanceIsDetected(t *testing.T) {
-	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
+	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits(), 0)
 	r := p.host(1)
 	if id, lost := r.LostInstance(); lost {
 		t.Fatalf("a fresh replica has forgotten %v", id)
@@ -183,7 +183,7 @@ func TestS8LostInstanceIsDetected(t *testing.T) {
 
 // Rule G5: a slot number far above all committed ones must neither stop a replica nor start recoveries.
 func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
-	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
+	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits(), 0)
 	r, none := p.host(1), make(epaxos.Dependencies, 3)
 	r.Suspect(p.now, 3, true)
 	for range 20 {
@@ -210,7 +210,7 @@ func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
 
 // The gossip of a single peer must not make a replica refuse requests, unless the quorum needs this peer (rule L18).
 func TestOnePeerDoesNotDecideWhatToCatchUpWith(t *testing.T) {
-	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
+	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits(), 0)
 	r := p.host(1)
 	require.Nil(t, r.ExecutedByPeers())
 	near, far := epaxos.Dependencies{0, 1, 0}, epaxos.Dependencies{0, 9, 9}

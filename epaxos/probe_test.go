@@ -1,6 +1,7 @@
 package epaxos_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -31,6 +32,21 @@ func TestSilentHomeIsSuspected(t *testing.T) {
 		t.Error("replica 3 is still isolated")
 	}
 	w.checkAnswers()
+}
+
+// Rule L11: while its disk hangs, the home still sends what need not wait for a save.
+func TestEarlyMessagesDoNotEndASilence(t *testing.T) {
+	w := newContendedWAN(t)
+	w.runWriteLoad(time.Second, 0, 1, 2, 3, 4)
+	w.shouldDrop = func(e epaxos.Envelope) bool {
+		return e.From == 3 && !slices.Contains([]string{"PreAccept", "Commit", "ReadReply"}, kindName(e.Message))
+	}
+	w.runWriteLoad(600*time.Millisecond, 0, 1, 2, 3, 4)
+	clear(w.ledByColumn)
+	w.runWriteLoad(time.Second, 0, 1, 2, 3, 4)
+	if w.ledByColumn[0]+w.ledByColumn[1]+w.ledByColumn[3]+w.ledByColumn[4] == 0 {
+		t.Errorf("violation of progress: the replicas still forward to the home, and have led %v commands", w.ledByColumn)
+	}
 }
 
 func TestDistantPeersAreNotSilent(t *testing.T) {

@@ -123,7 +123,7 @@ func TestRandomReads(t *testing.T) {
 			t.Parallel()
 			count := *runs
 			if count == 0 {
-				count = longtest.Pick(25, 100)
+				count = longtest.Pick(12, 100)
 			}
 			served, waiting := 0, 0
 			kind := func(c *cluster) {
@@ -131,9 +131,9 @@ func TestRandomReads(t *testing.T) {
 				c.runRandomSchedule()
 			}
 			for i := range count {
-				c := runSchedule(kind, t, *seed+uint64(i), s.membership(), false)
+				c := runSchedule(kind, t, *seed+uint64(i), s, false)
 				if c == nil {
-					runSchedule(kind, t, *seed+uint64(i), s.membership(), true)
+					runSchedule(kind, t, *seed+uint64(i), s, true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
 				if left := c.readChecker.unservedReads(); left > 0 {

@@ -24,6 +24,7 @@ func (p *scriptedCluster) heal(dead ...epaxos.ReplicaID) {
 			}
 		}
 		for _, at := range p.liveReplicas() {
+			p.resume(at)
 			for _, suspect := range p.members.Voters {
 				p.suspect(at, suspect, slices.Contains(dead, suspect))
 			}
@@ -101,8 +102,14 @@ func (p *scriptedCluster) status(id epaxos.ReplicaID) string {
 
 // printOutcome prints all decisions and the execution order.
 func (p *scriptedCluster) printOutcome() {
-	for _, id := range p.decidedIDs() {
-		p.printf("%v is decided: %s", id, p.formatDecision(p.decided[id]))
+	for ids := p.decidedIDs(); len(ids) > 0; {
+		if n := p.leadingNoOps(ids); n > 2 { // usually the skipped slots of a restart
+			p.printf("%v to %v are decided: no-op", ids[0], ids[n-1])
+			ids = ids[n:]
+			continue
+		}
+		p.printf("%v is decided: %s", ids[0], p.formatDecision(p.decided[ids[0]]))
+		ids = ids[1:]
 	}
 	live := p.liveReplicas()
 	for len(live) > 0 {
@@ -125,6 +132,16 @@ func (p *scriptedCluster) printOutcome() {
 		p.printf("%s executed %s", strings.Join(same, ","), order)
 		live = rest
 	}
+}
+
+// leadingNoOps returns how many of these instances, from the first one on, are no-ops in consecutive slots.
+func (p *scriptedCluster) leadingNoOps(ids []epaxos.InstanceID) int {
+	for n, id := range ids {
+		if p.decided[id].Command != nil || id.Replica != ids[0].Replica || id.Slot != ids[0].Slot+epaxos.Slot(n) {
+			return n
+		}
+	}
+	return len(ids)
 }
 
 // decidedIDs returns all committed instances in order.

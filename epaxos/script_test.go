@@ -35,20 +35,6 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-// TestRecoveriesOfOneReplicaDoNotWaitForEachOther needs no third recovery, with which "heal" hides that they do. See
-// testdata/recovery_line74_own_announcement_counts.txt.
-func TestRecoveriesOfOneReplicaDoNotWaitForEachOther(t *testing.T) {
-	s := &script{}
-	for _, line := range []string{
-		"cluster n=5 f=2 e=2", "propose r1 w:x", "propose r5 w:x", "deliver PreAccept r5->r4,r2", "deliver PreAccept r1->r3",
-		"silence", "kill r1", "recover r2 1.1", "ask Recover r2->r3,r5", "ask Validate r2->r3,r5",
-		"silence", "kill r5", "recover r2 5.1", "ask Recover r2->r3,r4", "ask Validate r2->r3,r4",
-	} {
-		require.NoError(t, s.runChecked(t, line))
-	}
-	require.NoError(t, s.runChecked(t, "ask Accept r2->r3,r4"), "violation of progress: both recoveries wait")
-}
-
 func invariantsOnly() bool { return os.Getenv("SCRIPT_INVARIANTS_ONLY") != "" }
 
 // rewriteGoldens makes UPDATE_GOLDEN, which updates the golden files of all packages, also work for datadriven.

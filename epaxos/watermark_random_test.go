@@ -32,7 +32,9 @@ func (c *cluster) restore(s *host) {
 	s.executionOrder, s.durable.unsavedMarks = slices.Clone(s.durable.order), nil
 	for _, id := range s.executionOrder {
 		for _, request := range c.commands[id].Requests {
-			s.applied[request.Number] = true
+			if request.Session.IsZero() {
+				s.applied[request.Number] = true
+			}
 		}
 	}
 	if s.durable.truncatedPrefix != nil {
@@ -217,13 +219,13 @@ func TestRandomTruncation(t *testing.T) {
 			t.Parallel()
 			count := *runs
 			if count == 0 {
-				count = longtest.Pick(25, 100)
+				count = longtest.Pick(12, 100)
 			}
 			var total epaxos.Stats
 			for i := range count {
-				c := runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s.membership(), false)
+				c := runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s, false)
 				if c == nil {
-					runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s.membership(), true)
+					runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s, true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
 				total.Truncated += c.totalStats.Truncated

@@ -386,7 +386,6 @@ func TestK6TruncatedInstanceIsNotRecreated(t *testing.T) {
 		{epaxos.RecoverReply{ID: a, Ballot: ballot}, 2, false},
 		{epaxos.Validate{ID: a, Ballot: ballot, Command: full.Command, Initial: zero}, 2, true},
 		{epaxos.ValidateReply{ID: a, Ballot: ballot}, 2, false},
-		{epaxos.Waiting{ID: a, InitialVotes: 1}, 2, false},
 		{epaxos.Refusal{ID: a, Promised: ballot}, 2, false},
 		{epaxos.TryRecover{IDs: ids}, 2, true},
 		{epaxos.Fetch{IDs: ids}, 2, true},
@@ -444,15 +443,15 @@ func TestK7RestartFromTruncatedLog(t *testing.T) {
 		c.boot(i, floor)
 		c.wantTruncated(i, floor...)
 	}
-	if id := c.put(0, "x"); id.Slot != 6 { // slot 5 may have been used (rule S9)
-		t.Fatalf("r1 leads on with %v, want slot 6", id)
+	if id := c.put(0, "x"); id.Slot != 37 { // slots 5 to 36 may have been used (rule S9)
+		t.Fatalf("r1 leads on with %v, want slot 37", id)
 	}
-	if id := c.put(2, "x"); id.Slot != 5 { // no record of its column is left
-		t.Fatalf("r3 leads on with %v, want slot 5", id)
+	if id := c.put(2, "x"); id.Slot != 36 { // no record of its column is left
+		t.Fatalf("r3 leads on with %v, want slot 36", id)
 	}
 	c.gossipRounds(8)
 	for i, r := range c.replicas {
-		c.wantTruncated(i, 6, 5, 5)
+		c.wantTruncated(i, 37, 36, 36)
 		if !r.Decided().Equal(r.HighestSlots()) {
 			t.Errorf("r%d has decided %v of %v", i+1, r.Decided(), r.HighestSlots())
 		}

@@ -48,7 +48,7 @@ func (g *grantCluster) forwardList() (epaxos.ProposalID, *epaxos.Command) {
 	return id, forwards[0].Message.(epaxos.Forward).Command
 }
 
-func TestN6FrequentlyListedRangeHasHome(t *testing.T) {
+func TestN6ListsAndPutsOfARangeGoToTheHome(t *testing.T) {
 	g := newListedWAN(t)
 	clear(g.ledByColumn)
 	g.runListLoad(time.Second, 20*time.Millisecond, 0, 1, 2, 3, 4)
@@ -57,9 +57,8 @@ func TestN6FrequentlyListedRangeHasHome(t *testing.T) {
 	g.checkAnswers()
 }
 
-// All replicas are equally far apart, so the smallest difference in their views or in the demand makes another one
-// the best.
-func TestN6HomeOfARangeIgnoresSmallChanges(t *testing.T) {
+// All replicas are equally far apart, so the smallest difference in their views could make another one the best.
+func TestN1ReplicasAgreeOnOneOfSeveralEqualHomes(t *testing.T) {
 	w := newWAN(t, [][]int{
 		{0, 100, 100, 100, 100}, {100, 0, 100, 100, 100}, {100, 100, 0, 100, 100}, {100, 100, 100, 0, 100},
 		{100, 100, 100, 100, 0},
@@ -72,15 +71,13 @@ func TestN6HomeOfARangeIgnoresSmallChanges(t *testing.T) {
 	require.Zero(t, slices.Max(w.ledByColumn), "other replicas have led commands")
 }
 
-func TestN6RarelyListedRangeHasNoHome(t *testing.T) {
-	w := newWAN(t, lineTopology)
-	w.runListLoad(6*time.Second, 500*time.Millisecond, 0, 1, 2, 3, 4)
-	conflicts := uint64(0)
-	for _, r := range w.replicas {
-		require.Zero(t, r.Stats().Forwarded)
-		conflicts += r.Stats().SlowCommits
-	}
-	require.NotZero(t, conflicts, "the test shows nothing")
+func TestN6OnlyContendedReadsOfSeveralKeysAreForwarded(t *testing.T) {
+	w := newContendedWAN(t)
+	require.Equal(t, 2, w.leaderOf(0, readsOf("x", "y")), "two keys")
+	require.Equal(t, 0, w.leaderOf(0, readsOf("x")), "one key")
+	require.Equal(t, 0, w.leaderOf(0, listOfPrefix), "a range without writes")
+	require.Equal(t, 4, w.leaderOf(4, listOfPrefix), "a range with only reads")
+	w.checkAnswers()
 }
 
 func TestN6ForwardedListIsAnsweredOnceIfHomeFails(t *testing.T) {
@@ -236,7 +233,7 @@ func TestN6ScansWithTheSameEndHaveOneHome(t *testing.T) {
 	w.runFor(time.Second)
 	w.ledByColumn[2] = 0
 	require.Zero(t, slices.Max(w.ledByColumn), "other replicas than the home have led commands")
-	require.True(t, w.replicas[0].HasHome(listOfPrefix))
-	require.False(t, w.replicas[0].HasHome(epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: "a", End: "b"}}))
+	require.True(t, w.replicas[0].IsContended(listOfPrefix))
+	require.False(t, w.replicas[0].IsContended(epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: "a", End: "b"}}))
 	w.checkAnswers()
 }
