@@ -43,6 +43,19 @@ func newTestCluster(t *testing.T, replicas int) *testCluster {
 	return c
 }
 
+// withoutHomes restarts a new cluster so that each replica leads its own commands. None then ends an epoch to become the
+// anchor, which the first one otherwise does after two seconds.
+func (c *testCluster) withoutHomes() *testCluster {
+	limits := epaxos.DefaultLimits()
+	limits.Homes = 0
+	for i := range c.configs {
+		c.configs[i].NewCore = newCoreWith(c.configs[i].ID, limits)
+		c.start(i)
+	}
+	c.exchangeHellos()
+	return c
+}
+
 func (c *testCluster) start(i int) {
 	c.configs[i].Transfer = c.transfer
 	n, err := replica.New(c.configs[i])

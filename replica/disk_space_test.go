@@ -438,7 +438,7 @@ func TestNewDataLeavesTheHeadroom(t *testing.T) {
 
 // The store frees space in steps, and each needs the release of all earlier states. No commands come meanwhile.
 func TestAbsentVoterDoesNotKeepADiskFull(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newTestCluster(t, 3).withoutHomes()
 	disk := c.useSmallDisks()[0]
 	c.putKeys(3, "before")
 	c.runFor(3 * time.Second)
@@ -638,7 +638,7 @@ func TestFewLongTombstonesAreCollectedOnANearlyFullDisk(t *testing.T) {
 
 // A claim adds no data, but rewrites its value. Frequent renewals would leave the slowest voter behind for good.
 func TestRewritesOnANearlyFullDiskCauseNoRenewal(t *testing.T) {
-	c := newRenewingCluster(t, 3)
+	c := newRenewingCluster(t, 3).withoutHomes()
 	disks := c.useSmallDisks()
 	c.overwrite(10, 10)
 	disks[0].freeBytes = 125

@@ -73,7 +73,7 @@ func (c *testCluster) awaitReturn() (sentBytes uint64) {
 }
 
 func TestHealthyClusterKeepsItsEpoch(t *testing.T) {
-	c := newRenewingCluster(t, 3)
+	c := newRenewingCluster(t, 3).withoutHomes()
 	c.overwrite(300, 10)
 	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs())
 }
@@ -125,7 +125,7 @@ func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 
 // Small commands that write much, or delete much, use up the disk long before the memory.
 func TestOldStatesCauseARenewal(t *testing.T) {
-	c := newRenewingCluster(t, 3)
+	c := newRenewingCluster(t, 3).withoutHomes()
 	c.overwrite(200, 200)
 	c.runFor(3 * time.Second)
 	c.isolate(3)

@@ -18,7 +18,7 @@ import (
 // One of three replicas must be able to continue alone with all commands that it has executed. It must report the
 // commands that it has seen but cannot execute.
 func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newTestCluster(t, 3).withoutHomes()
 	c.put(0, "a", "kept")
 	c.runFor(2 * time.Second)
 	// The second replica receives the PreAccept of a command, but never its decision.

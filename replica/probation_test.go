@@ -39,16 +39,21 @@ func configOf(id epaxos.ReplicaID, store storage.Store, replicas int) replica.Co
 	}
 	m := epaxos.NewMembership(1, ids...)
 	members.F, members.E = m.F, m.E
-	cores := uint64(0)
 	return replica.Config{
 		ID: id, Incarnation: 1, Members: members, Store: store, Machine: state.NewMachine(kv.Machine{}),
-		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
-			cores++
-			return epaxos.New(epaxos.Config{
-				ID: id, Membership: m, Index: deps.New(m.N()), Rand: rand.New(rand.NewPCG(cores, uint64(id))),
-				Limits: epaxos.DefaultLimits(), Timing: epaxos.DefaultTiming(),
-			})
-		},
+		NewCore: newCoreWith(id, epaxos.DefaultLimits()),
+	}
+}
+
+// newCoreWith returns a Config.NewCore.
+func newCoreWith(id epaxos.ReplicaID, limits epaxos.Limits) func(epaxos.Membership) (*epaxos.Replica, error) {
+	cores := uint64(0)
+	return func(m epaxos.Membership) (*epaxos.Replica, error) {
+		cores++
+		return epaxos.New(epaxos.Config{
+			ID: id, Membership: m, Index: deps.New(m.N()), Rand: rand.New(rand.NewPCG(cores, uint64(id))),
+			Limits: limits, Timing: epaxos.DefaultTiming(),
+		})
 	}
 }
 

@@ -176,7 +176,7 @@ func (c *testCluster) add(i int, key string, delta int64) epaxos.ProposalID {
 // read must not return 110.
 func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 	for _, busy := range []bool{false, true} {
-		c := newTestCluster(t, 3)
+		c := newTestCluster(t, 3).withoutHomes()
 		hidden := map[epaxos.ReplicaID]bool{2: true, 3: true} // replica 1 does not receive their commands
 		c.drop = func(e epaxos.Envelope) bool {
 			switch m := e.Message.(type) {

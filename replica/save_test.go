@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -59,9 +60,9 @@ func (c *testCluster) saveSlots() (during, after []epaxos.Slot) {
 	return during, preAcceptSlots(messages)
 }
 
-// Rule S9: in each turn, the PreAccepts of one instance leave before the save, except for the very first instance that
-// the replica proposes. On a full disk, all of them wait.
-func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
+// Rule S9: PreAccepts leave before the save, except for the very first instance that the replica proposes. On a full
+// disk, all of them wait.
+func TestS9PreAcceptsAreSentBeforeTheSave(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.saveInBackground(0)
 	turn := func(wantDuring, wantAfter []epaxos.Slot) {
@@ -74,7 +75,7 @@ func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 	turn(nil, []epaxos.Slot{1, 1})
 	c.put(0, "b", "v")
 	c.snapshot(0, time.Minute)
-	turn([]epaxos.Slot{2, 2}, []epaxos.Slot{3, 3})
+	turn([]epaxos.Slot{2, 2, 3, 3}, nil)
 	turn(nil, nil)
 	c.stores[0].SetFull(true)
 	c.put(0, "c", "v")
@@ -119,31 +120,119 @@ func TestS9CrashLosesSentInstance(t *testing.T) {
 	}
 }
 
-// Rule S9: a restarted replica only treats one slot as lost. So no PreAccept leaves early while the previous instance
-// is being saved, or could not be saved.
-func TestS9OnlyOneUnsavedInstanceIsSent(t *testing.T) {
+// newClusterWithSlowDisk returns a cluster at a format level in which node 0 has saved slot 1, and knows that its saves
+// are slow. They only end by a call of endSave.
+func newClusterWithSlowDisk(t *testing.T, level uint32) *testCluster {
 	c := newTestCluster(t, 3)
-	c.saveInBackground(0)
-	c.put(0, "a", "v")
-	c.saveSlots()
-	c.slowDisks[0] = true
-	c.drop = func(e epaxos.Envelope) bool {
-		m, ok := e.Message.(epaxos.PreAccept)
-		require.False(t, ok && m.ID.Slot > 2, "violation of durability: %v leaves before slot 2 is saved", m.ID)
-		return false
+	for i := range c.configs {
+		c.configs[i].Members.Format = level
+		c.saveInBackground(i)
 	}
+	c.slowDisks[0] = true
+	c.put(0, "first", "v")
+	for range 3 {
+		c.runFor(0)
+		c.now += 40 * time.Millisecond
+		c.finishSave(0)
+	}
+	return c
+}
+
+// finishSave ends the save of a node if it has one, and sends what has waited for it.
+func (c *testCluster) finishSave(i int) {
+	if c.nodes[i].Saving() {
+		messages, err := c.endSave(i)
+		require.NoError(c.t, err)
+		c.send(i, messages)
+	}
+}
+
+// Rule S9: a restarted replica only treats the reserved slots as lost. So no later PreAccept leaves while these are
+// being saved, or could not be saved.
+func TestS9OnlyReservedSlotsAreSentUnsaved(t *testing.T) {
+	for level, lastReserved := range map[uint32]epaxos.Slot{2: 2, 3: 33} {
+		c := newClusterWithSlowDisk(t, level)
+		var highest epaxos.Slot
+		c.drop = func(e epaxos.Envelope) bool {
+			if m, ok := e.Message.(epaxos.PreAccept); ok {
+				highest = max(highest, m.ID.Slot)
+			}
+			return true
+		}
+		for k := range lastReserved {
+			c.put(0, fmt.Sprint(k), "v")
+			c.turn(0)
+		}
+		c.stores[0].SetFull(true)
+		c.finishSave(0)
+		c.turn(0)
+		require.Equal(t, lastReserved, highest, "violation of durability: the last slot that has left at level %d", level)
+		c.stores[0].SetFull(false)
+		c.turn(0)
+		require.Equal(t, lastReserved+1, highest)
+	}
+}
+
+// Rules S1 and S2: a write with a sure quorum is answered after one sync, even if the leader's disk is busy again.
+func TestS2WriteTakesOneSync(t *testing.T) {
+	c := newClusterWithSlowDisk(t, 3)
+	c.slowDisks[1], c.slowDisks[2] = true, true
+	write := c.put(0, "a", "v")
+	c.runFor(0)
+	c.finishSave(0)
 	c.put(0, "b", "v")
-	c.turn(0)
-	c.put(0, "c", "v")
-	c.turn(0)
-	c.stores[0].SetFull(true)
-	_, err := c.endSave(0)
+	c.runFor(0)
+	c.finishSave(1)
+	c.finishSave(2)
+	c.runFor(0)
+	require.True(t, c.nodes[0].Saving())
+	c.mustAnswer(write)
+}
+
+// Rule S1: the core of a new epoch counts its turns from 1 again, so those of the previous one show nothing.
+func TestS1DecisionWaitsForItsVoteInANewEpoch(t *testing.T) {
+	c := newClusterWithSlowDisk(t, 3)
+	c.slowDisks[0] = false
+	c.reconfigure(0, func(*wire.Members) {})
+	c.runFor(0)
+	require.Equal(t, []epaxos.Epoch{2, 2, 2}, c.epochs())
+	c.put(0, "a", "v")
+	c.runFor(0)
+	c.slowDisks[0] = true
+	c.nodes[0].Suspect(c.now, 3, true)
+	write := c.put(0, "b", "v")
+	c.runFor(0)
+	require.NotContains(t, c.answers, write, "violation of durability: a write is answered before its vote is saved")
+}
+
+// Rule S1: a snapshot saves the state in the middle of a turn. Its decision was released early, and must be in the log.
+func TestS1DecisionOfASnapshotIsSavedWithItsMark(t *testing.T) {
+	c := newClusterWithSlowDisk(t, 3)
+	c.slowDisks[1], c.slowDisks[2] = true, true
+	id := c.snapshot(0, time.Minute)
+	c.runFor(0)
+	c.finishSave(0)
+	c.put(0, "a", "v")
+	c.runFor(0)
+	c.finishSave(1)
+	c.finishSave(2)
+	c.runFor(0)
+	c.finishSave(0)
+	defer func() {
+		require.Nil(t, recover(), "violation of durability: a mark is saved before its decision")
+	}()
+	answers, err := c.nodes[0].Execute(c.now)
 	require.NoError(t, err)
-	c.turn(0)
-	c.stores[0].SetFull(false)
-	during, after := c.saveSlots()
-	require.Empty(t, during)
-	require.Equal(t, []epaxos.Slot{3, 3}, after)
+	require.True(t, slices.ContainsFunc(answers, func(a replica.Answer) bool { return a.Proposal == id }))
+	snapshot, committed := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 2}, false
+	require.NoError(t, c.stores[0].Groups(func(_ uint64, body []byte) error {
+		g, err := wire.DecodeGroup(body)
+		for _, r := range g.Records {
+			committed = committed || r.ID == snapshot && r.Phase == epaxos.Committed
+		}
+		return err
+	}))
+	require.True(t, committed, "violation of durability: the log lacks the decision of the snapshot")
 }
 
 // Rules S1, S2 and S12: during a save, a replica serves reads and answers queries, but neither votes nor responds to a

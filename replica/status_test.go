@@ -57,7 +57,7 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 
 // A request that waits because of a limit reports this limit, before and after it is proposed.
 func TestProgressOfQueuedRequests(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newTestCluster(t, 3).withoutHomes()
 	c.drop = func(epaxos.Envelope) bool { return true }
 	perKey := epaxos.DefaultLimits().InFlightPerKey
 	for range perKey {
