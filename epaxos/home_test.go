@@ -185,7 +185,7 @@ func TestN1KeyIsContendedForAWhileAfterAnotherLeaderHasUsedIt(t *testing.T) {
 	require.Equal(t, 2, w.leaderOf(4, y), "a key of the home")
 	require.Equal(t, 4, w.leaderOf(4, writeFootprint("z")), "another key")
 	w.runFor(1200 * time.Millisecond) // eight round trips of 240 ms have passed
-	require.Equal(t, 4, w.leaderOf(4, y), "a key that is no longer used")
+	require.Equal(t, 4, w.leaderOf(4, y), "violation of progress: a key that is no longer used")
 	w.checkAnswers()
 }
 
@@ -224,7 +224,7 @@ func TestN1HomeDoesNotFollowTheRequests(t *testing.T) {
 func (w *wanCluster) checkAnswers() {
 	for id := range epaxos.ProposalID(w.lastRequest) {
 		if n := w.answerCounts[id+1]; n != 1 {
-			w.t.Errorf("request %d has %d responses", id+1, n)
+			w.t.Errorf("violation of once: request %d has %d responses", id+1, n)
 		}
 	}
 }

@@ -7,8 +7,22 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 )
+
+// Rule N9: not even an administrator may choose the anchor.
+func wantClaimOfTheAnchorRefused(t *testing.T, s *server.Server) {
+	next := wire.Members{Epoch: 5, Format: wire.Format, NextReplica: 5, Voters: []wire.Member{{Replica: 1, Incarnation: 1}}}
+	claim := wire.Control{Kind: wire.ControlReconfigure, Members: &next, Anchor: 1}
+	answer := make(chan wire.ClientResponse, 1)
+	s.Proposer().Propose(gateway.Request{Kind: wire.RequestControl, User: wire.FirstUser, Payload: wire.AppendControl(nil, &claim)},
+		func(a wire.ClientResponse) { answer <- a })
+	if a := <-answer; a.Code != wire.CodeInvalid || !strings.Contains(a.Detail, "only replicas may choose the anchor") {
+		t.Errorf("a claim of the anchor: %+v", a)
+	}
+}
 
 // TestMembershipChanges checks that a program can add, promote, update and remove replicas, and that a change has no
 // effect if it would stop the cluster.
@@ -36,6 +50,7 @@ func TestMembershipChanges(t *testing.T) {
 	if after, err = client.Admin().UpdateMember(ctx, 4, after.Voters[3].Addr); err != nil || after.Epoch != 4 {
 		t.Errorf("%+v, %v", after, err)
 	}
+	wantClaimOfTheAnchorRefused(t, c.Servers[0])
 	alone := after.Clone()
 	alone.Voters = slices.Clone(alone.Voters[:1])
 	alone.SetFaultTolerance(-1, -1)
