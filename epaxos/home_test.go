@@ -217,8 +217,8 @@ func TestN1HomeDoesNotFollowTheRequests(t *testing.T) {
 	clear(w.ledByColumn)
 	w.runWriteLoad(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
 	w.runFor(time.Second)
-	require.Equal(t, []int{0, 0, 150, 0, 0}, w.ledByColumn)
 	w.checkAnswers()
+	require.Equal(t, []int{0, 0, 150, 0, 0}, w.ledByColumn)
 }
 
 func (w *wanCluster) checkAnswers() {
