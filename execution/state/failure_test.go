@@ -73,7 +73,7 @@ func TestBugOfTheMachineFailsOneRequest(t *testing.T) {
 		require.NoError(t, err, want)
 		require.Equal(t, Failed, r.Status, want)
 		require.ErrorContains(t, r.Failure, want)
-		require.Empty(t, s.TakeWrites(), want)
+		require.Empty(t, s.TakeWrites(), "violation of whole: %s", want)
 	}
 }
 
