@@ -25,11 +25,15 @@ func (r Raw) Do(ctx context.Context, payload []byte) (Reply, error) {
 // Query sends a payload that only reads, and waits for the response. If the connection fails, the read is repeated,
 // possibly at another replica. The read is linearizable unless specified otherwise by an option.
 func (r Raw) Query(ctx context.Context, payload []byte, options ...ReadOption) (Reply, error) {
-	request := Request{Payload: payload, ReadOnly: true}
+	return r.Start(ctx, Request{Payload: payload, ReadOnly: true}.With(options...)).Wait()
+}
+
+// With returns a request that only reads, with these options.
+func (r Request) With(options ...ReadOption) Request {
 	for _, option := range options {
-		option.applyRead(&request)
+		option.applyRead(&r)
 	}
-	return r.Start(ctx, request).Wait()
+	return r
 }
 
 // Start starts an operation and returns without waiting for the response. It only blocks if WithInFlight operations
@@ -56,7 +60,7 @@ func (r Raw) KeepSession(ctx context.Context, id SessionID) error {
 }
 
 // CheckpointSession allows the cluster to forget the requests of a session below a number. Call it when their results
-// are known or not needed. A session remembers at most 8,192 requests, or 1,024 at format level 1, and rejects further
+// are known or not needed. A session remembers at most 8,192 requests, and rejects further
 // ones.
 func (r Raw) CheckpointSession(ctx context.Context, id SessionID, number uint64) error {
 	return r.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: number})
