@@ -151,7 +151,7 @@ func (e *Error) Error() string {
 		text.WriteString(", retryable")
 	}
 	text.WriteString(")")
-	if !e.Request.IsZero() && e.Outcome == Unknown {
+	if !e.Request.IsZero() && !e.Request.IsKeyed() && e.Outcome == Unknown {
 		fmt.Fprintf(&text, " of request %v", e.Request)
 	}
 	if e.Replica != 0 {

@@ -135,6 +135,9 @@ func (f *Future) useCallerRequestID() *Error {
 		return nil
 	}
 	if given, ok := f.ctx.Value(requestIDKey{}).(*callerRequestID); ok && f.request.ID.IsZero() {
+		if given.err != nil {
+			return invalidError(given.err)
+		}
 		if given.used.Swap(true) {
 			return f.newError(stateQueued, CodeInvalid,
 				fmt.Sprintf("request ID %v was already used with this context: use a new one for each request", given.id), nil)

@@ -38,6 +38,9 @@ func (r Resolution) Value() (Result, error) {
 // users, Outcome tries again until the context ends. If the request is this client's own, it also makes a checkpoint,
 // which may forget unknown outcomes. If an error says "not applied", it means this call, and not the request.
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
+	if id.IsKeyed() {
+		return Resolution{Outcome: Unknown}, invalidError(errOutcomeOfKey)
+	}
 	for {
 		outcome, checkpointed := c.session.lookupOutcome(id)
 		if outcome != 0 {

@@ -73,6 +73,7 @@ type requestIDKey struct{}
 // be returned.
 type callerRequestID struct {
 	id   RequestID
+	err  error // why there is no ID
 	used atomic.Bool
 }
 

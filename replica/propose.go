@@ -20,7 +20,11 @@ func (n *Node) proposeNow(r *waitingRequest) error {
 	if err := n.sessions.AdmitRecord(r.replicated()); err != nil {
 		return err
 	}
-	return n.core.Propose(n.now, r.Proposal, n.dated(r), f)
+	request := n.dated(r)
+	if err := n.checkKeyed(&request); err != nil {
+		return err
+	}
+	return n.core.Propose(n.now, r.Proposal, request, f)
 }
 
 // currentFootprint returns f, unless the footprint of the request depends on the state.

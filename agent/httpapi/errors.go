@@ -65,14 +65,14 @@ func (r *request) newError(err error) *failure {
 	for _, reason := range reasons {
 		if errors.Is(err, reason.err) {
 			f = refusal(reason.status, f.Text)
-			f.Code, f.Retryable = reason.code, f.Retryable || reason.code == "held" || reason.code == "timeout"
+			f.Code, f.Retryable = reason.code, f.Retryable || reason.code == "held"
 			break
 		}
 	}
 	outcome := clients.NotApplied
 	if e, ok := errors.AsType[*clients.Error](err); ok {
 		outcome, f.Retryable, f.Refusal = e.Outcome, e.Retryable, e.Refusal
-		if e.Outcome == clients.Unknown && !e.Request.IsZero() {
+		if e.Outcome == clients.Unknown && !e.Request.IsZero() && !e.Request.IsKeyed() {
 			f.Request = e.Request.String()
 		}
 		if e.Code == clients.CodeSettled {
@@ -85,6 +85,9 @@ func (r *request) newError(err error) *failure {
 	case outcome != clients.Unknown && errors.Is(err, clients.ErrOutcomeUnknown):
 		outcome, f.Retryable = clients.Unknown, false
 	}
+	if r.parameters.Has(idempotencyKey.Name) && isTemporary(f.status) {
+		f.Retryable = true // whatever the outcome is
+	}
 	f.Outcome = strings.TrimPrefix(outcome.String(), "outcome ")
 	return f
 }
@@ -93,8 +96,13 @@ func (r *request) newError(err error) *failure {
 func refusal(status int, text string) *failure {
 	return &failure{
 		status: status, Text: httpgate.Shorten(text), Code: codesOfStatus[status], Outcome: clients.NotApplied.String(),
-		Retryable: status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable,
+		Retryable: isTemporary(status),
 	}
+}
+
+func isTemporary(status int) bool {
+	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable ||
+		status == http.StatusGatewayTimeout
 }
 
 func invalid(err error) error { return invalidf("%v", err) }

@@ -13,7 +13,7 @@ import (
 
 // Parameters are those in the query, and the two headers that we define.
 var (
-	idempotencyKey = header("Idempotency-Key", "SESSION/NUMBER: with it, a repeated write takes effect once.")
+	idempotencyKey = header("Idempotency-Key", "Any string: a write that is repeated with it takes effect once.")
 	lastEventID    = header("Last-Event-ID", "Like token, which it replaces.")
 
 	writeParameters = []*huma.Param{idempotencyKey}
@@ -93,11 +93,7 @@ func (r *request) flag(name string) bool {
 // clientOptions converts readParameters to the context and the option for the request to the cluster.
 func (r *request) clientOptions(ctx context.Context) (context.Context, clients.ReadOption, error) {
 	if key := r.parameters.Get(idempotencyKey.Name); key != "" {
-		id, err := clients.ParseRequestID(key)
-		if err != nil {
-			return nil, nil, invalidf("Idempotency-Key: %v, with a session from %ssession/open", err, base)
-		}
-		ctx = clients.WithRequestID(ctx, id)
+		ctx = clients.WithIdempotencyKey(ctx, key)
 	}
 	option, err := r.readOption()
 	return ctx, option, err

@@ -110,7 +110,7 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 		f.refused(http.MethodGet, "watch?"+query, "", cause)
 	}
 	f.refused(http.MethodGet, "watch", `{"key": "a"}`, "has no body")
-	f.with("Idempotency-Key", "8e03978e").refused(http.MethodPost, "incr", `{"key": "a"}`, "SESSION/NUMBER")
+	f.with("Idempotency-Key", "/7").refused(http.MethodPost, "incr", `{"key": "a"}`, "lacks the session")
 	f.with("Idempotency-Key", lease+"/1").refused(http.MethodPost, "lease/grant", `{"ttl_s": 1}`, "Idempotency-Key")
 	f.expect("range", `{"prefix": ""}`, `"count": 0`)
 }

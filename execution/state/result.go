@@ -32,6 +32,11 @@ const (
 	OverBudget
 	// Failed means that the state machine has failed the request (rule X5). It had no effect and never will.
 	Failed
+	// KeyTooLate means that this copy of a request with an idempotency key is older than the floor of its shard (rule
+	// O13), so it had no effect. Another copy may have been executed.
+	KeyTooLate
+	// KeyRevoked means that the idempotency key has a record from before its user lost a right (rule O14).
+	KeyRevoked
 )
 
 var statusErrors = [...]wire.Refusal{
@@ -44,6 +49,15 @@ var statusErrors = [...]wire.Refusal{
 	BelowFloor: {
 		Code: wire.CodeBelowCheckpoint, Text: "the session has forgotten the request: a checkpoint covers its number",
 	},
+	KeyTooLate: {
+		Code: wire.CodeUnavailable,
+		Text: "the request was delayed for minutes, or the clocks of the voters have jumped, so this copy had no effect: " +
+			"repeat it with its idempotency key",
+	},
+	KeyRevoked: {
+		Code: wire.CodeBelowCheckpoint,
+		Text: "this idempotency key was used before its user lost a right, so its result is no longer available",
+	},
 	BeyondWindow: {
 		Code: wire.CodeAboveWindow,
 		Text: "the request number is too far above the first one that the session remembers: make a checkpoint first",
@@ -53,8 +67,8 @@ var statusErrors = [...]wire.Refusal{
 	},
 	RequestIDReused: {
 		Code: wire.CodeRequestIDReused,
-		Text: "another request was executed with the same request ID, so this one had no effect: " +
-			"use a new number for each request of a session",
+		Text: "another request was executed with the same request ID or idempotency key, so this one had no effect: " +
+			"use a new one for each request",
 	},
 	OverBudget: {
 		Code: wire.CodeOverBudget,
@@ -79,5 +93,5 @@ type Result struct {
 	Undone        bool     // for Executed: it has a result, but counts as not applied, see execution.View.Undo
 	Failure       *Failure // for Failed
 	NextBudget    int      // for Deferred: the budget of the next attempt, in bytes; 0 if it needs no larger one
-	RecordedBytes int      // by how many bytes the records of the session have grown; negative for a checkpoint
+	RecordedBytes int      // by how many bytes the records of the session or user have grown; negative for a checkpoint
 }

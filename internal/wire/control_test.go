@@ -59,6 +59,9 @@ var controlCodec = codec[Control]{
 		{"users", Control{Kind: ControlUser}},
 		{"collect", Control{Kind: ControlCollectTombstones, VersionFloor: []byte{1}, From: []byte("a"), End: []byte("b")}},
 		{"anchor", Control{Kind: ControlReconfigure, Members: &sampleMembers, Anchor: 2}},
+		{"sweep", Control{Kind: ControlSweep, Sweep: &Sweep{
+			Shard: 200, From: "a", End: "b", FloorMillis: 7000, WrongFloorMillis: 9000, LifetimeMillis: 300,
+		}}},
 	},
 	generate: func(t *rapid.T) Control {
 		switch ControlKind(drawNumber(t, uint64(ControlReconfigure), uint64(ControlExpire))) {

@@ -56,7 +56,7 @@ type trackerTest struct {
 }
 
 func newTrackerTest(t *testing.T) trackerTest {
-	tt := trackerTest{NewTracker(nil, 0, 0), t}
+	tt := trackerTest{NewTracker(nil, 0, 0, 0), t}
 	tt.SetState(state.New(emptyReader{}))
 	tt.BeginEpoch(0, 3)
 	tt.load()

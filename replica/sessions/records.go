@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -43,6 +44,9 @@ func (t *Tracker) recordBytesMaxOf(u *wire.User) int {
 // of a session is still admitted at up to twice the limit. For an administrator, who must be able to clean up, it is
 // always admitted. The same holds for settling a request, which creates its record (rule O5).
 func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
+	if state.IsKeyed(r) {
+		return t.admitKeyed(r)
+	}
 	recorded := t.recordedBytes[r.User]
 	if recorded < t.recordBytesMax/smallQuotaDivisor || r.Session.IsZero() {
 		return nil

@@ -147,6 +147,9 @@ func (m *accessModel) checkStatus(host int, request *epaxos.Request, since int, 
 // applies reports whether the state machine must get a request.
 func (m *accessModel) applies(v *graph.Vertex, i int) bool {
 	request, at := &v.Command.Requests[i], requestPosition{v.ID, i}
+	if state.IsKeyed(request) {
+		return m.sim.checker.keyed.takesEffect[at]
+	}
 	if request.User == "" && (request.Number != 0 || request.Session.IsZero()) {
 		return m.sim.checker.sessions.applies(v, i)
 	}

@@ -50,7 +50,7 @@
 //   - promise: a replica never undoes a promise or vote (checker.go).
 //   - durability: a message only promises what is on the sender's disk (messages.go), and a disk contains the effects
 //     of exactly the commands that it marks as executed (effects_checker.go).
-//   - once: each request takes effect at most once, also after retries (session_model.go, counting.go).
+//   - once: each request takes effect at most once, also after retries (session_model.go, counting.go, keyed.go).
 //   - whole: a request takes effect as a whole, or not at all (whole_writes.go).
 //   - linearizability: clients see results as if there were one copy of the data (histories.go, reads.go).
 //   - rights, leases: users can do exactly what their rights permit, and a lease deletes exactly its keys, never before

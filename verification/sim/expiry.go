@@ -163,8 +163,7 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 // wrong clock.
 func (o *checkedOrder) checkNotEarly(key string, stored []byte) {
 	sim := o.sim
-	alone := slices.ContainsFunc(sim.checker.epochs, func(e *epochState) bool { return e.members.N() == 1 })
-	if sim.checker.access.clockSkewed || sim.setup.withLocalReads || alone {
+	if sim.checker.access.clockSkewed || sim.setup.withLocalReads || sim.checker.hasHadSingleVoter() {
 		return
 	}
 	get := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})

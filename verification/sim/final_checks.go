@@ -38,6 +38,9 @@ func (sim *simulator) unfinishedWork() string {
 		if s.ExpiringKeys > 0 {
 			return fmt.Sprintf("%d keys have not expired at r%d", s.ExpiringKeys, id)
 		}
+		if sim.awaitsSweep(i) {
+			return fmt.Sprintf("r%d still has records of idempotency keys", id)
+		}
 		all := fmt.Appendf(nil, "%v", s.HighestSlots)
 		if first == nil {
 			first = all

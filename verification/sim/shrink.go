@@ -141,6 +141,9 @@ func (o Options) ReplayCommand() string {
 	if o.Calls {
 		command += " -calls"
 	}
+	if o.Keys {
+		command += " -keys"
+	}
 	if o.Copies {
 		command += " -copies"
 	}

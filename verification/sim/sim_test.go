@@ -31,6 +31,7 @@ var (
 	contended  = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
 	renewals   = flag.Bool("renewals", false, "begin new epochs often, and take a voter down for long")
 	localReads = flag.Bool("local-reads", false, "give some prefixes local readers in every run")
+	keys       = flag.Bool("keys", false, "force idempotency keys")
 	calls      = flag.Bool("calls", false, "call a command in every run")
 	copies     = flag.Bool("copies", false, "restart replicas on copies of their disks")
 	keep       = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
@@ -73,6 +74,9 @@ func TestSeeds(t *testing.T) {
 	if min(s.total.DecidedCalls, s.total.StaleAttempts, s.total.SlowFunctions) == 0 && s.total.Seeds >= 200 {
 		t.Error("no call was decided, stale or slow")
 	}
+	if min(s.total.KeyedRepeats, s.total.KeyedLateCopies) == 0 && s.total.Seeds >= 200 {
+		t.Error("no request with an idempotency key was repeated, or none was late")
+	}
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
@@ -107,6 +111,7 @@ func runOneSeed(t *testing.T) {
 	options := sim.Options{
 		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
 		Trace: *printTrace, Contended: *contended, Renewals: *renewals, LocalReads: *localReads, Copies: *copies, Calls: *calls,
+		Keys: *keys,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -208,6 +213,7 @@ func (s *seedRunner) work() {
 		options := sim.Options{
 			Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals,
 			LocalReads: *localReads, Copies: *copies, Calls: *calls,
+			Keys: *keys,
 		}
 		s.next++
 		s.mu.Unlock()

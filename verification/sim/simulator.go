@@ -21,6 +21,7 @@ type Options struct {
 	Contended        bool // whether all keys are shared and have homes, and most clients have a session
 	Renewals         bool // whether to force frequent renewals; otherwise a third of the seeds have them
 	LocalReads       bool // whether to force local readers; otherwise a third of the seeds have them
+	Keys             bool // whether to force idempotency keys; otherwise one seed in 15 has them
 	Calls            bool // whether to force calls of a command; otherwise a sixth of the seeds have them
 	Copies           bool // whether replicas restart on copies of their disks
 	Trace            bool // whether to record a trace; this does not change the run

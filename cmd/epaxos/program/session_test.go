@@ -49,7 +49,12 @@ func TestSessionCommand(t *testing.T) {
 	epaxos(cli.ExitFailed, "session", "close", s)
 	epaxos(cli.ExitOutcomeForgotten, "session", "settle", s+"/3")
 	epaxos(cli.ExitOutcomeForgotten, "incr", "n", "--request", s+"/3")
-	epaxos(cli.ExitUsage, "incr", "n", "--request", "17")
+	for range 2 {
+		if out := epaxos(cli.ExitOK, "incr", "keyed", "--request", "order 17"); !strings.Contains(out, " 1 ") {
+			t.Errorf("an increment with an idempotency key: %s", out)
+		}
+	}
+	epaxos(cli.ExitFailed, "incr", "n", "--request", "/17")
 	epaxos(cli.ExitUsage, "session", "keep", "17")
 }
 

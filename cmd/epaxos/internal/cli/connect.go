@@ -125,10 +125,7 @@ func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.C
 		return err
 	}
 	c.deadline = time.Now().Add(c.Timeout)
-	requestCtx, err := c.withRequestID(ctx)
-	if err != nil {
-		return err
-	}
+	requestCtx := c.withRequestID(ctx)
 	c.Cluster = access.ClusterName
 	client, done, err := c.Connect(ctx, access)
 	if err != nil {
@@ -270,19 +267,15 @@ func ClientCommand(
 // AddRequestFlag adds the flag --request, which gives a write a request ID so that it can be repeated safely.
 func (c *ClientFlags) AddRequestFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&c.requestID, "request", "",
-		"request ID, `SESSION/NUMBER`: repeating the command with it has no further effect; see epaxos session")
+		"idempotency `KEY`: repeating the command with it has no further effect for an hour; see epaxos session")
 }
 
 // withRequestID adds the value of --request to the context. The command must send at most one write with it.
-func (c *ClientFlags) withRequestID(ctx context.Context) (context.Context, error) {
+func (c *ClientFlags) withRequestID(ctx context.Context) context.Context {
 	if c.requestID == "" {
-		return ctx, nil
+		return ctx
 	}
-	id, err := clients.ParseRequestID(c.requestID)
-	if err != nil {
-		return nil, UsageErrorf("--request: %v", err)
-	}
-	return clients.WithRequestID(ctx, id), nil
+	return clients.WithIdempotencyKey(ctx, c.requestID)
 }
 
 var consistencies = map[string]clients.Consistency{

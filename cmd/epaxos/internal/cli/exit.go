@@ -113,6 +113,8 @@ func adviceFor(e *clients.Error) (text string) {
 	case IsOutcomeForgotten(e):
 		text += "\nThe write may have taken effect before, but the cluster no longer knows. Read what it changes. If you " +
 			"repeat it, use a new session."
+	case e.Outcome == clients.Unknown && e.Request.IsKeyed():
+		text += "\nThe write may have taken effect, or may do so later. You can repeat it with the same --request."
 	case e.Outcome == clients.Unknown && !e.Request.IsZero():
 		text += fmt.Sprintf("\nThe write may have taken effect, or may do so later. This command reports the outcome "+
 			"and makes it final:\n  epaxos session settle %v", e.Request)

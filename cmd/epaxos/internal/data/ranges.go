@@ -251,7 +251,7 @@ func (c *keyCommand) deletePrefix(
 			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were deleted, so repeat the command: %w", err),
 		}
 	} else if page.More() {
-		err = errors.New("keys are left, because --request covers one step: repeat the command with the next number")
+		err = errors.New("keys are left, because --request covers one step: repeat the command with another one")
 	}
 	if err := c.printCount("deleted", page, err); err != nil {
 		return err

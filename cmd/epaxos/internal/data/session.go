@@ -15,11 +15,13 @@ import (
 	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
-const sessionHelp = `Use a session to repeat writes safely. Open a session, and give each write its own
-request ID: --request SESSION/NUMBER, with numbers from 1 on. If the outcome is unknown
-(exit code 3), the cluster was unavailable (4), or your script crashed, run the same command
-again. The write takes effect once, and you get the result of the first time. Or run "epaxos
-session settle" to find out whether it took effect. Do not repeat it after other exit codes.
+const sessionHelp = `To repeat a write safely, give it its own key, such as a UUID: --request KEY. If the
+outcome is unknown (exit code 3), the cluster was unavailable (4), or your script crashed,
+run the same command again. The write takes effect once, and you get the result of the first
+time. Do not repeat it after other exit codes. A key counts for an hour.
+
+For a longer time, open a session, and use --request SESSION/NUMBER, with numbers from 1 on.
+"epaxos session settle" then also finds out whether a write took effect.
 
 A session remembers 8192 requests. Use a checkpoint to make room.
 It expires if it is not used for its time to live. Then the cluster no longer knows which

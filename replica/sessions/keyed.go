@@ -1,0 +1,108 @@
+package sessions
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// The records of idempotency keys: their limit, and the sweeps that delete them (rules O13 and O14).
+
+const (
+	// KeyLifetime is how long an idempotency key counts. A longer time would lower the rate of writes that fits into
+	// RecordedResultBytesMax, which is about 300 per second.
+	KeyLifetime = time.Hour
+	// sweepsPerLifetime divides it into the pause between two rounds of sweeps, which is also how long a request may be
+	// on its way to execution.
+	sweepsPerLifetime = 12
+)
+
+// ErrTooManyKeys means that the records of a user's idempotency keys are too large.
+var ErrTooManyKeys = wire.Refuse(wire.CodeQuota, "the results of its idempotency keys have reached their limit, and "+
+	"each is kept for an hour: try again in some minutes, or use a session for so many writes")
+
+// admitKeyed is AdmitRecord for a request with an idempotency key.
+func (t *Tracker) admitKeyed(r *epaxos.Request) error {
+	u, err := t.state.User(r.User)
+	if err != nil || t.keyedBytes[r.User] < t.recordBytesMaxOf(u) {
+		return err
+	}
+	if retry, err := t.state.IsRecorded(r); err != nil || retry {
+		return err
+	}
+	return fmt.Errorf("user %q: %w", r.User, ErrTooManyKeys)
+}
+
+func (t *Tracker) addKeyedBytes(user string, bytes int) {
+	t.keyedBytes[user] += bytes
+	if t.keyedBytes[user] == 0 {
+		delete(t.keyedBytes, user)
+	}
+}
+
+// ExecuteSweep executes a sweep.
+func (t *Tracker) ExecuteSweep(sweep *wire.Sweep) error {
+	if *sweep == t.sweeper.proposed {
+		t.sweeper.lostAt = 0
+	}
+	return t.state.Sweep(sweep, func(key string, valueBytes int) {
+		user, bytes, _ := state.KeyedRecordOwner(key, valueBytes)
+		t.addKeyedBytes(user, -bytes)
+	})
+}
+
+// sweeper is the progress of this replica in its round through the shards.
+type sweeper struct {
+	lifetime time.Duration
+	pausedAt time.Duration // the last time at which a round has ended, or could not continue
+	shard    uint8
+	from     string
+	isActive bool
+	proposed wire.Sweep    // only one is in flight, so that they cannot fill the queue of a slow cluster
+	lostAt   time.Duration // when we stop waiting for it; 0 after its execution
+	// lastFloors are those of the previous round. A newer one may only seem to lie in the future, because this machine
+	// has just been paused.
+	lastFloors [256]uint64
+}
+
+// PauseSweeps postpones the next sweep. The caller must call it instead of NextSweep while it is not the first live
+// voter, or has no recent agreed time. After an outage, clients thus have time to repeat their requests.
+func (t *Tracker) PauseSweeps(now time.Duration) { t.sweeper.pausedAt, t.sweeper.isActive = now, false }
+
+// NextSweep continues the round if it is due, and returns a sweep to propose, or nil. The agreed time is between
+// earliest and latest. If a sweep is lost, the next round makes up for it.
+func (t *Tracker) NextSweep(now, earliest, latest time.Duration) (*wire.Sweep, error) {
+	s := &t.sweeper
+	pause := s.lifetime / sweepsPerLifetime
+	s.isActive = now >= s.pausedAt+pause && earliest > pause
+	for until := t.state.Work() + state.TurnWork; s.isActive && now >= s.lostAt && t.state.Work() < until; {
+		sweep := wire.Sweep{
+			Shard: s.shard, From: s.from, FloorMillis: uint64((earliest - pause).Milliseconds()),
+			LifetimeMillis: uint64(s.lifetime.Milliseconds()),
+		}
+		floor, err := t.state.ShardFloor(s.shard)
+		if err != nil {
+			return nil, err
+		}
+		if floor > uint64(latest.Milliseconds()) && floor == s.lastFloors[s.shard] {
+			sweep.WrongFloorMillis = floor
+		}
+		deletes, err := t.state.PlanSweep(&sweep)
+		s.from = sweep.End
+		if s.from == "" {
+			s.lastFloors[s.shard] = floor
+			s.shard++
+			if s.shard == 0 {
+				t.PauseSweeps(now)
+			}
+		}
+		if err != nil || deletes || sweep.WrongFloorMillis != 0 {
+			s.proposed, s.lostAt = sweep, now+expiryRetryDelay
+			return &sweep, err
+		}
+	}
+	return nil, nil
+}
