@@ -339,6 +339,9 @@ func (c *client) widenFootprint(footprint epaxos.Footprint) epaxos.Footprint {
 	if widened.Range {
 		how = 0
 	}
+	if how == 5 && footprint.ReadsOnly() && c.sim.setup.budgets.Max == smallBudgetMax {
+		return footprint // it could share a command and be deferred, and a replica only expects that of real writes
+	}
 	switch how {
 	case 0:
 		return append(footprint, epaxos.Access{Mode: epaxos.Everything})
