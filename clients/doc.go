@@ -88,6 +88,7 @@
 //
 // If the outcome is Unknown, you can pass Error.Request to Client.Outcome to find out whether the write took effect. If
 // it has not taken effect by then, Outcome rules that out for good. Any client can do this, even in another process.
+// To repeat a write safely after your own process has crashed, use WithIdempotencyKey.
 //
 // If every replica that the client reaches has been cut off from a quorum for five seconds, writes, linearizable reads
 // and watches fail at once with ErrIsolated, and have no effect. Stale reads continue. Leases end when their time is

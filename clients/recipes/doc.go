@@ -1,5 +1,5 @@
-// Package recipes provides distributed locks, elections, barriers, queues and local copies of keys. They are based on
-// the transactions, leases and watches of package clients.
+// Package recipes provides distributed locks, elections, barriers, job queues and local copies of keys. They are based
+// on the transactions, leases and watches of package clients.
 //
 //	session, err := recipes.NewSession(ctx, client, 10*time.Second)
 //	...
@@ -12,8 +12,9 @@
 // Mutex, RWMutex, Election, Barrier and Queue belong to a Session, which keeps a lease alive. If the process crashes,
 // its locks are free when the lease expires. A session can have any number of them.
 //
-// Two recipes need no session, and neither does [LockFor], which is for proxies:
+// Three recipes need no session, and neither does [LockFor], which is for proxies:
 //
+//   - [JobQueue] keeps each job until a worker has acknowledged it, and delivers it again after a crash.
 //   - [Lead] runs a function while this process is the leader, and campaigns again if it loses the leadership.
 //   - [NewMirror] keeps a copy of a prefix in memory, for example of a configuration, and a watch keeps it current.
 //
@@ -69,6 +70,5 @@
 // # Limitations
 //
 // A Mutex is not reentrant, an RWMutex cannot be upgraded, and there is no deadlock detection. If a process crashes
-// after taking an item from a Queue, the item is lost. To avoid that, lock a Mutex for the item and do not remove the
-// item until it has been processed.
+// after taking an item from a Queue, the item is lost. Use a JobQueue to avoid that.
 package recipes

@@ -19,4 +19,6 @@ var (
 	ErrAbandoned = errors.New("the holder of the barrier lost its lease without opening the barrier")
 	// ErrStale means that a Fence rejected a token, because a later one has been used before.
 	ErrStale = errors.New("the token is older than one that was seen before")
+	// ErrStaleJob means that nothing was changed, because the attempt has ended, or another worker has taken the job.
+	ErrStaleJob = errors.New("this attempt of the job is over")
 )

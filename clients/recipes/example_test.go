@@ -236,6 +236,36 @@ func ExampleBarrier() {
 	// all go on: true
 }
 
+func ExampleJobQueue() {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	client := connect(ctx)
+	defer client.Close()
+
+	mail := recipes.NewJobQueue("example/mail")
+	_, err := client.Txn(ctx).Then(
+		clients.OpPut("example/orders/17", []byte("a book")), mail.OpEnqueue("17", time.Time{}, []byte("thank you")),
+	).Commit()
+	if err != nil {
+		log.Fatal(err)
+	}
+	slow, err := mail.Take(ctx, client, recipes.JobLimits{Timeout: time.Millisecond})
+	if err != nil {
+		log.Fatal(err)
+	}
+	job, err := mail.Take(ctx, client, recipes.JobLimits{}) // another worker gets it after the timeout
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%s, attempt %d\n", job.Payload, job.Attempt)
+	fmt.Println(slow.Ack(ctx, client))
+	fmt.Println(job.Ack(ctx, client, clients.OpPut("example/sent/17", nil)))
+	// Output:
+	// thank you, attempt 2
+	// this attempt of the job is over
+	// <nil>
+}
+
 func ExampleQueue() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 
 // Queue is a first-in, first-out queue. Each item is returned once. If one Enqueue returns before another one begins,
 // its item comes first. Items do not belong to a session and stay in the queue until they are taken. It is safe for
-// concurrent use.
+// concurrent use. An item is lost if its consumer crashes, so use a JobQueue for work that must be done.
 //
 //	NAME/items/NUMBER  the items
 //	NAME/numbers       the number of items so far

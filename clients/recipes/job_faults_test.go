@@ -1,0 +1,126 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+// faultyWorkers records what the workers of a queue have been told.
+type faultyWorkers struct {
+	mu           sync.Mutex
+	lastAttempts map[string]int // by ID
+
+	kills, staleAcks atomic.Int64
+}
+
+// run is the life of one worker, which is killed when ctx ends, also within a request. A worker has nothing to clean
+// up, so the cluster cannot tell this from the end of a process. Some attempts have a timeout that has ended already,
+// as with a wrong clock, and some are only acknowledged by a later worker, as after a long pause.
+func (w *faultyWorkers) run(ctx context.Context, client *clients.Client, paused *[]*recipes.Job) {
+	defer w.kills.Add(1)
+	for queue := recipes.NewJobQueue("jobs"); ctx.Err() == nil; {
+		limits := recipes.JobLimits{Timeout: 300 * time.Millisecond, Attempts: recipes.JobAttemptsMax}
+		if rand.N(10) == 0 {
+			limits.Timeout = time.Nanosecond
+		}
+		job, err := queue.Take(ctx, client, limits)
+		if err != nil {
+			continue
+		}
+		w.mu.Lock()
+		w.lastAttempts[job.ID] = max(w.lastAttempts[job.ID], job.Attempt)
+		w.mu.Unlock()
+		if rand.N(10) == 0 {
+			*paused = append(*paused, job)
+			continue
+		}
+		w.ack(ctx, client, job)
+	}
+}
+
+func (w *faultyWorkers) ack(ctx context.Context, client *clients.Client, job *recipes.Job) {
+	err := job.Ack(ctx, client, clients.OpAppend("done/"+job.ID, []byte(strconv.Itoa(job.Attempt)+" ")))
+	if errors.Is(err, recipes.ErrStaleJob) {
+		w.staleAcks.Add(1)
+	}
+}
+
+// Workers in three regions are killed again and again, while one region after another is cut off or loses its replica.
+// Each job must be acknowledged exactly once, by its last attempt.
+func TestKilledWorkersFinishEachJobDuringPartitions(t *testing.T) {
+	jobs, faultTime := longtest.Pick(300, 10_000), longtest.Pick(200*time.Millisecond, 3*time.Second)
+	cluster := servertest.NewRegions(t, 3, longtest.Pick(2*time.Millisecond, 20*time.Millisecond))
+	cluster.StartAll()
+	regions, observer := cluster.DialRegions(t.Context()), cluster.Dial(t.Context())
+	fillQueue(t, observer, recipes.NewJobQueue("jobs"), jobs)
+
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	w := faultyWorkers{lastAttempts: map[string]int{}}
+	for i := range 30 {
+		wg.Go(func() {
+			for client := regions[i%len(regions)]; ctx.Err() == nil; {
+				var paused []*recipes.Job
+				life, kill := context.WithTimeout(ctx, rand.N(time.Second))
+				w.run(life, client, &paused)
+				kill()
+				for _, job := range paused {
+					w.ack(ctx, client, job)
+				}
+			}
+		})
+	}
+	faults, faultAt := 0, time.Time{}
+	poll.Within(t, 5*time.Minute, "all jobs to be done", func() (any, bool) {
+		if time.Since(faultAt) > faultTime {
+			nextFault(cluster, faults)
+			faults, faultAt = faults+1, time.Now()
+		}
+		page, err := observer.Range(ctx, clients.Prefix("jobs/"), clients.Stale, clients.Limit(1), clients.KeysOnly())
+		return err, err == nil && page.Count == 0 && faults%2 == 0
+	})
+	stop()
+	wg.Wait()
+
+	done := 0
+	for pair, err := range observer.Scan(t.Context(), clients.Prefix("done/")) {
+		require.NoError(t, err)
+		last := w.lastAttempts[strings.TrimPrefix(pair.Key, "done/")]
+		require.Equal(t, strconv.Itoa(last)+" ", string(pair.Value), "violation of once: the attempts of %s", pair.Key)
+		done++
+	}
+	require.Equal(t, jobs, done, "violation of durability: jobs were lost")
+	require.Positive(t, w.staleAcks.Load())
+	t.Logf("%d jobs, %d faults, %d kills, %d stale acknowledgements refused", done, faults/2, w.kills.Load(), w.staleAcks.Load())
+}
+
+// nextFault begins a fault at an even step, and ends it at the next one.
+func nextFault(cluster *servertest.Cluster, step int) {
+	switch region := step / 2 % 3; step % 8 {
+	case 6:
+		cluster.Crash(region)
+	case 7:
+		cluster.Start(region)
+	case 0, 2, 4:
+		cluster.CutOff(region)
+	default:
+		cluster.Reconnect(region)
+	}
+}
