@@ -33,7 +33,7 @@ func TestLateCopyOfASweptKeyHasNoEffect(t *testing.T) {
 	require.Equal(t, state.Executed, s.keyed("", 1, 1000), "a record counts below the floor")
 	require.Equal(t, 1, s.sweep(wire.Sweep{FloorMillis: 1101}))
 	s.sweep(wire.Sweep{FloorMillis: 500}) // it was delayed, too
-	require.Equal(t, state.KeyTooLate, s.keyed("", 1, 1100), "violation of once")
+	require.Equal(t, state.KeyTooLate, s.keyed("", 1, 1100), "violation of once: its record is gone")
 	require.Equal(t, once, s.counterValue())
 	require.Equal(t, state.Executed, s.keyed("", 1, 1101))
 	require.NotEqual(t, once, s.counterValue())
@@ -78,7 +78,7 @@ func TestUserWhoLostARightGetsNoRecordedResult(t *testing.T) {
 	setRights()
 	require.Equal(t, state.Forbidden, s.keyed("ann", 1, 1000))
 	setRights("k")
-	require.Equal(t, state.KeyRevoked, s.keyed("ann", 1, 1000), "violation of rights")
+	require.Equal(t, state.KeyRevoked, s.keyed("ann", 1, 1000), "violation of rights: the result is from before the removal")
 	require.Equal(t, once, s.counterValue())
 	require.Equal(t, state.Executed, s.keyed("ann", 2, 1000))
 }
@@ -87,5 +87,5 @@ func TestUserWhoLostARightGetsNoRecordedResult(t *testing.T) {
 func TestKeyHasNoEffectBelowItsFormatLevel(t *testing.T) {
 	s := newSessionTest(t)
 	s.state.SetFormat(wire.FormatOfKeys - 1)
-	require.Equal(t, state.SessionGone, s.keyed("", 1, 1000), "violation of order")
+	require.Equal(t, state.SessionGone, s.keyed("", 1, 1000), "violation of order: an older program skips it")
 }

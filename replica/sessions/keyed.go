@@ -15,9 +15,14 @@ const (
 	// KeyLifetime is how long an idempotency key counts. A longer time would lower the rate of writes that fits into
 	// RecordedResultBytesMax, which is about 300 per second.
 	KeyLifetime = time.Hour
-	// sweepsPerLifetime divides it into the pause between two rounds of sweeps, which is also how long a request may be
+	// roundsPerLifetime divides it into the pause between two rounds of sweeps, which is also how long a request may be
 	// on its way to execution.
-	sweepsPerLifetime = 12
+	roundsPerLifetime = 12
+	// sweepsPerLifetime keeps sweeps 150 ms apart, because all replicas delete their records on the event loop. A round
+	// then takes about 80 s for each user at the limit.
+	sweepsPerLifetime = 24_000
+	// floorDoubtTime outlasts the readings of clocks. If this machine was paused, its agreed time is behind until then.
+	floorDoubtTime = 10 * time.Second
 )
 
 // ErrTooManyKeys means that the records of a user's idempotency keys are too large.
@@ -45,8 +50,8 @@ func (t *Tracker) addKeyedBytes(user string, bytes int) {
 
 // ExecuteSweep executes a sweep.
 func (t *Tracker) ExecuteSweep(sweep *wire.Sweep) error {
-	if *sweep == t.sweeper.proposed {
-		t.sweeper.lostAt = 0
+	if s := &t.sweeper; *sweep == s.proposed {
+		s.nextAt = s.proposedAt + s.lifetime/sweepsPerLifetime
 	}
 	return t.state.Sweep(sweep, func(key string, valueBytes int) {
 		user, bytes, _ := state.KeyedRecordOwner(key, valueBytes)
@@ -56,16 +61,30 @@ func (t *Tracker) ExecuteSweep(sweep *wire.Sweep) error {
 
 // sweeper is the progress of this replica in its round through the shards.
 type sweeper struct {
-	lifetime time.Duration
-	pausedAt time.Duration // the last time at which a round has ended, or could not continue
-	shard    uint8
-	from     string
-	isActive bool
-	proposed wire.Sweep    // only one is in flight, so that they cannot fill the queue of a slow cluster
-	lostAt   time.Duration // when we stop waiting for it; 0 after its execution
-	// lastFloors are those of the previous round. A newer one may only seem to lie in the future, because this machine
-	// has just been paused.
-	lastFloors [256]uint64
+	lifetime   time.Duration
+	pausedAt   time.Duration // the last time at which a round has ended, or could not continue
+	shard      uint8
+	from       string
+	isActive   bool
+	proposed   wire.Sweep // only one is in flight, so that they cannot fill the queue of a slow cluster
+	proposedAt time.Duration
+	nextAt     time.Duration  // the earliest time for the next one
+	floors     [256]seenFloor // by shard
+}
+
+// seenFloor is the floor of a shard, and when this replica first saw it.
+type seenFloor struct {
+	unixMillis uint64
+	at         time.Duration
+}
+
+// isWrong reports whether the floor of the current shard has lain in the future for floorDoubtTime.
+func (s *sweeper) isWrong(floor uint64, now, latest time.Duration) bool {
+	seen := &s.floors[s.shard]
+	if seen.unixMillis != floor {
+		*seen = seenFloor{floor, now}
+	}
+	return floor > uint64(latest.Milliseconds()) && now-seen.at > floorDoubtTime
 }
 
 // PauseSweeps postpones the next sweep. The caller must call it instead of NextSweep while it is not the first live
@@ -76,9 +95,9 @@ func (t *Tracker) PauseSweeps(now time.Duration) { t.sweeper.pausedAt, t.sweeper
 // earliest and latest. If a sweep is lost, the next round makes up for it.
 func (t *Tracker) NextSweep(now, earliest, latest time.Duration) (*wire.Sweep, error) {
 	s := &t.sweeper
-	pause := s.lifetime / sweepsPerLifetime
+	pause := s.lifetime / roundsPerLifetime
 	s.isActive = now >= s.pausedAt+pause && earliest > pause
-	for until := t.state.Work() + state.TurnWork; s.isActive && now >= s.lostAt && t.state.Work() < until; {
+	for until := t.state.Work() + state.TurnWork; s.isActive && now >= s.nextAt && t.state.Work() < until; {
 		sweep := wire.Sweep{
 			Shard: s.shard, From: s.from, FloorMillis: uint64((earliest - pause).Milliseconds()),
 			LifetimeMillis: uint64(s.lifetime.Milliseconds()),
@@ -87,20 +106,19 @@ func (t *Tracker) NextSweep(now, earliest, latest time.Duration) (*wire.Sweep, e
 		if err != nil {
 			return nil, err
 		}
-		if floor > uint64(latest.Milliseconds()) && floor == s.lastFloors[s.shard] {
+		if s.isWrong(floor, now, latest) {
 			sweep.WrongFloorMillis = floor
 		}
 		deletes, err := t.state.PlanSweep(&sweep)
 		s.from = sweep.End
 		if s.from == "" {
-			s.lastFloors[s.shard] = floor
 			s.shard++
 			if s.shard == 0 {
 				t.PauseSweeps(now)
 			}
 		}
 		if err != nil || deletes || sweep.WrongFloorMillis != 0 {
-			s.proposed, s.lostAt = sweep, now+expiryRetryDelay
+			s.proposed, s.proposedAt, s.nextAt = sweep, now, now+expiryRetryDelay
 			return &sweep, err
 		}
 	}

@@ -250,7 +250,7 @@ func (c *client) readRange() wire.Op {
 		prefix = "hot"
 	}
 	op := wire.Op{Kind: wire.OpRange, Key: []byte(prefix)}
-	if prefix != "" || c.sim.setup.withTenants || c.sim.setup.withCommands || c.sim.setup.withKeys { // not in the histories
+	if prefix != "" || c.sim.setup.withTenants || c.sim.setup.withCommands || c.sim.setup.withKeys { // no history has ~
 		op.End = []byte(prefix + "~")
 	}
 	if c.rand.IntN(3) == 0 {

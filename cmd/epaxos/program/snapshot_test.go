@@ -51,10 +51,12 @@ func TestBackupAndRestore(t *testing.T) {
 			runCommand(ctx, "", vars, "incr", "m")
 		}
 	}()
+	do(0, "ok 1 ", "incr", "keyed", "--request", "before the backup")
 	do(0, "is sound:", "snapshot", "save", file)
 	written()
 	<-writer
 	do(0, "ok", "put", "late", "1")
+	do(0, "ok 2 ", "incr", "keyed", "--request", "after the backup")
 	session := strings.TrimSpace(runCommand(ctx, "", vars, "session", "open", "-o", "raw").stdout)
 	do(0, "ok", "put", "named", "1", "--request", session+"/1")
 	_, token, found := strings.Cut(runCommand(ctx, "", vars, "watch", "late", "--state", "--count", "1").stderr, "--token ")
@@ -101,6 +103,10 @@ func TestBackupAndRestore(t *testing.T) {
 	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
 	do(cli.ExitOutcomeForgotten, "history", "put", "named", "2", "--request", session+"/1")
+	do(0, "ok 1 ", "incr", "keyed", "--request", "before the backup")
+	do(0, "1", "get", "keyed", "-o", "raw")
+	do(0, "ok 2 ", "incr", "keyed", "--request", "after the backup")
+	do(0, "2", "get", "keyed", "-o", "raw")
 	do(1, "history", "session", "keep", session)
 	do(1, "history", "get", "n", "--snapshot", snapshot)
 	do(0, "41", "get", "n", "-o", "raw")

@@ -71,7 +71,7 @@ func TestParseScriptRefused(t *testing.T) {
 		{"put a b", `x:1:1: unknown word "put"`},
 		{"then put a 1\nor", "x:2:1: unknown word"},
 		{"then", "missing operation"},
-		{"then paint a", `x:1:6: unknown operation "paint": must be one of add, append, del, del-range, expire, get`},
+		{"then paint a", `x:1:6: unknown operation "paint": must be one of add, append, del, del-range, enqueue, expire, get`},
 		{"then put a", "x:1:11: wrong number of arguments for put"},
 		{"then put a two words", "x:1:16: wrong number of arguments for put: see"},
 		{"then get a b", "wrong number of arguments for get"},
