@@ -58,6 +58,7 @@ type Handler struct {
 type userState struct {
 	values        *sharedValues
 	excessResults chan struct{} // a semaphore, see respond
+	jobQueues     *jobQueues
 }
 
 // NewHandler returns a handler for the given users. A bearer token selects a user, see agent.Users.Login.
@@ -68,7 +69,9 @@ func NewHandler(users *agent.Users, options Options) *Handler {
 	h.metrics, h.operations = metrics.NewProtocol("http", h.memory), newOperations(&options)
 	h.shared = map[*agent.User]userState{}
 	for _, user := range users.All() {
-		h.shared[user] = userState{newSharedValues(h.memory.Reserve(user.Name)), make(chan struct{}, excessResultsMax)}
+		h.shared[user] = userState{
+			newSharedValues(h.memory.Reserve(user.Name)), make(chan struct{}, excessResultsMax), &jobQueues{},
+		}
 	}
 	return h
 }
@@ -160,7 +163,7 @@ func (r *request) wait(ctx context.Context) (_ context.Context, _ *clients.Clien
 	place, ok := r.waiters.Reserve(r.user)
 	if !ok {
 		return nil, nil, nil, httpgate.Errorf(http.StatusTooManyRequests,
-			"This user has %d watches and waiting locks: watch a common prefix instead", waiters.PerUserMax)
+			"This user has %d watches and waiting requests: watch a common prefix instead", waiters.PerUserMax)
 	}
 	client, err := place.Client()
 	if err != nil {

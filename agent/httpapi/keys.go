@@ -28,6 +28,7 @@ var summaries = map[string]string{
 	"incr":          "Add delta to the number in a key, and return the sum",
 	"add":           "Add delta to the number in a key, without waiting for other additions",
 	"expire":        "Set the ttl_s of a key, or remove it",
+	"enqueue":       "Add a job to a queue",
 	"range":         "Read a page of the keys with a prefix, or between from and to",
 	"del-range":     "Delete a page of the keys with a prefix, or between from and to",
 }

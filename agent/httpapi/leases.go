@@ -27,7 +27,7 @@ func (all operations) addLeases() {
 // seconds converts a field that must be between a millisecond and limit.
 func seconds(field string, value float64, limit time.Duration) (time.Duration, error) {
 	if value < time.Millisecond.Seconds() || value > limit.Seconds() {
-		return 0, invalidf("%s is %v, but must be between 0.001 and %v", field, value, limit.Seconds())
+		return 0, invalidf("%s is %v, but must be between 0.001 and %.0f", field, value, limit.Seconds())
 	}
 	return kvjson.Seconds(value), nil
 }

@@ -38,7 +38,7 @@ type (
 
 // fenced is the result of an operation that only the holder of a token can do.
 type fenced struct {
-	Succeeded bool `json:"succeeded" doc:"False if the token was no longer that of the holder or leader."`
+	Succeeded bool `json:"succeeded" doc:"False if the token or the receipt was no longer valid."`
 }
 
 func (all operations) addLocks() {

@@ -46,6 +46,7 @@ func newOperations(options *Options) operations {
 	all.addKeys()
 	all.addWatch()
 	all.addLeases()
+	all.addJobs()
 	all.addLocks()
 	all.addSessions()
 	all.addSnapshots()

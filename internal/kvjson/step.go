@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/internal/strictjson"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -28,6 +29,10 @@ type Step struct {
 	All       bool     `json:"all,omitempty" doc:"Allow a range that lacks a beginning or an end."`
 	Lease     *string  `json:"lease,omitempty" doc:"The key is deleted when this lease ends."`
 	TTL       *float64 `json:"ttl_s,omitempty" exclusiveMinimum:"0" doc:"The key expires after this many seconds."`
+
+	Queue string     `json:"queue,omitempty"`
+	ID    Key        `json:"id,omitempty" doc:"Identifies the job, so it must be unique."`
+	Due   *time.Time `json:"due,omitempty" doc:"No worker gets the job before this time."`
 
 	lease clients.LeaseID
 }
@@ -77,6 +82,9 @@ var StepKinds = map[string]StepKind{
 			return clients.OpExpire(string(s.Key), Seconds(*s.TTL))
 		}
 		return clients.OpPersist(string(s.Key))
+	}},
+	"enqueue": {Fields: fields("op queue id", "value value_base64 due"), newOp: func(s *Step) clients.Op {
+		return recipes.NewJobQueue(s.Queue).OpEnqueue(string(s.ID), *cmp.Or(s.Due, &time.Time{}), s.Data())
 	}},
 	"range": {
 		Fields: fields("op", "prefix from to limit keys_only count_only"), ReadsOnly: true, ReturnsStored: true,

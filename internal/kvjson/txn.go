@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/internal/strictjson"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -14,6 +15,16 @@ type Txn struct {
 	If   []Condition `json:"if,omitempty"`
 	Then []Step      `json:"then,omitempty"`
 	Else []Step      `json:"else,omitempty"`
+	Ack  Receipt     `json:"ack,omitzero" doc:"A receipt. Its attempt must not be over, and then removes the job."`
+}
+
+// Receipt is the receipt of a job. Job is nil if there is none.
+type Receipt struct{ Job *recipes.Job }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (r *Receipt) UnmarshalText(text []byte) (err error) {
+	r.Job, err = recipes.ParseReceipt(string(text))
+	return err
 }
 
 // Decode decodes a request, such as a Txn or a Step. The error is a *strictjson.Error.
@@ -21,8 +32,12 @@ func Decode(data []byte, request any) error {
 	return strictjson.Unmarshal(data, request, 3*wire.OpsMax) // the client checks each of the three lists
 }
 
-// Validate applies defaults and validates the transaction.
+// Validate applies defaults and validates the transaction. It replaces Ack by a last condition and a last step.
 func (s *Txn) Validate() error {
+	if job := s.Ack.Job; job != nil {
+		s.If = append(s.If, Condition{Key: Key(job.Key), Version: &job.Version})
+		s.Then, s.Ack = append(s.Then, Step{Op: "del", Key: Key(job.Key)}), Receipt{}
+	}
 	if len(s.If)+len(s.Then)+len(s.Else) == 0 {
 		return errors.New(`the transaction is empty: see "epaxos txn --help"`)
 	}

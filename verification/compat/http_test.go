@@ -3,11 +3,17 @@ package compat
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,8 +22,12 @@ import (
 )
 
 // httpExamples returns the code blocks of a section of the guide, with the addresses of these agents.
-func httpExamples(t *testing.T, heading string, agents ...process) (blocks []string) {
-	guide, err := os.ReadFile("../../docs/http.md")
+func httpExamples(t *testing.T, heading string, agents ...process) []string {
+	return examplesOf(t, "http.md", heading, agents...)
+}
+
+func examplesOf(t *testing.T, page, heading string, agents ...process) (blocks []string) {
+	guide, err := os.ReadFile("../../docs/" + page)
 	check(t, err)
 	_, section, _ := strings.Cut(string(guide), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -48,6 +58,10 @@ func TestHTTPExamples(t *testing.T) {
 		expectLines(t, run(t, "sh", "-ec", httpExamples(t, "With curl", agent)[0]),
 			`"version":1`, `"value":"blue"`, `"key":"painted"`, `"count":2`)
 		expectLines(t, run(t, "sh", "-ec", httpExamples(t, "Repeat a write safely", agent)[0]),
+			`"value":"1"`, `"value":"1"`)
+		expectLines(t, run(t, "sh", "-ec", examplesOf(t, "jobs.md", "Over HTTP", agent)[0]),
+			`"succeeded":true`, `{"succeeded":true`, `"jobs":[]`)
+		expectLines(t, run(t, "sh", "-ec", httpExamples(t, "Repeat a write safely", agent)[1]),
 			`"value":"1"`, `"value":"1"`, `"outcome":"applied"`, `{"session"`, `{"session"`)
 		expectLines(t, run(t, "sh", "-ec", httpExamples(t, "Elections", agent)[0]),
 			`"token":1`, `"value":"db1:5432"`, `"revoked"`)
@@ -107,5 +121,58 @@ func TestHTTPWatchInPythonMissesNoChange(t *testing.T) {
 		check(t, cluster.Restart(replica.Replica))
 		_, err := cluster.DialAll(ctx, nil) // waits for the replicas
 		check(t, err)
+	}
+}
+
+// The program's first agent loses the response to each write, and is then killed. So is each replica in turn.
+func TestPythonProgramOrdersLeadsAndShips(t *testing.T) {
+	requireCommand(t, "python3", "--version")
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	cluster := startCluster(t)
+	first, second := startAgent(t, cluster, "--http"), startAgent(t, cluster, "--http")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: first.addr})
+	proxy.ModifyResponse = func(*http.Response) error { return errors.New("the response is lost") }
+	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	lossy := httptest.NewServer(proxy)
+	defer lossy.Close()
+
+	python := exec.CommandContext(ctx, "python3", "../../docs/examples/orders.py", lossy.URL, "http://"+second.addr)
+	python.Stderr = t.Output()
+	input, err := python.StdinPipe()
+	check(t, err)
+	output, err := python.StdoutPipe()
+	check(t, err)
+	check(t, python.Start())
+	defer process{Cmd: python}.kill()
+	lines, orders := bufio.NewScanner(output), 0
+	order := func(id string, count int) {
+		t.Helper()
+		fmt.Fprintln(input, id)
+		lines.Scan()
+		expectLines(t, lines.Text(), fmt.Sprint("ordered ", count))
+	}
+	client := goClient(t, cluster)
+	for _, replica := range client.Replicas() {
+		check(t, cluster.Kill(replica.Replica))
+		orders++
+		order(fmt.Sprint("book-", orders), orders)
+		check(t, cluster.Restart(replica.Replica))
+		_, err := cluster.DialAll(ctx, nil) // waits for the replicas
+		check(t, err)
+	}
+	first.kill()
+	order("book-1", 1)
+	check(t, input.Close())
+
+	var shipped []string
+	for len(shipped) < orders && lines.Scan() {
+		shipped = append(shipped, lines.Text())
+	}
+	expectLines(t, strings.Join(slices.Sorted(slices.Values(shipped)), "\n"), "book-1", "book-2", "book-3")
+	for key, want := range map[string]string{"shop/ordered": "3", "shop/shipped": "3", "shop/shipper/value": "python"} {
+		if got, err := client.Get(ctx, key); err != nil || string(got.Value) != want {
+			t.Errorf("%s is %q, want %q: %v", key, got.Value, want, err)
+		}
 	}
 }

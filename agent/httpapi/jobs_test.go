@@ -1,0 +1,102 @@
+package httpapi_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// take returns the receipt of a job, as a field of a request.
+func (f fixture) take(fields, want string) string {
+	f.t.Helper()
+	job := f.expect("job/take", `{"queue": "mail", "wait_s": 60`+fields+`}`, ``)["job"].(object)
+	job["status"] = 200.0
+	requireFields(f.t, job, want)
+	return fmt.Sprintf(`"receipt": %q`, job["receipt"])
+}
+
+func TestJobs(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	other := f.newAgent()
+	order := `{"then": [{"op": "incr", "key": "n"}, {"op": "enqueue", "queue": "mail", "id": "17", "value_base64": "/w=="}]}`
+	f.with("Idempotency-Key", "order 17").expect("txn", order, `"succeeded": true`)
+	f.expect("enqueue", `{"queue": "mail", "id": "17", "value": "again"}`, `"succeeded": false`)
+	f.expect("enqueue", `{"queue": "mail", "id": "18", "value": "", "due": "2999-01-01T00:00:00+01:00"}`, `"succeeded": true`)
+	first := f.take(`, "timeout_s": 0.001`, `"id": "17", "value_base64": "/w==", "attempt": 1`)
+	second := other.take(``, `"attempt": 2`)
+	other.with("Idempotency-Key", "order 17").expect("txn", order, `"succeeded": true`)
+	f.expect("job/take", `{"queue": "mail"}`, `"job": null`)
+	f.expect("job/take", `{"queue": "mail", "wait_s": 0.01}`, `"job": null`)
+
+	ack := func(receipt string) string {
+		return "{" + strings.Replace(receipt, "receipt", "ack", 1) + `, "then": [{"op": "incr", "key": "sent"}]}`
+	}
+	for _, path := range []string{"job/ack", "job/retry", "job/fail"} {
+		f.expect(path, "{"+first+"}", `"succeeded": false`)
+	}
+	f.expect("job/extend", "{"+first+`, "timeout_s": 9}`, `"succeeded": false, "receipt": null`)
+	f.expect("txn", ack(first), `"succeeded": false`)
+	extended := f.expect("job/extend", "{"+second+`, "timeout_s": 600}`, `"succeeded": true`)["receipt"]
+	f.expect("job/retry", fmt.Sprintf(`{"receipt": %q, "delay_s": 0.001}`, extended), `"succeeded": true`)
+	f.expect("job/fail", "{"+f.take(``, `"attempt": 3`)+"}", `"succeeded": true`)
+
+	failed := f.expect("job/failed", `{"queue": "mail"}`, `"more": false`)["jobs"].([]any)[0].(object)
+	f.expect("job/retry", fmt.Sprintf(`{"receipt": %q}`, failed["receipt"]), `"succeeded": true`)
+	f.expect("job/failed", `{"queue": "mail"}`, `"jobs": []`)
+	last := f.take(``, `"attempt": 1`)
+	f.expect("txn", ack(last), `"succeeded": true`)
+	f.expect("txn", ack(last), `"succeeded": false`)
+	f.expect("get", `{"key": "sent"}`, `"value": "1"`)
+	f.expect("range", `{"prefix": "mail/"}`, `"count": 1`)
+
+	for _, c := range [][3]string{
+		{"enqueue", `{"queue": "mail", "value": "x"}`, "requires id"},
+		{"enqueue", `{"queue": "mail", "id": "1", "value": "x", "due": "2030-01-31 09:00"}`, "due"},
+		{"enqueue", `{"queue": "mail", "id": "1", "value": "x", "due": 1900000000}`, "due"},
+		{"put", `{"key": "a", "value": "x", "due": "2030-01-31T09:00:00Z"}`, "does not support due"},
+		{"job/take", `{"queue": "mail", "attempts": 0}`, "attempts is 0"},
+		{"job/take", `{"queue": "mail", "timeout_s": 0}`, "timeout_s is 0"},
+		{"job/retry", "{" + last + `, "delay_s": -1}`, "delay_s is -1"},
+		{"job/ack", `{}`, "requires receipt"},
+		{"job/ack", `{"receipt": "17"}`, "not the receipt of a job"},
+		{"txn", `{"ack": "", "then": [{"op": "incr", "key": "sent"}]}`, "not the receipt of a job"},
+		{"txn", `{"ack": {}, "then": [{"op": "incr", "key": "sent"}]}`, "ack"},
+	} {
+		f.refused(http.MethodPost, c[0], c[1], c[2])
+	}
+}
+
+func TestFailedJobsComeInPages(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	for id := range 3 {
+		f.expect("enqueue", fmt.Sprintf(`{"queue": "mail", "id": "%d", "value": %q}`, id, strings.Repeat("x", 200<<10)), ``)
+		f.expect("job/fail", "{"+f.take(``, ``)+"}", `"succeeded": true`)
+	}
+	page := f.expect("job/failed", `{"queue": "mail"}`, `"more": true`)["jobs"].([]any)
+	require.Len(t, page, 2)
+	next := fmt.Sprintf(`{"queue": "mail", "after": %q}`, page[1].(object)["receipt"])
+	page = f.expect("job/failed", next, `"more": false`)["jobs"].([]any)
+	require.Equal(t, "2", page[0].(object)["id"])
+}
+
+func TestAnyStringIsAnIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	other := f.newAgent()
+	for _, agent := range []fixture{f, other} {
+		keyed := func(key string) fixture { return agent.with("Idempotency-Key", key) }
+		keyed("8e03978e-40d5-43e8-bc93-6894a57f9324").expect("incr", `{"key": "n"}`, `"value": "1"`)
+		keyed("orders/2").expect("put", `{"key": "a", "value": "", "ttl_s": 600}`, `"version": 1`)
+		keyed("é "+strings.Repeat("x", 5000)).expect("call/pages/visit", `"home"`, `"result": 1`)
+		keyed("refused").expect("call/pages/visit", `"closed"`, `"status": 422, "refusal": "closed"`)
+		keyed("orders/2").expect("incr", `{"key": "n"}`,
+			`"status": 409, "code": "key_reused", "outcome": "not applied", "retryable": false`)
+		require.True(t, agent.client.SessionID().IsZero(), "the agent needs no session")
+	}
+	f.expect("get", `{"key": "n"}`, `"value": "1"`)
+}
