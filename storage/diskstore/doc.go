@@ -9,6 +9,7 @@
 //
 //	log/       the groups, each with the checksum of the state after it; see log.go
 //	values/    the value log; see values.go and collect.go
+//	journal/   the changes for watches and history, on which nothing else depends; see journal.go
 //	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
 //	           the Badger database
 //	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started

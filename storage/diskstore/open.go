@@ -71,6 +71,7 @@ func (s *Store) start() error {
 		return err
 	}
 	s.opts.MemTableBytes = s.db.MemTableBytes()
+	s.openJournal()
 	if !started {
 		if err := s.initialize(); err != nil {
 			return err

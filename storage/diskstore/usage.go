@@ -47,7 +47,7 @@ func (s *Store) Usage() storage.Usage {
 		_ = s.measureFreeBytes()
 	}
 	return storage.Usage{
-		DiskBytes: u.diskBytes.Load(), FreeBytes: u.freeBytes.Load(),
+		DiskBytes: u.diskBytes.Load() + uint64(s.JournalUsage().Bytes), FreeBytes: u.freeBytes.Load(),
 		FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
 		HeadroomBytes: u.headroomBytes.Load(), CompactionBytes: u.compactionBytes.Load(),
 	}

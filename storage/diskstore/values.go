@@ -186,7 +186,9 @@ func eachValue(
 
 // valueReader reads values of the state. The buffer is reused for each value from the value log.
 type valueReader struct {
-	log    *segment.Log
+	log interface {
+		ReadAt(b []byte, from segment.Location) error
+	}
 	buffer []byte
 }
 
