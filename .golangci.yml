@@ -40,7 +40,7 @@ linters:
             - ${base-path}/execution/**
             - ${base-path}/internal/admission/**
             - ${base-path}/internal/steps/**
-            - ${base-path}/internal/watch/**
+            - ${base-path}/replica/watch/**
             - ${base-path}/internal/wire/**
             - ${base-path}/experiments/paxos/**
             - "!$test"
@@ -81,7 +81,6 @@ linters:
             - github.com/epaxos/epaxos/internal/panics
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/steps
-            - github.com/epaxos/epaxos/internal/watch
             - github.com/epaxos/epaxos/internal/wire
             - github.com/epaxos/epaxos/replica
             - github.com/epaxos/epaxos/storage$

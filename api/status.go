@@ -49,6 +49,11 @@ type Status struct {
 	JournalBytes int      `json:"journal_bytes"`
 	Malformed    uint64   `json:"malformed"`
 	Groups       uint64   `json:"groups"`
+	// These describe the changes on disk, which watches, history and undo read.
+	JournalDiskBytes uint64 `json:"journal_disk_bytes"`
+	JournalAgeMS     int64  `json:"journal_age_ms"`   // of the oldest one
+	JournalIsShort   bool   `json:"journal_is_short"` // whether the journal is full, and covers less than an hour
+	JournalGaps      uint64 `json:"journal_gaps"`     // failed writes and reads since the start
 	// These fields show which part of the log can be truncated (docs/internals/protocol.md, section K).
 	Stable        []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
 	Truncated     []uint64         `json:"truncated"`   // part of Stable that every replica knows to be stable

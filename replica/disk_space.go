@@ -45,8 +45,13 @@ func (n *Node) measureStorage() {
 	if reserve == 0 {
 		return
 	}
-	switch u := n.config.Store.Usage(); {
-	case u.FreeBytes >= max(n.FreeBytesMin(u), n.stateReceiver.NeededFreeBytes()):
+	u := n.config.Store.Usage()
+	needed := max(n.FreeBytesMin(u), n.stateReceiver.NeededFreeBytes())
+	if files := n.config.Journal.Files; files != nil {
+		files.KeepFree(needed + reserve) // it gives way first (rule H12)
+	}
+	switch {
+	case u.FreeBytes >= needed:
 		n.diskLevel = spaceAmple
 		return
 	case u.FreeBytes >= reserve+reserve/2+u.CompactionBytes:

@@ -67,6 +67,7 @@
 //	read*.go        reads: their queue, read points and tokens
 //	snapshot.go     reads of an earlier state
 //	watch.go        watches
+//	journal.go      the files of their journal, and history
 //	users.go        the rights of users
 //	status.go       the state of the replica, for the server and for operators
 //
@@ -113,6 +114,8 @@
 //	sessions        ends silent sessions
 //	snapshots       keeps earlier states for reads
 //	ttl             expires keys
+//	watch           the recent changes, and the polls that wait for the next one
+//	journal         earlier changes, in files
 //
 // # Probation
 //

@@ -15,7 +15,7 @@ import (
 // M3).
 func (n *Node) markEpochEnd() {
 	n.lastExecuted = n.graph.TakeExecuted()
-	n.addToJournal(n.lastExecuted)
+	n.addToJournal(n.lastExecuted...)
 	n.unsaved.executed = append(n.unsaved.executed, n.lastExecuted...)
 	n.unsaved.holdAction = storage.HoldThis // the store must keep the state at the end of the epoch (rule M9)
 	n.unsaved.markDirty(n.now)

@@ -6,11 +6,14 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// audit logs a request that was denied, and one to change users or members. control is its payload if it is a control
-// request. A change that is logged may still have been refused by the cluster.
-func audit(log *slog.Logger, user, client string, control []byte, code wire.Code) {
+// audit logs a request that was denied, and one to change users or members, or to purge history. control is its
+// payload if it is a control request. A change that is logged may still have been refused by the cluster.
+func audit(log *slog.Logger, user, client string, kind wire.RequestKind, control []byte, code wire.Code) {
 	if code == wire.CodeForbidden {
 		log.Warn("a request was denied", "user", user, "client", client)
+	}
+	if code == wire.CodeOK && kind == wire.RequestPurgeHistory {
+		log.Info("the history was purged", "user", user, "client", client)
 	}
 	if code != wire.CodeOK || control == nil {
 		return

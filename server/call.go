@@ -18,7 +18,7 @@ type callKind uint8
 const (
 	kindCommand callKind = iota
 	kindRead
-	kindPoll       // uses call.poll
+	kindPoll       // uses call.poll or call.history
 	kindInspection // uses call.inspect
 )
 
@@ -31,6 +31,7 @@ type call struct {
 
 	kind    callKind
 	poll    *replica.Poll
+	history *replica.HistoryPoll
 	inspect inspection // runs on the event loop
 
 	deadline         time.Time                        // zero if there is none

@@ -82,6 +82,10 @@ func (l *loop) respond(answers []replica.Answer) {
 			l.startQuery(c, a, reply)
 			continue
 		}
+		if a.Read != nil {
+			l.startFileRead(c, a.Read, reply)
+			continue
+		}
 		c.done(reply, l.explainDenial(c, err))
 		if c.Proposal == a.Proposal { // otherwise, done has submitted it again
 			l.recordWriteMetrics(c, a, executed)

@@ -61,6 +61,7 @@ type Config struct {
 	JournalBytes   int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/32
 	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
 	Timing         Timing
+	Journal        Journal
 
 	ComparePeriod    time.Duration // the time between two comparisons of the voters' states; 0 means never
 	ScrubPeriod      time.Duration // the time within which all saved data is read and verified; 0 means never
@@ -87,6 +88,13 @@ type Timing struct {
 	// is behind, the applied state may wait about five times as long.
 	WriteBack time.Duration
 	Core      epaxos.Timing
+}
+
+// Journal limits the changes that a voter keeps on disk, for watches, history and undo.
+type Journal struct {
+	Bytes   int64         // at most a tenth of the disk; with 0, there is no journal, and its files are deleted
+	Age     time.Duration // 0 means a day
+	Exclude []string      // prefixes of keys whose changes are not kept
 }
 
 // Load reads the configuration file of a replica. Environment variables are ignored.
@@ -121,6 +129,7 @@ func fromSettings(s config.Config) Config {
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,
 			WriteBack: writeBackDelay, Core: core,
 		},
+		Journal:       Journal{Bytes: int64(s.Journal.Bytes), Age: s.Journal.Age, Exclude: s.Journal.Exclude},
 		ComparePeriod: s.Storage.ComparePeriod,
 		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
 	}
@@ -148,6 +157,7 @@ func (c *Config) nodeSettings() replica.Config {
 }
 
 func (c *Config) setDefaults() {
+	c.Journal.Age = cmp.Or(c.Journal.Age, config.Default().Journal.Age)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -18,7 +18,8 @@ type published struct {
 	agreedOffset atomic.Int64 // the agreed time minus now, or 0
 
 	// It reads these.
-	draining     atomic.Bool   // set by Drain
-	scrubCount   atomic.Uint64 // number of finished scrubs
-	lastScrubEnd atomic.Int64  // end of the last scrub, on the replica's clock
+	journalDamage atomic.Uint64 // reads of the journal that have ended at a damaged file
+	draining      atomic.Bool   // set by Drain
+	scrubCount    atomic.Uint64 // number of finished scrubs
+	lastScrubEnd  atomic.Int64  // end of the last scrub, on the replica's clock
 }

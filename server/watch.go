@@ -3,7 +3,6 @@ package server
 import (
 	"time"
 
-	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -28,19 +27,14 @@ var (
 // submitWatch passes a poll to the event loop.
 func (s *Server) submitWatch(c *call, r *gateway.Request) error {
 	request, err := wire.DecodeWatchRequest(r.Payload)
-	c.kind, c.poll = kindPoll, &replica.Poll{Request: request, User: r.User}
+	c.poll = &replica.Poll{Request: request, User: r.User}
 	if err == nil && len(r.Token) > 0 {
 		c.poll.ReadToken, err = wire.DecodeReadToken(r.Token)
 	}
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	if err := r.Reserve(pollMemoryFactor * len(r.Payload)); err != nil {
-		return err
-	}
-	c.ticket = smallTicket(r.User, admission.Local)
-	s.inbox.enqueue(c)
-	return nil
+	return s.enqueuePoll(c, r)
 }
 
 // waitOf returns how long a poll waits for a change.
@@ -54,11 +48,15 @@ func waitOf(r *wire.WatchRequest) time.Duration {
 // startPoll passes the poll of a watch to the node, or refuses it while the replica is draining. Its wait only begins
 // now, because a poll whose wait ends in a queue would fail.
 func (l *loop) startPoll(now time.Duration, c *call) error {
-	if end := time.Now().Add(waitOf(&c.poll.Request)); end.Before(c.deadline) {
-		c.deadline = end
-	}
 	if l.published.draining.Load() {
 		return errDraining
+	}
+	if c.history != nil {
+		c.history.Proposal = c.Proposal
+		return l.node.History(now, *c.history)
+	}
+	if end := time.Now().Add(waitOf(&c.poll.Request)); end.Before(c.deadline) {
+		c.deadline = end
 	}
 	c.poll.Proposal = c.Proposal
 	return l.node.Watch(now, *c.poll)

@@ -18,7 +18,10 @@ func (Machine) Event(c *execution.Change) (e execution.Event, ok bool, err error
 		if !rec.found {
 			return execution.Event{Kind: execution.EventDelete, Version: rec.version}, true, nil
 		}
-		return execution.Event{Kind: execution.EventPut, Value: rec.value, Version: rec.version}, true, nil
+		return execution.Event{
+			Kind: execution.EventPut, Value: rec.value, Version: rec.version,
+			ExpiresAt: rec.expiry.deadline, IsLeased: !rec.lease.IsZero(),
+		}, true, nil
 	case execution.ChangeMerge:
 		delta := binary.BigEndian.Uint64(c.Value)
 		return execution.Event{Kind: execution.EventAdd, Delta: int64(delta)}, true, nil

@@ -21,6 +21,7 @@ type Config struct {
 	TLS     TLS     `mapstructure:"tls"`
 	Limits  Limits  `mapstructure:"limits"`
 	Watch   Watch   `mapstructure:"watch"`
+	Journal Journal `mapstructure:"journal"`
 	Timing  Timing  `mapstructure:"timing"`
 	Storage Storage `mapstructure:"storage"`
 	Admin   Admin   `mapstructure:"admin"`
@@ -58,6 +59,13 @@ type Limits struct {
 // Watch configures watches.
 type Watch struct {
 	JournalBytes Bytes `mapstructure:"journal_bytes"` // recent changes in memory
+}
+
+// Journal limits the changes on disk.
+type Journal struct {
+	Bytes   Bytes         `mapstructure:"bytes"` // 0 disables the journal
+	Age     time.Duration `mapstructure:"age"`
+	Exclude []string      `mapstructure:"exclude"` // prefixes of keys
 }
 
 // Timing contains the intervals of a replica. Wrong values may cost time, but never violate safety.

@@ -58,6 +58,7 @@ log: {level: warn, format: json}
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
 		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, RequestKeys: 4000, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 1, ExpiryBytes: 512 * MiB, Watches: 16384},
 		Watch:   Watch{JournalBytes: 16 * MiB},
+		Journal: Journal{Bytes: GiB, Age: 24 * time.Hour},
 		Timing:  Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
 		Storage: Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour, ComparePeriod: 5 * time.Minute},
 		Admin:   Admin{Listen: "auto"},
@@ -128,6 +129,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 		"timing.recover_stagger": "300ms", "storage.reserve_bytes": "1GiB",
 		"limits.expiry_bytes": "2MiB",
 		"limits.watches":      "100", "limits.homes": "0", "limits.memory": "1GiB", "watch.journal_bytes": "1MiB",
+		"journal.bytes": "2GiB", "journal.age": "1h", "journal.exclude": "a/,b/",
 		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "storage.compare_period": "1h",
 		"admin.listen": ":7001", "admin.pprof": "true", "admin.os_users": "root,1000,*", "log.level": "warn", "log.format": "json",
 	}

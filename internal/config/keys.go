@@ -104,7 +104,14 @@ var keys = []Key{
 		Help: "memory for the keys with a TTL, 160 bytes and twice the name for each, at most 1/16 of " +
 			"limits.memory; further ones are rejected"},
 	{Name: "watch.journal_bytes", kind: kindBytes, Default: "16MiB",
-		Help: "memory for recent changes, at most 1/32 of limits.memory; a watch that is further behind gets a resync"},
+		Help: "memory for recent changes, at most 1/32 of limits.memory; a watch that is further behind reads the disk"},
+	{Name: "journal.bytes", kind: kindBytes, Default: "1GiB",
+		Help: "disk space for the changes that watches, history and undo read, at most a tenth of the disk; 0 keeps none"},
+	{Name: "journal.age", kind: kindDuration, Default: "24h0m0s",
+		Help: "time after which these changes are deleted, and with them the values that they have replaced"},
+	{Name: "journal.exclude", kind: kindNames,
+		Help: "prefixes of keys whose changes are not kept on disk; set it on all replicas; in a flag or a variable, " +
+			"separated by commas"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",
 		Help: "how often timers are checked, up to half of it later while messages arrive; " +
 			"at most as long as the times below"},

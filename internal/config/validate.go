@@ -132,6 +132,13 @@ func (c Config) checkLimits(ch *checker) {
 		"%v is too small: must be 0 or at least %v", c.Limits.Memory, MemoryMin)
 	ch.requireBytesBetween("limits.expiry_bytes", c.Limits.ExpiryBytes, MiB, 64*GiB)
 	ch.requireBytesBetween("watch.journal_bytes", c.Watch.JournalBytes, journalBytesMin, 16*GiB)
+	ch.require(c.Journal.Bytes == 0 || c.Journal.Bytes >= MiB, "journal.bytes",
+		"%v is too small: must be 0 or at least 1MiB", c.Journal.Bytes)
+	ch.require(c.Journal.Age >= time.Minute, "journal.age",
+		"%v is too short: must be at least 1m; to keep no changes, set journal.bytes to 0", c.Journal.Age)
+	for _, prefix := range c.Journal.Exclude {
+		ch.require(prefix != "" && len(prefix) <= 4096, "journal.exclude", "%.64q is no prefix of a key", prefix)
+	}
 	ch.requireBytesBetween("limits.transfer_rate", c.Limits.TransferRate, transferRateMin, 4*GiB)
 	ch.require(c.Storage.ReserveBytes >= reserveBytesMin, "storage.reserve_bytes",
 		"%v is too small: must be at least %v, because a full disk would crash the store",

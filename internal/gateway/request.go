@@ -27,7 +27,8 @@ type request struct {
 func (c *conn) handleRequest(r *wire.ClientRequest) error {
 	switch r.Kind {
 	case wire.RequestCommand, wire.RequestControl, wire.RequestSnapshotPart, wire.RequestSession, wire.RequestRead,
-		wire.RequestWatch, wire.RequestExtendSnapshot, wire.RequestListSessions, wire.RequestSlowLog, wire.RequestInFlight:
+		wire.RequestWatch, wire.RequestExtendSnapshot, wire.RequestListSessions, wire.RequestSlowLog, wire.RequestInFlight,
+		wire.RequestHistory, wire.RequestPurgeHistory:
 		return c.submit(r)
 	case wire.RequestStatus:
 		c.reply(r.ID, c.statusResponse())

@@ -18,6 +18,8 @@ func FuzzEncode(f *testing.F) {
 		readTokenCodec.checkRoundTrip, watchRequestCodec.checkRoundTrip, watchResultCodec.checkRoundTrip,
 		watchTokenCodec.checkRoundTrip,
 		stagingProgressCodec.checkRoundTrip,
+		journalHeadCodec.checkRoundTrip, journalEntryCodec.checkRoundTrip, historyRequestCodec.checkRoundTrip,
+		historyResultCodec.checkRoundTrip,
 	}
 	for _, c := range messageCodecs {
 		properties = append(properties, c.checkRoundTrip)

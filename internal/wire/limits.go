@@ -46,6 +46,9 @@ const (
 	WatchEventsMax = 512       // events in a response to a watch
 	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
 
+	HistoryChangesMax = 4096    // changes in a page of history
+	HistoryBytesMax   = 1 << 20 // bytes of their keys and values; a single change may be larger
+
 	// SessionWindow is how many request numbers a session accepts, starting with Session.Floor. A number stays in the
 	// window for two to three round trips, so this allows a client 40,000 writes per second at 70 ms.
 	SessionWindow    = 8192

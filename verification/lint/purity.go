@@ -14,8 +14,8 @@ import (
 // apply.
 var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
-	"internal/wire", "internal/watch", "internal/share", "internal/admission", "replica",
-	"internal/steps", "experiments/paxos",
+	"internal/wire", "internal/share", "internal/admission", "internal/steps", "replica",
+	"experiments/paxos", "replica/journal", "replica/watch",
 	"replica/epochs", "replica/peers", "replica/sessions", "replica/snapshots", "replica/transfer", "replica/ttl",
 }
 

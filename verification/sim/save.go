@@ -111,6 +111,7 @@ func (d sharedDisk) idle() *disk {
 }
 
 func (d sharedDisk) Save(batch storage.Batch) error {
+	d.sim.hosts[d.host].journal.save(&batch, d.faultArmed && d.fault == CrashBeforeSave)
 	d.writeErr = d.idle().Save(batch)
 	return d.writeErr
 }

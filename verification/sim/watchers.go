@@ -22,7 +22,8 @@ type watcher struct {
 
 	token            []byte // empty before the first response
 	lastHost         int
-	connID           int // the last replica and its boot count, to count reconnects
+	askedHosts       uint64 // bit set of those that have answered the token with a resync
+	connID           int    // the last replica and its boot count, to count reconnects
 	pendingPoll      epaxos.ProposalID
 	begun            bool
 	readingState     bool   // whether it receives the current values
@@ -82,7 +83,7 @@ func (w *watcher) pollAnyReplica() {
 	if w.pendingPoll != 0 || sim.err != nil || sim.watchingDone {
 		return
 	}
-	if w.rand.IntN(3) == 0 || !sim.acceptsRequests(w.lastHost) {
+	if w.rand.IntN(3) == 0 && w.askedHosts == 0 || !sim.acceptsRequests(w.lastHost) {
 		w.lastHost = w.rand.IntN(len(sim.hosts))
 	}
 	i := w.lastHost
@@ -154,6 +155,15 @@ func (w *watcher) retry() {
 
 // handleAnswer processes the response to a poll.
 func (w *watcher) handleAnswer(i int, a *replica.Answer) {
+	if read, boot := a.Read, w.sim.hosts[i].bootCount; read != nil {
+		w.sim.report.WatchFileReads++
+		w.sim.schedule(randomDuration(w.rand, 0, 20*time.Millisecond), func() {
+			h := w.sim.hosts[i]
+			result, err := read()
+			w.handleAnswer(i, &replica.Answer{Result: result, Aborted: err != nil || h.node == nil || h.bootCount != boot})
+		})
+		return
+	}
 	w.pendingPoll = 0
 	w.sim.schedule(w.pollPause(), w.pollAnyReplica)
 	if a.Aborted {
@@ -176,6 +186,10 @@ func (w *watcher) handleResult(i int, body []byte) {
 		w.connID = 0
 		return
 	}
+	if result.Resync && w.triesAnotherVoter(i) {
+		return
+	}
+	w.askedHosts = 0
 	if result.Resync {
 		sim.report.WatchResyncs++
 		w.reset()
@@ -207,6 +221,19 @@ func (w *watcher) handleResult(i int, body []byte) {
 	case !result.More && !w.readingState:
 		w.checkAllChangesReceived(i)
 	}
+}
+
+// triesAnotherVoter reports whether a watcher ignores a resync, as a client does until it has asked all voters.
+func (w *watcher) triesAnotherVoter(i int) bool {
+	w.sim.checkResync(i, w)
+	w.askedHosts |= 1 << i
+	for other := range w.sim.hosts {
+		if w.askedHosts&(1<<other) == 0 && w.sim.acceptsRequests(other) {
+			w.lastHost = other
+			return true
+		}
+	}
+	return false
 }
 
 // applyPart applies only the first events, as if the connection had been closed. We then create a token for these

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -112,7 +111,7 @@ func newModel(t *testing.T, seed uint64) *model {
 		w.keys = append(w.keys, fmt.Sprintf("k%d", i))
 	}
 	bytesMax := []int{1, 600, 1500, 3000, 6000, 1 << 20}[w.IntN(6)]
-	tokens := []int{31, 50, tokenBytesMax}[w.IntN(3)] // the smallest has no room for a gap
+	tokens := []int{31, 50, TokenBytesMax}[w.IntN(3)] // the smallest has no room for a gap
 	for i := range modelReplicas {
 		r := &modelReplica{
 			model: w, index: i, epoch: 1, isExecuted: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{},
@@ -120,20 +119,12 @@ func newModel(t *testing.T, seed uint64) *model {
 		r.watches = New(bytesMax, 1000)
 		r.watches.journal.tokenBytesMax = tokens
 		r.watches.Restart(wire.InstanceSet{Epoch: 1})
-		r.setRandomUsers()
 		w.replicas = append(w.replicas, r)
 	}
 	for i := range 4 {
 		w.watchers = append(w.watchers, newWatcher(w, i))
 	}
 	return w
-}
-
-// setRandomUsers changes the partitions of the journal. They need not be the same on all replicas (rule H8).
-func (r *modelReplica) setRandomUsers() {
-	prefixes := slices.DeleteFunc(slices.Clone(r.model.keys), func(string) bool { return r.model.IntN(2) == 0 })
-	r.watches.SetUsers([]wire.User{{Write: prefixes}})
-	r.model.tracef("replica %d has partitions for %q", r.index, prefixes)
 }
 
 func newState() *state.State {
@@ -629,8 +620,6 @@ func (w *model) randomStep() {
 		r.restart()
 	case k < 114:
 		r.install(w.replicas[w.IntN(len(w.replicas))])
-	case k < 116:
-		r.setRandomUsers()
 	case k < 125:
 		r.savedCount = r.savedCount + w.IntN(len(r.executed)-r.savedCount+1)
 	case k < 160:

@@ -103,27 +103,6 @@ func BenchmarkPoll(b *testing.B) {
 	}
 }
 
-// BenchmarkPartitions measures a put in a full journal. One user sends most of them, so the changes of the others stay.
-func BenchmarkPartitions(b *testing.B) {
-	for _, c := range []struct{ users, bytes int }{{2, 64}, {1000, 64}, {2, 255 << 10}, {1000, 255 << 10}} {
-		b.Run(fmt.Sprintf("users=%d,bytes=%d", c.users, c.bytes), func(b *testing.B) {
-			w, users, slot := New(16<<20, 1), make([]wire.User, c.users), epaxos.Slot(0)
-			for i := range users {
-				users[i].Write = []string{fmt.Sprint(i, "/")}
-			}
-			w.SetUsers(users)
-			for ; slot < 100_000; slot++ {
-				w.Executed(1, slot+1, putOf(users[int(slot)%c.users].Write[0], 64))
-			}
-			changes := putOf("0/", c.bytes)
-			for b.Loop() {
-				slot++
-				w.Executed(1, slot, changes)
-			}
-		})
-	}
-}
-
 // BenchmarkLatePoll measures a poll that is 100,000 changes of other keys behind.
 func BenchmarkLatePoll(b *testing.B) {
 	for _, keysEach := range []int{1, 2000} {

@@ -37,7 +37,7 @@ func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisi
 			for int(s.entries[k].changesEnd) <= match {
 				k++
 			}
-			if position := s.entries[k].position; position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
+			if position := s.firstPosition + uint64(k); position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
 				return
 			}
 		}

@@ -32,12 +32,20 @@ type Poll struct {
 	// HasExecutedWrites reports whether this replica has executed those instances of a set that can change the watched
 	// keys. It may err towards false, and may be nil.
 	HasExecutedWrites func(*wire.InstanceSet) bool
+	// FromFiles returns the read that continues a token from the files, or nil if that must wait for a save. Without it, a
+	// poll that is behind the memory gets a resync.
+	FromFiles   func(*wire.WatchToken) FileRead
+	SkipsMemory bool // whether only the files can answer it
 }
+
+// FileRead returns the encoded result of a poll. It waits for the disk, and may run in any goroutine.
+type FileRead func() ([]byte, error)
 
 // Response is the response to a poll.
 type Response struct {
 	ID     epaxos.ProposalID
-	Result []byte // an encoded wire.WatchResult
+	Result []byte   // an encoded wire.WatchResult
+	Read   FileRead // is set instead of Result
 }
 
 // StateReader reads the state of the replica.
@@ -61,7 +69,7 @@ type Watches struct {
 	runnable     []*poll   // Serve checks them again, because there may be changes
 	stalledPolls []*poll   // polls that wait until other commands are executed
 	comparisons  int       // of changes with waiting polls, since the last call to Serve
-	progress     uint64    // grows whenever something is executed or an epoch begins
+	progress     uint64    // grows whenever something is executed or saved, or an epoch begins
 }
 
 // poll is an open poll.
@@ -69,14 +77,13 @@ type Watches struct {
 // Invariant: if journalPosition is not 0, the client does not need any changes from the entries before it.
 type poll struct {
 	Poll
-	journalPosition  uint64
-	wrongHistory     bool // whether the token belongs to another history
-	deliveredOmitted bool // whether Token.Delivered was cleared; it stands for all before journalPosition
-	awaitsWrites     bool // whether it has last stalled for Poll.HasExecutedWrites
-	state            pollState
-	stalledAt        uint64 // Watches.progress when it last stalled, or 0; see Serve
-	falseMatches     int    // number of changes that wakePolls has compared it with since it began to wait
-	listIndex        int    // its index in pollIndex.polls, while it waits
+	journalPosition uint64
+	wrongHistory    bool // whether the token belongs to another history
+	awaitsWrites    bool // whether it has last stalled for Poll.HasExecutedWrites
+	state           pollState
+	stalledAt       uint64 // Watches.progress when it last stalled, or 0; see Serve
+	falseMatches    int    // number of changes that wakePolls has compared it with since it began to wait
+	listIndex       int    // its index in pollIndex.polls, while it waits
 }
 
 type pollState uint8
@@ -102,6 +109,12 @@ func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalI
 	return w.AbortAll()
 }
 
+// Forget drops all changes. The polls that wait for the next one are not affected.
+func (w *Watches) Forget() { w.journal.restart(w.journal.executed) }
+
+// NoteSaved lets the polls continue that have waited for the files.
+func (w *Watches) NoteSaved() { w.progress++ }
+
 // BeginEpoch continues the journal in the next epoch. Open polls stay open.
 func (w *Watches) BeginEpoch(epoch epaxos.Epoch) {
 	w.journal.beginEpoch(epoch)
@@ -109,16 +122,17 @@ func (w *Watches) BeginEpoch(epoch epaxos.Epoch) {
 }
 
 // Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
-// calls for the same instance have no effect.
-func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) {
+// calls for the same instance have no effect, and return false.
+func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	w.progress++
-	if !w.journal.add(replica, slot, changes) || len(w.open) == 0 {
-		return
+	if isNew := w.journal.add(replica, slot, changes); !isNew || len(w.open) == 0 {
+		return isNew
 	}
 	id := epaxos.InstanceID{Epoch: w.journal.executed.Epoch, Replica: replica, Slot: slot}
 	for i := range changes {
 		w.wakePolls(changes[i].Key, id)
 	}
+	return true
 }
 
 // These limit how often we compare waiting polls with changes that they do not need. Above either limit, a poll
@@ -225,6 +239,9 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 		case outcome == outcomeStall:
 			p.state, p.stalledAt = pollStalled, w.progress
 			w.stalledPolls = append(w.stalledPolls, p)
+		case outcome == outcomeRead:
+			delete(w.open, p.ID)
+			responses, work = append(responses, Response{ID: p.ID, Read: b.read}), 1./servePollsMax
 		default:
 			delete(w.open, p.ID)
 			result := make([]byte, 0, b.bytes+len(b.result.Token)+8*(1+len(b.result.Events)))
@@ -239,12 +256,7 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 
 // wait adds a poll to the index, where it stays until one of its keys changes.
 func (w *Watches) wait(p *poll) {
-	j := &w.journal
-	p.journalPosition, p.falseMatches = j.nextPosition, 0
-	if j.executed.Covers(&p.Token.Delivered) && j.fitsInToken(&j.executed) {
-		p.Token.Delivered, p.deliveredOmitted = wire.InstanceSet{}, true // saves memory while many polls wait
-	}
-	p.state = pollWaiting
+	p.journalPosition, p.falseMatches, p.state = w.journal.nextPosition, 0, pollWaiting
 	w.waiting.add(p)
 }
 

@@ -281,7 +281,7 @@ func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
 	}
 	w.Executed(2, 1, putOf("a", 1))
 	p := pollOf(1, "a", "b")
-	for run := range epaxos.Slot(tokenBytesMax) {
+	for run := range epaxos.Slot(TokenBytesMax) {
 		p.Token.Delivered.Add(3, 2*run+2)
 	}
 	allocs := testing.AllocsPerRun(1, func() {

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// tokenBytesMax limits the size of the tokens that a replica creates. Clients may extend them while a response is
+	// TokenBytesMax limits the size of the tokens that a replica creates. Clients may extend them while a response is
 	// being processed. A gap in the executed instances takes about two bytes.
-	tokenBytesMax = 32 << 10
+	TokenBytesMax = 32 << 10
 	// scanKeysMax limits the number of keys read for a response with current values, because no commands can be executed
 	// in the meantime.
 	scanKeysMax = 4 << 10
@@ -26,7 +26,8 @@ type pollOutcome uint8
 const (
 	outcomeRespond pollOutcome = iota // the result is complete
 	outcomeWait                       // wait for a change of its keys
-	outcomeStall                      // wait until other commands are executed
+	outcomeStall                      // wait until other commands are executed or saved
+	outcomeRead                       // the result is in the files
 )
 
 // responseBuilder computes the response to one poll.
@@ -35,6 +36,7 @@ type responseBuilder struct {
 	state   StateReader
 	poll    *poll
 	result  wire.WatchResult
+	read    FileRead
 	err     error // set if reading the state has failed; Serve returns it
 
 	rangeEnd          string // end of the range whose changes we return
@@ -50,6 +52,9 @@ func (b *responseBuilder) build() pollOutcome {
 		return outcomeStall
 	}
 	p.CanBegin = nil
+	if p.SkipsMemory {
+		return b.readFiles()
+	}
 	if p.Token == nil {
 		p.Token = &wire.WatchToken{HistoryID: p.HistoryID, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
 		p.Token.Cursor = []byte(p.From)
@@ -75,14 +80,25 @@ func (b *responseBuilder) build() pollOutcome {
 	if p.journalPosition == 0 {
 		position, ok := j.locate(&token.Delivered)
 		if !ok {
-			return b.resync()
+			return b.readFiles()
 		}
 		p.journalPosition = position
 	}
-	if !j.contains(p.journalPosition, p.From, b.rangeEnd) {
-		return b.resync()
+	if p.journalPosition < j.segments[0].firstPosition {
+		return b.readFiles()
 	}
 	return b.addChanges(j.nextPosition)
+}
+
+// readFiles passes a poll whose next changes are not in memory to the files (rule H10).
+func (b *responseBuilder) readFiles() pollOutcome {
+	if b.poll.FromFiles == nil {
+		return b.resync()
+	}
+	if b.read = b.poll.FromFiles(b.poll.Token); b.read == nil {
+		return outcomeStall
+	}
+	return outcomeRead
 }
 
 // stateIncludes reports whether the current values of the watched keys include all changes of some instances.
@@ -103,20 +119,18 @@ func (b *responseBuilder) startFromNow() pollOutcome {
 // resync makes the client read the current values, as soon as this replica has executed all commands that the client
 // has seen.
 func (b *responseBuilder) resync() pollOutcome {
-	token := *b.poll.Token
+	b.result = Resync(*b.poll.Token, b.poll.From)
+	return outcomeRespond
+}
+
+// Resync returns the result for a watch whose next changes are lost. from is the beginning of its range.
+func Resync(token wire.WatchToken, from string) wire.WatchResult {
 	token.Delivered = token.Delivered.Clone()
-	if b.poll.deliveredOmitted { // restore the omitted set, so that the client does not see older values
-		if !b.journal.fitsInToken(&b.journal.executed) {
-			return outcomeStall
-		}
-		token.Delivered = b.journal.executed
-	}
 	if token.Partial != nil {
 		token.Delivered.Add(token.Partial.Replica, token.Partial.Slot)
 	}
-	token.Partial, token.Cursor = nil, []byte(b.poll.From)
-	b.result = wire.WatchResult{Resync: true, More: true}
-	return b.finish(token)
+	token.Partial, token.Cursor = nil, []byte(from)
+	return wire.WatchResult{Resync: true, More: true, Token: wire.AppendWatchToken(nil, &token)}
 }
 
 // addChanges adds the changes of the entries before a position.
@@ -137,7 +151,7 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	}
 	stopped, index := to, 0
 	from := j.skipDelivered(p.journalPosition, to, &delivered)
-	j.visitKeys(from, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []change) bool {
+	j.visitKeys(from, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []execution.Change) bool {
 		if delivered.Has(id) {
 			return true
 		}
@@ -174,7 +188,7 @@ func (b *responseBuilder) resumePartial(
 	}
 	next, full := 0, false
 	b.journal.visit(b.poll.journalPosition, b.journal.nextPosition,
-		func(_ uint64, at epaxos.InstanceID, changes []change) bool {
+		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
 			if found = at == id; found {
 				next, full = b.addInstance(id, changes, int(part.NextChange))
 			}
@@ -201,7 +215,7 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 	executed := b.journal.executedBefore(position)
 	token.Delivered.Merge(&executed)
 	if index > 0 {
-		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []change) bool {
+		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, NextChange: uint32(index)}
 			return false
 		})
@@ -209,11 +223,7 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 	if b.journal.fitsInToken(&token.Delivered) {
 		return b.finish(token)
 	}
-	outcome := b.shrinkToken(delivered, token, position)
-	if outcome == outcomeStall && b.journal.lacksEntries(b.journal.segmentOf(position)) {
-		return b.resync() // waiting does not close the gaps that dropped entries leave
-	}
-	return outcome
+	return b.shrinkToken(delivered, token, position)
 }
 
 // shrinkToken finishes a response whose token is too large. A token grows with each gap in its set of instances.
@@ -259,12 +269,12 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 // addInstance adds the changes of an instance, starting at an index. If the response is full, the index of the next
 // change is returned.
 func (b *responseBuilder) addInstance(
-	id epaxos.InstanceID, changes []change, from int,
+	id epaxos.InstanceID, changes []execution.Change, from int,
 ) (next int, full bool) {
 	added := false
-	for k := range changes {
-		c, i := &changes[k].Change, int(changes[k].index)
-		if i < from || !inRange(c.Key, b.poll.From, b.rangeEnd) {
+	for i := from; i < len(changes); i++ {
+		c := &changes[i]
+		if !inRange(c.Key, b.poll.From, b.rangeEnd) {
 			continue
 		}
 		e, ok, err := b.state.Event(c)
@@ -275,11 +285,7 @@ func (b *responseBuilder) addInstance(
 		if !ok {
 			continue
 		}
-		event := wire.WatchEvent{
-			Kind: eventKinds[e.Kind], Instance: id, Index: uint32(i),
-			Key: []byte(c.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
-		}
-		if !b.addEvent(event) {
+		if !b.addEvent(NewEvent(id, uint32(i), []byte(c.Key), &e)) {
 			return i, true
 		}
 		added = true
@@ -292,6 +298,13 @@ func (b *responseBuilder) addInstance(
 
 var eventKinds = [...]wire.WatchEventKind{
 	execution.EventPut: wire.WatchPut, execution.EventDelete: wire.WatchDelete, execution.EventAdd: wire.WatchAdd,
+}
+
+// NewEvent returns the event of a change for a client.
+func NewEvent(id epaxos.InstanceID, index uint32, key []byte, e *execution.Event) wire.WatchEvent {
+	return wire.WatchEvent{
+		Kind: eventKinds[e.Kind], Instance: id, Index: index, Key: key, Value: e.Value, Version: e.Version, Delta: e.Delta,
+	}
 }
 
 // addEvent appends an event. It returns false if the response is full.

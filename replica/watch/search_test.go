@@ -12,11 +12,10 @@ import (
 	"github.com/epaxos/epaxos/execution"
 )
 
-// Between the searches, segments grow, lose changes and are merged.
+// Between the searches, segments grow and are dropped.
 func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
 	for seed := range uint64(8) {
 		random, w := rand.New(rand.NewPCG(seed, 0)), newTestWatches(1)
-		w.SetUsers(testUsers)
 		j := &w.journal
 		randomKey := func() string {
 			return fmt.Sprint([]string{"a/", "a/", "a/", "z/", "z/", "v"}[random.IntN(6)], random.IntN(1000))
@@ -33,13 +32,13 @@ func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
 			to := min(from+random.Uint64N(600), j.nextPosition)
 			end := []string{key + "\x00", key + "~", randomKey(), ""}[random.IntN(4)]
 			var want, got []string
-			j.visit(from, to, func(position uint64, id epaxos.InstanceID, changes []change) bool {
-				if slices.ContainsFunc(changes, func(c change) bool { return inRange(c.Key, key, end) }) {
+			j.visit(from, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+				if slices.ContainsFunc(changes, func(c execution.Change) bool { return inRange(c.Key, key, end) }) {
 					want = append(want, fmt.Sprint(position, id, len(changes)))
 				}
 				return true
 			})
-			j.visitKeys(from, to, key, end, func(position uint64, id epaxos.InstanceID, changes []change) bool {
+			j.visitKeys(from, to, key, end, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
 				got = append(got, fmt.Sprint(position, id, len(changes)))
 				return true
 			})
@@ -55,7 +54,7 @@ func floodedWatches(instances, keysEach int) *Watches {
 	for slot := range instances {
 		changes := make([]execution.Change, keysEach)
 		for i := range changes {
-			changes[i].Key = fmt.Sprint(testUsers[0].Write[(slot+i)%2], slot, i)
+			changes[i].Key = fmt.Sprint([]string{"a/", "z/"}[(slot+i)%2], slot, i)
 		}
 		w.Executed(1, epaxos.Slot(slot+1), changes)
 	}

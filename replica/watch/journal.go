@@ -10,8 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Journal contains the last executed instances and their changes. If its size limit is exceeded, the largest
-// partitions lose their oldest changes (rule H8).
+// Journal contains the last executed instances and their changes. If its size limit is exceeded, it drops the oldest.
 //
 // Invariant: there is at least one segment. Each segment starts where the previous one ends, and contains the set of
 // instances that were executed before it.
@@ -20,45 +19,32 @@ type Journal struct {
 	tokenBytesMax int
 	executed      wire.InstanceSet
 	segments      []segment
-	partitions    []partition // sorted; the first one has no keys, and counts the entries without changes
 	bytes         int
 	nextPosition  uint64 // number of the next entry
 	marks         []byte // reused by markMatches
 }
 
-// segment contains entries of one epoch. They are consecutive, except for those that were dropped. A search starts at
-// the beginning of a segment.
+// segment contains consecutive entries of one epoch. A search starts at the beginning of a segment.
 type segment struct {
 	executedBefore wire.InstanceSet // executed before the first entry
 	firstPosition  uint64           // number of the first entry
 	entries        []entry
-	changes        []change // the changes of all entries
-	packedCount    int      // number of changes at the beginning that are packed
-	byKey          []uint32 // the indexes of the first len(byKey) changes, sorted by their keys
+	changes        []execution.Change // the changes of all entries
+	packedCount    int                // number of changes at the beginning that are packed
+	byKey          []uint32           // the indexes of the first len(byKey) changes, sorted by their keys
 	bytes          int
-	isOld          bool // whether its changes count for their partitions, and may be dropped; old segments come first
 }
 
 // entry is an executed instance. It must be small, because there is one for each command.
 type entry struct {
-	position   uint64
 	slot       epaxos.Slot
 	replica    epaxos.ReplicaID
 	changesEnd uint32 // end of its changes in segment.changes; they start at the end of the previous entry
 }
 
-// change is a change of an entry.
-type change struct {
-	execution.Change
-	index     uint32 // among all changes of its instance, including dropped ones
-	partition uint32 // index in Journal.partitions, if its segment is old
-}
-
-func (c *change) bytes() int { return changeOverheadBytes + c.Size() }
-
 // search returns the number of entries before a position.
 func (s *segment) search(position uint64) int {
-	return sort.Search(len(s.entries), func(i int) bool { return s.entries[i].position >= position })
+	return int(min(max(position, s.firstPosition)-s.firstPosition, uint64(len(s.entries))))
 }
 
 // setBytes returns the size of executedBefore.
@@ -69,8 +55,8 @@ func (s *segment) setBytes() (bytes int) {
 	return bytes
 }
 
-// isFull reports whether the next segment should begin. Many gaps make segments longer, because their sets
-// count for no partition, and would otherwise displace the changes of all users (rule H8).
+// isFull reports whether the next segment should begin. Many gaps make segments longer, because their sets would
+// otherwise displace the changes.
 func (s *segment) isFull(bytesMax int) bool {
 	count, setBytes := len(s.entries), s.setBytes()
 	return count >= segmentEntries && count*entryBytes >= setBytes || count > 0 && s.bytes-setBytes >= bytesMax
@@ -90,7 +76,7 @@ func (s *segment) changesBefore(n int) int {
 }
 
 // changesOf returns the changes of an entry.
-func (s *segment) changesOf(i int) []change {
+func (s *segment) changesOf(i int) []execution.Change {
 	return s.changes[s.changesBefore(i):s.entries[i].changesEnd]
 }
 
@@ -124,13 +110,13 @@ const (
 
 	segmentEntries      = 256
 	segmentsPerJournal  = 16  // a segment ends when its entries take 1/16 of the size limit
-	entryBytes          = 24  // an entry without changes
+	entryBytes          = 16  // an entry without changes
 	changeOverheadBytes = 120 // overhead of a change, including its entry
 	runBytes            = 16
 )
 
 func newJournal(bytesMax int) Journal {
-	j := Journal{bytesMax: bytesMax, tokenBytesMax: tokenBytesMax, nextPosition: 1, partitions: make([]partition, 2)}
+	j := Journal{bytesMax: bytesMax, tokenBytesMax: TokenBytesMax, nextPosition: 1}
 	j.startSegment()
 	return j
 }
@@ -138,9 +124,6 @@ func newJournal(bytesMax int) Journal {
 // restart clears the journal, and sets the instances that have already been executed.
 func (j *Journal) restart(executed wire.InstanceSet) {
 	j.segments, j.bytes, j.executed = nil, 0, executed
-	for i := range j.partitions {
-		j.partitions[i].bytes = 0
-	}
 	j.startSegment()
 }
 
@@ -157,7 +140,7 @@ func (j *Journal) startSegment() {
 	if last := len(j.segments) - 1; last >= 0 { // the new segment probably grows as large as the last one
 		j.segments[last].pack()
 		s.entries = make([]entry, 0, len(j.segments[last].entries))
-		s.changes = make([]change, 0, len(j.segments[last].changes))
+		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
 	}
 	s.bytes = s.setBytes()
 	j.bytes += s.bytes
@@ -179,18 +162,30 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 		bytes = entryBytes
 	}
 	for i := range changes {
-		s.changes = append(s.changes, change{Change: changes[i], index: uint32(i)})
-		bytes += s.changes[len(s.changes)-1].bytes()
+		bytes += changeOverheadBytes + changes[i].Size()
 	}
+	s.changes = append(s.changes, changes...)
 	if len(s.changes)-s.packedCount > unpackedChangesMax {
 		s.pack()
 	}
-	s.entries = append(s.entries, entry{j.nextPosition, slot, replica, uint32(len(s.changes))})
+	s.entries = append(s.entries, entry{slot, replica, uint32(len(s.changes))})
 	s.bytes += bytes
 	j.bytes += bytes
 	j.nextPosition++
 	j.truncate()
 	return true
+}
+
+// truncate enforces the size limit.
+func (j *Journal) truncate() {
+	if j.segments[len(j.segments)-1].bytes > j.bytesMax {
+		j.startSegment() // the last segment is never dropped
+	}
+	for j.bytes > j.bytesMax && len(j.segments) > 1 {
+		j.bytes -= j.segments[0].bytes
+		j.segments[0] = segment{}
+		j.segments = j.segments[1:]
+	}
 }
 
 // locate returns the position at which to start a search for instances that are not in a set. It returns false if some
@@ -207,7 +202,7 @@ func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool)
 // skipDelivered returns the position of the first entry in [from, to) that is not in a set, or else to.
 func (j *Journal) skipDelivered(from, to uint64, delivered *wire.InstanceSet) uint64 {
 	first := to
-	j.visit(from, to, func(position uint64, id epaxos.InstanceID, _ []change) bool {
+	j.visit(from, to, func(position uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 		if !delivered.Has(id) {
 			first = position
 		}
@@ -216,25 +211,13 @@ func (j *Journal) skipDelivered(from, to uint64, delivered *wire.InstanceSet) ui
 	return first
 }
 
-// contains reports whether the journal has all changes of the keys in [from, end) since a position.
-func (j *Journal) contains(position uint64, from, end string) bool {
-	return position >= max(j.segments[0].firstPosition, j.completeSince(from, end))
-}
-
-// lacksEntries reports whether entries were dropped from a segment.
-func (j *Journal) lacksEntries(i int) bool {
-	s := &j.segments[i]
-	return i+1 < len(j.segments) && s.firstPosition+uint64(len(s.entries)) < j.segments[i+1].firstPosition
-}
-
 // segmentOf returns the index of the segment that contains a position. For the end of the journal it is the last
 // segment.
 func (j *Journal) segmentOf(position uint64) int {
 	return sort.Search(len(j.segments), func(i int) bool { return j.segments[i].firstPosition > position }) - 1
 }
 
-// executedBefore returns a new set of the instances that were executed before a position, except for those that were
-// dropped from its segment.
+// executedBefore returns a new set of the instances that were executed before a position.
 func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
 	if position >= j.nextPosition {
 		return j.executed.Clone()
@@ -248,14 +231,14 @@ func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
 }
 
 // entryVisitor is called for each entry. It returns false to stop.
-type entryVisitor func(position uint64, id epaxos.InstanceID, changes []change) bool
+type entryVisitor func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool
 
 // visit calls f for the entries in [from, to).
 func (j *Journal) visit(from, to uint64, f entryVisitor) {
 	for i := j.segmentOf(from); i < len(j.segments); i++ {
 		s := &j.segments[i]
 		for k := s.search(from); k < len(s.entries); k++ {
-			if position := s.entries[k].position; position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
+			if position := s.firstPosition + uint64(k); position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
 				return
 			}
 		}

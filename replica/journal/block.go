@@ -1,0 +1,146 @@
+package journal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"iter"
+	"slices"
+
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+const (
+	blockVersion = 1
+	headerBytes  = 1 + 4*4
+)
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	errDamaged = errors.New("a block is damaged")
+)
+
+// appendBlock appends a block with a head and an encoded body.
+func appendBlock(dst []byte, h *wire.JournalHead, body []byte) []byte {
+	start := len(dst)
+	dst = wire.AppendJournalHead(append(dst, make([]byte, headerBytes)...), h)
+	header, head := append(dst[start:start], blockVersion), dst[start+headerBytes:]
+	for _, n := range [...]uint32{
+		uint32(len(head)), uint32(len(body)), crc32.Checksum(head, castagnoli), crc32.Checksum(body, castagnoli),
+	} {
+		header = binary.LittleEndian.AppendUint32(header, n)
+	}
+	return append(dst, body...)
+}
+
+// block is a block whose head has been read.
+type block struct {
+	wire.JournalHead
+	file    *io.SectionReader
+	head    part
+	body    part
+	scratch []byte // the encoded head
+}
+
+// part is the head or the body of a block.
+type part struct {
+	offset, length int64
+	checksum       uint32
+}
+
+func (p part) end() int64 { return p.offset + p.length }
+
+func (p part) read(file *io.SectionReader, buffer []byte) ([]byte, error) {
+	if p.end() > file.Size() {
+		return nil, io.ErrUnexpectedEOF
+	}
+	buffer = slices.Grow(buffer[:0], int(p.length))[:p.length]
+	if _, err := file.ReadAt(buffer, p.offset); err != nil {
+		return nil, err
+	}
+	if crc32.Checksum(buffer, castagnoli) != p.checksum {
+		return nil, errDamaged
+	}
+	return buffer, nil
+}
+
+// blocksOf yields the blocks of a file, up to the first error. Each is valid until the next one. It never searches for
+// a block behind damage, because users choose the bytes of values (rule S11).
+func blocksOf(files storage.Journal, number uint64) iter.Seq2[*block, error] {
+	return func(yield func(*block, error) bool) {
+		file, done, err := files.Open(number)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		defer done()
+		for b := (&block{file: file}); b.body.end() < file.Size(); {
+			if err := b.readNext(); !yield(b, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+func (b *block) readNext() (err error) {
+	var header [headerBytes]byte
+	if _, err := b.file.ReadAt(header[:], b.body.end()); err != nil {
+		return err
+	}
+	if header[0] != blockVersion {
+		return fmt.Errorf("a block has the unknown version %d", header[0])
+	}
+	field := func(i int) uint32 { return binary.LittleEndian.Uint32(header[1+4*i:]) }
+	b.head = part{b.body.end() + headerBytes, int64(field(0)), field(2)}
+	b.body = part{b.head.end(), int64(field(1)), field(3)}
+	if b.scratch, err = b.head.read(b.file, b.scratch); err != nil {
+		return err
+	}
+	b.JournalHead, err = wire.DecodeJournalHead(b.scratch)
+	return err
+}
+
+// entry is a change in a block.
+type entry struct {
+	wire.JournalEntry
+	key []byte
+}
+
+func appendKey(keys []byte, key string, entryBytes int) []byte {
+	keys = append(binary.AppendUvarint(keys, uint64(len(key))), key...)
+	return binary.AppendUvarint(keys, uint64(entryBytes))
+}
+
+// entries returns the changes of the keys in [from, end). It only reads the body if there are any.
+func (b *block) entries(from, end string) (found []entry, err error) {
+	var body []byte
+	for keys, offset := b.Keys, uint64(0); len(keys) > 0; {
+		keyBytes, n := binary.Uvarint(keys)
+		if n <= 0 || keyBytes > uint64(len(keys)-n) {
+			return nil, errDamaged
+		}
+		key := keys[n:][:keyBytes]
+		length, m := binary.Uvarint(keys[n+len(key):])
+		if m <= 0 || length > uint64(b.body.length)-offset {
+			return nil, errDamaged
+		}
+		keys, offset = keys[n+len(key)+m:], offset+length
+		if string(key) < from || end != "" && string(key) >= end {
+			continue
+		}
+		if body == nil {
+			if body, err = b.body.read(b.file, nil); err != nil {
+				return nil, err
+			}
+		}
+		e, err := wire.DecodeJournalEntry(body[offset-length : offset])
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, entry{e, key})
+	}
+	return found, nil
+}

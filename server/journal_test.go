@@ -1,0 +1,194 @@
+package server_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+// historyOf returns lines such as "admin put k v>w".
+func historyOf(ctx context.Context, t *testing.T, client *clients.Client, span clients.Span) (lines []string) {
+	t.Helper()
+	value := func(v *clients.HistoryValue) string {
+		if v == nil {
+			return "-"
+		}
+		return fmt.Sprintf("%.3s", v.Value)
+	}
+	for c, err := range client.History(ctx, span, time.Time{}) {
+		require.NoError(t, err)
+		lines = append(lines, strings.Trim(fmt.Sprintf("%s %v %s %s>%s", c.User, c.Type, c.Key, value(c.Old), value(c.New)), " ->"))
+	}
+	return lines
+}
+
+// Rules H9, H10 and H13.
+func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
+	t.Parallel()
+	ctx, span := testContext(t), clients.Prefix("a/")
+	c := startCluster(t, 3)
+	client := c.Dial(ctx)
+	token := must(client.Watch(ctx, span))(t).Token()
+	large := bytes.Repeat([]byte("L"), 1<<20)
+	must(client.Put(ctx, "a/1", large))(t)
+	want := []string{"admin put a/1 ->LLL"}
+	require.Equal(t, want, historyOf(ctx, t, client, span), "violation of watch: an acknowledged write is missing")
+	must(client.Put(ctx, "a/1", append(large[1:], 'M')))(t)
+	must(client.Txn(ctx).Then(clients.OpPut("a/2", []byte("x")), clients.OpPut("b", nil), clients.OpDelete("a/1")).Commit())(t)
+	want = append(want, "admin put a/1 LLL>LLL", "admin put a/2 ->x", "admin delete a/1 LLL")
+	for i := range 3 {
+		c.Crash(i)
+	}
+	c.StartAll()
+	c.awaitConvergence()
+
+	for lost := range 3 { // a new client must ask the others, although it is not connected to them yet
+		client := c.Dial(ctx)
+		w := must(client.Watch(ctx, span, clients.FromToken(token)))(t)
+		require.True(t, bytes.Equal(large, must(w.Next(ctx))(t).Value), "violation of watch: %d voters lack the change", lost)
+		require.EqualValues(t, 'M', must(w.Next(ctx))(t).Value[len(large)-1])
+		wantEvents(ctx, t, w, "put a/2=x@1", "delete a/1@3")
+		require.Equal(t, want, historyOf(ctx, t, client, span), "violation of watch")
+
+		c.Stop(lost)
+		for _, name := range must(filepath.Glob(filepath.Join(c.Config(lost).Dir, "journal", "*")))(t) {
+			require.NoError(t, os.WriteFile(name, []byte("damaged"), 0o600))
+		}
+		c.Start(lost)
+		c.awaitConvergence()
+	}
+	client = c.Dial(ctx)
+	wantEvents(ctx, t, must(client.Watch(ctx, span, clients.FromToken(token)))(t), "resync")
+	require.Equal(t, []string{"gap"}, historyOf(ctx, t, client, span))
+	_, err := client.PlanUndo(ctx, span, clients.Selection{})
+	require.ErrorIs(t, err, clients.ErrHistoryGap, "violation of watch")
+	poll.Until(t, "the damage is counted", func() (any, bool) { return nil, c.Servers[0].Status().JournalGaps > 0 })
+}
+
+// Rules H13 and H14.
+func TestHistoryIsPrivate(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := newCluster(t, 3)
+	c.Configure = func(config *server.Config) { config.Journal.Exclude = []string{"shop/cache/"} }
+	c.StartAll()
+	admin := c.Dial(ctx)
+	file, _, err := bootstrap.NewUser(c.Dir, "shop")
+	require.NoError(t, err)
+	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}}))
+	shop := must(profile.Dial(ctx, file))(t)
+	defer shop.Close()
+	token := must(admin.Watch(ctx, clients.SingleKey("shop/1")))(t).Token()
+	must(shop.Put(ctx, "shop/1", []byte("hunter2")))(t)
+	must(shop.Delete(ctx, "shop/1"))(t)
+	must(shop.Put(ctx, "shop/cache/1", nil))(t)
+	require.ElementsMatch(t, []string{"shop put shop/1 ->hun", "shop delete shop/1 hun", "excluded shop/cache/"},
+		historyOf(ctx, t, shop, clients.Prefix("shop/")))
+	require.ErrorIs(t, firstError(shop.History(ctx, clients.Span{}, time.Time{})), clients.ErrForbidden)
+	laterPage := base64.RawURLEncoding.EncodeToString(wire.AppendHistoryRequest(nil, &wire.HistoryRequest{
+		Through: wire.ReadToken{HistoryID: c.Servers[0].Status().Members.HistoryID, Epoch: 1, Deps: make(epaxos.Dependencies, 3)},
+	}))
+	_, err = shop.HistoryPage(ctx, clients.Span{}, time.Time{}, laterPage) // it needs no read, so the replica must refuse it
+	require.ErrorIs(t, err, clients.ErrForbidden, "violation of watch")
+
+	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{""}}))
+	require.ErrorIs(t, shop.Admin().PurgeHistory(ctx), clients.ErrForbidden, "violation of watch")
+
+	require.NoError(t, admin.Admin().PurgeHistory(ctx))
+	require.Equal(t, []string{"gap"}, historyOf(ctx, t, admin, clients.Span{}), "violation of watch")
+	w := must(admin.Watch(ctx, clients.SingleKey("shop/1"), clients.FromToken(token)))(t)
+	require.Equal(t, clients.EventResync, must(w.Next(ctx))(t).Type, "violation of watch: the memory has a purged change")
+
+	c.Stop(2)
+	short, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	require.ErrorContains(t, admin.Admin().PurgeHistory(short), "voter n3 may still have its history")
+}
+
+// Rule H15.
+func TestUndo(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	client := startCluster(t, 1).Dial(ctx)
+	large := bytes.Repeat([]byte("L"), 100<<10)
+	lease := must(client.GrantLease(ctx, time.Minute))(t)
+	txn := client.Txn(ctx).Then(
+		clients.OpPut("large", large), clients.OpPut("ttl", nil, clients.WithTTL(time.Hour)),
+		clients.OpPut("leased", nil, clients.WithLease(lease.ID())), clients.OpPut("counter", []byte("1")),
+	)
+	for _, key := range []string{"changed", "later", "meanwhile", "again", "repaired"} {
+		txn.Then(clients.OpPut(key, []byte("good")))
+	}
+	for i := range 450 {
+		txn.Then(clients.OpPut(fmt.Sprint("many/", i), fmt.Append(nil, i)))
+	}
+	must(txn.Commit())(t)
+	expires := must(client.Get(ctx, "ttl"))(t).Expires
+	historyOf(ctx, t, client, clients.SingleKey("large")) // waits until it is saved, so that the next change refers to it
+
+	txn = client.Txn(ctx).Then(
+		clients.OpDeleteRange(clients.Prefix("many/")), clients.OpPut("changed", []byte("bad")), clients.OpPut("changed", nil),
+		clients.OpPut("created", nil), clients.OpAdd("counter", 5),
+	)
+	for _, key := range []string{"large", "ttl", "leased", "later", "meanwhile", "again", "repaired"} {
+		txn.Then(clients.OpDelete(key))
+	}
+	must(txn.Commit())(t)
+	must(client.Put(ctx, "later", []byte("new")))(t)
+	must(client.Put(ctx, "repaired", []byte("good")))(t)
+	var selection clients.Selection
+	for c := range client.History(ctx, clients.SingleKey("created"), time.Time{}) {
+		selection.Request = c.Request
+	}
+	actions := func(undo *clients.Undo) map[clients.UndoAction]string {
+		keys := map[clients.UndoAction]string{}
+		for _, step := range undo.Steps() {
+			if !strings.HasPrefix(step.Key, "many/") {
+				keys[step.Action] += step.Key + " "
+			}
+		}
+		return keys
+	}
+	undo := must(client.PlanUndo(ctx, clients.Span{}, selection))(t)
+	require.Equal(t, map[clients.UndoAction]string{
+		"restore": "again changed large meanwhile ttl ", "delete": "created ", "done": "repaired ", "skip": "leased ",
+		"conflict": "counter later ",
+	}, actions(undo), "violation of watch")
+
+	must(client.Put(ctx, "meanwhile", []byte("new")))(t)
+	must(client.Txn(ctx).Then(clients.OpPut("again", nil), clients.OpDelete("again")).Commit())(t)
+	written := 0
+	require.NoError(t, undo.Apply(ctx, func(keys int) { written += keys }))
+	want := map[clients.UndoAction]string{
+		"done": "changed created large repaired ttl ", "skip": "leased ", "conflict": "again counter later meanwhile ",
+	}
+	require.Equal(t, want, actions(undo), "violation of watch")
+	require.Equal(t, 454, written)
+	for key, value := range map[string]string{
+		"changed": "good", "later": "new", "meanwhile": "new", "large": string(large), "counter": "6", "many/449": "449",
+	} {
+		require.Equal(t, value, string(must(client.Get(ctx, key))(t).Value), "violation of watch: %s", key)
+	}
+	require.False(t, must(client.Get(ctx, "created"))(t).Found || must(client.Get(ctx, "again"))(t).Found)
+	require.Equal(t, expires, must(client.Get(ctx, "ttl"))(t).Expires)
+
+	undo = must(client.PlanUndo(ctx, clients.Span{}, selection))(t)
+	require.NoError(t, undo.Apply(ctx, func(int) { t.Error("a repeated undo writes") }))
+	require.Equal(t, want, actions(undo))
+}
