@@ -13,7 +13,7 @@
 //
 //   - Keys: [Client.Put], [Client.Get], [Client.Delete], [Client.Range], [Client.Add].
 //   - Transactions: [Client.Update], [Client.Txn], [Client.CompareAndSet].
-//   - Watches: [Client.Watch].
+//   - Watches and history: [Client.Watch], [Client.History], [Client.PlanUndo].
 //   - Locks, elections, barriers, queues and local copies: package recipes.
 //   - Keys that expire: [WithTTL], [Client.GrantLease].
 //   - Members, users and diagnostics: [Client.Admin].
@@ -145,8 +145,10 @@
 // To keep a copy of a span in memory, use recipes.NewMirror. To maintain one elsewhere, use WithState and WithValues.
 // Without WithValues, the event of an addition (Client.Add) only contains what was added.
 //
-// To continue a watch later, or in another process, save Watch.Token and pass it to FromToken. The replicas keep only
-// the most recent changes. If a watch is too far behind, it returns EventResync and then the current state.
+// To continue a watch later, or in another process, save Watch.Token and pass it to FromToken. The voters keep the
+// changes on disk, for a day by default. If a watch is farther behind, it returns EventResync and then the current state.
+//
+// Client.History returns the same changes with their times, users and old values. Client.PlanUndo takes them back.
 //
 // A watch does not use any resources between two calls to Next.
 //

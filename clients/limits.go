@@ -57,6 +57,9 @@ const (
 	batchBytesMax = 24 << 10
 	// updateKeysMax leaves room in a transaction for two conditions and two operations on each key of an Update.
 	updateKeysMax = wire.OpsMax / 2
+	// undoKeysMax and undoBytesMax end a transaction of an undo. The first is below the lowest limits.request_keys.
+	undoKeysMax  = 200
+	undoBytesMax = 1 << 20
 	// valueReadsMax is the number of keys that a watch reads at the same time, so that it leaves room for other requests.
 	valueReadsMax = 64
 )

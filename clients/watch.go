@@ -28,9 +28,9 @@ const (
 	// EventCurrent follows the last EventState. It means that the events so far describe the state of the whole span at
 	// one moment. It has no key.
 	EventCurrent EventType = 128
-	// EventResync means that some changes since the last event are no longer available at any replica, usually because the
-	// consumer was too slow or the cluster was restored from a snapshot. Discard your copy of the state. The new state
-	// follows, up to EventCurrent.
+	// EventResync means that some changes since the last event are no longer available at any reachable voter, because the
+	// consumer was away for too long or the cluster was restored from a snapshot. Discard your copy of the state. The new
+	// state follows, up to EventCurrent.
 	EventResync EventType = 129
 )
 
@@ -49,6 +49,10 @@ func (t EventType) String() string {
 		return "current"
 	case EventResync:
 		return "resync"
+	case EventGap:
+		return "gap"
+	case EventExcluded:
+		return "excluded"
 	default:
 		return fmt.Sprintf("event(%d)", uint8(t))
 	}
@@ -104,8 +108,10 @@ const (
 	watchPollDuration = 10 * time.Second
 	// watchResponseSlack is the additional time that the client waits for the response.
 	watchResponseSlack = 5 * time.Second
-	// watchFallbackTimeout limits each request for changes that another replica has discarded.
-	watchFallbackTimeout = 2 * time.Second
+	// These limit each request for changes that another replica lacks. A voter that is connected may have to serve all
+	// watches after a restart. Any other gets the time to connect.
+	busyVoterTimeout   = 10 * time.Second
+	absentVoterTimeout = 2 * time.Second
 )
 
 // Watch returns the changes of a span of keys. Each change is returned once. It is not safe for concurrent use.
@@ -120,8 +126,8 @@ const (
 // from a quorum for several seconds, Next returns ErrIsolated, because it would otherwise seem that nothing changes.
 //
 // A Watch does not use any resources between two calls to Next, neither a goroutine nor memory on a replica. A slow
-// consumer is thus harmless. The replicas keep the most recent changes, 16 MiB by default. If the consumer is farther
-// behind, EventResync is returned.
+// consumer is thus harmless. The voters keep the changes on disk, by default for a day and up to 1 GiB. If no
+// reachable voter has the next change, EventResync is returned.
 type Watch struct {
 	client       *Client
 	span         Span
@@ -319,19 +325,43 @@ func protocolError(replica ReplicaID, err error) error {
 func (w *Watch) pollOtherReplicas(
 	ctx context.Context, replica ReplicaID, resync wire.WatchResult,
 ) (wire.WatchResult, error) {
-	for _, info := range w.client.Replicas() {
-		if info.Replica == replica || info.Learner || w.client.pool.isUnavailable(info.Replica) {
-			continue
+	var failure error
+	w.client.askOtherVoters(ctx, replica, func(ctx context.Context, voter ReplicaID) (done bool) {
+		var result wire.WatchResult
+		result, _, failure = w.sendPoll(ctx, voter, time.Millisecond, busyVoterTimeout)
+		if failure == nil && !result.Resync {
+			resync = result
 		}
-		result, _, err := w.sendPoll(ctx, info.Replica, time.Millisecond, watchFallbackTimeout)
-		if err == nil && !result.Resync {
-			return result, nil
-		}
-		if cause := ctx.Err(); cause != nil {
-			return resync, err
+		return !resync.Resync
+	})
+	if ctx.Err() == nil {
+		return resync, nil
+	}
+	return resync, failure
+}
+
+// askOtherVoters calls ask for each voter but one, until it is done. Those that seem unavailable come last.
+func (c *Client) askOtherVoters(ctx context.Context, except ReplicaID, ask func(context.Context, ReplicaID) (done bool)) {
+	askWithin := func(timeout time.Duration, voter ReplicaID) bool {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return ask(ctx, voter)
+	}
+	var absent []ReplicaID
+	for _, voter := range c.pool.voters() {
+		switch {
+		case voter == except:
+		case c.pool.isUnavailable(voter):
+			absent = append(absent, voter)
+		case askWithin(busyVoterTimeout, voter):
+			return
 		}
 	}
-	return resync, nil
+	for _, voter := range absent {
+		if askWithin(absentVoterTimeout, voter) {
+			return
+		}
+	}
 }
 
 // bufferEvents stores the events of a response for popEvent, with the marker and the token that follow them.

@@ -45,6 +45,7 @@ func newOperations(options *Options) operations {
 	all := operations{}
 	all.addKeys()
 	all.addWatch()
+	all.addHistory()
 	all.addLeases()
 	all.addJobs()
 	all.addLocks()

@@ -142,7 +142,7 @@ func TestCommands(t *testing.T) {
 		{"if-absent q/1\nif-exists q/2\nthen take q/2\nthen swap q/3 x\nthen put-if-absent q/3 y\nthen add n", "txn", 0,
 			`take q/2 ok "\xff" 2 swap q/3 ok three 2 put-if-absent q/3 not as expected x 2 add n ok - 0`, ""},
 		{`{"then": [{"op": "range", "from": "q/", "to": "q0"}]}`, "txn -o json", 0, `"count": 1`, ""},
-		{"", "del --prefix q/", 0, "1 key deleted, by", ""},
+		{"", "del --prefix q/", 0, "1 key deleted, by", "to take this back: epaxos undo --prefix q/"},
 		{"", "del --prefix q/", 1, "0 keys deleted, by", ""},
 		{"", "del --prefix q/ -o json", 1, `"count": 0`, ""},
 		{"", "put q/1 again", 0, "q/1 ok - 3", ""},

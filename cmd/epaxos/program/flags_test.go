@@ -75,11 +75,12 @@ func TestEveryFlagIsObeyedOrRefused(t *testing.T) {
 	require.ElementsMatch(t, []string{
 		"access add --read", "access add --write", "cas --expect", "del --prefix", "export --prefix", "import --prefix",
 		"range --prefix", "watch --prefix", "shell --history", "serve --http", "serve --redis", "serve --join",
-		"serve --admin-os-users",
+		"serve --admin-os-users", "history --prefix", "undo --prefix",
 	}, empty)
 	slices.Sort(repeated)
 	require.Equal(t, []string{
-		"addr", "admin-os-users", "at", "consul-datacenters", "endpoint", "endpoints", "join", "name", "os-users", "read",
+		"addr", "admin-os-users", "at", "consul-datacenters", "endpoint", "endpoints", "join", "journal-exclude", "name",
+		"os-users", "read",
 		"replica", "sites", "user", "write",
 	}, slices.Compact(repeated))
 	require.Equal(t, []string{"by", "by"}, negative)

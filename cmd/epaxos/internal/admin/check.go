@@ -110,7 +110,7 @@ func printFindings(out io.Writer, all []finding) error {
 	for _, f := range all {
 		result := "ok"
 		switch {
-		case f.subject == formatSubject || f.subject == commandSubject:
+		case f.subject == formatSubject || f.subject == commandSubject || f.subject == journalSubject:
 			result = "warning"
 		case f.advice != "":
 			result = "FIX"
@@ -157,7 +157,7 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 		version.detail += "; the upgrade is not finished" // no failure, because each of its steps waits for this command
 	}
 	all = append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)
-	all = append(all, checkFunctions(replicas)...)
+	all = slices.Concat(all, checkFunctions(replicas), checkJournals(replicas))
 	if len(raisable) == len(replicas) {
 		all = append(all, finding{
 			formatSubject, fmt.Sprintf("the cluster has level %d, and all replicas support a higher one", newest.Members.Format),
@@ -168,11 +168,26 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 }
 
 // These findings warn without failing, because each step of an upgrade waits for this command. There is no way back from
-// a higher level, and an upgrade is what mends a function.
+// a higher level, an upgrade is what mends a function, and a busy cluster may always have a short journal.
 const (
 	formatSubject  = "format"
 	commandSubject = "command"
+	journalSubject = "journal"
 )
+
+// checkJournals returns a finding for each replica whose journal is too small for its rate of changes.
+func checkJournals(replicas []cli.ReplicaStatus) (found []finding) {
+	for _, one := range replicas {
+		if one.Reachable && one.Status.JournalIsShort {
+			age := (time.Duration(one.Status.JournalAgeMS) * time.Millisecond).Round(time.Second)
+			found = append(found, finding{
+				journalSubject, fmt.Sprintf("watches, history and undo only reach back %v at replica %d", age, one.Replica),
+				fmt.Sprintf("at replica %d, raise journal.bytes, free disk space, or add busy prefixes to journal.exclude", one.Replica),
+			})
+		}
+	}
+	return found
+}
 
 // checkFunctions returns a finding for each command of the application whose calls have recently run into a bug.
 func checkFunctions(replicas []cli.ReplicaStatus) (found []finding) {

@@ -34,6 +34,7 @@ type ClientFlags struct {
 	Log         *slog.Logger  // receives the warnings; if it is nil, they are printed
 	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
 	Cluster     string        // the name of the cluster, once connected
+	User        string        // the name in the certificate, likewise
 	deadline    time.Time     // when the timeout ends
 }
 
@@ -126,7 +127,7 @@ func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.C
 	}
 	c.deadline = time.Now().Add(c.Timeout)
 	requestCtx := c.withRequestID(ctx)
-	c.Cluster = access.ClusterName
+	c.Cluster, c.User = access.ClusterName, access.User
 	client, done, err := c.Connect(ctx, access)
 	if err != nil {
 		return err

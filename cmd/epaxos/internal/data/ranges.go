@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -198,7 +199,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		Aliases: []string{"delete"},
 		Short:   "Delete a key, or all keys with a prefix",
 		Long: "Deletes a key, or all keys with a prefix. If there are many keys, it deletes them in several steps.\n" +
-			"Exits with 1 if there was nothing to delete.",
+			"\"epaxos undo\" brings keys back. Exits with 1 if there was nothing to delete.",
 		Example: "  epaxos del colour\n  epaxos del --prefix user/",
 		Args:    cobra.MaximumNArgs(1),
 	})
@@ -222,9 +223,16 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if prefixed() {
 			allSteps := !c.cmd.Flags().Changed("request") // a request ID is for one write
-			return c.deletePrefix(flags.prefix, allSteps, func(span clients.Span) (clients.Page, error) {
-				return client.DeleteRange(ctx, span)
+			began, deleted := time.Now(), 0
+			err := c.deletePrefix(flags.prefix, allSteps, func(span clients.Span) (clients.Page, error) {
+				page, err := client.DeleteRange(ctx, span)
+				deleted += page.Count
+				return page, err
 			})
+			if deleted > 0 && c.Output == cli.FormatTable {
+				printUndoHint(&c.ClientFlags, client, flags.prefix, began)
+			}
+			return err
 		}
 		del, op := client.Delete, "del"
 		if previous {

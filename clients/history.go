@@ -1,0 +1,243 @@
+package clients
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// These types only occur in history.
+const (
+	// EventGap means that no reachable voter has kept all changes between Change.Time and Change.Until. If Time is zero,
+	// the history begins at Until.
+	EventGap EventType = 130
+	// EventExcluded means that keys with the prefix Change.Key have changed, but that the replicas do not keep such changes.
+	EventExcluded EventType = 131
+)
+
+// Change is an entry of the history.
+type Change struct {
+	Type    EventType // EventPut, EventDelete, EventAdd, EventGap or EventExcluded
+	Key     string
+	ID      ChangeID
+	Time    time.Time // when a replica accepted the request, by the clocks of the cluster
+	Until   time.Time // the end of an EventGap
+	User    string    // empty if a TTL or a lease has ended
+	Request string    // is the same for all changes of one request, such as a transaction
+	Version uint64    // of the key after the change; 0 for EventAdd
+	Delta   int64
+	// Old and New are the values before and after the change. They are nil if the key did not exist, and for EventAdd.
+	Old, New *HistoryValue
+}
+
+// HistoryValue is a value that a key has had.
+type HistoryValue struct {
+	Value   []byte
+	Version uint64
+	Expires time.Time // zero if it had no TTL
+	Leased  bool      // whether it was attached to a lease
+	NotKept bool      // whether Value is missing, because large values have exceeded the size of the journal
+}
+
+// HistoryPage is a part of the history. It may be empty even if there is more.
+type HistoryPage struct {
+	Changes []Change
+	More    bool
+	Token   string // continues after this page; after the last one, with the changes that were made since the first
+}
+
+// History iterates over the changes of a span since a time, which may be zero. It ends after those that were
+// acknowledged before the call, or after an error. The order is that of a Watch: each key's changes are in the order of
+// their versions. The user needs the right to read the span now, and then sees all that the voters have kept, which is a
+// day by default. Missing parts are reported as EventGap and EventExcluded.
+func (c *Client) History(ctx context.Context, span Span, since time.Time) iter.Seq2[Change, error] {
+	return func(yield func(Change, error) bool) {
+		for change, err := range c.newHistory(span, since).changes(ctx) {
+			if (err != nil || !change.isBefore(since)) && !yield(change, err) {
+				return
+			}
+		}
+	}
+}
+
+// HistoryPage is like History, for programs that cannot keep an iterator. token is empty, or that of the previous page.
+func (c *Client) HistoryPage(ctx context.Context, span Span, since time.Time, token string) (HistoryPage, error) {
+	h := c.newHistory(span, since)
+	if token != "" {
+		body, err := base64.RawURLEncoding.DecodeString(token)
+		position, malformed := wire.DecodeHistoryRequest(body)
+		if err != nil || malformed != nil {
+			return HistoryPage{}, invalidError(fmt.Errorf("%.40q is not the token of a page of history", token))
+		}
+		h.request.Token, h.request.Through = position.Token, position.Through
+	}
+	changes, more, err := h.next(ctx)
+	if err != nil {
+		return HistoryPage{}, err
+	}
+	position := wire.AppendHistoryRequest(nil, &wire.HistoryRequest{Token: h.request.Token, Through: h.request.Through})
+	return HistoryPage{
+		Changes: slices.DeleteFunc(changes, func(c Change) bool { return c.isBefore(since) }), More: more,
+		Token: base64.RawURLEncoding.EncodeToString(position),
+	}, nil
+}
+
+func (c *Change) isBefore(t time.Time) bool {
+	return c.Type != EventExcluded && c.Time.Before(t) && c.Until.Before(t)
+}
+
+// history reads the history of a span. It may begin before its time, and then leaves out nothing (rule H13).
+type history struct {
+	client   *Client
+	span     Span
+	request  wire.HistoryRequest // for the next page; Through is zero before the first one and after the last one
+	excluded []string            // prefixes that have been returned
+}
+
+func (c *Client) newHistory(span Span, since time.Time) *history {
+	return &history{client: c, span: span, request: wire.HistoryRequest{
+		From: []byte(span.From), End: []byte(span.End), SinceMillis: uint64(max(since.UnixMilli(), 0)),
+	}}
+}
+
+// changes iterates up to now. After a complete iteration, the next one continues there.
+func (h *history) changes(ctx context.Context) iter.Seq2[Change, error] {
+	return func(yield func(Change, error) bool) {
+		for more := true; more; {
+			page, hasMore, err := h.next(ctx)
+			if err != nil {
+				yield(Change{}, err)
+				return
+			}
+			for _, change := range page {
+				if !yield(change, nil) {
+					return
+				}
+			}
+			more = hasMore
+		}
+	}
+}
+
+// next returns the next page. Before it accepts a gap, it asks the other voters.
+func (h *history) next(ctx context.Context) (changes []Change, more bool, err error) {
+	if h.request.Through.Epoch == 0 {
+		if h.request.Through, err = h.client.tokenAfterWrites(ctx, h.span); err != nil {
+			return nil, false, err
+		}
+	}
+	result, reply, err := h.send(ctx, 0)
+	if err != nil {
+		return nil, false, err
+	}
+	if result.Gap != nil {
+		h.client.askOtherVoters(ctx, reply.Replica, func(ctx context.Context, voter ReplicaID) (done bool) {
+			other, otherReply, err := h.send(ctx, voter)
+			if err == nil && (other.Gap == nil || other.Gap.ToMillis < result.Gap.ToMillis) {
+				result, reply = other, otherReply
+			}
+			return result.Gap == nil
+		})
+	}
+	token, err := wire.DecodeWatchToken(result.Token)
+	if err != nil {
+		return nil, false, protocolError(reply.Replica, err)
+	}
+	h.request.Token = result.Token
+	if !result.More {
+		h.request.Through = wire.ReadToken{}
+	}
+	return h.convert(&result, &reply, token.HistoryID), result.More, nil
+}
+
+func (h *history) send(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
+	request := Request{
+		Payload: wire.AppendHistoryRequest(nil, &h.request), ReadOnly: true, Replica: at, Operation: "history", Key: h.span.From,
+	}
+	if reply, err = h.client.startOperation(ctx, request, wire.RequestHistory).Wait(); err != nil {
+		return result, reply, err
+	}
+	if result, err = wire.DecodeHistoryResult(reply.Result); err != nil {
+		err = protocolError(reply.Replica, err)
+	}
+	return result, reply, err
+}
+
+func (h *history) convert(result *wire.HistoryResult, reply *Reply, id HistoryID) (changes []Change) {
+	if g := result.Gap; g != nil {
+		changes = append(changes, Change{Type: EventGap, Time: timeOf(g.FromMillis), Until: timeOf(g.ToMillis)})
+	}
+	for _, prefix := range result.Excluded {
+		if !slices.Contains(h.excluded, prefix) {
+			h.excluded, changes = append(h.excluded, prefix), append(changes, Change{Type: EventExcluded, Key: prefix})
+		}
+	}
+	valueOf := func(value []byte, version uint64, d *wire.ValueDetails) *HistoryValue {
+		return &HistoryValue{value, version, reply.expiresAt(d.ExpiresAt), d.IsLeased, d.IsGone}
+	}
+	for i := range result.Changes {
+		e := &result.Changes[i]
+		c := Change{
+			Type: EventType(e.Kind), Key: string(e.Key), ID: ChangeID{id, e.Instance, e.Index}, Time: timeOf(e.UnixMillis),
+			User: e.User, Request: fmt.Sprintf("%v.%d", e.Instance, e.Request), Version: e.Version, Delta: e.Delta,
+		}
+		if e.Old != nil {
+			c.Old = valueOf(e.Old.Value, e.Old.Version, &e.Old.Details)
+		}
+		if c.Type == EventPut {
+			c.New = valueOf(e.Value, e.Version, &e.Details)
+		}
+		changes = append(changes, c)
+	}
+	return changes
+}
+
+func timeOf(unixMillis uint64) time.Time { return new(Reply).expiresAt(unixMillis) }
+
+// tokenAfterWrites returns a token that covers all writes to a span that have been acknowledged.
+func (c *Client) tokenAfterWrites(ctx context.Context, span Span) (_ wire.ReadToken, err error) {
+	if span == SingleKey(span.From) { // its end may be too long for a range
+		_, err = c.applyOp(ctx, OpLastVersion(span.From).op)
+	} else {
+		_, err = c.Range(ctx, span, Limit(1), KeysOnly())
+	}
+	return c.ReadToken().token, err
+}
+
+// PurgeHistory makes each voter drop all changes that were acknowledged before the call, from its disk and its memory.
+// Nobody can read or undo them afterwards, and watches that still need them get EventResync. The error names the voters
+// that have not confirmed this. Only administrators can call it.
+func (a Admin) PurgeHistory(ctx context.Context) error {
+	through, err := a.client.tokenAfterWrites(ctx, Span{})
+	if err != nil {
+		return err
+	}
+	members, err := a.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var failures []error
+	for _, voter := range members.Voters { // one at a time, so that watches that keep up can continue at the others
+		requestCtx, cancel := context.WithTimeout(ctx, busyVoterTimeout)
+		request := Request{
+			Payload: wire.AppendHistoryRequest(nil, &wire.HistoryRequest{Through: through}), ReadOnly: true, Replica: voter.Replica,
+		}
+		_, err := a.client.startOperation(requestCtx, request, wire.RequestPurgeHistory).Wait()
+		cancel()
+		if errors.Is(err, ErrForbidden) {
+			return err
+		}
+		if err != nil {
+			name := cmp.Or(voter.Name, fmt.Sprint(voter.Replica))
+			failures = append(failures, fmt.Errorf("voter %s may still have its history, so repeat the purge: %w", name, err))
+		}
+	}
+	return errors.Join(failures...)
+}

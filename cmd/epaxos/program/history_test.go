@@ -1,0 +1,70 @@
+package program
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/servertest"
+)
+
+func TestHistoryAndUndoCommands(t *testing.T) {
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
+	hint := ""
+	for _, step := range []struct {
+		args string
+		code int
+		says string // a regular expression
+	}{
+		{"put a/1 one --ttl 2h30m", cli.ExitOK, "ok"},
+		{"put a/2 " + strings.Repeat("x", 61), cli.ExitOK, "ok"},
+		{"put a/3 three", cli.ExitOK, "ok"},
+		{"del --prefix a/", cli.ExitOK, "to take this back: epaxos undo --prefix a/ --only-deletes --user admin --since"},
+		{"put a/3 new", cli.ExitOK, "ok"},
+		{"put a/4 new", cli.ExitOK, "ok"},
+		{"history a/1", cli.ExitOK, `^\S+Z admin 1\.\d+\.0 put a/1 1 - one \S+Z admin \S+ delete a/1 2 one -$`},
+		{"history a/2 --only-deletes --since 1h", cli.ExitOK, `^\S+ admin \S+ delete a/2 2 "x{30}"... \(61 bytes\) -$`},
+		{"history a/1 -o json --user admin", cli.ExitOK, `"old":{"value":"one","version":1,"expires":"2`},
+		{"history --prefix= --user bob", cli.ExitOK, `^$`},
+		{"history --prefix= --until 1h", cli.ExitOK, `^$`},
+		{"HINT --yes", cli.ExitFailed, "conflict a/3 admin changed it at .* 0 written, 2 to restore.* add --partial"},
+		{"HINT --partial", cli.ExitOK, "restore a/1 restore a/2 .* add --yes"},
+		{"get a/1", cli.ExitFailed, "not found"},
+		{"HINT --partial --yes", cli.ExitFailed, "2 written, 0 to restore, 0 to delete, 0 already undone, 0 skipped, 1 in conflict"},
+		{"HINT --partial --yes -o json", cli.ExitFailed, `"written": 0, .* "done": 2`},
+		{"get a/1", cli.ExitOK, "a/1 expires in 2h"},
+		{"range --prefix a/ --count-only", cli.ExitOK, "4 keys"},
+		{"undo a/4 --since 1h --yes", cli.ExitOK, "1 written"},
+		{"get a/4", cli.ExitFailed, "not found"},
+		{"undo a/4 --since 1h --request 9.9.9", cli.ExitFailed, "no change is selected"},
+		{"undo a/4", cli.ExitUsage, "since"},
+		{"undo --since 1h", cli.ExitUsage, "either a key or --prefix"},
+		{"history a --since 13:30", cli.ExitUsage, "write a time with its zone"},
+		{"history a --since 1h --until 2h", cli.ExitUsage, "is before --since"},
+		{"purge-history", cli.ExitUsage, "add --yes"},
+		{"purge-history --yes", cli.ExitOK, "all voters"},
+		{"history a/1", cli.ExitOK, `^gap - \S+Z$`},
+		{"undo a/1 --since 1h --yes", cli.ExitFailed, "nothing was changed: the history has a gap"},
+	} {
+		e := runCommand(t.Context(), "", vars, strings.Fields(strings.Replace(step.args, "HINT", hint, 1))...)
+		require.Equal(t, step.code, e.exitCode, "epaxos %s: %+v", step.args, e)
+		require.Regexp(t, step.says, collapseSpaces(e.stdout+e.stderr), "epaxos %s", step.args)
+		if _, command, found := strings.Cut(e.stderr, "to take this back: epaxos "); found {
+			hint = command
+		}
+	}
+}
+
+// An upgrade waits for "epaxos check", so a short journal must not fail it.
+func TestCheckWarnsAboutAShortJournal(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.NewCluster(t, 1)
+	cluster.Configure = func(c *server.Config) { c.Journal.Bytes = 1000 }
+	cluster.StartAll()
+	require.Zero(t, runCommand(t.Context(), "", nil, "put", "a", strings.Repeat("x", 1000), "--profile", cluster.Profile).exitCode)
+	awaitOutput(t, "journal warning watches, history and undo only reach back", "check", "--profile", cluster.Profile)
+}
