@@ -103,7 +103,8 @@ func (m *Members) hasName(name string) bool {
 // SetFaultTolerance sets F and E. If they are negative, they become the largest possible values for the number of
 // voters.
 func (m *Members) SetFaultTolerance(f, e int) {
-	if m.F, m.E = f, e; f < 0 {
+	m.F, m.E = f, e
+	if f < 0 {
 		m.F = (len(m.Voters) - 1) / 2
 	}
 	if e < 0 {

@@ -64,7 +64,8 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 				newest = s
 			}
 		}
-		switch known = newest; {
+		known = newest
+		switch {
 		case !m.SameAs(&newest.Members): // the members have changed, so ask the new voters
 		case newest.Members.Epoch >= a.client.changedEpoch.Load():
 			return newest.Members, nil
@@ -317,7 +318,8 @@ func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...Change
 		return Members{}, err
 	}
 	next := current.Clone()
-	if next.Remove(id); isVoter {
+	next.Remove(id)
+	if isVoter {
 		next.SetFaultTolerance(-1, -1)
 	}
 	next.Revoke(member.Name, now)
@@ -347,7 +349,8 @@ func (a Admin) AwaitMember(ctx context.Context, id ReplicaID, role Role, progres
 		if progress != nil {
 			progress(missing)
 		}
-		if sleepBeforeRetry(ctx); ctx.Err() != nil {
+		sleepBeforeRetry(ctx)
+		if ctx.Err() != nil {
 			return fmt.Errorf("epaxos: replica %d %s: %w", id, missing, ctx.Err())
 		}
 	}

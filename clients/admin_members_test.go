@@ -170,7 +170,8 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 					}
 				})
 				next := current.Clone()
-				if next.Update(1, "lima:1"); c.adds {
+				next.Update(1, "lima:1")
+				if c.adds {
 					next.NextReplica++
 				}
 				_, err := client.Admin().ChangeMembers(t.Context(), current, next, clients.Force())

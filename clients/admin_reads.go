@@ -38,7 +38,8 @@ func (a Admin) changeLocalReaders(
 		return Members{}, err
 	}
 	next := current.Clone()
-	if next.SetLocalReaders(prefix, readers); next.SameAs(&current) {
+	next.SetLocalReaders(prefix, readers)
+	if next.SameAs(&current) {
 		return current, nil
 	}
 	return a.ChangeMembers(ctx, current, next, options...)

@@ -54,7 +54,8 @@ func (p *approval) run(ctx context.Context) (Member, error) {
 		case err != nil || missing == "":
 			return member, err
 		default:
-			if last = missing; p.progress != nil {
+			last = missing
+			if p.progress != nil {
 				p.progress(missing)
 			}
 		}
@@ -88,7 +89,8 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	if _, isVoter, _ := members.Find(member.Replica); isVoter {
 		role = RoleVoter
 	}
-	switch missing = p.admin.notCaughtUpReason(ctx, member.Replica, role); {
+	missing = p.admin.notCaughtUpReason(ctx, member.Replica, role)
+	switch {
 	case missing == notUp && role == RoleVoter:
 		missing = "does not respond, and " + notWaiting
 	case missing == notUp && time.Since(p.approvedAt) < refusalPatience:
@@ -110,8 +112,11 @@ const notWaiting = "has not asked to join, or was refused: start it with an empt
 func (p *approval) approve(ctx context.Context, members Members, w *WaitingReplica) (missing string, err error) {
 	if w.Refusal == "" || w.Temporary {
 		p.refusedSince = time.Time{}
-	} else if p.refusedSince = cmp.Or(p.refusedSince, time.Now()); time.Since(p.refusedSince) > refusalPatience {
-		return "", changeRefusedError(w.Refusal)
+	} else {
+		p.refusedSince = cmp.Or(p.refusedSince, time.Now())
+		if time.Since(p.refusedSince) > refusalPatience {
+			return "", changeRefusedError(w.Refusal)
+		}
 	}
 	hasName := func(m Member) bool { return m.Name == p.name }
 	switch {

@@ -138,7 +138,8 @@ func (cn *conn) writeLoop() {
 		}
 		for {
 			var more bool
-			if batch, more = cn.takeBatch(batch[:0]); len(batch) == 0 {
+			batch, more = cn.takeBatch(batch[:0])
+			if len(batch) == 0 {
 				break
 			}
 			buf = appendRequests(buf[:0], batch, cn.hello.HistoryID)
@@ -222,7 +223,8 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.HistoryI
 			request.Kind = b.future.kind
 			request.TimeoutMicros = uint64(left.Microseconds())
 			request.Payload = b.future.request.Payload
-			if b.future.fillHeader(&request, history); request.Kind == wire.RequestCommand {
+			b.future.fillHeader(&request, history)
+			if request.Kind == wire.RequestCommand {
 				request.UnixMillis = uint64(max(now.UnixMilli(), 0))
 			}
 		}

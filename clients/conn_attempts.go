@@ -117,7 +117,8 @@ func (d *dialer) describe(err error) error {
 func (d *dialer) isRefused() bool {
 	refused := false
 	for _, err := range d.results {
-		if refused = refused || isPermanent(err); !isPermanent(err) && !errors.Is(err, dial.ErrSilent) {
+		refused = refused || isPermanent(err)
+		if !isPermanent(err) && !errors.Is(err, dial.ErrSilent) {
 			return false
 		}
 	}

@@ -49,7 +49,8 @@ func (p *connPool) addConn(d *dialer, cn *conn) (other *conn, err error) {
 		return nil, ErrClosed
 	}
 	removed := p.updateMembers(cn, &cn.hello)
-	if other, err = p.connTo(replica), p.checkMember(cn); other == nil && err == nil {
+	other, err = p.connTo(replica), p.checkMember(cn)
+	if other == nil && err == nil {
 		p.conns, p.hasConnected, p.forbiddenErr = append(p.conns, cn), true, nil
 		p.selector.add(replica)
 		p.selector.setVoter(replica, p.isVoter(replica))

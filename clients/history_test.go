@@ -40,7 +40,8 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			if asked = append(asked, token); token.HistoryID == 1 {
+			asked = append(asked, token)
+			if token.HistoryID == 1 {
 				done(wire.ClientResponse{Code: wire.CodeOtherHistory, Outcome: wire.OutcomeNotApplied})
 				return
 			}

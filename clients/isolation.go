@@ -19,7 +19,8 @@ type quorumTracker struct {
 func (q *quorumTracker) update(reachable bool, now time.Time) {
 	switch {
 	case reachable && !q.lostAt.IsZero():
-		if q.lostAt = (time.Time{}); q.lost.isOpen() {
+		q.lostAt = (time.Time{})
+		if q.lost.isOpen() {
 			q.lost = newLatch()
 		}
 	case reachable:

@@ -89,7 +89,8 @@ func TestScan(t *testing.T) {
 		keys := func(enough int) (text string) {
 			for pair, err := range c.Scan(ctx, clients.Span{}, clients.Limit(2), clients.KeysOnly()) {
 				require.NoError(t, err)
-				if text += pair.Key; len(text) == enough {
+				text += pair.Key
+				if len(text) == enough {
 					break
 				}
 			}

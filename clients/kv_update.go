@@ -48,7 +48,8 @@ func (c *Client) Update(
 		if results, done, err := u.attempt(ctx); done || err != nil {
 			return results, err
 		}
-		if u.claims.Pause(ctx); time.Now().After(deadline) {
+		u.claims.Pause(ctx)
+		if time.Now().After(deadline) {
 			return nil, &Error{
 				Code: CodeTimeout, Outcome: NotApplied, Retryable: true, Detail: "other clients kept changing the keys",
 			}
@@ -156,7 +157,8 @@ func (u *update) commit(ctx context.Context, ops []Op) (results []Result, done b
 	case err != nil && OutcomeOf(err) == NotApplied:
 		return nil, false, err
 	}
-	if u.claims.Hold(claimed); err != nil {
+	u.claims.Hold(claimed)
+	if err != nil {
 		return nil, false, err
 	}
 	now := result.Results[len(claimOps):]

@@ -114,7 +114,8 @@ func TestLeaseIsKeptAlive(t *testing.T) {
 		}
 		lease.Close()
 		lease.Close()
-		if <-lease.Done(); !errors.Is(lease.Err(), clients.ErrLeaseClosed) {
+		<-lease.Done()
+		if !errors.Is(lease.Err(), clients.ErrLeaseClosed) {
 			t.Errorf("a lease that was closed says %v", lease.Err())
 		}
 		kept := m.count()
@@ -164,7 +165,8 @@ func TestLeaseIsLost(t *testing.T) {
 		c := w.dial()
 		lease := newLease(t, c, time.Second)
 		m.expireSession(lease.ID())
-		if <-lease.Done(); !errors.Is(lease.Err(), clients.ErrLeaseGone) {
+		<-lease.Done()
+		if !errors.Is(lease.Err(), clients.ErrLeaseGone) {
 			t.Errorf("a lease that expired says %v", lease.Err())
 		}
 		if _, err := c.Put(t.Context(), "k", nil, clients.WithLease(lease.ID())); !errors.Is(err, clients.ErrLeaseGone) ||
@@ -199,7 +201,8 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 		_, err := first.Put(t.Context(), "k", nil, clients.WithLease(lease.ID()))
 		require.NoError(t, err)
 		require.NoError(t, first.Close())
-		if <-lease.Done(); !errors.Is(lease.Err(), clients.ErrClosed) {
+		<-lease.Done()
+		if !errors.Is(lease.Err(), clients.ErrClosed) {
 			t.Errorf("a lease of a client that was closed says %v", lease.Err())
 		}
 		if _, err := first.GrantLease(t.Context(), time.Second); !errors.Is(err, clients.ErrClosed) {

@@ -189,7 +189,8 @@ func TestSaveSnapshot(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		err = c.OpenSnapshot(testSnapshotID).Save(ctx, io.Discard)
-		if wantError(t, err, clients.CodeTimeout, clients.NotApplied); ctx.Err() != nil {
+		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
+		if ctx.Err() != nil {
 			t.Error("Save waits for replicas that do not respond")
 		}
 	})

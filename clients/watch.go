@@ -261,7 +261,8 @@ func (w *Watch) poll(ctx context.Context) error {
 		sleep(ctx, retryDelayMax)
 	}
 	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)
-	if w.isolated = isCutOff(ctx, err); w.isolated && !w.allowStale {
+	w.isolated = isCutOff(ctx, err)
+	if w.isolated && !w.allowStale {
 		return err
 	}
 	if err != nil {

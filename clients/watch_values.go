@@ -28,7 +28,8 @@ func withoutEarlierAdds(events []wire.WatchEvent) []wire.WatchEvent {
 	var kept []wire.WatchEvent
 	for i := range events {
 		key := string(events[i].Key)
-		if changes[key]--; changes[key] == 0 || events[i].Kind != wire.WatchAdd {
+		changes[key]--
+		if changes[key] == 0 || events[i].Kind != wire.WatchAdd {
 			kept = append(kept, events[i])
 		}
 	}

@@ -56,7 +56,8 @@ func TestRaise(t *testing.T) {
 			if test.meets {
 				want[0] = 7
 			}
-			if index.Raise(test.asked, got); !got.Equal(want) {
+			index.Raise(test.asked, got)
+			if !got.Equal(want) {
 				t.Errorf("got %v, want %v", got, want)
 			}
 		})
@@ -115,7 +116,8 @@ func TestTruncateIsIncremental(t *testing.T) {
 	}
 	index.Insert(0, 800, keyFootprint(epaxos.Write, "late"))
 	got := epaxos.Dependencies{900}
-	if index.Raise(keyFootprint(epaxos.Write, "late"), got); got[0] != 900 {
+	index.Raise(keyFootprint(epaxos.Write, "late"), got)
+	if got[0] != 900 {
 		t.Errorf("an instance below the floor came back: %v", got)
 	}
 }
@@ -128,7 +130,8 @@ func TestSlotRunsMerge(t *testing.T) {
 	if want := (slotRuns{{1, 5}, {8, 9}}); !slices.Equal(r, want) {
 		t.Errorf("got %v, want %v", r, want)
 	}
-	if r.truncate(8); !slices.Equal(r, slotRuns{{9, 9}}) {
+	r.truncate(8)
+	if !slices.Equal(r, slotRuns{{9, 9}}) {
 		t.Errorf("after truncating up to 8: %v", r)
 	}
 }
@@ -168,12 +171,14 @@ func TestTruncateReleasesMemory(t *testing.T) {
 	}
 	for key, want := range map[string]epaxos.Slot{"b": many + 2, "bb": many + 1, "x": 0} {
 		got := epaxos.Dependencies{0}
-		if index.Raise(keyFootprint(epaxos.Read, key), got); got[0] != want {
+		index.Raise(keyFootprint(epaxos.Read, key), got)
+		if got[0] != want {
 			t.Errorf("violation of visibility: %q meets %v, want %d", key, got, want)
 		}
 	}
 	got := epaxos.Dependencies{0}
-	if index.Raise(rangeFootprint(epaxos.Read, "b", "z"), got); got[0] != many+2 {
+	index.Raise(rangeFootprint(epaxos.Read, "b", "z"), got)
+	if got[0] != many+2 {
 		t.Errorf("violation of visibility: a range meets %v", got)
 	}
 }

@@ -139,7 +139,8 @@ func (l *slotList) truncate(floor epaxos.Dependencies) bool {
 	}
 	if len(l.older) > 0 && l.older[0] <= covered {
 		from, _ := slices.BinarySearch(l.older, covered+1)
-		if l.older = l.older[from:]; len(l.older) <= 8*from { // the copy takes time in proportion to the removed slots
+		l.older = l.older[from:]
+		if len(l.older) <= 8*from { // the copy takes time in proportion to the removed slots
 			l.older = append([]epaxos.Slot(nil), l.older...) // or rare accesses would keep the array of a burst
 		}
 	}

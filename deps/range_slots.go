@@ -44,7 +44,8 @@ func (m *rangeSlots) insert(access *epaxos.Access, slot epaxos.Slot) {
 	m.splitAt(access.Key)
 	m.splitAt(access.End)
 	m.visit(access, func(c *intervalChunk, part []interval) {
-		if c.highest = max(c.highest, slot); len(part) == len(c.intervals) {
+		c.highest = max(c.highest, slot)
+		if len(part) == len(c.intervals) {
 			c.lowest = max(c.lowest, slot)
 			return
 		}
@@ -128,7 +129,8 @@ func (m *rangeSlots) joinAt(key string, floor epaxos.Slot) {
 	if max(m.chunks[previousChunk].slotAt(previous), floor) != max(c.slotAt(at), floor) {
 		return
 	}
-	if c.intervals = slices.Delete(c.intervals, at, at+1); len(c.intervals) == 0 {
+	c.intervals = slices.Delete(c.intervals, at, at+1)
+	if len(c.intervals) == 0 {
 		m.chunks = slices.Delete(m.chunks, chunk, chunk+1)
 		return
 	}

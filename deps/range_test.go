@@ -39,7 +39,8 @@ func TestManyOverlappingRanges(t *testing.T) {
 			for range accesses {
 				first := random.IntN(keys)
 				a := epaxos.Access{Mode: epaxos.Mode(1 + random.IntN(3)), Key: fmt.Sprintf("%06d", first)}
-				if a.Range = random.IntN(4) > 0; a.Range && random.IntN(500) > 0 {
+				a.Range = random.IntN(4) > 0
+				if a.Range && random.IntN(500) > 0 {
 					a.End = fmt.Sprintf("%06d", first+random.IntN(1<<(random.IntN(18)*random.IntN(18)/17)+1))
 				}
 				f = append(f, a)
@@ -132,7 +133,8 @@ func TestRangeSlotsAgreeWithAnArray(t *testing.T) {
 				})
 				require.LessOrEqual(t, countIntervals(&m), 2*len(live)+1, "violation of boundedness: intervals are left")
 			}
-			if a, from, to = draw(); step%2 == 0 {
+			a, from, to = draw()
+			if step%2 == 0 {
 				a.Range, to = false, from+1
 			}
 			require.Equal(t, max(floor, slices.Max(want[from:to])), m.raise(&a, floor), "violation of visibility: seed %d", seed)

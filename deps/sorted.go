@@ -117,7 +117,8 @@ func (s *sortedEntries) above(
 ) []epaxos.ColumnSlot {
 	mode := group[0].Mode
 	for _, c := range s.chunks[s.firstChunk(&group[0]):] {
-		if group = group.from(c.entries[0].key); len(group) == 0 {
+		group = group.from(c.entries[0].key)
+		if len(group) == 0 {
 			break
 		}
 		if !c.mayHaveAbove(mode, floor) {

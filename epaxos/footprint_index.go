@@ -41,7 +41,8 @@ func (x *FootprintIndex) interferesWith(a *Access) bool {
 	if len(x.footprint) <= linearSearchMax {
 		return x.footprint.interferesWith(a)
 	}
-	if x.Build(); x.hasEverything || a.Mode == Everything {
+	x.Build()
+	if x.hasEverything || a.Mode == Everything {
 		return true
 	}
 	for mode := Read; mode < Everything; mode++ {

@@ -35,7 +35,8 @@ func TestFootprintIndexAgreesWithALinearSearch(t *testing.T) {
 		f, other := randomFootprint(random, 1+random.IntN(4*linearSearchMax)), randomFootprint(random, random.IntN(4))
 		index, otherIndex := f.Index(), other.Index()
 		want := f.Interferes(other)
-		if outcomes[want]++; index.Interferes(&otherIndex) != want || otherIndex.Interferes(&index) != want {
+		outcomes[want]++
+		if index.Interferes(&otherIndex) != want || otherIndex.Interferes(&index) != want {
 			t.Fatalf("violation of order: %v and %v: want %t", f, other, want)
 		}
 		for _, a := range other {

@@ -81,7 +81,8 @@ func (g *grantCluster) checkTurn(i int, ready epaxos.Ready) {
 		if known && (first.Command == nil) != (d.Command == nil) {
 			g.t.Fatalf("violation of agreement: %v is committed as a command and as a no-op", d.ID)
 		}
-		if g.decisions[d.ID] = d; !known && d.Command != nil {
+		g.decisions[d.ID] = d
+		if !known && d.Command != nil {
 			g.commands = append(g.commands, d)
 		}
 	}

@@ -144,7 +144,8 @@ func TestLostLargeCommandIsRepeatedSoon(t *testing.T) {
 	w := newWAN(t, triangleTopology)
 	w.shouldDrop = func(epaxos.Envelope) bool { return w.now == 0 }
 	id := w.writeLarge(0)
-	if w.runFor(2 * time.Second); w.answerCounts[id] != 1 {
+	w.runFor(2 * time.Second)
+	if w.answerCounts[id] != 1 {
 		t.Errorf("violation of progress: the request has %d responses", w.answerCounts[id])
 	}
 }
@@ -154,7 +155,8 @@ func TestFetchReturnsTheLargestCommands(t *testing.T) {
 	w.shouldDrop = func(e epaxos.Envelope) bool { return e.To == 3 && w.now == 0 }
 	require.NoError(t, w.replicas[0].Propose(0, 1, epaxos.Request{Payload: make([]byte, 4<<20)}, writeFootprint("large")))
 	w.turn(0)
-	if w.runFor(3 * time.Second); w.replicas[2].Decided()[0] != 1 {
+	w.runFor(3 * time.Second)
+	if w.replicas[2].Decided()[0] != 1 {
 		t.Error("violation of progress: replica 3 has not fetched the command")
 	}
 }

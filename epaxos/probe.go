@@ -75,7 +75,8 @@ func (r *Replica) probePeers() {
 			continue
 		}
 		before := p.waitTime
-		if p.waitTime += elapsed; !needed.has(column) {
+		p.waitTime += elapsed
+		if !needed.has(column) {
 			p.waitTime = 0
 		}
 		if r.now >= p.nextProbeAt || before < probeAfter && p.waitTime >= probeAfter {

@@ -126,7 +126,8 @@ func (p *scriptedCluster) printOutcome() {
 		if len(same) == len(p.liveReplicas()) {
 			same = []string{"all"}
 		}
-		if order = strings.Trim(order, "[]"); order == "" {
+		order = strings.Trim(order, "[]")
+		if order == "" {
 			order = "nothing"
 		}
 		p.printf("%s executed %s", strings.Join(same, ","), order)

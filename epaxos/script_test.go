@@ -99,7 +99,8 @@ func linesOf(d *datadriven.TestData) []string {
 	var lines []string
 	for _, line := range append([]string{first}, strings.Split(d.Input, "\n")...) {
 		command, _, _ := strings.Cut(line, "#")
-		if command = strings.TrimSpace(command); command != "" {
+		command = strings.TrimSpace(command)
+		if command != "" {
 			lines = append(lines, command)
 		}
 	}

@@ -5,7 +5,8 @@ import "testing"
 func TestEmptyQueueKeepsNoInstance(t *testing.T) {
 	var f timeoutQueue
 	for i := range 2100 {
-		if f.push(0, &instance{}); i >= 1000 {
+		f.push(0, &instance{})
+		if i >= 1000 {
 			f.pop(0)
 		}
 	}

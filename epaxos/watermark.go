@@ -105,7 +105,8 @@ func (r *Replica) truncate() {
 	weight := r.index.Weight()
 	w.sweepDue += sweepPerInsert * (weight - w.indexWeight)
 	part := w.sweepDue / sweepPerInsert
-	if w.sweepDue -= part; w.sweeping {
+	w.sweepDue -= part
+	if w.sweeping {
 		w.sweeping = !r.index.Truncate(w.truncated, sweepWeightMin+max(weight/sweepTicks, part))
 	}
 	w.indexWeight = r.index.Weight()

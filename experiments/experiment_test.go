@@ -338,7 +338,8 @@ func TestRequestsAddUpToTheResults(t *testing.T) {
 			if r["run"] != row["run"] || row["region"] != "all" && r["region"] != row["region"] {
 				continue
 			}
-			if begun++; r["kind"] == "write" && r["outcome"] == "answered" {
+			begun++
+			if r["kind"] == "write" && r["outcome"] == "answered" {
 				latency, err := strconv.ParseFloat(r["latency_ms"], 64)
 				require.NoError(t, err)
 				writes = append(writes, latency)

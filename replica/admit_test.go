@@ -58,7 +58,8 @@ func TestTimeOfWaitingReadsCounts(t *testing.T) {
 func (c *testCluster) executeAs(user string, op wire.Op) error {
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op), User: user}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
-	if c.lastProposal++; err == nil {
+	c.lastProposal++
+	if err == nil {
 		err = c.nodes[0].Propose(c.now, newRequest(c.lastProposal, request, footprint))
 	}
 	c.runFor(0)
@@ -148,7 +149,8 @@ func TestCancelledReadsAreNotRepeated(t *testing.T) {
 	for id, want := range []int{1, 0} {
 		c.nodes[0].CancelRead(epaxos.ProposalID(id))
 		asked = nil
-		if c.runFor(2 * time.Second); len(asked) != want {
+		c.runFor(2 * time.Second)
+		if len(asked) != want {
 			t.Errorf("violation of boundedness: the replica asks for %d reads, want %d", len(asked), want)
 		}
 	}

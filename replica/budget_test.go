@@ -94,7 +94,8 @@ func TestTurnsAreBounded(t *testing.T) {
 			if bytes > 32<<20 {
 				t.Fatalf("violation of boundedness: a turn answers %d bytes", bytes)
 			}
-			if answered += len(answers); answered < many && !n.Busy() {
+			answered += len(answers)
+			if answered < many && !n.Busy() {
 				t.Fatalf("violation of progress: the replica rests after %d of %d answers", answered, many)
 			}
 		}

@@ -41,7 +41,8 @@ func slowestAnswers(t *testing.T, replicas, delaySteps int, load chainLoad) (loa
 		for i, n := range c.nodes {
 			n.Tick(c.now)
 			before := c.lastProposal
-			if load(c, i, step); c.lastProposal != before {
+			load(c, i, step)
+			if c.lastProposal != before {
 				open[c.lastProposal] = request{step, &loaded}
 			}
 		}
@@ -100,7 +101,8 @@ func TestLeaseSurvivesGrowingChains(t *testing.T) {
 	lease, last := sessionOf(1<<20), (*testCluster)(nil)
 	slowestAnswers(t, 3, 5, func(c *testCluster, i, step int) {
 		overlappingTxns(c, i, step)
-		if last = c; i > 0 || step%(ttlSteps/3) != 0 {
+		last = c
+		if i > 0 || step%(ttlSteps/3) != 0 {
 			return
 		}
 		op := wire.SessionOp{Kind: wire.SessionKeepAlive}

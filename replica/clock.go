@@ -68,7 +68,8 @@ func (n *Node) startLagCheck(from epaxos.ReplicaID, m *epaxos.ClockReply) {
 // AgreedTime returns the time since 1970 by the clocks of a majority of the voters (rule E6), if they have recently
 // replied. An older agreement may be wrong, and must not keep this replica from accepting their certificates.
 func (n *Node) AgreedTime(now time.Duration) (t time.Duration, ok bool) {
-	if n.advanceClock(now); !n.clock.IsFresh(n.now) {
+	n.advanceClock(now)
+	if !n.clock.IsFresh(n.now) {
 		return 0, false
 	}
 	return n.clock.Now(n.now)

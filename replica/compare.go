@@ -83,7 +83,8 @@ func (c *stateComparer) evaluate(all []*peers.Peer, voters int) error {
 			continue
 		}
 		sum := p.Checksum.Sum
-		if bySum[sum] = append(bySum[sum], p.Replica); sum == result.Sum {
+		bySum[sum] = append(bySum[sum], p.Replica)
+		if sum == result.Sum {
 			continue
 		}
 		if len(bySum[sum]) > voters/2 {
@@ -93,7 +94,8 @@ func (c *stateComparer) evaluate(all []*peers.Peer, voters int) error {
 		result.DifferentVoters = append(result.DifferentVoters, p.Replica)
 	}
 	result.EqualVoters = bySum[result.Sum]
-	if result.InMajority = len(result.EqualVoters) > voters/2; result.InMajority || len(result.DifferentVoters) > 0 {
+	result.InMajority = len(result.EqualVoters) > voters/2
+	if result.InMajority || len(result.DifferentVoters) > 0 {
 		c.result = result
 	}
 	return nil

@@ -160,7 +160,8 @@ func TestDeferredExpiryOfASession(t *testing.T) {
 	require.NoError(t, err)
 	c.runFor(3 * time.Second)
 	late := c.increment(1, session, 2)
-	if c.runFor(0); c.mustAnswer(late).Status != state.SessionGone {
+	c.runFor(0)
+	if c.mustAnswer(late).Status != state.SessionGone {
 		t.Error("violation of progress: the session has not expired")
 	}
 }
@@ -244,7 +245,8 @@ func TestDeferredRequestsEnd(t *testing.T) {
 		require.NoError(t, err)
 	}
 	last := c.lastProposal
-	if c.runFor(0); !c.nodes[0].Cancel(last) {
+	c.runFor(0)
+	if !c.nodes[0].Cancel(last) {
 		t.Error("the last request cannot be cancelled")
 	}
 	c.reconfigure(1, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[1:], 0, 0 })

@@ -96,7 +96,8 @@ func (n *Node) quorumDiskLevel() diskLevel {
 	}
 	missing := n.peers.QuorumSize - 1
 	for level := range fullest {
-		if missing -= working[level]; missing <= 0 {
+		missing -= working[level]
+		if missing <= 0 {
 			return max(level, n.diskLevel)
 		}
 	}

@@ -216,7 +216,8 @@ func TestNearlyFullDisk(t *testing.T) {
 	}{{199, low, nil}, {149, low, low}, {200, nil, nil}} {
 		c.runFor(time.Second)
 		disk.freeBytes, disk.collected = test.free, false
-		if c.runFor(time.Second); disk.collected != (test.put != nil) {
+		c.runFor(time.Second)
+		if disk.collected != (test.put != nil) {
 			t.Errorf("%d bytes are free, and the idle store collects garbage: %v", test.free, disk.collected)
 		}
 		got := [...]error{
@@ -413,7 +414,8 @@ func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 		if !errors.Is(err, test.want) {
 			t.Fatalf("request %d: got %v, want %v", test.number, err, test.want)
 		}
-		if c.runFor(time.Second); err == nil && len(c.mustAnswer(c.lastProposal).Result) == 0 {
+		c.runFor(time.Second)
+		if err == nil && len(c.mustAnswer(c.lastProposal).Result) == 0 {
 			t.Errorf("request %d has no result", test.number)
 		}
 	}

@@ -260,7 +260,8 @@ func TestSecondFailureDuringReturn(t *testing.T) {
 	chunks, source := 0, epaxos.ReplicaID(0)
 	c.drop = func(e epaxos.Envelope) bool {
 		if _, is := e.Message.(epaxos.StateChunk); is && source == 0 {
-			if chunks++; chunks == 40 {
+			chunks++
+			if chunks == 40 {
 				source = e.From
 			}
 		}

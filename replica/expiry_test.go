@@ -40,10 +40,12 @@ func newExpiryCluster(t *testing.T, config ttl.Config) *testCluster {
 // checkExpiresIn checks that a key is deleted after the given simulated time, give or take a few ticks.
 func (c *testCluster) checkExpiresIn(key string, d time.Duration) {
 	c.t.Helper()
-	if c.runFor(d - 100*time.Millisecond); !c.exists(2, key) {
+	c.runFor(d - 100*time.Millisecond)
+	if !c.exists(2, key) {
 		c.t.Fatalf("violation of linearizability: key %q expired in less than %v", key, d)
 	}
-	if c.runFor(300 * time.Millisecond); c.exists(2, key) {
+	c.runFor(300 * time.Millisecond)
+	if c.exists(2, key) {
 		c.t.Fatalf("violation of progress: key %q did not expire in %v", key, d)
 	}
 }
@@ -78,10 +80,14 @@ func TestExpiry(t *testing.T) {
 			c := newExpiryCluster(t, ttl.Config{})
 			c.execute(1, withTTL(test.first, "k", 5*time.Second))
 			c.runFor(2 * time.Second)
-			if test.then(c); test.left > 0 {
+			test.then(c)
+			if test.left > 0 {
 				c.checkExpiresIn("k", test.left*time.Second)
-			} else if c.runFor(10 * time.Second); !c.exists(2, "k") {
-				t.Error("violation of linearizability: the key has expired")
+			} else {
+				c.runFor(10 * time.Second)
+				if !c.exists(2, "k") {
+					t.Error("violation of linearizability: the key has expired")
+				}
 			}
 			if n := c.nodes[2].Status().ExpiringKeys; n > 0 {
 				t.Errorf("violation of boundedness: %d timers are left", n)
@@ -284,7 +290,8 @@ func TestOverdueKeyIsDeletedFirst(t *testing.T) {
 				c.putExpiring(5*8*wire.TimersMax, 2*time.Second)
 				c.execute(0, withTTL(wire.OpPut, "z", 3*time.Second))
 				c.runFor(time.Second)
-				if c.now += 3 * time.Second; restart {
+				c.now += 3 * time.Second
+				if restart {
 					c.restartAll(0)
 				}
 				result := c.awaitResult(c.submitOp(2, request.op, request.consistency))
@@ -347,7 +354,8 @@ func TestRequestPassesThoseThatKeepWaitingForAnOverdueKey(t *testing.T) {
 		c.submitPuts("stuck", 50)
 		c.submitPuts("k", 1)
 		for i := 0; i < 20 && n.Busy(); i++ {
-			if c.turn(0); ticks {
+			c.turn(0)
+			if ticks {
 				n.Tick(c.now)
 			}
 		}
@@ -447,7 +455,8 @@ func TestExpiryOfARepeatedRequest(t *testing.T) {
 		request := epaxos.Request{Session: session, Number: 1, Payload: wire.AppendOp(nil, &op)}
 		footprint, _ := kv.Machine{}.Footprint(request.Payload)
 		id := c.propose(0, request, state.SessionFootprint(&request, footprint))
-		if c.runFor(0); c.mustAnswer(id).Status != state.Executed {
+		c.runFor(0)
+		if c.mustAnswer(id).Status != state.Executed {
 			t.Fatal(c.mustAnswer(id).Status)
 		}
 	}

@@ -60,7 +60,8 @@ func (f *FirstState) Add(key, value []byte) error {
 	if err != nil {
 		return fmt.Errorf("key %q: %w", key[1:], err)
 	}
-	if f.hasFirst = f.hasFirst || u.Name == wire.FirstUser; u.Name == f.access.Admin {
+	f.hasFirst = f.hasFirst || u.Name == wire.FirstUser
+	if u.Name == f.access.Admin {
 		f.admin = u
 		return nil
 	}
@@ -69,7 +70,8 @@ func (f *FirstState) Add(key, value []byte) error {
 
 // addUser writes a user. Its certificates before a time need a confirmation.
 func (f *FirstState) addUser(u wire.User, unconfirmedBefore uint64) error {
-	if u.UnconfirmedBefore = 0; f.restores && !f.access.ConfirmUsers && !u.HasNoRights() {
+	u.UnconfirmedBefore = 0
+	if f.restores && !f.access.ConfirmUsers && !u.HasNoRights() {
 		u.UnconfirmedBefore = unconfirmedBefore
 	}
 	return f.raiser.add(controlKey(wire.UserPrefix+u.Name), wire.AppendUser(nil, &u))

@@ -35,7 +35,8 @@ func (n *Node) noteStart(r *pendingRead) {
 	if !r.showsOneMoment() {
 		return
 	}
-	if r.denied = n.hasForbiddenKeys(r); r.denied {
+	r.denied = n.hasForbiddenKeys(r)
+	if r.denied {
 		return
 	}
 	if known := n.epaxos.Conflicts(r.Footprint); n.graph.ConflictsExecuted(r.Footprint, known) {

@@ -203,7 +203,8 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 		c.mustAnswer(third)
 		hidden[2] = false // the read point is reached, with the third add but without the second
 		for range 100 {
-			if c.runFor(50 * time.Millisecond); c.answers[read].Proposal == read {
+			c.runFor(50 * time.Millisecond)
+			if c.answers[read].Proposal == read {
 				break
 			}
 			hidden[3] = c.now < 4*time.Second

@@ -162,7 +162,8 @@ func TestReadWaitsForSnapshot(t *testing.T) {
 	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
 	if a, answered := c.answers[read]; !answered {
 		c.runFor(2 * time.Second)
-		if a = c.mustAnswer(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
+		a = c.mustAnswer(read)
+		if !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
 			t.Errorf("it is answered with %+v", a)
 		}
 	} else if a.Snapshot != nil {

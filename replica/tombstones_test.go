@@ -142,7 +142,8 @@ func TestCollectionIsPaced(t *testing.T) {
 	for left, deadline := keys, c.now+10*time.Second; left > 0; {
 		c.runFor(350 * time.Millisecond)
 		before := left
-		if left = c.countTombstones(0); before-left > 1<<10 || c.now > deadline {
+		left = c.countTombstones(0)
+		if before-left > 1<<10 || c.now > deadline {
 			t.Fatalf("violation of boundedness: %d tombstones of %d are left at %v", left, before, c.now)
 		}
 	}
@@ -176,7 +177,8 @@ func TestShortKeysDoNotSpeedUpTheCollectionOfLongOnes(t *testing.T) {
 		}
 		c.runFor(50 * time.Millisecond)
 		before := left
-		if left = c.countTombstones(0); left < before {
+		left = c.countTombstones(0)
+		if left < before {
 			steps++
 		}
 		if steps > 0 {

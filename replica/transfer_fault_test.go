@@ -339,7 +339,8 @@ func TestSlowChunksDelayNobodyElse(t *testing.T) {
 func TestSourceWhoseReadHangsIsReplaced(t *testing.T) {
 	c, readCount := newTestCluster(t, 3), 0
 	c.transfer.InBackground = func(read, done func()) {
-		if readCount++; readCount > 1 {
+		readCount++
+		if readCount > 1 {
 			read()
 			done()
 		}

@@ -31,7 +31,8 @@ func TestFullInbox(t *testing.T) {
 			default:
 				t.Fatalf("violation of progress: %d peers wait after %d frames", waiting.Load(), arrived)
 			}
-			if taken = b.take(taken); len(taken.frames) > 2 {
+			taken = b.take(taken)
+			if len(taken.frames) > 2 {
 				t.Fatalf("violation of boundedness: %d frames are in the inbox, and 2 exceed its limit", len(taken.frames))
 			}
 		}

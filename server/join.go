@@ -172,7 +172,8 @@ func (w *waitingReplica) update(change func(forming.Record) (forming.Record, err
 	if err != nil || next.Plan == w.dir.Record.Plan && next.Replica == w.dir.Record.Replica {
 		return err
 	}
-	if w.saveErr = w.dir.Save(next); w.saveErr != nil || next.Replica != 0 {
+	w.saveErr = w.dir.Save(next)
+	if w.saveErr != nil || next.Replica != 0 {
 		w.finish(w.saveErr)
 	}
 	if w.saveErr == nil && next.Replica != 0 {

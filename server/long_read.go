@@ -76,7 +76,8 @@ func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
 	if i := slices.IndexFunc(q.pinned[user], isSame); i >= 0 {
 		writes = q.pinned[user][i]
 	} else if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
-		if writes.bytes = unsaved.Bytes(); writes.bytes > q.memory.Room(user, admin)/2 {
+		writes.bytes = unsaved.Bytes()
+		if writes.bytes > q.memory.Room(user, admin)/2 {
 			writes.unsaved = one.narrow(unsaved)
 			writes.bytes = writes.unsaved.Bytes()
 		}
@@ -85,7 +86,8 @@ func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
 	if !q.memory.Take(user, admin, bytes) {
 		return false
 	}
-	if writes.readCount++; writes.readCount == 1 {
+	writes.readCount++
+	if writes.readCount == 1 {
 		q.pinned[user] = append(q.pinned[user], writes)
 	}
 	one.writes = writes
@@ -121,7 +123,8 @@ func (q *queryPool) run(one *query) {
 	q.spent[user] += took
 	q.running.Add(user, -1)
 	q.memory.Add(user, -q.pinnedStateBytes)
-	if writes.readCount--; writes.readCount == 0 {
+	writes.readCount--
+	if writes.readCount == 0 {
 		q.memory.Add(user, -writes.bytes)
 		q.pinned[user] = slices.DeleteFunc(q.pinned[user], func(w *pinnedUnsavedWrites) bool { return w == writes })
 		if len(q.pinned[user]) == 0 {
@@ -157,7 +160,8 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse)
 		})
 		result, err := l.readFrom(reader, unsaved, c)
 		snapshot.Close()
-		if reply.Result = result; err != nil {
+		reply.Result = result
+		if err != nil {
 			l.logFailure(c, err)
 			c.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, c)) // a failure may show the state
 		} else {

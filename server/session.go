@@ -85,7 +85,8 @@ func (s *Server) retryIfKeysAttached(c *call, done func(wire.ClientResponse, err
 			return
 		}
 		result, err := wire.DecodeSessionResult(reply.Result)
-		if attempts++; err == nil && result.Outcome == wire.OutcomeNotApplied {
+		attempts++
+		if err == nil && result.Outcome == wire.OutcomeNotApplied {
 			if attempts < leaseAttemptsMax {
 				s.inbox.enqueueCommand(c)
 				return

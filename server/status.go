@@ -115,7 +115,8 @@ func (l *loop) publishStatus() {
 		})
 	}
 	status.RetainedBytes, status.OldStateBytes = uint64(n.RetainedBytes), n.OldStateBytes
-	if status.Scrubs = l.published.scrubCount.Load(); status.Scrubs > 0 {
+	status.Scrubs = l.published.scrubCount.Load()
+	if status.Scrubs > 0 {
 		status.ScrubbedMS = (l.now() - time.Duration(l.published.lastScrubEnd.Load())).Milliseconds()
 	}
 	l.addComparison(status, &n.Comparison)

@@ -80,7 +80,8 @@ func (s *Server) stopLoop(mode stopMode) {
 // in memory first, because after an error, nothing may be written to the store.
 func (l *loop) endLoop(fault error, mode stopMode) error {
 	if l.node.Saving() {
-		if l.writer.wait(); mode == stopClean {
+		l.writer.wait()
+		if mode == stopClean {
 			_ = l.endSave() // Flush returns its error
 		}
 	}

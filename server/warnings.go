@@ -28,11 +28,13 @@ func (l *loop) addWarnings(status *Status, n *replica.Status, usage storage.Usag
 	case n.DiskLow:
 		status.Warnings = append(status.Warnings, replica.ErrDiskLow.Error())
 	}
-	if status.SlownessMS = l.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
+	status.SlownessMS = l.reportedSlowness().Milliseconds()
+	if status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
 	awaited := l.node.AwaitedVoters()
-	switch status.Isolated = l.node.Isolated(); {
+	status.Isolated = l.node.Isolated()
+	switch {
 	case status.DiskFree < n.Transfer.NeededFreeBytes:
 		status.Warnings = append(status.Warnings, transferSpaceWarning)
 	case len(awaited) > 0 && l.now() > l.config.Timing.Suspect: // voters that are up have connected by then

@@ -36,7 +36,8 @@ func (w *writer) start(write func()) {
 // poll reports whether the running write has ended, before a turn that processes frameBytes. It waits for the end if
 // the write is so slow that the loop must not continue beside it.
 func (w *writer) poll(now time.Duration, frameBytes int) bool {
-	if w.frameBytes += frameBytes; w.frameBytes >= besideSaveBytesMax || now-w.beganAt >= besideSaveTimeMax {
+	w.frameBytes += frameBytes
+	if w.frameBytes >= besideSaveBytesMax || now-w.beganAt >= besideSaveTimeMax {
 		w.wait()
 		return true
 	}

@@ -54,7 +54,8 @@ const (
 
 // beginKey must be called before each key. It calls yield regularly.
 func (r *yieldingReader) beginKey() error {
-	if r.keysLeft--; r.keysLeft > 0 {
+	r.keysLeft--
+	if r.keysLeft > 0 {
 		return nil
 	}
 	r.keysLeft = keysPerYield

@@ -116,7 +116,8 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	}
 	kind.total++
 	own = kind.bySource[source]
-	if own.count++; own.count == 1 {
+	own.count++
+	if own.count == 1 {
 		own.turn = make(chan struct{}, 1)
 		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
@@ -130,7 +131,8 @@ func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
 	kind.total--
 	own := kind.bySource[source]
 	own.count--
-	if kind.bySource[source] = own; own.count == 0 {
+	kind.bySource[source] = own
+	if own.count == 0 {
 		delete(kind.bySource, source)
 	}
 }

@@ -106,7 +106,8 @@ func (c laneControl) next(s pathSample) laneControl {
 		c.lossMemory -= min(c.lossMemory, s.sent)
 	}
 	backlogged := s.queueBusyTime > controlInterval/10
-	if c.quietIntervals++; backlogged {
+	c.quietIntervals++
+	if backlogged {
 		c.quietIntervals = 0
 	}
 	tooSlow := c.lossMemory > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax

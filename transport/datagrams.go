@@ -74,7 +74,8 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
 			n++
 		}
-		if s.offset = end; end == from.N {
+		s.offset = end
+		if end == from.N {
 			s.unread, s.offset = s.unread[1:], 0
 		}
 	}

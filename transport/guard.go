@@ -108,7 +108,8 @@ func (g *guard) checkPacket(e *qlog.PacketReceived) error {
 		return errAckTooLate
 	case e.Header.PacketType == qlog.PacketTypeHandshake && cryptoEnd > smallCertificatesBytesMax && g.admitLarge != nil:
 		admit := g.admitLarge
-		if g.admitLarge = nil; !admit() {
+		g.admitLarge = nil
+		if !admit() {
 			return errTooManyHandshakes
 		}
 	}
@@ -121,7 +122,8 @@ func (g *guard) checkMetrics(e *qlog.MetricsUpdated) error {
 	if g.metrics.BytesInFlight == 0 || e.LatestRTT != g.metrics.LatestRTT {
 		g.progressAt = time.Now()
 	}
-	if g.metrics = *e; e.LatestRTT > rttMax {
+	g.metrics = *e
+	if e.LatestRTT > rttMax {
 		return errAckTooLate
 	}
 	return nil

@@ -84,7 +84,8 @@ func (h *Host) nextPeerTable(before *peerTable, members *identity.Members) *peer
 		}
 		p := before.peers[member.Replica]
 		if old := p; old == nil || old.member != member {
-			if p = newPeer(h, member); old != nil { // a new address must not make its silence look longer (rule J7)
+			p = newPeer(h, member)
+			if old != nil { // a new address must not make its silence look longer (rule J7)
 				p.lastFrameAt.Store(old.lastFrameAt.Load())
 			}
 		}

@@ -59,7 +59,8 @@ type packetLimiter struct {
 // returned fewer datagrams than it had room for. Outside Linux, it always does.
 func (l *packetLimiter) advance(now time.Duration, drained bool) {
 	elapsed := now - l.readAt
-	if l.backlog += elapsed; l.drained {
+	l.backlog += elapsed
+	if l.drained {
 		l.backlog = 0
 	}
 	l.readAt, l.drained = now, drained

@@ -149,7 +149,8 @@ func (q *queue) push(flow Flow, body []byte, spans ...wire.Span) bool {
 		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, bytes: e.bytes()})
 	}
 	q.classBytes[flow.Class].Add(e.bytes())
-	if q.entryCount++; q.entryCount == 1 {
+	q.entryCount++
+	if q.entryCount == 1 {
 		q.busySince = time.Now()
 	}
 	signal(q.ready)
@@ -222,7 +223,8 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 			p.after = new(q.taken)
 		}
 		size := frameHeaderBytes + len(p.data)
-		if f.turnBytes += size; f.turnBytes >= pieceBytes {
+		f.turnBytes += size
+		if f.turnBytes >= pieceBytes {
 			f.turnBytes %= pieceBytes
 			q.endTurn(at)
 			at = len(q.flows) - 1
@@ -307,13 +309,15 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
-	if e.takenBytes += len(p.data); e.takenBytes == len(e.body) {
+	e.takenBytes += len(p.data)
+	if e.takenBytes == len(e.body) {
 		if e.splitID != 0 {
 			q.split.add(f, -1)
 		}
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
 		q.classBytes[f.Class].Add(-e.bytes())
-		if q.entryCount--; q.entryCount == 0 {
+		q.entryCount--
+		if q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)
 		}
 	}

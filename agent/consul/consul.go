@@ -75,7 +75,8 @@ func NewHandler(users *agent.Users) *Handler { return NewHandlerWithOptions(user
 // NewHandlerWithOptions is like NewHandler, but has options.
 func NewHandlerWithOptions(users *agent.Users, options Options) *Handler {
 	host, _ := os.Hostname()
-	if options.Node = cmp.Or(options.Node, host, "epaxos"); len(options.Datacenters) == 0 {
+	options.Node = cmp.Or(options.Node, host, "epaxos")
+	if len(options.Datacenters) == 0 {
 		options.Datacenters = []string{DefaultDatacenter}
 	}
 	pool := memory.NewPool()

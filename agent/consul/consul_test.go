@@ -96,7 +96,8 @@ func (a testAgent) wantResponse(line string, parts ...string) (index string) {
 	a.Helper()
 	response, index := a.do(line)
 	for rest, found := response, false; len(parts) > 0; parts = parts[1:] {
-		if _, rest, found = strings.Cut(rest, parts[0]); !found {
+		_, rest, found = strings.Cut(rest, parts[0])
+		if !found {
 			a.Errorf("%.200s\n got %.600s\nwant %.200s", line, response, parts[0])
 		}
 	}
@@ -360,7 +361,8 @@ func TestConcurrentTransactions(t *testing.T) {
 				if err != nil {
 					t.Error(response)
 				}
-				if response, _ = at.do(fmt.Sprintf("PUT kv/n?cas=%s %d", index, n+1)); response == "200 true" {
+				response, _ = at.do(fmt.Sprintf("PUT kv/n?cas=%s %d", index, n+1))
+				if response == "200 true" {
 					done++
 				}
 			}
@@ -383,7 +385,8 @@ func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	watch, err := a.client.Watch(ctx, clients.Span{})
 	for ; err == nil; _, err = watch.Next(ctx) {
 		page, err := a.client.Range(ctx, clients.Span{}, clients.KeysOnly())
-		if left = page.Pairs; err == nil && len(left) <= 1 {
+		left = page.Pairs
+		if err == nil && len(left) <= 1 {
 			a.wantResponse("PUT kv/k?acquire="+a.createSession(""), "200 true")
 			return
 		}
@@ -566,7 +569,8 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 		resp, err := client.Get(web.URL + "/v1/kv/a?token=" + step.token)
 		require.NoError(t, err)
 		io.Copy(io.Discard, resp.Body)
-		if resp.Body.Close(); resp.StatusCode != step.want {
+		resp.Body.Close()
+		if resp.StatusCode != step.want {
 			t.Errorf("connection %d: got status %d, want %d", i, resp.StatusCode, step.want)
 		}
 	}

@@ -18,7 +18,8 @@ func TestRenewalsOnlyEndWithTheSession(t *testing.T) {
 			if time.Since(began) < 10*agentSessionTTL {
 				return clients.ErrIsolated
 			}
-			if renewals++; renewals == 3 {
+			renewals++
+			if renewals == 3 {
 				return clients.ErrLeaseGone
 			}
 			return nil

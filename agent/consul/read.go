@@ -103,7 +103,8 @@ func (r *reader) readBody() ([]byte, error) {
 // readKey only reads the markers of the key if it uses a lock marker, because a range read may cost a command.
 func (r *reader) readKey() ([]byte, error) {
 	result, err := r.client.Get(r.ctx, r.span.From, r.consistency())
-	if r.age = result.Age; err != nil || !result.Found {
+	r.age = result.Age
+	if err != nil || !result.Found {
 		return nil, err
 	}
 	e := parseEntry(r.span.From, result.Value, result.Version)
@@ -116,7 +117,8 @@ func (r *reader) readKey() ([]byte, error) {
 	} else if err := r.reserve(len(result.Value)); err != nil {
 		return nil, err
 	}
-	if r.index = e.index; r.kind == queryRawValue {
+	r.index = e.index
+	if r.kind == queryRawValue {
 		return append([]byte{}, e.value...), nil
 	}
 	return marshal([]kvPair{e.toKVPair()}, r.pretty)
@@ -226,7 +228,8 @@ func (r *reader) scan(span clients.Span, options ...clients.RangeOption) iter.Se
 	}
 	return func(yield func(clients.Pair, error) bool) {
 		page, err := r.client.Range(r.ctx, span, append(options, r.consistency())...)
-		if r.age = page.Age; page.More() {
+		r.age = page.Age
+		if page.More() {
 			err = errNeedsSnapshot
 		}
 		if err != nil {

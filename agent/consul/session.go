@@ -166,7 +166,8 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 		err = errorf(http.StatusNotImplemented, "Node %q cannot check the health of node %.128q: set a TTL, or start the "+
 			"agent with --consul-node", r.options.Node, s.Node)
 	}
-	if s.NodeChecks = []string{}; ttl == 0 {
+	s.NodeChecks = []string{}
+	if ttl == 0 {
 		s.NodeChecks = []string{nodeCheckName}
 	}
 	return s, ttl, err

@@ -84,7 +84,8 @@ func (reg *readRegistry) await(ctx context.Context, key readKey, after time.Time
 func (reg *readRegistry) leave(read *sharedRead) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	if read.requestCount--; read.requestCount == 0 {
+	read.requestCount--
+	if read.requestCount == 0 {
 		read.cancel()
 	}
 }
@@ -133,7 +134,8 @@ func (reg *readRegistry) run(ctx context.Context, key readKey, group *readGroup,
 	if group.newest == read {
 		group.newest = nil
 	}
-	if group.readCount--; group.readCount == 0 {
+	group.readCount--
+	if group.readCount == 0 {
 		delete(reg.groups, key)
 	}
 }

@@ -160,7 +160,8 @@ func (t *transaction) readKeys(keys []string) error {
 	for i, key := range keys {
 		reads.Go(func() {
 			result, err := t.user.Client.Get(t.ctx, key)
-			if errs[i] = cmp.Or(err, t.reserveMemory(bufferCopies*len(result.Value))); errs[i] == nil {
+			errs[i] = cmp.Or(err, t.reserveMemory(bufferCopies*len(result.Value)))
+			if errs[i] == nil {
 				results[i] = result
 			}
 		})
@@ -263,7 +264,8 @@ func (t *transaction) commit() (done bool, err error) {
 	}
 	growth := -t.treeResultBytes
 	for _, result := range committed.Results {
-		if growth += pageBytes(result.Page); result.Page.More() {
+		growth += pageBytes(result.Page)
+		if result.Page.More() {
 			return false, errors.New("the transaction was applied, but a tree had grown too large to read all of it")
 		}
 	}

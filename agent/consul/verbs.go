@@ -34,7 +34,8 @@ func (t *transaction) stage(key string) *stagedEntry {
 	d = &stagedEntry{key: key}
 	if !slices.ContainsFunc(t.deletedPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
 		result := t.readGuarded(key)
-		if d.entry = parseEntry(key, result.Value, result.Version); d.usesLockMarker() {
+		d.entry = parseEntry(key, result.Value, result.Version)
+		if d.usesLockMarker() {
 			d.applyLockMarker(t.readGuarded(key + lockMarker).Value)
 		}
 	}
@@ -133,7 +134,8 @@ func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 	}
 	d.LockIndex++
 	t.growingLeases[id] = true
-	if d.Holder, d.Ephemeral = id, s.Behavior == "delete"; !d.Ephemeral {
+	d.Holder, d.Ephemeral = id, s.Behavior == "delete"
+	if !d.Ephemeral {
 		t.writes = append(t.writes, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
 	}
 	if !s.DelayLease.IsZero() {

@@ -126,7 +126,8 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 func (reg *watchRegistry) release(f *sharedWatch) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	if f.queryCount--; f.queryCount == 0 && reg.byQuery[f.query] == f {
+	f.queryCount--
+	if f.queryCount == 0 && reg.byQuery[f.query] == f {
 		f.idleTimer.Reset(watchIdleTimeout)
 	}
 }

@@ -50,7 +50,8 @@ func readHistory(ctx context.Context, r *request) (_ any, err error) {
 		}
 	}
 	if in.Token != nil {
-		if token = *in.Token; token == "" {
+		token = *in.Token
+		if token == "" {
 			return nil, invalidf("token is empty: omit it for the first page")
 		}
 	}

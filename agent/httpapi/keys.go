@@ -68,7 +68,8 @@ func (r *request) execute(ctx context.Context, name string) (any, error) {
 	}
 	result, err := r.user.Client.Begin(ctx, step.Operation(), option).Wait()
 	out := step.Result(result)
-	if out.Token = r.readToken(); option == clients.Stale {
+	out.Token = r.readToken()
+	if option == clients.Stale {
 		out.AgeMS = kvjson.AgeMillis(result.Age)
 	}
 	return out, err

@@ -18,10 +18,12 @@ func TestCacheDropsOldest(t *testing.T) {
 			t.Errorf("entry %d: kept is %t", i, kept)
 		}
 	}
-	if c.add("empty", 0, 0); c.len() != fitting {
+	c.add("empty", 0, 0)
+	if c.len() != fitting {
 		t.Errorf("an empty entry does not count: got %d entries, want %d", c.len(), fitting)
 	}
-	if c.add("huge", 0, cacheBytesMax); c.bytes > cacheBytesMax {
+	c.add("huge", 0, cacheBytesMax)
+	if c.bytes > cacheBytesMax {
 		t.Errorf("the cache holds %d bytes", c.bytes)
 	}
 }

@@ -189,7 +189,8 @@ func immediateCommand(run func(request) reply) func(request) step {
 		before := r.conn.workMemory.Held()
 		result := run(r)
 		size := sizeOfReply(result)
-		if r.conn.workMemory.Set(before); !r.conn.workMemory.Take(size) && size > smallReplyBytes {
+		r.conn.workMemory.Set(before)
+		if !r.conn.workMemory.Take(size) && size > smallReplyBytes {
 			return errorStep(errOutOfMemory)
 		}
 		return replyStep(result)
@@ -200,7 +201,8 @@ func immediateCommand(run func(request) reply) func(request) step {
 func (r request) chunkLength(names []string) int {
 	prefix, bytes := r.keyPrefix(*r.db), 0
 	for i, name := range names {
-		if bytes += keyCost(prefix + name); bytes > txnKeyBytesMax {
+		bytes += keyCost(prefix + name)
+		if bytes > txnKeyBytesMax {
 			return max(i, 1)
 		}
 	}
@@ -227,7 +229,8 @@ func executeInChunks(cmd *command, r request) reply {
 				value, _ := element.([]byte)
 				bytes += len(value)
 			}
-			if values = append(values, part...); bytes > budgetBytes {
+			values = append(values, part...)
+			if bytes > budgetBytes {
 				return respErrorf("ERR the values exceed %d MiB: read fewer keys at a time", budgetBytes>>20)
 			}
 		}

@@ -81,7 +81,8 @@ func (b *batch) addLocalKeys(txn *clients.Txn, v *view, missingWatched map[strin
 			continue
 		}
 		b.claims.Observe(key, b.snapshot[key].Version, b.snapshot[key].Claim, false, true)
-		if txn.If(clients.Unclaimed(key, b.claims.Rank)); e.found {
+		txn.If(clients.Unclaimed(key, b.claims.Rank))
+		if e.found {
 			txn.Then(clients.OpPut(key, e.value, e.expiry.putOptions()...))
 		} else {
 			txn.Then(clients.OpDelete(key))

@@ -97,7 +97,8 @@ func (c *conn) setUser(user *agent.User) error {
 // checkAnonymous finds out whether the client needs a secret.
 func (c *conn) checkAnonymous() {
 	err := c.server.users.CheckAnonymous(c.socket)
-	if c.mustLogIn = err != nil; c.server.users.RequiresSecret() {
+	c.mustLogIn = err != nil
+	if c.server.users.RequiresSecret() {
 		c.errNoAuth = "NOAUTH Authentication required." // some clients match this text
 	} else if err != nil {
 		c.errNoAuth = respErrorf("NOAUTH %v", err)
@@ -110,7 +111,8 @@ func (c *conn) serve() {
 	for !c.closing {
 		// Restart the timeout for each command, except inside a large transaction. Such a transaction holds a part of
 		// Server.memory, so all its commands must arrive within one timeout.
-		if c.midCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
+		c.midCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0
+		if !c.midCommand {
 			c.commandWaitTime = 0
 		}
 		var args []string
@@ -194,7 +196,8 @@ func (c *conn) executeAndPoll(p []byte) (n int) {
 	c.encodePending()
 	c.gatherCount = 0
 	if wait := min(time.Since(began)/3, gatherTimeMax); stepCount >= gatherStepsMin && wait > 4*pollTime && !c.closing {
-		if n, _ = c.receive(p, time.Now().Add(pollTime)); n > 0 { // the next read repeats an error
+		n, _ = c.receive(p, time.Now().Add(pollTime))
+		if n > 0 { // the next read repeats an error
 			c.gatherCount, c.gatherUntil = stepCount*3/4, time.Now().Add(wait)
 		}
 	}
@@ -232,7 +235,8 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		return 0, ErrServerClosed // SetReadDeadline may have overwritten the deadline that Shutdown has set
 	}
 	if c.mustLogIn {
-		if p = p[:min(len(p), unauthenticatedBytesMax-c.unauthenticatedBytes)]; len(p) == 0 {
+		p = p[:min(len(p), unauthenticatedBytesMax-c.unauthenticatedBytes)]
+		if len(p) == 0 {
 			return 0, c.errNoAuth
 		}
 	}
@@ -241,7 +245,8 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		c.unauthenticatedBytes += n
 	}
 	c.commandBytesRead += n
-	if c.bufferFilled = n == len(p); c.bufferFilled {
+	c.bufferFilled = n == len(p)
+	if c.bufferFilled {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
 	return n, err
@@ -296,7 +301,8 @@ func (c *conn) dispatch(args []string) step {
 	}
 	bytes := cmd.operationsBytes(args)
 	if !c.workMemory.Take(bytes) {
-		if c.executePending(); !c.workMemory.Take(bytes) {
+		c.executePending()
+		if !c.workMemory.Take(bytes) {
 			return c.refuse(cmd, errOutOfMemory)
 		}
 	}

@@ -47,7 +47,8 @@ func quit(r request) reply {
 func reset(r request) reply {
 	c := r.conn
 	// With a password, the connection stays in the share of its user, who may not know that of the default user.
-	if c.mustLogIn = c.errNoAuth != ""; !c.mustLogIn {
+	c.mustLogIn = c.errNoAuth != ""
+	if !c.mustLogIn {
 		if err := c.setUser(c.server.users.Default()); err != nil {
 			return errorReply(err)
 		}

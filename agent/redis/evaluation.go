@@ -108,7 +108,8 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 	default:
 		outcome = stepOutcome{makeReply: s.makeReply, results: make([]clients.Result, len(s.ops))}
 		for i, o := range s.ops {
-			if e.apply(j, o, &outcome.results[i]); o.needsOldValue {
+			e.apply(j, o, &outcome.results[i])
+			if o.needsOldValue {
 				keptBytes += len(outcome.results[i].Value)
 			}
 		}
@@ -121,7 +122,8 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 		keptBytes = 0
 	}
 	keptBytes += v.newKeyBytes // they stay in the view even if the step has failed
-	if j.memory.Set(held); !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
+	j.memory.Set(held)
+	if !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
 		v.err = errOutOfMemory
 	}
 	if v.err != nil { // nothing counts its reply and its writes any more, and the caller may wait
@@ -161,7 +163,8 @@ func (e *evaluation) apply(j *job, o op, result *clients.Result) {
 		return
 	}
 	if use := e.plan.remote[o.key]; use == nil || use.peeksAtNearest() {
-		if *result = e.nearest.apply(o); o.kind == opPeek {
+		*result = e.nearest.apply(o)
+		if o.kind == opPeek {
 			return
 		}
 	}
@@ -190,7 +193,8 @@ func (e *evaluation) setReplies() {
 	for _, j := range e.batch.jobs {
 		j.replies = make([]reply, len(j.steps))
 		for i, o := range outcomes[:len(j.steps)] {
-			if j.replies[i] = o.reply; o.makeReply != nil {
+			j.replies[i] = o.reply
+			if o.makeReply != nil {
 				j.replies[i] = o.makeReply(o.results)
 			}
 		}

@@ -98,7 +98,8 @@ func (c *conn) encodePending() {
 				c.out.encode(s.makeReply(nil))
 			}
 		}
-		if steps = steps[length:]; len(steps) == 0 || !c.flush() {
+		steps = steps[length:]
+		if len(steps) == 0 || !c.flush() {
 			return
 		}
 		if err == nil {

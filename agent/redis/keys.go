@@ -86,7 +86,8 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	}
 	prefix := r.keyPrefix(*r.db)
 	span := spanOfPattern(prefix, pattern)
-	if span.From = max(span.From, from); span.From >= span.End {
+	span.From = max(span.From, from)
+	if span.From >= span.End {
 		return nil, "", nil
 	}
 	ctx, cancel := r.conn.server.commandContext()
@@ -178,7 +179,8 @@ func (r request) readMatchingKeys() reply {
 		if err != nil {
 			return errorReply(err)
 		}
-		if all, from = append(all, names...), next; next == "" {
+		all, from = append(all, names...), next
+		if next == "" {
 			return all
 		}
 		bytes += sizeOfReply(names)
@@ -208,7 +210,8 @@ func (r request) applyToSpans(spans []clients.Span, operation func(clients.Span)
 			txn.Then(operation(span))
 		}
 		pages, err := txn.Commit()
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return count, err
 		}
 		for i, result := range pages.Results {

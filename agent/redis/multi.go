@@ -56,7 +56,8 @@ func exec(r request) step {
 	if m == nil {
 		return errorStep(respError("ERR EXEC without MULTI"))
 	}
-	if discard(r); m.failed || watchFailed {
+	discard(r)
+	if m.failed || watchFailed {
 		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
 	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes + costOfKeys(maps.Keys(watched))

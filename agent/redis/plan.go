@@ -49,7 +49,8 @@ func (b *batch) newPlan() (*plan, error) {
 			b.local[key] = true
 			delete(p.remote, key)
 		} else if use.peeksAtNearest() {
-			if p.peekedKeys = append(p.peekedKeys, key); !use.adds {
+			p.peekedKeys = append(p.peekedKeys, key)
+			if !use.adds {
 				delete(p.remote, key)
 			}
 		}
@@ -130,7 +131,8 @@ func (p *plan) limitValues(b *batch) {
 		returnedCount, copiedCount = returnedCount+use.returnedCount, copiedCount+use.copiedCount
 	}
 	returnedBytes := min(returnedCount*returnedValueBytesMax, returnedBytesMax)
-	if b.resultMemory.Set(0); !b.resultMemory.Take(returnedBytes) {
+	b.resultMemory.Set(0)
+	if !b.resultMemory.Take(returnedBytes) {
 		returnedBytes = 0
 	}
 	for _, use := range p.remote {

@@ -126,7 +126,8 @@ func readBulk(r *bufio.Reader, room int) (string, error) {
 func splitInline(line string, argsMax int) ([]string, error) {
 	var args []string
 	for {
-		if line = strings.TrimLeft(line, " \t"); line == "" {
+		line = strings.TrimLeft(line, " \t")
+		if line == "" {
 			return args, nil
 		}
 		if len(args) == argsMax {
@@ -137,7 +138,8 @@ func splitInline(line string, argsMax int) ([]string, error) {
 			return append(args, strings.Clone(line)), nil
 		}
 		arg := line[:end]
-		if line = line[end:]; line[0] == '"' || line[0] == '\'' {
+		line = line[end:]
+		if line[0] == '"' || line[0] == '\'' {
 			quoted, rest, ok := unquote(line)
 			if !ok || rest != "" && rest[0] != ' ' && rest[0] != '\t' {
 				return nil, respError("ERR Protocol error: unbalanced quotes in request")

@@ -40,7 +40,8 @@ func (s *sharedReads) do(name string, read func() reply) reply {
 	own.reply = read()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running[name] = own.next; own.next == nil {
+	s.running[name] = own.next
+	if own.next == nil {
 		delete(s.running, name)
 	}
 	close(own.done)

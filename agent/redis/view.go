@@ -135,7 +135,8 @@ func (v *view) change(key string) *entry {
 func (v *view) put(key string, value []byte, x expiry) {
 	v.chargeBudget(len(value))
 	e := v.change(key)
-	if e.found, e.value, e.omitted = true, value, false; !x.keep {
+	e.found, e.value, e.omitted = true, value, false
+	if !x.keep {
 		e.expiry = x
 	}
 }
@@ -191,7 +192,8 @@ func (v *view) apply(o op) clients.Result {
 	switch o.kind {
 	case opGet, opPeek:
 	case opPut, opPutIfAbsent, opPutIfPresent:
-		if result.Succeeded = o.kind == opPut || e.found == (o.kind == opPutIfPresent); result.Succeeded {
+		result.Succeeded = o.kind == opPut || e.found == (o.kind == opPutIfPresent)
+		if result.Succeeded {
 			v.put(o.key, o.value, o.expiry)
 		}
 	case opDelete:
@@ -208,7 +210,8 @@ func (v *view) apply(o op) clients.Result {
 			break
 		}
 		result.Value = strconv.AppendInt(nil, n+o.delta, 10)
-		if v.put(o.key, result.Value, keepExpiry); e.expiry.at.IsZero() {
+		v.put(o.key, result.Value, keepExpiry)
+		if e.expiry.at.IsZero() {
 			v.change(o.key).expiry = o.expiry
 		}
 	}

@@ -39,7 +39,8 @@ func acquireFor(
 	}
 	late := time.AfterFunc(revokeTimeout, func() { s.markLost(context.DeadlineExceeded) })
 	defer late.Stop()
-	if s.wg.Wait(); s.Err() == nil {
+	s.wg.Wait()
+	if s.Err() == nil {
 		return 0, err
 	}
 	return 0, fmt.Errorf("%w: %w: revoke the lease, which may still get the lock", err, clients.ErrOutcomeUnknown)

@@ -22,7 +22,8 @@ func TestLeaderStopsWhenCutOffAndCampaignsAgain(t *testing.T) {
 		serve := func(name string) func(context.Context, *Leadership) error {
 			return func(ctx context.Context, _ *Leadership) error {
 				events <- name + " leads"
-				if <-ctx.Done(); errors.Is(context.Cause(ctx), ErrLost) {
+				<-ctx.Done()
+				if errors.Is(context.Cause(ctx), ErrLost) {
 					events <- name + " has lost"
 				} else {
 					time.Sleep(2 * leaseTTL) // it still leads while it shuts down
@@ -54,7 +55,8 @@ func TestLeadReturnsTheResultOfATermThatWasNotLost(t *testing.T) {
 		failure := errors.New("failure")
 		var tokens []uint64
 		end := <-s.startLead(s.ctx, 0, func(_ context.Context, term *Leadership) error {
-			if tokens = append(tokens, term.Token()); len(tokens) == 1 {
+			tokens = append(tokens, term.Token())
+			if len(tokens) == 1 {
 				return ErrLost
 			}
 			return failure

@@ -115,13 +115,16 @@ func (m *Mirror) follow(ctx context.Context, watch *clients.Watch) error {
 				return err
 			}
 			m.publish(func() { m.values, command = values, nil })
-		} else if command = append(command, event); !event.More {
-			m.publish(func() {
-				for _, event := range command {
-					applyEvent(m.values, event)
-				}
-			})
-			command = nil
+		} else {
+			command = append(command, event)
+			if !event.More {
+				m.publish(func() {
+					for _, event := range command {
+						applyEvent(m.values, event)
+					}
+				})
+				command = nil
+			}
 		}
 	}
 }

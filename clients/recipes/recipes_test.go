@@ -388,7 +388,8 @@ func TestReadersGetDistinctTokens(t *testing.T) {
 	runScenario(t, 3, func(s *scenario) {
 		lost := 0
 		s.processes[0].chooseFault = func(*wire.Op) messageFault {
-			if lost++; lost*int(resendInterval) > int(callTimeout+resendInterval) {
+			lost++
+			if lost*int(resendInterval) > int(callTimeout+resendInterval) {
 				return noFault
 			}
 			return responseLost // all copies of the first request

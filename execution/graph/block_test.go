@@ -42,7 +42,8 @@ func checkQuery(t *testing.T, c *column, f epaxos.Footprint, after, limit epaxos
 	for slot := after; slot < limit; {
 		var w *vertex
 		q.indexWork = 0 // so that all blocks get an index
-		if w, slot = c.nextCandidate(&q, slot, limit); w != nil && w.command.Footprint.Interferes(f) {
+		w, slot = c.nextCandidate(&q, slot, limit)
+		if w != nil && w.command.Footprint.Interferes(f) {
 			got = append(got, slot)
 		}
 	}
@@ -66,7 +67,8 @@ func TestBlocksAgreeWithALinearSearch(t *testing.T) {
 				default:
 					g.Commit(id(1, i+1), commands[i], nil)
 				}
-				if g.Peek(); random.IntN(2) == 0 {
+				g.Peek()
+				if random.IntN(2) == 0 {
 					drain(g)
 				}
 				if random.IntN(size.slots) < 1000 {

@@ -70,7 +70,8 @@ func (c *column) advancePrefixes() {
 		c.knownUpTo++
 	}
 	for c.orderedUpTo < c.knownUpTo && c.vertexAt(c.orderedUpTo+1).state >= ordered {
-		if c.orderedUpTo++; c.blocks != nil {
+		c.orderedUpTo++
+		if c.blocks != nil {
 			c.deleteOrderedBlocks()
 		}
 	}

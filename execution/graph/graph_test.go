@@ -177,7 +177,8 @@ func TestExecutedAboveAFarSlot(t *testing.T) {
 // PopComponent pops all commands up to the end of a component.
 func (g *Graph) PopComponent() (component []Vertex) {
 	for v := g.Pop(); v != nil; v = g.Pop() {
-		if component = append(component, *v); v.Position == v.ComponentSize-1 {
+		component = append(component, *v)
+		if v.Position == v.ComponentSize-1 {
 			break
 		}
 	}

@@ -344,7 +344,8 @@ func (p *scriptRunner) checkOrder(t *testing.T) {
 func (p *scriptRunner) reaches(a, b epaxos.InstanceID, seen []epaxos.InstanceID) bool {
 	for _, next := range p.executed {
 		if p.depends(p.decided[a], next) && !slices.Contains(seen, next) {
-			if seen = append(seen, next); next == b || p.reaches(next, b, seen) {
+			seen = append(seen, next)
+			if next == b || p.reaches(next, b, seen) {
 				return true
 			}
 		}

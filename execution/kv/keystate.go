@@ -114,7 +114,8 @@ func (Machine) RaiseVersion(saved []byte, floor uint64) (after []byte, err error
 	if err != nil {
 		return nil, err
 	}
-	if rec.version = max(rec.version, floor); !rec.found {
+	rec.version = max(rec.version, floor)
+	if !rec.found {
 		return encodeTombstone(rec.version), nil
 	}
 	return rec.encode(), nil

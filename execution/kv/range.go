@@ -72,7 +72,8 @@ func (e *executor) scanFolders(op *wire.Op, visit func(key string, rec keyState)
 		if len(from) == 0 || len(op.End) > 0 && bytes.Compare(from, op.End) >= 0 {
 			return nil
 		}
-		if e.scanKeysLeft = max(0, e.scanKeysLeft-seekKeys); e.scanKeysLeft == 0 {
+		e.scanKeysLeft = max(0, e.scanKeysLeft-seekKeys)
+		if e.scanKeysLeft == 0 {
 			return from
 		}
 	}

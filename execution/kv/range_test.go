@@ -275,7 +275,8 @@ func TestGrowthIsBounded(t *testing.T) {
 		if r.Count == 0 || r.Count*deleteOverheadBytes > wire.GrowthBytesMax {
 			t.Fatalf("deleted %d keys at once", r.Count)
 		}
-		if left -= r.Count; r.NextKey == nil {
+		left -= r.Count
+		if r.NextKey == nil {
 			break
 		}
 		op.Key = r.NextKey

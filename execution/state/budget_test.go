@@ -170,12 +170,14 @@ func TestBudgetGrowsUntilTheRequestFails(t *testing.T) {
 	op := wire.Op{Kind: wire.OpTxn, Compares: slices.Repeat([]wire.Compare{differs}, 8)}
 	var r state.Result
 	for _, want := range []state.Status{state.Deferred, state.Deferred, state.OverBudget} {
-		if r = b.do(1, r.NextBudget, op); r.Status != want {
+		r = b.do(1, r.NextBudget, op)
+		if r.Status != want {
 			t.Fatalf("%v, want: %v", r.Status, want)
 		}
 	}
 	b.do(0, 0, wire.Op{Kind: wire.OpDelete, Key: differs.Key})
-	if r = b.do(1, 0, op); r.Status != state.OverBudget {
+	r = b.do(1, 0, op)
+	if r.Status != state.OverBudget {
 		t.Errorf("violation of once: a copy of the failed request: %v", r.Status)
 	}
 }
@@ -234,7 +236,8 @@ func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 	if again.Status != state.Deferred || settle.Status != state.Deferred || b.store.loadCount > 0 {
 		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loadCount)
 	}
-	if again = b.do(1, again.NextBudget, take); len(first.Value) < wire.ValueMax || !slices.Equal(again.Value, first.Value) {
+	again = b.do(1, again.NextBudget, take)
+	if len(first.Value) < wire.ValueMax || !slices.Equal(again.Value, first.Value) {
 		t.Errorf("violation of once: results of %d and %d bytes", len(first.Value), len(again.Value))
 	}
 	recorded := first.RecordedBytes + b.do(2, 0, take).RecordedBytes

@@ -89,13 +89,15 @@ func stateOf(saved Reader, unsaved Unsaved, footprint epaxos.Footprint) *State {
 func (u Unsaved) Narrow(footprint epaxos.Footprint, bytesMax int) Unsaved {
 	var positions []int
 	for i := range u.positionsOf(footprint) {
-		if bytesMax -= u[i].size(); bytesMax < 0 {
+		bytesMax -= u[i].size()
+		if bytesMax < 0 {
 			return u
 		}
 		positions = append(positions, i)
 	}
 	slices.Sort(positions)
-	if positions = slices.Compact(positions); len(positions) == len(u) {
+	positions = slices.Compact(positions)
+	if len(positions) == len(u) {
 		return u
 	}
 	narrowed := make(Unsaved, len(positions))
@@ -120,7 +122,8 @@ func (u Unsaved) positionsOf(footprint epaxos.Footprint) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		more := u.visitCovered(epaxos.Access{Space: epaxos.SpaceTombstones, Key: floorKey}, yield)
 		for _, a := range footprint {
-			if more = more && u.visitCovered(a, yield); more && a.Space == epaxos.SpaceState {
+			more = more && u.visitCovered(a, yield)
+			if more && a.Space == epaxos.SpaceState {
 				a.Space = epaxos.SpaceTombstones
 				more = u.visitCovered(a, yield)
 			}

@@ -209,7 +209,8 @@ func TestCopiesInAnyOrder(t *testing.T) {
 			before := a.counterValue()
 			answers[v.ID] = a.execute(v.ID, v.Command)
 			if request := v.Command.Requests[0]; a.counterValue() != before {
-				if effects[request.Number]++; effects[request.Number] > 1 {
+				effects[request.Number]++
+				if effects[request.Number] > 1 {
 					t.Fatalf("seed %d: violation of once: number %d", seed, request.Number)
 				}
 			}

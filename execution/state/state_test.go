@@ -326,7 +326,8 @@ func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	if store.readCount != 5 {
 		t.Errorf("%d reads, want 5: a was in use all the time", store.readCount)
 	}
-	if get("b"); store.readCount != 6 {
+	get("b")
+	if store.readCount != 6 {
 		t.Error("b was the least recently used and is still there")
 	}
 	if len(s.entries) > 4 {

@@ -36,7 +36,8 @@ func TestScansAgreeWithAMap(t *testing.T) {
 		write := func(t *rapid.T) {
 			first, put := rapid.IntRange(0, keys-1).Draw(t, "first"), rapid.Bool().Draw(t, "put")
 			for i := range rapid.IntRange(1, keys-first).Draw(t, "count") {
-				if s.write(epaxos.SpaceState, name(first+i), nil, put); put {
+				s.write(epaxos.SpaceState, name(first+i), nil, put)
+				if put {
 					model[name(first+i)] = true
 				} else {
 					delete(model, name(first+i))

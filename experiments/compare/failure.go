@@ -134,7 +134,8 @@ func (r *regionRun) putDuringFailure(ctx context.Context, retryAfter time.Durati
 			err := putUntilDone(ctx, r.stores[region], key, value, retryAfter)
 			mu.Lock()
 			defer mu.Unlock()
-			if errs = append(errs, err); dueAt >= 0 {
+			errs = append(errs, err)
+			if dueAt >= 0 {
 				puts = append(puts, timedPut{dueAt, time.Since(start) - dueAt})
 			}
 		})
@@ -148,7 +149,8 @@ func putUntilDone(ctx context.Context, s store, key string, value []byte, attemp
 	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, attemptLength)
 		err := s.Put(attempt, key, value)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return nil
 		}
 		time.Sleep(10 * time.Millisecond) // an attempt may fail at once

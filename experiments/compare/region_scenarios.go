@@ -188,7 +188,8 @@ func timeUntil(ctx context.Context, attempt func(context.Context) bool) (seconds
 		if !succeeded {
 			<-limited.Done()
 		}
-		if cancel(); succeeded {
+		cancel()
+		if succeeded {
 			return time.Since(start).Seconds()
 		}
 	}

@@ -168,7 +168,8 @@ func (m *multiPaxos) onConfirmed(from int, msg Confirmed) {
 	if !m.leading || msg.Ballot != m.ballot || at < 0 {
 		return
 	}
-	if r.rounds[at].votes.add(from); r.rounds[at].votes.count() < m.config.Quorums.Accept {
+	r.rounds[at].votes.add(from)
+	if r.rounds[at].votes.count() < m.config.Quorums.Accept {
 		return
 	}
 	r.leaseUntil = r.rounds[at].sentAt + m.config.Timing.Lease*10/11 // other clocks may run a tenth faster

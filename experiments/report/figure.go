@@ -86,7 +86,8 @@ func (f *Figure) svg(l layout) string {
 
 func (f *Figure) drawPanels(c *canvas, top float64) (bottom float64) {
 	const above = 30 // the room for the heading of a panel
-	if bottom = top; c.isStacked {
+	bottom = top
+	if c.isStacked {
 		for _, p := range f.Panels {
 			bottom = p.draw(c, figureMargin, c.width-figureMargin, bottom+above)
 		}

@@ -90,7 +90,8 @@ func (l *Lines) scales(left, right, bottom, top float64) (x, y scale) {
 	if minX > maxX {
 		minX, maxX, minY, maxY = 1, 2, 1, 2
 	}
-	if y = linearScale(0, 1.06*maxY, bottom, top); l.LogY {
+	y = linearScale(0, 1.06*maxY, bottom, top)
+	if l.LogY {
 		y = logScale(minY, 1.1*maxY, bottom, top)
 	}
 	switch {

@@ -157,7 +157,8 @@ func TestEverySavedFormHasTheSameProfile(t *testing.T) {
 			for j := range i {
 				rtt, noise := float64(8+random.IntN(1200))/4, float64(random.IntN(8))/4
 				want.RTT[i][j], want.RTT[j][i] = rtt, rtt
-				if measured[i][j], measured[j][i] = new(rtt+noise), new(rtt-noise); noise == 0 {
+				measured[i][j], measured[j][i] = new(rtt+noise), new(rtt-noise)
+				if noise == 0 {
 					measured[i][j] = nil
 				}
 			}

@@ -110,7 +110,8 @@ func siteNames(names []string) (sites []string, err error) {
 		return nil, fmt.Errorf("%d sites: must be between 1 and %d", len(names), wan.SitesMax)
 	}
 	for i, name := range names {
-		switch name = tidy(name); {
+		name = tidy(name)
+		switch {
 		case name == "" || utf8.RuneCountInString(name) > nameRunesMax || strings.ContainsFunc(name, isUnprintable):
 			return nil, fmt.Errorf("site %d is named %.70q: use 1 to %d printable characters", i+1, name, nameRunesMax)
 		case slices.Contains(sites, name):

@@ -78,7 +78,8 @@ func (l *load) done() bool { return l.over() && l.inFlight == 0 }
 // scheduleArrival schedules the next request of an open loop.
 func (l *load) scheduleArrival(r *region) {
 	l.sim.after(r.source.NextInterval(), func() {
-		if r.arrivalCount++; l.sim.point.SendsArrival(l.sim.loadTime(), r.column, r.arrivalCount) {
+		r.arrivalCount++
+		if l.sim.point.SendsArrival(l.sim.loadTime(), r.column, r.arrivalCount) {
 			l.beginCall(r)
 		}
 		if !r.stopped && !l.over() {
@@ -94,7 +95,8 @@ func (l *load) beginCall(r *region) {
 	}
 	request := workload.NewRequest(r.source.NextOp(), l.sim.point.Workload.Update)
 	c := new(l.sim.meter.Begin(l.sim.loadTime(), r.column, request.IsRead()))
-	if r.calls[c] = struct{}{}; c.Measured {
+	r.calls[c] = struct{}{}
+	if c.Measured {
 		l.inFlight++
 	}
 	l.continueCall(r, c, &request)
@@ -115,7 +117,8 @@ func (l *load) continueCall(r *region, c *measure.Call, request *workload.Reques
 			return
 		}
 		done, err := request.Advance(a.Result)
-		if l.sim.err = cmp.Or(l.sim.err, err); !done {
+		l.sim.err = cmp.Or(l.sim.err, err)
+		if !done {
 			l.continueCall(r, c, request)
 			return
 		}
@@ -139,7 +142,8 @@ func (l *load) continueCall(r *region, c *measure.Call, request *workload.Reques
 
 // endCall forgets a request. In a closed loop, its client begins the next one after a pause.
 func (l *load) endCall(r *region, c *measure.Call, pause time.Duration) {
-	if delete(r.calls, c); c.Measured {
+	delete(r.calls, c)
+	if c.Measured {
 		l.inFlight--
 	}
 	if !l.sim.point.Workload.Load.IsOpen() {
@@ -223,7 +227,8 @@ func (l *load) stopRegion(column int) {
 		}
 		r.stopped = true
 		for c := range r.calls { // the order does not matter, because this only counts
-			if l.sim.meter.Abandon(c); c.Measured {
+			l.sim.meter.Abandon(c)
+			if c.Measured {
 				l.inFlight--
 			}
 		}

@@ -131,7 +131,8 @@ func (sim *simulation) send(from int, messages []epaxos.Envelope) {
 			if e.To != replicaID(to) {
 				continue
 			}
-			if frame = append(frame, e.Message); !measure.IsBackground(e.Message) {
+			frame = append(frame, e.Message)
+			if !measure.IsBackground(e.Message) {
 				sim.scratch = wire.AppendMessage(sim.scratch, e.Message)
 				sim.meter.CountMessage(sim.loadTime(), from, to)
 			}

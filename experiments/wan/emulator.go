@@ -236,7 +236,8 @@ func (p *path) enqueue(bytes int, now time.Time) (wait time.Duration, ok bool) {
 	if p.link.BitsPerSecond == 0 {
 		return 0, true
 	}
-	if wait = max(0, p.idleAt.Sub(now)); wait > BufferTime {
+	wait = max(0, p.idleAt.Sub(now))
+	if wait > BufferTime {
 		return 0, false
 	}
 	wait += time.Duration(8*bytes) * time.Second / time.Duration(p.link.BitsPerSecond)

@@ -17,7 +17,8 @@ func newNamespace() (*namespace, error) {
 		if err == nil {
 			ns.device, err = openDevice()
 		}
-		if created <- err; err == nil {
+		created <- err
+		if err == nil {
 			for call := range ns.calls {
 				call()
 			}

@@ -92,7 +92,8 @@ func (a *Allowance) Step(now time.Duration, f int, reports func() []Report) (was
 	//lint:ordered each entry is handled independently
 	for user, one := range a.accounts {
 		one.balance = min(max(one.balance, -a.times(owedSteps))+a.times(1), a.times(savedSteps))
-		if one.isRestricted = a.isRestricted(user); !one.isRestricted || a.perStep == AllowanceMax {
+		one.isRestricted = a.isRestricted(user)
+		if !one.isRestricted || a.perStep == AllowanceMax {
 			one.balance = a.times(1)
 		}
 		if now-one.activeAt > activePeriod && one.balance >= 0 {

@@ -51,7 +51,8 @@ func (s *sickVoters) relevantCause(now time.Duration, reports []Report, f int, a
 			if since == nil {
 				since = map[epaxos.ReplicaID]time.Duration{}
 			}
-			if since[r.Voter] = began; !known {
+			since[r.Voter] = began
+			if !known {
 				since[r.Voter] = now
 			}
 			if isSick && f > 0 {

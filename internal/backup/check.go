@@ -34,7 +34,8 @@ func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err
 	} else {
 		info, err = read(in, checkAndVisit)
 	}
-	if info.OtherMachine = c.otherMachine; err == nil && !c.otherMachine {
+	info.OtherMachine = c.otherMachine
+	if err == nil && !c.otherMachine {
 		err = c.valueErr
 	}
 	return info, err
@@ -56,7 +57,8 @@ func (c *checker) checkPart(p *wire.SnapshotPart) error {
 		}
 		if space := epaxos.Space(e.Key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
 			ours, err := kv.CheckValue(e.Value)
-			if c.otherMachine = c.otherMachine || !ours; err != nil && c.valueErr == nil {
+			c.otherMachine = c.otherMachine || !ours
+			if err != nil && c.valueErr == nil {
 				c.valueErr = fmt.Errorf("%w: the value of key %.80q has an unknown encoding", ErrUnreadable, e.Key[1:])
 			}
 		}

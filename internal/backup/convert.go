@@ -148,12 +148,14 @@ func (f earlierFormat) cutHeader(body []byte) (h *wire.SnapshotHeader, rest []by
 		}
 		return all
 	}
-	if array(); !f.hasHistory {
+	array()
+	if !f.hasHistory {
 		number()
 	}
 	if array() > 0 {
 		h = &wire.SnapshotHeader{}
-		if copy(h.Cluster[:], blob()); !f.hasHistory {
+		copy(h.Cluster[:], blob())
+		if !f.hasHistory {
 			number()
 		}
 		array()
@@ -206,7 +208,8 @@ func (c *converter) convertOfB62f05fd(e wire.SnapshotEntry) wire.SnapshotEntry {
 		var fields [3]uint64 // the stamp, the TTL and one bit, and the deadline
 		for i := range fields {
 			var n int
-			if fields[i], n = binary.Uvarint(e.Value[min(end, len(e.Value)):]); n <= 0 {
+			fields[i], n = binary.Uvarint(e.Value[min(end, len(e.Value)):])
+			if n <= 0 {
 				return e // Check refuses it
 			}
 			end += n

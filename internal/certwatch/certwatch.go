@@ -37,7 +37,8 @@ func Combine(checks ...Check) Check {
 	return func() (first time.Time, all []string) {
 		for i, check := range checks {
 			expiry, warnings := check()
-			if all = append(all, warnings...); i == 0 || expiry.Before(first) {
+			all = append(all, warnings...)
+			if i == 0 || expiry.Before(first) {
 				first = expiry
 			}
 		}

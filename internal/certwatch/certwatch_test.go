@@ -14,7 +14,8 @@ func TestEachWarningIsReportedWhenItBegins(t *testing.T) {
 		results := [][]string{{"known"}, {"known", "expires"}, {"expires"}, nil, {"known"}}
 		var reported []string
 		Run(done, func() (_ time.Time, warnings []string) {
-			if warnings, results = results[0], results[1:]; len(results) == 0 {
+			warnings, results = results[0], results[1:]
+			if len(results) == 0 {
 				close(done)
 			}
 			return time.Time{}, warnings

@@ -46,7 +46,8 @@ func (w *Writer[Op]) Observe(key string, version, claim uint64, changed, writes 
 	case k == nil && !changed && (!writes || claim == 0):
 		return false
 	case k == nil:
-		if k = (&busyKey{}); w.busy == nil {
+		k = (&busyKey{})
+		if w.busy == nil {
 			w.busy, w.held = map[string]*busyKey{}, map[string]bool{}
 		}
 		w.busy[key] = k

@@ -39,7 +39,8 @@ func AddFlags(flags *pflag.FlagSet, names ...string) {
 			value = &listFlag{key: k}
 		}
 		flag := flags.VarPF(value, k.Flag(), "", k.Help)
-		if flag.Hidden = k.isHidden; k.kind == kindBool {
+		flag.Hidden = k.isHidden
+		if k.kind == kindBool {
 			flag.NoOptDefVal = "true"
 		}
 	}
@@ -101,7 +102,8 @@ func loadAs[T interface{ problems() []Problem }](source Source, table []Key) (T,
 	locations := map[string]string{}
 	for _, k := range table {
 		location, field := source.merge(v, k), fieldByKey(reflect.ValueOf(&result).Elem(), k.Name)
-		if locations[k.Name] = location; k.Required && location == locationDefault {
+		locations[k.Name] = location
+		if k.Required && location == locationDefault {
 			problems = append(problems, Problem{Location: source.File, Key: k.Name, Text: source.adviceToSet(k)})
 		} else if err := decode(v, k.Name, field); err != nil {
 			problems = append(problems, Problem{Location: location, Key: k.Name, Text: err.Error()})
@@ -150,7 +152,8 @@ const locationDefault = "default"
 // merge adds the default, the variable and the flag of a setting to the file, and returns where its value comes from.
 // Viper's own binding would read the environment of the process, which a program that embeds a replica does not want.
 func (s Source) merge(v *viper.Viper, k Key) (location string) {
-	if location = locationDefault; v.IsSet(k.Name) {
+	location = locationDefault
+	if v.IsSet(k.Name) {
 		location = s.File
 	}
 	v.SetDefault(k.Name, k.Default)

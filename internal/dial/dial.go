@@ -148,7 +148,8 @@ func race(ctx context.Context, headStart time.Duration, attempts ...attempt) (wi
 			conn, err := try(ctx)
 			mu.Lock()
 			defer mu.Unlock()
-			switch errs[i] = err; {
+			errs[i] = err
+			switch {
 			case err != nil:
 			case winner != nil:
 				discard(conn)

@@ -68,7 +68,8 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 				c.Progress(fmt.Sprintf("%s has failed to %s, will try again: %v", addr, next.kind, results.Errors[addr]))
 			}
 			for addr, refusal := range results.Refusals {
-				if refusals++; refusals > refusalsMax*len(addrs) {
+				refusals++
+				if refusals > refusalsMax*len(addrs) {
 					return nil, false, fmt.Errorf("%s refuses to %s: %s", addr, next.kind, refusal)
 				}
 			}
@@ -145,7 +146,8 @@ func (c *Command) send(ctx context.Context, s step) Results {
 func describeStep(s step, r *Results) string {
 	replicas := make([]string, len(s.addrs))
 	for i, addr := range s.addrs {
-		if replicas[i] = addr; r.Errors[addr] != nil {
+		replicas[i] = addr
+		if r.Errors[addr] != nil {
 			replicas[i] = r.failure(addr)
 		} else if d := r.Survey[addr]; d != nil {
 			replicas[i] = d.Name

@@ -74,7 +74,8 @@ func (f *fakeReplicas) serve(n int, in io.Reader) (*transport.CallResponse, erro
 		f.announcement = request.Candidate
 	}
 	response := Response{Description: Description{Incarnation: uint64(n), Join: f.join, FormatMax: wire.Format, Time: time.Now()}}
-	if response.Description.SetRecord(*record); record.Replica != 0 {
+	response.Description.SetRecord(*record)
+	if record.Replica != 0 {
 		response.Description.Started, response.Description.Members = true, &record.Plan.Members
 		response.Description.Ready = true
 	}

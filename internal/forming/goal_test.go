@@ -25,7 +25,8 @@ type machine struct {
 
 func (m *machine) describe() *Description {
 	d := &Description{Name: "name-" + m.addr, Incarnation: m.incarnation, Join: m.join, FormatMax: wire.Format}
-	if d.SetRecord(m.record); d.Replica != 0 {
+	d.SetRecord(m.record)
+	if d.Replica != 0 {
 		d.Members, d.Started, d.Ready = &m.record.Plan.Members, true, true
 	}
 	return d

@@ -38,7 +38,8 @@ type countingWriter struct{ count, limit int }
 var errPlanted = errors.New("planted")
 
 func (w *countingWriter) Add(_, _ []byte) error {
-	if w.count++; w.count > w.limit {
+	w.count++
+	if w.count > w.limit {
 		return errPlanted
 	}
 	return nil

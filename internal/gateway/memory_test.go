@@ -80,7 +80,8 @@ func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []gateway.Request
 		r := newFixture(t, gateway.Config{OutboxBytesMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(wire.ClientResponse)) {
-			if requests = append(requests, q); len(requests) == 1 {
+			requests = append(requests, q)
+			if len(requests) == 1 {
 				return // the first request stays open
 			}
 			done(wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 900<<10)})

@@ -34,7 +34,8 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 	counts := map[netip.Addr]int{}
 	remove := func(i int) {
 		ip := open[i].ip
-		if counts[ip]--; counts[ip] == 0 {
+		counts[ip]--
+		if counts[ip] == 0 {
 			delete(counts, ip)
 		}
 		open = slices.Delete(open, i, i+1)
@@ -47,7 +48,8 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 			remote, _ := c.RemoteAddr().(*net.TCPAddr)
 			ip := remote.AddrPort().Addr()
 			counts[ip]++
-			if open = append(open, openConn{c, ip}); len(open) > limit {
+			open = append(open, openConn{c, ip})
+			if len(open) > limit {
 				most := slices.Max(slices.Collect(maps.Values(counts)))
 				i := slices.IndexFunc(open, func(o openConn) bool { return counts[o.ip] == most })
 				_ = open[i].Close() // it may be closed already

@@ -32,10 +32,12 @@ func TestLimitConns(t *testing.T) {
 	track(&c[0], http.StateNew)
 	track(&c[1], http.StateNew)
 	track(&c[1], http.StateClosed)
-	if track(&c[2], http.StateNew); c[0].closed {
+	track(&c[2], http.StateNew)
+	if c[0].closed {
 		t.Error("a connection that has ended still counts")
 	}
-	if track(&c[3], http.StateNew); !c[0].closed || c[2].closed || c[3].closed {
+	track(&c[3], http.StateNew)
+	if !c[0].closed || c[2].closed || c[3].closed {
 		t.Errorf("got %v, want only the oldest closed", c)
 	}
 }
@@ -78,7 +80,8 @@ func TestFewRequestsWaitInAThrottle(t *testing.T) {
 		for range 1000 {
 			requests.Go(func() {
 				w := httptest.NewRecorder()
-				if h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil)); w.Code == http.StatusOK {
+				h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+				if w.Code == http.StatusOK {
 					served.Add(1)
 				}
 			})

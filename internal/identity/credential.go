@@ -91,7 +91,8 @@ func (c *Credential) Reload() {
 	if err == nil && contents.equal(c.lastRead) {
 		return
 	}
-	if c.lastRead = contents; err == nil {
+	c.lastRead = contents
+	if err == nil {
 		err = c.replaceMaterial(contents)
 	}
 	if err != nil {

@@ -44,7 +44,8 @@ func OpenHistory(path string) (*History, error) {
 		return h, fmt.Errorf("open the history: %w", err)
 	}
 	for line := range strings.Lines(string(content)) {
-		if line = strings.TrimSuffix(line, "\n"); belongsInHistory(line) {
+		line = strings.TrimSuffix(line, "\n")
+		if belongsInHistory(line) {
 			h.lines = append(h.lines, line)
 		}
 	}

@@ -34,7 +34,8 @@ func (b *Budget) Begin() {
 func (b *Budget) Spend(user string, fraction float64) {
 	if b.Stopwatch != nil {
 		took := b.Stopwatch() - b.beganAt
-		if fraction = max(fraction, float64(took)/float64(b.Time)); b.Charge != nil {
+		fraction = max(fraction, float64(took)/float64(b.Time))
+		if b.Charge != nil {
 			b.Charge(user, took)
 		}
 	}

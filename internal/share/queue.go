@@ -23,14 +23,16 @@ func (q *Queue[T]) Push(user string, item T) {
 		if q.byUser == nil {
 			q.byUser = map[string]*fifo[T]{}
 		}
-		if f, q.spare = q.spare, nil; f == nil {
+		f, q.spare = q.spare, nil
+		if f == nil {
 			f = &fifo[T]{}
 		}
 		f.user, f.items = user, f.inline[:0]
 		q.byUser[user], q.order = f, slices.Insert(q.order, q.next, f)
 		q.next++
 	}
-	if f.items = append(f.items, item); len(f.items) > 1 {
+	f.items = append(f.items, item)
+	if len(f.items) > 1 {
 		clear(f.inline[:])
 	}
 }
@@ -41,12 +43,14 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 	for range q.order {
 		at := q.next % len(q.order)
 		f := q.order[at]
-		if q.next = at + 1; !ready(f.items[0]) {
+		q.next = at + 1
+		if !ready(f.items[0]) {
 			continue
 		}
 		item = f.items[0]
 		clear(f.items[:1])
-		if f.items = f.items[1:]; len(f.items) == 0 {
+		f.items = f.items[1:]
+		if len(f.items) == 0 {
 			delete(q.byUser, f.user)
 			q.order, q.next = slices.Delete(q.order, at, at+1), at
 			*f, q.spare = fifo[T]{}, f
@@ -60,7 +64,8 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 func (q *Queue[T]) DeleteFunc(del func(T) bool) {
 	q.order, q.next = slices.Concat(q.order[q.next:], q.order[:q.next]), 0
 	q.order = slices.DeleteFunc(q.order, func(f *fifo[T]) bool {
-		if f.items = slices.DeleteFunc(f.items, del); len(f.items) == 0 {
+		f.items = slices.DeleteFunc(f.items, del)
+		if len(f.items) == 0 {
 			delete(q.byUser, f.user)
 		}
 		return len(f.items) == 0

@@ -48,17 +48,20 @@ func TestQueueIsRoundRobin(t *testing.T) {
 	if want := []string{"a1", "b1", "c1", "a2", "c2", "a3"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if q.DeleteFunc(func(item string) bool { return item[0] == 'd' }); !q.Empty() || len(q.byUser) > 0 {
+	q.DeleteFunc(func(item string) bool { return item[0] == 'd' })
+	if !q.Empty() || len(q.byUser) > 0 {
 		t.Errorf("the queue is not empty: %+v", q)
 	}
 }
 
 func TestBudgetServesEveryUser(t *testing.T) {
 	var b Budget
-	if b.Spend("greedy", 5); b.Allows("greedy") || !b.Allows("modest") {
+	b.Spend("greedy", 5)
+	if b.Allows("greedy") || !b.Allows("modest") {
 		t.Error("a spent budget must only stop the user who spent it")
 	}
-	if b.Spend("modest", 0.1); b.Allows("modest") {
+	b.Spend("modest", 0.1)
+	if b.Allows("modest") {
 		t.Error("the turn does not end")
 	}
 }
@@ -75,7 +78,8 @@ func TestQueueStarvesNobody(t *testing.T) {
 		var got []string
 		for range want {
 			user, _ := q.Pop(func(string) bool { return true })
-			if got = append(got, user); user != "a" {
+			got = append(got, user)
+			if user != "a" {
 				q.Push(user, user)
 			}
 		}

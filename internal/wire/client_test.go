@@ -244,7 +244,8 @@ func TestMergeReadTokens(t *testing.T) {
 		{ReadToken{HistoryID: 1, Epoch: 1}, token(9, 5, 3), ReadToken{HistoryID: 1, Epoch: 1}},
 		{token(1, 5, 3), token(1, 9), token(1, 5, 3)}, // an invalid token from a replica is ignored
 	} {
-		if c.a.Merge(c.b); !reflect.DeepEqual(c.a, c.want) {
+		c.a.Merge(c.b)
+		if !reflect.DeepEqual(c.a, c.want) {
 			t.Errorf("got %v, want %v", c.a, c.want)
 		}
 	}

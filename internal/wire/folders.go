@@ -42,7 +42,8 @@ func linearIndex(s, pattern string) int {
 		borders[i] = advance(borders[i-1], pattern[i])
 	}
 	for i, matched := 0, int32(0); i < len(s); i++ {
-		if matched = advance(matched, s[i]); int(matched) == len(pattern) {
+		matched = advance(matched, s[i])
+		if int(matched) == len(pattern) {
 			return i + 1 - len(pattern)
 		}
 	}

@@ -131,7 +131,8 @@ type valueWalk struct{ elements int }
 
 // enter counts the elements of a part, and returns an error if the value is beyond a limit.
 func (w *valueWalk) enter(elements, depth int) error {
-	if w.elements += elements; w.elements > ValueElementsMax {
+	w.elements += elements
+	if w.elements > ValueElementsMax {
 		return fmt.Errorf("its slices and maps have more than %d elements", ValueElementsMax)
 	}
 	if depth > ValueDepthMax {
@@ -245,14 +246,16 @@ func (c *ValueCodec) decode(d *decoder, v reflect.Value, w *valueWalk, depth int
 		v.SetString(d.text("string", math.MaxInt))
 	case v.CanInt():
 		n := d.int64("integer")
-		if v.SetInt(n); v.Int() != n {
+		v.SetInt(n)
+		if v.Int() != n {
 			d.fail("integer", "%d does not fit into %v", n, c.typ)
 		}
 	case v.CanUint():
 		v.SetUint(d.uint("integer", 0, math.MaxUint64>>(64-c.typ.Bits())))
 	case v.CanFloat():
 		number, err := d.msgpack.DecodeFloat64()
-		if v.SetFloat(number); err != nil {
+		v.SetFloat(number)
+		if err != nil {
 			d.fail("number", "%v", err)
 		}
 	case c.isBytes():

@@ -15,7 +15,8 @@ import (
 type page struct{ count, countMax, bytes, bytesMax int }
 
 func (p *page) add(bytes int) error {
-	if bytes += wire.PairOverhead; p.count > 0 && (p.bytes+bytes > p.bytesMax || p.count >= p.countMax) {
+	bytes += wire.PairOverhead
+	if p.count > 0 && (p.bytes+bytes > p.bytesMax || p.count >= p.countMax) {
 		return errFull
 	}
 	p.count, p.bytes = p.count+1, p.bytes+bytes
@@ -52,7 +53,8 @@ func (r *Reader) Watch(request *wire.WatchRequest, token wire.WatchToken) wire.W
 		result.Events = append(result.Events, watch.NewEvent(id, e.Index, bytes.Clone(e.key), &event))
 		return nil
 	}
-	if s.run(); s.gap != nil {
+	s.run()
+	if s.gap != nil {
 		return watch.Resync(token, s.from)
 	}
 	result.Token = wire.AppendWatchToken(nil, &s.token)
@@ -89,7 +91,8 @@ func (r *Reader) History(request *wire.HistoryRequest, token *wire.WatchToken, t
 		result.Changes = append(result.Changes, c)
 		return nil
 	}
-	if s.run(); s.gap != nil {
+	s.run()
+	if s.gap != nil {
 		result = wire.HistoryResult{Gap: &wire.HistoryGap{FromMillis: s.passedMillis, ToMillis: s.gap.UnixMillis}}
 		s.token.Delivered, s.token.Partial = s.token.Delivered.Clone(), nil
 		s.token.Delivered.Merge(&s.gap.Executed)

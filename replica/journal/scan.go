@@ -140,12 +140,14 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 		}
 		s.passedMillis = b.Before.UnixMillis
 		if err := s.scanBlock(b, partial); err != nil {
-			if s.gap = cmp.Or(s.gap, new(b.After)); !errors.Is(err, errFull) && !errors.Is(err, errNotKept) {
+			s.gap = cmp.Or(s.gap, new(b.After))
+			if !errors.Is(err, errFull) && !errors.Is(err, errNotKept) {
 				s.damage = fmt.Errorf("file %d: %w", file, err)
 			}
 			return !s.hasMoved
 		}
-		if s.gap = nil; partial != nil || s.isComplete() || s.bytes >= scanBytesMax {
+		s.gap = nil
+		if partial != nil || s.isComplete() || s.bytes >= scanBytesMax {
 			return false
 		}
 	}
@@ -165,7 +167,8 @@ func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 	if err != nil {
 		return err
 	}
-	if s.bytes += blockCostBytes + int(b.head.length); len(entries) > 0 {
+	s.bytes += blockCostBytes + int(b.head.length)
+	if len(entries) > 0 {
 		s.bytes += int(b.body.length)
 	}
 	t := &s.token
@@ -187,7 +190,8 @@ func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 			t.Delivered.Add(e.Replica, e.Slot)
 		}
 	}
-	if s.hasMoved, t.Partial = true, nil; partial != nil {
+	s.hasMoved, t.Partial = true, nil
+	if partial != nil {
 		t.Delivered.Add(partial.Replica, partial.Slot)
 	} else {
 		t.Delivered.Merge(&b.After.Executed)

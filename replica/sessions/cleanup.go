@@ -55,7 +55,8 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 	for _, id := range leases {
 		timer := t.open[id]
 		queued := timer.newlyAttachedCount >= detachedKeysMin
-		if timer.newlyAttachedCount += max(1, keys/len(leases)); !queued && timer.newlyAttachedCount >= detachedKeysMin {
+		timer.newlyAttachedCount += max(1, keys/len(leases))
+		if !queued && timer.newlyAttachedCount >= detachedKeysMin {
 			t.cleanUps.queue = append(t.cleanUps.queue, id)
 		}
 	}

@@ -44,7 +44,8 @@ func (t *Tracker) measureLists(f epaxos.Footprint) error {
 // setListBytes counts the list of a lease for its user. The lease is zero if it has ended.
 func (t *Tracker) setListBytes(timer *sessionTimer, lease *wire.Session) {
 	bytes := int(lease.KeyBytes + lease.KeyCount*state.KeyOverhead)
-	if t.listBytes[timer.user] += bytes - timer.listBytes; t.listBytes[timer.user] == 0 {
+	t.listBytes[timer.user] += bytes - timer.listBytes
+	if t.listBytes[timer.user] == 0 {
 		delete(t.listBytes, timer.user)
 	}
 	timer.listBytes = bytes

@@ -25,7 +25,8 @@ func (t *Tracker) addRecordedBytes(timer *sessionTimer, bytes int) {
 		return
 	}
 	timer.recordedBytes += bytes
-	if t.recordedBytes[timer.user] += bytes; t.recordedBytes[timer.user] == 0 {
+	t.recordedBytes[timer.user] += bytes
+	if t.recordedBytes[timer.user] == 0 {
 		delete(t.recordedBytes, timer.user)
 	}
 }

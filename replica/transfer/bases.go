@@ -245,7 +245,8 @@ func (b *Bases) Prepare(batch storage.Batch, release bool) storage.Batch {
 	b.keptAfterSave = b.kept
 	if release || batch.ChangesState() {
 		b.keptAfterSave = b.oldest()
-		if batch.KeepFrom = b.keptAfterSave.group; batch.Adopt || batch.KeepFrom == 0 {
+		batch.KeepFrom = b.keptAfterSave.group
+		if batch.Adopt || batch.KeepFrom == 0 {
 			batch.KeepFrom = b.Store.LastGroup() + 1
 		}
 	}
@@ -260,7 +261,8 @@ func (b *Bases) NoteSaved(batch *storage.Batch) {
 	for _, w := range batch.Writes {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)
 	}
-	if b.kept = b.keptAfterSave; batch.Adopt {
+	b.kept = b.keptAfterSave
+	if batch.Adopt {
 		for _, p := range b.destinations.all() {
 			p.base, p.outgoing = savedState{}, outgoing{}
 		}

@@ -47,7 +47,8 @@ func (r *Receiver) Install(now time.Duration, current *wire.Members, save func(*
 	case err != nil:
 		return nil, err
 	}
-	if r.finishTransfer(now); s.BeginsEpoch {
+	r.finishTransfer(now)
+	if s.BeginsEpoch {
 		r.progressAt = now
 	}
 	return s, nil

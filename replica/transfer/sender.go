@@ -120,7 +120,8 @@ func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.State
 		p.base = o.target
 	}
 	c := epaxos.StateChunk{Epoch: e, EpochStart: p.IsVoter, Checksum: s.Store.Checksum(), TotalBytes: s.Store.StateBytes()}
-	if o.target, o.isEpochStart = s.bases.newest(), p.IsVoter; p.IsVoter {
+	o.target, o.isEpochStart = s.bases.newest(), p.IsVoter
+	if p.IsVoter {
 		o.target, c.Checksum, c.TotalBytes = s.bases.epochStart, s.Store.HeldChecksum(), s.Store.HeldBytes()
 	}
 	c.AtGroup = o.target.group
@@ -189,7 +190,8 @@ func (s *Sender) servePeer(now time.Duration, p *destination) {
 	}
 	size := chunkBytes(&c)
 	s.creditBytes -= size
-	if o.active = !c.Last && !c.Unavailable; o.active {
+	o.active = !c.Last && !c.Unavailable
+	if o.active {
 		o.next.AfterKey = c.Writes[len(c.Writes)-1].Key
 		o.unacked, o.unackedBytes = append(o.unacked, sentChunk{o.next.AfterKey, size}), o.unackedBytes+size
 		s.beginRead(now, p)
@@ -206,7 +208,8 @@ func (s *Sender) beginRead(now time.Duration, p *destination) {
 	o.read = r
 	var err error
 	s.config.InBackground(func() { err = readChunk(s.Store, &r.chunk, s.config.ChunkBytes) }, func() {
-		if r.done = err == nil; err != nil {
+		r.done = err == nil
+		if err != nil {
 			s.readErr = fmt.Errorf("read the state of group %d for replica %d: %w", r.chunk.AtGroup, p.Replica, err)
 		}
 	})

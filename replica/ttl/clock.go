@@ -61,7 +61,8 @@ func (c *AgreedClock) Bounds(now time.Duration) (earliest, latest time.Duration,
 	if c.wallClock == nil {
 		return 0, 0, false
 	}
-	if c.readOwnClock(now); c.agreedEnd == 0 {
+	c.readOwnClock(now)
+	if c.agreedEnd == 0 {
 		return 0, 0, false
 	}
 	drift := max(now-c.agreedEnd, 0) / driftDivisor
@@ -135,7 +136,8 @@ func (c *AgreedClock) Tick(now time.Duration, voters []epaxos.ReplicaID) (query 
 		c.process, c.startedAt = uint64(now+c.ownOffset)|1, now
 	}
 	c.agree(now, voters)
-	if c.nextQuery = now + clockQueryInterval; c.agreedEnd == 0 && now < c.startedAt+clockSettleTime {
+	c.nextQuery = now + clockQueryInterval
+	if c.agreedEnd == 0 && now < c.startedAt+clockSettleTime {
 		c.nextQuery = now + clockSettleTime/10
 	}
 	return epaxos.ClockQuery{Process: c.process, SentAt: now}, true
@@ -172,7 +174,8 @@ func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
 	})
 	own := clockReading{offsetRange: offsetRange{c.ownOffset, c.ownOffset}, end: now + readingLifetime}
 	all := append(slices.Clip(c.readings), own)
-	if c.disagree = len(all) > len(voters)/2; !c.disagree {
+	c.disagree = len(all) > len(voters)/2
+	if !c.disagree {
 		return
 	}
 	c.agreedEnd = 0

@@ -36,7 +36,8 @@ func BenchmarkExecuted(b *testing.B) {
 				}
 				for i := range points + ranges {
 					p := Poll{ID: epaxos.ProposalID(i + 1), From: fmt.Sprintf("watched%d", i)}
-					if p.End = p.From + "\x00"; i >= points {
+					p.End = p.From + "\x00"
+					if i >= points {
 						p.End = p.From + "x"
 					}
 					p.Token = token(p.From, p.End)

@@ -77,7 +77,8 @@ func (x *pollIndex) removeAt(s string, p *poll) {
 		return
 	}
 	child := x.children[i]
-	switch child.removeAt(s, p); {
+	child.removeAt(s, p)
+	switch {
 	case len(child.polls) > 0:
 	case len(child.children) == 0:
 		x.branches, x.children = deleteAt(x.branches, i), deleteAt(x.children, i)
@@ -88,7 +89,8 @@ func (x *pollIndex) removeAt(s string, p *poll) {
 
 // deleteAt removes an element, and releases the spare capacity if it has become most of the slice. No share counts it.
 func deleteAt[T any](s []T, i int) []T {
-	if s = slices.Delete(s, i, i+1); len(s) < cap(s)/4 {
+	s = slices.Delete(s, i, i+1)
+	if len(s) < cap(s)/4 {
 		return append([]T(nil), s...)
 	}
 	return s

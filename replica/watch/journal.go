@@ -85,7 +85,8 @@ func (s *segment) changesOf(i int) []execution.Change {
 func (s *segment) pack() {
 	changes, keyBytes, valueBytes := s.changes[s.packedCount:], 0, 0
 	for i := range changes {
-		if keyBytes += len(changes[i].Key); len(changes[i].Value) <= packedValueBytesMax {
+		keyBytes += len(changes[i].Key)
+		if len(changes[i].Value) <= packedValueBytesMax {
 			valueBytes += len(changes[i].Value)
 		}
 	}

@@ -651,7 +651,8 @@ func (w *model) finish() {
 			if c.polledReplica == nil {
 				continue
 			}
-			if c.expirePoll(); c.done() {
+			c.expirePoll()
+			if c.done() {
 				break
 			}
 		}

@@ -70,10 +70,12 @@ func (b *responseBuilder) build() pollOutcome {
 	if token.Cursor != nil {
 		// The current values must include all changes that the token covers. Otherwise, the client would never receive these
 		// changes, because the token says that it already has them. So we wait until this replica has executed them.
-		if p.awaitsWrites = !b.stateIncludes(&token.Delivered); p.awaitsWrites {
+		p.awaitsWrites = !b.stateIncludes(&token.Delivered)
+		if p.awaitsWrites {
 			return outcomeStall
 		}
-		if b.rangeEnd = string(token.Cursor); b.rangeEnd == p.From {
+		b.rangeEnd = string(token.Cursor)
+		if b.rangeEnd == p.From {
 			return b.addCurrentValues(&token.Delivered)
 		}
 	}
@@ -95,7 +97,8 @@ func (b *responseBuilder) readFiles() pollOutcome {
 	if b.poll.FromFiles == nil {
 		return b.resync()
 	}
-	if b.read = b.poll.FromFiles(b.poll.Token); b.read == nil {
+	b.read = b.poll.FromFiles(b.poll.Token)
+	if b.read == nil {
 		return outcomeStall
 	}
 	return outcomeRead
@@ -189,7 +192,8 @@ func (b *responseBuilder) resumePartial(
 	next, full := 0, false
 	b.journal.visit(b.poll.journalPosition, b.journal.nextPosition,
 		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
-			if found = at == id; found {
+			found = at == id
+			if found {
 				next, full = b.addInstance(id, changes, int(part.NextChange))
 			}
 			return !found
@@ -258,7 +262,8 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		}
 		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
-		if b.result, b.bytes, b.err = retry.result, retry.bytes, retry.err; len(b.result.Events) == 0 {
+		b.result, b.bytes, b.err = retry.result, retry.bytes, retry.err
+		if len(b.result.Events) == 0 {
 			return outcomeStall // all changes that the client needs come after the gap
 		}
 		return v
@@ -331,7 +336,8 @@ func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutc
 	}
 	var cursor []byte
 	rest, err := b.state.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {
-		if b.scannedKeys++; b.scannedKeys > scanKeysMax || !b.addCurrentValue(key, saved) {
+		b.scannedKeys++
+		if b.scannedKeys > scanKeysMax || !b.addCurrentValue(key, saved) {
 			cursor = []byte(key)
 			return false
 		}

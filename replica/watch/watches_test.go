@@ -176,7 +176,8 @@ func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	if len(w.waiting.polls)+len(w.waiting.children) > 0 || len(serve(t, w)) > 0 {
 		t.Fatal("the poll must leave the index without an answer")
 	}
-	if w.Executed(1, falseMatchesMax+1, putOf("kb", 1)); len(serve(t, w)) != 1 {
+	w.Executed(1, falseMatchesMax+1, putOf("kb", 1))
+	if len(serve(t, w)) != 1 {
 		t.Error("the poll misses its change")
 	}
 }

@@ -67,11 +67,13 @@ func TestDetailsArePrivate(t *testing.T) {
 		"/metrics": false, "/livez": false, "/readyz?verbose": false, "/version": false,
 	} {
 		request, w := httptest.NewRequest(http.MethodGet, "http://other.example"+path, nil), httptest.NewRecorder()
-		if private.ServeHTTP(w, request); w.Code != http.StatusForbidden {
+		private.ServeHTTP(w, request)
+		if w.Code != http.StatusForbidden {
 			t.Errorf("%s with details and a foreign Host returns %d", path, w.Code)
 		}
 		w = httptest.NewRecorder()
-		if public.ServeHTTP(w, request); (w.Code/100 == 4) != detail || strings.Contains(w.Body.String(), "127.0.0.1") {
+		public.ServeHTTP(w, request)
+		if (w.Code/100 == 4) != detail || strings.Contains(w.Body.String(), "127.0.0.1") {
 			t.Errorf("%s without details returns %d: %s", path, w.Code, w.Body)
 		}
 	}

@@ -101,7 +101,8 @@ func BenchmarkContention(b *testing.B) {
 								return
 							}
 							if updated {
-								if all[i]++; time.Now().Before(end) {
+								all[i]++
+								if time.Now().Before(end) {
 									inTime[i]++
 								}
 							}

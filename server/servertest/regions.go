@@ -48,7 +48,8 @@ func (c *Cluster) DialRegions(ctx context.Context, options ...clients.Option) []
 	c.t.Helper()
 	regions := make([]int, len(c.regions().Profile.Sites))
 	for i := range regions {
-		if regions[i] = i; c.Servers[i] == nil {
+		regions[i] = i
+		if c.Servers[i] == nil {
 			c.t.Fatalf("replica %d has not started: call StartAll before DialRegions", i+1)
 		}
 	}

@@ -51,7 +51,8 @@ func (c *Cluster) StartEmpty(i int) *EmptyReplica {
 	r.reason.Store(new(""))
 	go func() {
 		defer close(r.done)
-		if r.err = server.Join(ctx, config, func(reason string) { r.reason.Store(&reason) }); r.err == nil {
+		r.err = server.Join(ctx, config, func(reason string) { r.reason.Store(&reason) })
+		if r.err == nil {
 			r.server, r.err = server.Open(config, machine)
 		}
 		if r.err != nil {
@@ -68,7 +69,8 @@ func (r *EmptyReplica) Reason() string { return *r.reason.Load() }
 // Await waits until the replica has started as a member, and stores it in Cluster.Servers.
 func (r *EmptyReplica) Await() *server.Server {
 	r.cluster.t.Helper()
-	if <-r.done; r.err != nil {
+	<-r.done
+	if r.err != nil {
 		r.cluster.t.Fatalf("start replica %d: %v", r.index+1, r.err)
 	}
 	r.cluster.Servers[r.index] = r.server
@@ -78,7 +80,8 @@ func (r *EmptyReplica) Await() *server.Server {
 // Crash stops the replica, whether it still waits or has started.
 func (r *EmptyReplica) Crash() {
 	r.cancel()
-	if <-r.done; r.server != nil {
+	<-r.done
+	if r.server != nil {
 		r.server.Abort()
 	}
 }

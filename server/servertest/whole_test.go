@@ -81,7 +81,8 @@ func TestRequestsTakeEffectAsAWhole(t *testing.T) {
 		var token uint64
 		attempts := 0
 		_, err := client.Update(ctx, []string{"holder", "jobs"}, func([]clients.Result) ([]clients.Op, error) {
-			switch attempts++; attempts {
+			attempts++
+			switch attempts {
 			case 1:
 				token = put(t, "holder", "b").Version
 			case 2:

@@ -41,7 +41,8 @@ func (s *Store) commitAll(version uint64, entries []storage.Write) error {
 func (s *Store) commitAllButLast(version uint64, entries []storage.Write, bytesMax int) ([]storage.Write, error) {
 	first, size := 0, 0
 	for i := range entries {
-		if size += entries[i].Bytes(); size > bytesMax && i > first {
+		size += entries[i].Bytes()
+		if size > bytesMax && i > first {
 			if err := s.commit(version, entries[first:i]); err != nil {
 				return nil, err
 			}

@@ -148,10 +148,12 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 		for i := range 200 {
 			key := fmt.Sprintf("key %03d", i)
 			w := storage.Write{Key: []byte(key), Value: append(fmt.Appendf(nil, "%d ", round), fill...)}
-			if w.Delete = round > 2 && i%2 == 0; !w.Delete {
+			w.Delete = round > 2 && i%2 == 0
+			if !w.Delete {
 				state[key] = string(w.Value)
 			}
-			if batch.Writes = append(batch.Writes, w); len(batch.Writes) == 20 {
+			batch.Writes = append(batch.Writes, w)
+			if len(batch.Writes) == 20 {
 				mustSave(t, b, batch)
 				batch = storage.Batch{}
 			}

@@ -131,7 +131,8 @@ func (h expectedContent) checkState(s storage.Store) error {
 	}
 	seen := 0
 	err := s.Scan(nil, nil, func(key, value []byte) error {
-		if seen++; h.state[string(key)] != string(value) {
+		seen++
+		if h.state[string(key)] != string(value) {
 			return fmt.Errorf("wrong data: a scan returns %q for key %s", value, key)
 		}
 		return nil

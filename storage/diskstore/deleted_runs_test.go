@@ -28,7 +28,8 @@ func TestDeletedRunsHoldNoKey(t *testing.T) {
 				for range rapid.IntRange(0, 3).Draw(t, "writes") {
 					w := storage.Write{Key: []byte(key("key")), Delete: rapid.Bool().Draw(t, "delete")}
 					batch.Writes = append(batch.Writes, w)
-					if delete(state, string(w.Key)); !w.Delete {
+					delete(state, string(w.Key))
+					if !w.Delete {
 						state[string(w.Key)] = true
 					}
 				}

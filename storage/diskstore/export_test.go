@@ -17,7 +17,8 @@ var ErrStopped = errors.New("stopped")
 // killed.
 func StopAfter(o *Options, transactions int) {
 	o.stepHook = func() error {
-		if transactions--; transactions < 0 {
+		transactions--
+		if transactions < 0 {
 			return ErrStopped
 		}
 		return nil

@@ -121,7 +121,8 @@ func TestLiveDataGetsNoFillers(t *testing.T) {
 		for i := range 100 {
 			batch.Writes = append(batch.Writes, storage.Write{Key: ascendingKey(100*n + i), Value: make([]byte, 1000)})
 		}
-		if mustSave(t, s, batch); n == 220 {
+		mustSave(t, s, batch)
+		if n == 220 {
 			require.NoError(t, s.badger().Flatten(1))
 		}
 		require.Zero(t, countFillers(t, s))

@@ -69,7 +69,8 @@ func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
 
 // noteWritten cancels the run if there are many new writes, because it would keep rewriting the last level.
 func (f *flattener) noteWritten(bytes int) {
-	if f.writtenBytes += int64(bytes); f.writtenBytes > f.memTableBytes && f.run != nil {
+	f.writtenBytes += int64(bytes)
+	if f.writtenBytes > f.memTableBytes && f.run != nil {
 		f.run.cancelled.Store(true)
 	}
 }

@@ -83,7 +83,8 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 	if stored[4]&flagPadded != 0 {
 		size -= len(storedKey[2:]) / paddingDivisor
 	}
-	if isPointer = kind == kindPointer; size < 0 || isPointer && size < pointerBytes || kind > kindDeletion {
+	isPointer = kind == kindPointer
+	if size < 0 || isPointer && size < pointerBytes || kind > kindDeletion {
 		return nil, false, fmt.Errorf("%w: the value of key %q is malformed", storage.ErrDamaged, storedKey[2:])
 	}
 	return value[:size], isPointer, nil

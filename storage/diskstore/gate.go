@@ -27,7 +27,8 @@ func (g *readerGate) enter() error {
 func (g *readerGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.readerCount--; g.readerCount == 0 && g.drained != nil {
+	g.readerCount--
+	if g.readerCount == 0 && g.drained != nil {
 		close(g.drained)
 		g.drained = nil
 	}

@@ -38,7 +38,8 @@ type sweep struct {
 }
 
 func (g *staleGenerations) applySweep(s sweep) {
-	if g.nextKey = s.nextKey; s.done {
+	g.nextKey = s.nextKey
+	if s.done {
 		g.generations[s.generation] = false
 	}
 }
@@ -68,11 +69,13 @@ func (s *Store) nextSweep(spare int) (result sweep, err error) {
 		if isLive {
 			spare -= deletionOf(e.Key).Bytes()
 		}
-		if entryCount++; spare < 0 || len(result.deletions) == sweepKeysMax || entryCount > sweepEntriesMax {
+		entryCount++
+		if spare < 0 || len(result.deletions) == sweepKeysMax || entryCount > sweepEntriesMax {
 			result.done = false
 			return engine.ErrStop
 		}
-		if last = append(last[:0], e.Key...); isLive {
+		last = append(last[:0], e.Key...)
+		if isLive {
 			result.deletions = append(result.deletions, deletionOf(bytes.Clone(e.Key)))
 		}
 		return nil
@@ -113,12 +116,14 @@ func (s *Store) findStaleGenerations() error {
 func (s *Store) emptyGeneration() (byte, error) {
 	next := s.stagedState.record.generation
 	for range 256 {
-		if next++; next != s.meta.generation && !s.staleGenerations.generations[next] {
+		next++
+		if next != s.meta.generation && !s.staleGenerations.generations[next] {
 			return next, nil
 		}
 	}
 	// All other generations contain keys, so we empty one now. This requires 255 transfers without a Save in between.
-	if next++; next == s.meta.generation {
+	next++
+	if next == s.meta.generation {
 		next++
 	}
 	for s.staleGenerations.generations[next] {

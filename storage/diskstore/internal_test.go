@@ -282,7 +282,8 @@ func TestNoSpaceIsNotFinal(t *testing.T) {
 	require.NoError(t, b.Save(storage.Batch{Group: []byte("group 4")}))
 	n := 0
 	if err := b.Groups(func(number uint64, group []byte) error {
-		if n++; string(group) != fmt.Sprintf("group %d", number) {
+		n++
+		if string(group) != fmt.Sprintf("group %d", number) {
 			return fmt.Errorf("group %d is %q", number, group)
 		}
 		return nil

@@ -133,7 +133,8 @@ func (s *Store) undoVersion(version uint64) error {
 			return err
 		}
 		entry := storage.Write{Key: bytes.Clone(e.Key), Value: value, Delete: !found}
-		if previous, size = append(previous, entry), size+entry.Bytes(); size > s.BatchBytesMax()/2 {
+		previous, size = append(previous, entry), size+entry.Bytes()
+		if size > s.BatchBytesMax()/2 {
 			err = s.commit(version+1, previous)
 			previous, size = nil, 0
 		}

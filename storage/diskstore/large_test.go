@@ -40,7 +40,8 @@ func wantLargeBatch(t *testing.T, s storage.Store, number int) {
 	}
 	keys := 0
 	err = s.Scan(nil, nil, func(key, value []byte) error {
-		if keys++; !strings.HasPrefix(string(value), fmt.Sprint(number, " ")) {
+		keys++
+		if !strings.HasPrefix(string(value), fmt.Sprint(number, " ")) {
 			return fmt.Errorf("key %s is %.20q", key, value)
 		}
 		return nil

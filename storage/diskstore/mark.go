@@ -100,7 +100,8 @@ func (m *durableMark) set(number uint64) error {
 		return fmt.Errorf("storage: move the mark to group %d: %w", number, err)
 	}
 	m.group, m.sequence = number, m.sequence+1
-	if m.unsyncedCount++; m.unsyncedCount < markSyncEvery {
+	m.unsyncedCount++
+	if m.unsyncedCount < markSyncEvery {
 		return nil
 	}
 	return m.sync()

@@ -56,7 +56,8 @@ func TestPaddingChangesNoState(t *testing.T) {
 		}
 		changes := map[string]string{}
 		for _, w := range writes {
-			if changes[string(w.Key)] = string(w.Value); w.Delete {
+			changes[string(w.Key)] = string(w.Value)
+			if w.Delete {
 				changes[string(w.Key)] = "deleted"
 			}
 		}

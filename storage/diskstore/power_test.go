@@ -140,7 +140,8 @@ func (m storeModel) save(b storage.Batch) storeModel {
 		m.state, m.staged, m.stagedNote, m.heldGroup, m.heldState = maps.Clone(m.staged), nil, "", 0, nil
 	}
 	for _, w := range b.Writes {
-		if delete(m.state, string(w.Key)); !w.Delete {
+		delete(m.state, string(w.Key))
+		if !w.Delete {
 			m.state[string(w.Key)] = string(w.Value)
 		}
 	}
@@ -241,7 +242,8 @@ func randomBatch(r *rand.Rand, m storeModel) storage.Batch {
 	if r.IntN(3) == 0 {
 		b.Hold = storage.HoldAction(r.IntN(3))
 	}
-	if b.Adopt = m.stagedNote != "" && r.IntN(3) == 0; b.Adopt {
+	b.Adopt = m.stagedNote != "" && r.IntN(3) == 0
+	if b.Adopt {
 		b.Writes = nil
 	}
 	return b

@@ -76,7 +76,8 @@ func (s *Store) flattenBytesMax() uint64 {
 func (s *Store) setEager(eager bool) {
 	f := &s.flattener
 	begins := eager && !f.eager
-	if f.eager = eager; begins && f.roundsLeft == 0 {
+	f.eager = eager
+	if begins && f.roundsLeft == 0 {
 		s.findDeletedTables()
 	}
 }
@@ -98,7 +99,8 @@ func (s *Store) writeSpanIfNeeded(number uint64) error {
 	if !f.needsSpan {
 		return nil
 	}
-	if f.needsSpan = false; !s.shouldFlatten() {
+	f.needsSpan = false
+	if !s.shouldFlatten() {
 		return nil // the space has gone since Reclaim
 	}
 	f.hasSpan, f.dueGroup, f.bytesSinceDue = true, number, 0

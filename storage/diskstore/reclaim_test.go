@@ -33,7 +33,8 @@ func fillAndDelete(t *testing.T, s *Store, totalBytes, valueBytes int) map[strin
 			} else if i%50 == 0 {
 				want[string(w.Key)] = string(w.Value)
 			}
-			if batch.Writes = append(batch.Writes, w); batch.Bytes() > 100_000 {
+			batch.Writes = append(batch.Writes, w)
+			if batch.Bytes() > 100_000 {
 				mustSave(t, s, batch)
 				batch.Writes = nil
 			}

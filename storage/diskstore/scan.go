@@ -65,7 +65,8 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 			return err
 		}
 		// One seek is the price of a known run. More are needed if puts have split it, and were deleted again.
-		if s.runSeeks++; s.runSeeks > 1 {
+		s.runSeeks++
+		if s.runSeeks > 1 {
 			s.runEntries += entriesPerSeek
 		}
 	}
@@ -77,7 +78,8 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 	var storedKey, storedValue []byte
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	seekIf := func(isFaster bool) error {
-		if needsSeek = isFaster; needsSeek {
+		needsSeek = isFaster
+		if needsSeek {
 			return engine.ErrStop
 		}
 		return nil
@@ -107,7 +109,8 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 		}
 		versions = 0
 		if isNewer := s.it.Version() > s.version; isNewer || e.Delete {
-			if s.position = append(s.position[:0], key...); !isNewer { // after a newer version, that of the state may follow
+			s.position = append(s.position[:0], key...)
+			if !isNewer { // after a newer version, that of the state may follow
 				s.position = append(s.position, 0)
 			}
 			s.runEntries += entries
@@ -141,7 +144,8 @@ func (s *scanner) addSkipsLeft(n int) {
 // countEntries counts entries as read, and yields regularly.
 func (s *scanner) countEntries(n int) {
 	s.addSkipsLeft(-n)
-	if s.entryCount += n; s.yield != nil && s.entryCount%entriesPerYield < n {
+	s.entryCount += n
+	if s.yield != nil && s.entryCount%entriesPerYield < n {
 		s.yieldErr = cmp.Or(s.yieldErr, s.yield())
 	}
 }
@@ -151,7 +155,8 @@ func (s *scanner) endRun() {
 	if s.runEntries >= runEntriesMin && bytes.Compare(s.runFrom, s.position) < 0 {
 		run := deletedRun{string(s.runFrom), string(s.position), s.runEntries}
 		s.foundRuns = append(s.foundRuns, run)
-		if s.foundRunsBytes += run.bytes(); s.foundRunsBytes > runListBytesMax {
+		s.foundRunsBytes += run.bytes()
+		if s.foundRunsBytes > runListBytesMax {
 			s.foundRuns = s.foundRuns.trim()
 			s.foundRunsBytes = s.foundRuns.bytes()
 		}

@@ -167,7 +167,8 @@ func (s *scrubber) checkLog(log *segment.Log, last uint64) error {
 	if err != nil {
 		return translateLogError(err)
 	}
-	if s.cursor.logPosition = next; done || next.Number() > last {
+	s.cursor.logPosition = next
+	if done || next.Number() > last {
 		s.cursor.logPosition = segment.ScrubCursor{}
 		s.cursor.stage++
 	} else {

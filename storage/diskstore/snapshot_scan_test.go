@@ -50,7 +50,8 @@ func TestLongScanReleasesFlushedMemoryTables(t *testing.T) {
 	}
 
 	require.NoError(t, past.Scan(nil, nil, func(_, value []byte) error {
-		switch got = append(got, string(value)); {
+		got = append(got, string(value))
+		switch {
 		case len(got) <= 100: // more than all memory tables can hold
 			write(20)
 		case len(got) == len(want):

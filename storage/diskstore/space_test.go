@@ -22,7 +22,8 @@ func saveRandom(t *testing.T, s *Store, count, keyBytes, valueBytes int) (keys [
 		entry := make([]byte, keyBytes+valueBytes)
 		_, _ = random.Read(entry)
 		keys = append(keys, entry[:keyBytes])
-		if batch.Writes = append(batch.Writes, storage.Write{Key: keys[i], Value: entry[keyBytes:]}); i%20 == 19 {
+		batch.Writes = append(batch.Writes, storage.Write{Key: keys[i], Value: entry[keyBytes:]})
+		if i%20 == 19 {
 			mustSave(t, s, batch)
 			batch.Writes = nil
 		}
@@ -143,7 +144,8 @@ func TestLightWritesDoNotKeepADiskFull(t *testing.T) {
 					writes := []storage.Write{{Key: []byte("k"), Value: make([]byte, w.valueBytes)}}
 					mustSave(t, s, storage.Batch{Writes: writes, KeepFrom: s.LastGroup() + 1, CollectEagerly: true})
 				}
-				if s.Reclaim(s.LastGroup()); f.run != nil {
+				s.Reclaim(s.LastGroup())
+				if f.run != nil {
 					<-f.run.done
 				}
 			}

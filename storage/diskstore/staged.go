@@ -182,7 +182,8 @@ func (s *Store) encodeStaged(generation byte, writes []storage.Write) ([]storage
 	var key []byte
 	fresh := make([]storage.Write, 0, len(writes))
 	for _, w := range lastWritePerKey(writes) {
-		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.stagedState.highestKey) <= 0 {
+		key = appendStateKey(key[:0], generation, w.Key)
+		if bytes.Compare(key, s.stagedState.highestKey) <= 0 {
 			_, found, err := s.db.Get(engine.Newest, key)
 			if err != nil {
 				return nil, err

@@ -157,7 +157,8 @@ func recordCalls(t *testing.T, o Options, scenario string) (calls []systemCall) 
 	unfinished := map[string]string{}
 	for _, m := range traceLine.FindAllStringSubmatch(trace, -1) {
 		c := systemCall{thread: m[1], name: m[2], text: unfinished[m[1]] + m[3]}
-		if delete(unfinished, c.thread); strings.HasSuffix(c.text, "<unfinished ...>") {
+		delete(unfinished, c.thread)
+		if strings.HasSuffix(c.text, "<unfinished ...>") {
 			unfinished[c.thread] = c.text
 			continue
 		}
@@ -187,7 +188,8 @@ func TestSyncPrecedesAcknowledgement(t *testing.T) {
 		for _, c := range calls {
 			switch {
 			case strings.Contains(c.text, "O_CREAT"), strings.HasPrefix(c.name, "rename"):
-				if unnamed[c.path] = true; c.fileKind() == "N.mem" {
+				unnamed[c.path] = true
+				if c.fileKind() == "N.mem" {
 					newestLog, logSynced = c.path, false
 				}
 			case c.name == "pwrite64" && c.thread == saver && c.path != markFileName: // the mark may lag
@@ -199,7 +201,8 @@ func TestSyncPrecedesAcknowledgement(t *testing.T) {
 					written[c.path], logSynced = true, true
 				}
 			case acknowledges(c):
-				if got++; !logSynced || len(written) < 2 {
+				got++
+				if !logSynced || len(written) < 2 {
 					t.Fatalf("violation of durability: %s %d returns before Badger's log is synced: %v", scenario, got, written)
 				}
 				for path := range written {
@@ -234,7 +237,8 @@ func faultsOf(calls []systemCall) map[string]fault {
 		if faults[key].callName == "" {
 			faults[key] = fault{c.name, map[string]bool{}, map[string]int{}}
 		}
-		if faults[key].callsByThread[c.thread]++; c.path != "" {
+		faults[key].callsByThread[c.thread]++
+		if c.path != "" {
 			faults[key].paths[c.path] = true
 		}
 	}

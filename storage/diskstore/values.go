@@ -125,7 +125,8 @@ func (v *valueLog) append(generation byte, large []*storage.Write) (n int, err e
 	pointers := make([]valuePointer, 0, len(large))
 	for work := 0; n < len(large); n++ {
 		w := large[n]
-		if work += collectWork(w.Key, w.Value); work > v.recordWorkMax && n > 0 {
+		work += collectWork(w.Key, w.Value)
+		if work > v.recordWorkMax && n > 0 {
 			break
 		}
 		header = binary.BigEndian.AppendUint16(header, uint16(2+len(w.Key)))
@@ -205,7 +206,8 @@ func (r *valueReader) valuePrefix(storedKey, stored []byte, n int) (value []byte
 		return value, len(value), err
 	}
 	p := parsePointer(value)
-	if value = value[pointerBytes:]; len(value) < n {
+	value = value[pointerBytes:]
+	if len(value) < n {
 		value, err = r.dereference(storedKey, p)
 	}
 	return value, int(p.length), err

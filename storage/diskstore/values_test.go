@@ -108,7 +108,8 @@ func testMovesOfLongKeys(t *testing.T, trigger storage.Batch) {
 	countMoved := func() (count int) {
 		for _, key := range keys {
 			p, _, err := b.pointerOf(key)
-			if require.NoError(t, err); p.location.Segment >= garbageEnd.location.Segment {
+			require.NoError(t, err)
+			if p.location.Segment >= garbageEnd.location.Segment {
 				count++
 			}
 		}
@@ -382,7 +383,8 @@ func TestValueLogStaysSmallWithOverlappingPins(t *testing.T) {
 	var pins []uint64
 	for range 5 * savesPerPin {
 		mustSave(t, b, batch)
-		if pins = append(pins, b.Pin()); len(pins) > savesPerPin {
+		pins = append(pins, b.Pin())
+		if len(pins) > savesPerPin {
 			b.Unpin(pins[0])
 			pins = pins[1:]
 		}

@@ -75,7 +75,8 @@ func checkWorkload(b *Store) error {
 	want := map[string][]byte{}
 	for number := range b.LastGroup() {
 		for _, w := range workloadBatch(number + 1).Writes {
-			if want[string(w.Key)] = w.Value; w.Delete {
+			want[string(w.Key)] = w.Value
+			if w.Delete {
 				delete(want, string(w.Key))
 			}
 		}

@@ -107,7 +107,8 @@ func TestAppendDropAndReopen(t *testing.T) {
 		}
 		mustCheckRecords(t, l, first, last)
 		closeLog(t, l)
-		if l = open(t, o, first, last); l.First() > first || l.Last() != last || last > 0 && l.LastTag() != last-1 {
+		l = open(t, o, first, last)
+		if l.First() > first || l.Last() != last || last > 0 && l.LastTag() != last-1 {
 			t.Fatalf("first %d, last %d, tag %d after opening", l.First(), l.Last(), l.LastTag())
 		}
 		mustCheckRecords(t, l, first, last)
@@ -154,7 +155,8 @@ func TestReadAtLocation(t *testing.T) {
 	for done := false; !done; {
 		var err error
 		at, done, err = l.Scrub(at, 10<<10, func(p segment.Location, b []byte) error {
-			if number++; p != locations[number] || !bytes.Equal(b, body(number)) {
+			number++
+			if p != locations[number] || !bytes.Equal(b, body(number)) {
 				return fmt.Errorf("record %d is at %v, want %v, or it has a wrong body", number, p, locations[number])
 			}
 			return nil
@@ -237,7 +239,8 @@ func TestScrub(t *testing.T) {
 	for calls := 1; ; calls++ {
 		next, done, err := l.Scrub(at, 10<<10, func(segment.Location, []byte) error { return nil })
 		require.NoError(t, err)
-		if at = next; done {
+		at = next
+		if done {
 			if calls < 30 {
 				t.Errorf("only %d calls", calls)
 			}

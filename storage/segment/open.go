@@ -86,7 +86,8 @@ func (l *Log) load(first, durable uint64) error {
 	if err != nil {
 		return err
 	}
-	if durable = max(durable, first-min(first, 1)); l.Last() < durable {
+	durable = max(durable, first-min(first, 1))
+	if l.Last() < durable {
 		return fmt.Errorf("%w: it ends with record %d, but record %d was durable", ErrDamaged, l.Last(), durable)
 	}
 	if torn { // erase the incomplete record, because no header may follow the end of the log

@@ -131,7 +131,8 @@ func (l *Log) openReader(sequence uint64, offset int64) (*reader, error) {
 func (r *reader) readHeader() error {
 	err := r.read(r.rawHeader[:])
 	r.header = decodeHeader(r.key, r.rawHeader[:])
-	if r.isLegacy = r.number == 0; r.isLegacy {
+	r.isLegacy = r.number == 0
+	if r.isLegacy {
 		r.header = decodeHeader(legacyHeaderKey(r.identitySum), r.rawHeader[:])
 	}
 	r.start, r.offset = r.offset, r.offset+r.header.size()

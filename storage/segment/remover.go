@@ -29,7 +29,8 @@ func (r *fileRemover) add(path string) {
 	for len(r.paths) >= queuedRemovalsMax {
 		r.removed.Wait()
 	}
-	if r.paths = append(r.paths, path); len(r.paths) == 1 {
+	r.paths = append(r.paths, path)
+	if len(r.paths) == 1 {
 		go r.run()
 	}
 }
@@ -42,7 +43,8 @@ func (r *fileRemover) run() {
 		r.mu.Unlock()
 		err := r.removeFile(path)
 		r.mu.Lock()
-		if r.paths = r.paths[1:]; err != nil && r.err == nil {
+		r.paths = r.paths[1:]
+		if err != nil && r.err == nil {
 			r.err = fmt.Errorf("segment: %w", err)
 		}
 		r.removed.Broadcast()

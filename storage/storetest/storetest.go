@@ -246,7 +246,8 @@ func testVisitError(t *testing.T, f Factory) {
 	errStop := errors.New("enough")
 	visits := 0
 	visit := func() error {
-		if visits++; visits == 2 {
+		visits++
+		if visits == 2 {
 			return errStop
 		}
 		return nil

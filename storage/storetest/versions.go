@@ -196,7 +196,8 @@ func testChanges(t *testing.T, f Factory) {
 	errStop := errors.New("enough")
 	visits := 0
 	err = s.Changes(2, 5, nil, func(w storage.Write) error {
-		if visits++; visits == 2 {
+		visits++
+		if visits == 2 {
 			return errStop
 		}
 		return nil

@@ -74,7 +74,8 @@ func comparePipelines(t *testing.T, ours string, count int) {
 				commands = append(commands, randomRedisCommand(random))
 			}
 		}
-		if add(random.IntN(12)); i%3 > 0 {
+		add(random.IntN(12))
+		if i%3 > 0 {
 			if i%3 == 2 {
 				commands = append(commands, []any{"setnx", "a", "1"}, []any{"watch", "a"}, []any{"incr", redisChoices["K"][i%2]})
 			}

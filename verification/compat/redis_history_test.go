@@ -104,7 +104,8 @@ func (h *history) sendPipeline(t *testing.T, client *goredis.Client, random *ran
 	pipeline, call := client.Pipeline(), time.Since(h.began).Nanoseconds()
 	commands, replies := make([]historyCommand, 1+random.IntN(3)), []*goredis.Cmd(nil)
 	for i := range commands {
-		if commands[i] = randomHistoryCommand(random); !commands[i].writes {
+		commands[i] = randomHistoryCommand(random)
+		if !commands[i].writes {
 			replies = append(replies, pipeline.Do(t.Context(), commands[i].args...))
 			continue
 		}
@@ -207,7 +208,8 @@ func checkHistory(t *testing.T, cluster *loopback.Cluster, replyCount int) {
 		start(i, 0)
 	}
 	for i := range agents {
-		if h.awaitProgress(t, replyCount); i == 1 {
+		h.awaitProgress(t, replyCount)
+		if i == 1 {
 			check(t, cluster.Kill(epaxos.ReplicaID(1+*seed%3)))
 		}
 		agents[i].kill()

@@ -105,7 +105,8 @@ func TestRedisRegions(t *testing.T) {
 					for j := range part {
 						began := time.Now()
 						n, err := count(region.Client).Int64()
-						if part[j] = time.Since(began); err != nil {
+						part[j] = time.Since(began)
+						if err != nil {
 							t.Errorf("%s: %v", world.Sites[i], err)
 						} else if n <= total/2 {
 							admitted.Add(1)

@@ -32,7 +32,8 @@ func CheckAllocations(t testing.TB, factor, size int, call func()) {
 	t.Helper()
 	limit, least := factor*size+AllocSlack, math.MaxInt
 	for range 3 {
-		if least = min(least, AllocatedBytes(call)); least <= limit {
+		least = min(least, AllocatedBytes(call))
+		if least <= limit {
 			return
 		}
 	}

@@ -100,7 +100,8 @@ func (c *controlPlane) start(t *testing.T, command string) {
 	cmd.Dir, cmd.Stderr = c.dir, &log
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
-		if cmd.Wait(); cmd.ProcessState.Exited() {
+		cmd.Wait()
+		if cmd.ProcessState.Exited() {
 			t.Errorf("%s has exited:\n%s", args[0], &log)
 		}
 	})

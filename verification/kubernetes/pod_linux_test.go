@@ -70,7 +70,8 @@ func (p *pod) run(ctx context.Context) {
 	defer p.node.call("DELETE", self, object{"gracePeriodSeconds": 0, "preconditions": object{"uid": p.Metadata.UID}}, nil)
 	os.MkdirAll(filepath.Join(p.dir, "root"), 0o755)
 	for err := p.syncVolumes(); err != nil; err = p.syncVolumes() {
-		if p.logf("%v", err); !pause(ctx) {
+		p.logf("%v", err)
+		if !pause(ctx) {
 			return
 		}
 	}
@@ -172,7 +173,8 @@ func (p *pod) command(ctx context.Context, c container, expandArgs bool, args []
 		maps.Copy(env, configMap.Data)
 	}
 	for _, v := range c.Env {
-		if env[v.Name] = expand(v.Value); v.ValueFrom.FieldRef.FieldPath == "metadata.name" {
+		env[v.Name] = expand(v.Value)
+		if v.ValueFrom.FieldRef.FieldPath == "metadata.name" {
 			env[v.Name] = p.Metadata.Name
 		} else if v.ValueFrom.ResourceFieldRef.Resource == "requests.memory" {
 			env[v.Name] = fmt.Sprint(int64(must(config.ParseBytes(c.Resources.Requests.Memory + "B"))))

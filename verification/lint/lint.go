@@ -121,6 +121,7 @@ func (c *checker) checkGoFile(source Source) {
 		dir: path.Dir(source.Name), isTest: strings.HasSuffix(source.Name, "_test.go"),
 	}
 	c.checkCitations(f)
+	c.checkHeaders(f)
 	if f.isTest || strings.HasPrefix(f.dir, "verification/") {
 		return
 	}

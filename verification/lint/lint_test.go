@@ -120,6 +120,11 @@ var lintCases = []lintCase{
 	{"maps.Keys", "epaxos/x.go:3: map order", "sorted slice", goSource("epaxos/x.go", `_ "maps"`, "")},
 	{"map order in the shell", "", "", goSource("server/x.go", "", "func f(m map[int]int) {\nfor range m {\n}\n}")},
 
+	{"effect in an if", "server/x.go:5: header", "own", goSource("server/x.go", "", "func f(n int) { if n++; n > 1 {} }")},
+	{"effect in a switch", "server/x.go:5: header", "own", goSource("server/x.go", "", "func f(n int) { switch n = 2; n {} }")},
+	{"error in an if", "", "", goSource("server/x.go", "", "func f() (err error) { if err = f(); err != nil {}; return }")},
+	{"declaration in an if", "", "", goSource("server/x.go", "", "func f() { if n := 1; n > 1 {} }")},
+
 	{"merge conflict", "docs/x.md:1: conflict", "resolve", withFile(nil, "docs/x.md", strings.Repeat("<", 7)+" HEAD")},
 	{"leftover", "server/x.go:5: leftover", "README", goSource("server/x.go", "", "// TO"+"DO later")},
 	{"leftover in a document", "docs/x.md:1: leftover", "README", []Source{{"docs/x.md", "FIX" + "ME"}}},

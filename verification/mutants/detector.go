@@ -195,7 +195,8 @@ func (runner *testRunner) run(d detector) (outcome, error) {
 	case failed == nil:
 		return o, nil
 	}
-	if o.violation = parseViolation(output.String()); o.violation == nil {
+	o.violation = parseViolation(output.String())
+	if o.violation == nil {
 		o.failure = tail(output.String(), 3)
 		if ctx.Err() != nil || strings.Contains(output.String(), "SIGXCPU") {
 			o.failure = fmt.Sprintf("not done after %v", runner.cpuLimit)

@@ -205,7 +205,8 @@ func (d *drill) awaitWrite(id epaxos.ReplicaID) {
 		ctx, cancel := context.WithTimeout(d.ctx, time.Second)
 		write := clients.Request{Payload: d.clients[1].Txn(ctx).Then(clients.OpPut("back", nil)).Payload(), Replica: id}
 		_, err := d.clients[1].Raw().Start(ctx, write).Wait()
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		}
 		require.True(d, cluster.Sleep(d.ctx), "replica %d does not return: %v", id, err)

@@ -73,7 +73,8 @@ func (c *lateAcker) exchange(wait time.Duration, frames ...byte) {
 		if c.out.phase != c.in.phase {
 			c.out.update()
 		}
-		switch received = bytes.TrimLeft(received, "\x00"); {
+		received = bytes.TrimLeft(received, "\x00")
+		switch {
 		case len(received) == 0:
 		case received[0] == pathChallengeFrame:
 			c.sendFrames(append([]byte{pingFrame, pathResponseFrame}, received[1:9]...)...)

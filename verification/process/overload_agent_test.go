@@ -41,7 +41,8 @@ func startAgent(t *testing.T, c *cluster.Cluster) agentAddrs {
 	agent.Stderr = output
 	require.NoError(t, agent.Start())
 	t.Cleanup(func() {
-		if agent.Wait(); agent.ProcessState.Exited() {
+		agent.Wait()
+		if agent.ProcessState.Exited() {
 			t.Errorf("the agent has ended by itself:\n%.6000s", output)
 		}
 	})

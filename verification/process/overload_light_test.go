@@ -167,11 +167,13 @@ func (p *prober) record(name string, began time.Time, err error) {
 	name = fmt.Sprintf("%s at replica %d, begun at %s", name, p.replica.ID, began.Format("15:04:05.000"))
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.delays = append(p.delays, took); took > p.worst {
+	p.delays = append(p.delays, took)
+	if took > p.worst {
 		p.worst, p.slowest = took, name
 	}
 	if err != nil {
-		if p.failed++; p.failed == 1 {
+		p.failed++
+		if p.failed == 1 {
 			p.firstErr = fmt.Errorf("%s: %w", name, err)
 		}
 	}

@@ -70,7 +70,8 @@ func (k *packetKeys) seal(connID [connIDBytes]byte, number uint32, frames []byte
 // number.
 func (k *packetKeys) open(packet []byte) (number uint64, frames []byte) {
 	mask := k.headerMask(packet)
-	if packet[0] ^= mask[0] & 0x1f; packet[0]>>2&1 != k.phase {
+	packet[0] ^= mask[0] & 0x1f
+	if packet[0]>>2&1 != k.phase {
 		k.update()
 	}
 	header := packet[:numberOffset+1+packet[0]&3]

@@ -86,7 +86,8 @@ func (m *accessModel) applyControl(v *graph.Vertex) {
 		r := &all[tenantOf(c.User.Name)]
 		old := *r
 		r.writeMask = prefixBits(c.User.Write...)
-		if r.readMask = r.writeMask | prefixBits(c.User.Read...); r.readMask == 0 {
+		r.readMask = r.writeMask | prefixBits(c.User.Read...)
+		if r.readMask == 0 {
 			r.notBefore = max(c.User.NotBefore, old.notBefore+uint64(min(old.readMask, 1)))
 		}
 		if old.readMask&^r.readMask != 0 || old.writeMask&^r.writeMask != 0 {
@@ -239,7 +240,8 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.attachedKeys, omitted):
 		return
 	}
-	if sessions.applies(v, i); !sessions.byID[id].ended {
+	sessions.applies(v, i)
+	if !sessions.byID[id].ended {
 		return
 	}
 	if silent := m.sim.now - o.renewedAt; op.Kind == wire.SessionExpire && silent < o.ttl && !m.clockSkewed {

@@ -26,7 +26,8 @@ func (h *host) resetAdmission() {
 func (sim *simulator) admit(i int, r *queuedRequest) {
 	h := sim.hosts[i]
 	h.queue.Push(&r.ticket, r)
-	if h.startAdmitted(); h.queue.Len() > 0 {
+	h.startAdmitted()
+	if h.queue.Len() > 0 {
 		sim.report.ThrottledRequests++
 	}
 }

@@ -110,7 +110,8 @@ type crashingStore struct {
 }
 
 func (s *crashingStore) Save(b storage.Batch) error {
-	if s.savesLeft--; s.savesLeft == -1 {
+	s.savesLeft--
+	if s.savesLeft == -1 {
 		return errCrash
 	}
 	return s.Store.Save(b)

@@ -67,7 +67,8 @@ func (sim *simulator) scheduleMachinePauses() {
 	h, r := sim.hosts[i], randomStream(sim.options.Seed, streamPlan, 2)
 	for at := time.Duration(0); ; {
 		pause := randomDuration(r, 300*time.Millisecond, 4*time.Second)
-		if at += randomDuration(r, 2*time.Second, 3*time.Second) + pause; at >= sim.options.FaultDuration {
+		at += randomDuration(r, 2*time.Second, 3*time.Second) + pause
+		if at >= sim.options.FaultDuration {
 			return
 		}
 		other, restartAfter := (i+1+r.IntN(6))%sim.members.N(), randomDuration(r, 100*time.Millisecond, time.Second)

@@ -95,7 +95,8 @@ func (sim *simulator) checkFinalState() {
 		if sim.options.protocol == nil && uint64(i) == sim.options.Seed%uint64(len(sim.hosts)) { // slow: one host only
 			sim.failOn(sim.checker.checkIndexTruncation(i))
 		}
-		if sim.checkEverythingIsSaved(i); sim.err != nil {
+		sim.checkEverythingIsSaved(i)
+		if sim.err != nil {
 			return
 		}
 		if key := h.expiringKey(); key != "" {

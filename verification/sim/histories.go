@@ -25,7 +25,8 @@ func (sim *simulator) checkHistories() {
 	var sums, all []*operation
 	for _, c := range sim.clients {
 		for _, o := range c.history {
-			if all = append(all, o); o.mayBeStale() {
+			all = append(all, o)
+			if o.mayBeStale() {
 				continue
 			}
 			if (o.op.Kind == wire.OpAdd || o.op.Kind == wire.OpGet) && string(o.op.Key) == sumKey {

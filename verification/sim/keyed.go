@@ -77,7 +77,8 @@ func (c *client) maybeSendKeyed(i int) {
 	sim.seq++
 	h, id := sim.hosts[i], epaxos.ProposalID(sim.seq)
 	err := h.node.Propose(sim.localTime(i), newRequest(id, request, state.SessionFootprint(&request, own)))
-	if sim.checkKeyedLimit(i, &request, err); err == nil {
+	sim.checkKeyedLimit(i, &request, err)
+	if err == nil {
 		h.tenantRequests[id] = func(a *replica.Answer) { sim.checker.checkKeyedAnswer(i, &request, a) }
 	}
 }

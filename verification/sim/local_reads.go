@@ -46,7 +46,8 @@ func drawLocalPrefixes(r *rand.Rand, voters []epaxos.ReplicaID) (all []wire.Loca
 
 // changeLocalReads adapts the local readers to the voters of the next epoch, and sometimes draws new ones.
 func (sim *simulator) changeLocalReads(next *wire.Members, r *rand.Rand) {
-	if next.PruneLocalReads(); sim.setup.withLocalReads && r.IntN(2) == 0 {
+	next.PruneLocalReads()
+	if sim.setup.withLocalReads && r.IntN(2) == 0 {
 		next.LocalReads = drawLocalPrefixes(r, next.Membership().Voters)
 	}
 }

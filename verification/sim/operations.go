@@ -60,11 +60,13 @@ func drawMix(r *rand.Rand, s *setup) workloadMix {
 	}
 	if s.readShare > 0.5 {
 		m.weights[actionGet] += 20
-		if m.readsSumKey = r.IntN(2) == 0; m.readsSumKey {
+		m.readsSumKey = r.IntN(2) == 0
+		if m.readsSumKey {
 			m.weights[actionAdd] += 10
 		}
 	}
-	if m.listsSharedKeys = s.withLocalReads && s.limits.Homes > 0 && r.IntN(2) == 0; m.listsSharedKeys {
+	m.listsSharedKeys = s.withLocalReads && s.limits.Homes > 0 && r.IntN(2) == 0
+	if m.listsSharedKeys {
 		m.weights[actionPut] += 20
 		m.weights[actionReadRange] += 60
 	}
@@ -126,7 +128,8 @@ func (c *client) drawOp() wire.Op {
 	}
 	at := c.rand.IntN(total)
 	for a, weight := range c.sim.mix.weights {
-		if at -= weight; at < 0 {
+		at -= weight
+		if at < 0 {
 			return c.maybeWriteAndScan(c.withExpiry(c.newOp(action(a))))
 		}
 	}

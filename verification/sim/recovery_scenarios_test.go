@@ -51,7 +51,8 @@ func newScenario(t *testing.T, e, number int) *scenario {
 			drawn.timing != epaxos.DefaultTiming() {
 			continue
 		}
-		if number--; number >= 0 {
+		number--
+		if number >= 0 {
 			continue
 		}
 		o.drop = func(from, to int, m epaxos.Message) bool { return s.shouldDrop(from, to, m) }

@@ -70,7 +70,8 @@ func (sim *simulator) write(i int) bool {
 	if err := h.disk.writeErr; err == nil || errors.Is(err, storage.ErrNoSpace) {
 		return true
 	}
-	if sim.endSave(i, 0); h.node != nil {
+	sim.endSave(i, 0)
+	if h.node != nil {
 		sim.failf("durability", "r%d continues after its disk failed", replicaOf(i))
 	}
 	return false

@@ -72,7 +72,8 @@ func (t *tenantWorkload) sendRequest() {
 	sim, model := t.sim, t.sim.checker.access
 	i, user := t.rand.IntN(len(sim.hosts)), t.rand.IntN(len(tenantNames))
 	for tries := 0; !sim.acceptsRequests(i); i = (i + 1) % len(sim.hosts) {
-		if tries++; tries > len(sim.hosts) {
+		tries++
+		if tries > len(sim.hosts) {
 			return
 		}
 	}
@@ -124,7 +125,8 @@ func (t *tenantWorkload) submit(
 			return
 		}
 		t.sim.hosts[i].tenantRequests[id] = func(a *replica.Answer) {
-			if r.ticket.Release(); a.Snapshot != nil {
+			r.ticket.Release()
+			if a.Snapshot != nil {
 				a.Snapshot.Close()
 			}
 			if !a.Aborted && !a.Unknown {
@@ -203,7 +205,8 @@ func (t *tenantWorkload) grantLease(i, user int, request epaxos.Request) {
 	request.Payload = wire.AppendSessionOp(nil, &op)
 	check := t.statusChecker(i, request, t.acknowledgedChange)
 	t.propose(i, request, nil, func(a *replica.Answer) {
-		if check(a); t.sim.checker.sessions.byID[request.Session] != nil {
+		check(a)
+		if t.sim.checker.sessions.byID[request.Session] != nil {
 			t.leases[user] = request.Session
 		}
 	})

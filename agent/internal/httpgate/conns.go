@@ -39,7 +39,8 @@ func LimitConnections(
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limited := c.(*headerLimitedConn)
-		if limited.setState(state); state == http.StateClosed || state == http.StateHijacked {
+		limited.setState(state)
+		if state == http.StateClosed || state == http.StateHijacked {
 			pool.Remove(limited.Conn)
 			open.Dec()
 		}

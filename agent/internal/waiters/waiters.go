@@ -43,7 +43,8 @@ func (p *Pool) Reserve(user *agent.User) (*Reservation, bool) {
 		if r.user != user {
 			continue
 		}
-		if total += r.count; r.count < perClientMax {
+		total += r.count
+		if r.count < perClientMax {
 			r.count++
 			return r, true
 		}

@@ -204,7 +204,8 @@ func completeKeys(req *completionRequest, prefix string) ([]cobra.Completion, co
 				if !safeInShells(name) {
 					continue
 				}
-				if dir = ""; strings.HasSuffix(name, "/") {
+				dir = ""
+				if strings.HasSuffix(name, "/") {
 					dir, directive = name, directive|cobra.ShellCompDirectiveNoSpace
 				}
 				found = append(found, name)
@@ -213,7 +214,8 @@ func completeKeys(req *completionRequest, prefix string) ([]cobra.Completion, co
 				return
 			}
 			if dir != "" {
-				if span.From = clients.Prefix(dir).End; span.From == "" {
+				span.From = clients.Prefix(dir).End
+				if span.From == "" {
 					return
 				}
 			}

@@ -205,7 +205,8 @@ func (in *inlineInput) Read(p []byte) (int, error) {
 			return 0, cli.UsageErrorf("line %d is a command, but no line with only a dot comes before it"+inputAdvice,
 				in.repl.lineNumber)
 		}
-		if in.ended = err != nil || line == "."; in.ended {
+		in.ended = err != nil || line == "."
+		if in.ended {
 			continue
 		}
 		if in.begun {

@@ -94,7 +94,8 @@ func TestShellHoldsOneSession(t *testing.T) {
 			return "put k 1", nil
 		}
 		client, err := r.env.SharedClient.Connect(t.Context(), &cli.ClientFlags{Env: r.env}, clientprofile.Profile{}) // fails unless it is connected
-		if first = cmp.Or(first, client); err != nil || client != first {
+		first = cmp.Or(first, client)
+		if err != nil || client != first {
 			t.Errorf("the connection was not kept: %v", err)
 		}
 		if n < 5 {

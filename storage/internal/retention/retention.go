@@ -177,7 +177,8 @@ func (t *Tracker) Unpin(group uint64) (floor uint64) {
 	if !found {
 		panic(fmt.Sprintf("storage: unpin of group %d, which is not pinned", group))
 	}
-	if t.pins[at].count--; t.pins[at].count == 0 {
+	t.pins[at].count--
+	if t.pins[at].count == 0 {
 		t.pins = slices.Delete(t.pins, at, at+1)
 	}
 	return t.raiseFloor()

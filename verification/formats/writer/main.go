@@ -92,7 +92,8 @@ func transact(ended clients.LeaseID) {
 func update(key string, whileClaimed func()) {
 	attempt := 0
 	must(client.Update(ctx, []string{key}, func([]clients.Result) ([]clients.Op, error) {
-		if attempt++; attempt <= 2 {
+		attempt++
+		if attempt <= 2 {
 			must(client.Put(ctx, key, []byte("disturbed")))
 		} else {
 			whileClaimed()

@@ -311,7 +311,8 @@ func (w *worker) nextOp() wire.Op {
 	}
 	n := w.random.IntN(sum)
 	for _, share := range w.load.profile.Mix {
-		if n -= share.Weight; n < 0 {
+		n -= share.Weight
+		if n < 0 {
 			return share.Family.nextOp(w)
 		}
 	}

@@ -46,7 +46,8 @@ func Compile(name, source string) (program *Program, err error) {
 		return nil, err
 	}
 	w := rewriter{constants: map[string]bool{}}
-	if w.walk(reflect.ValueOf(&chunk), 0); w.tooDeep || w.functionCount > functionsMax {
+	w.walk(reflect.ValueOf(&chunk), 0)
+	if w.tooDeep || w.functionCount > functionsMax {
 		return nil, errors.New("the script is nested too deeply, or has too many functions")
 	}
 	if w.hasGoto {
@@ -121,10 +122,12 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 			w.walk(field, depth)
 		}
 	case reflect.Interface:
-		if w.tooDeep = w.tooDeep || depth > syntaxDepthMax; !w.tooDeep && !v.IsNil() {
+		w.tooDeep = w.tooDeep || depth > syntaxDepthMax
+		if !w.tooDeep && !v.IsNil() {
 			w.nodeCount++
 			functions := w.functionCount
-			if w.walk(v.Elem(), depth+1); w.functionCount > functions {
+			w.walk(v.Elem(), depth+1)
+			if w.functionCount > functions {
 				w.closeOnBreak(v)
 			}
 			switch v.Interface().(type) {

@@ -101,7 +101,8 @@ func (d *jsonDecoder) decodeString() lua.LValue {
 		i := strings.IndexAny(d.rest, "\"\\\x00")
 		d.require(i >= 0)
 		out.add(d.rest[:i])
-		if d.rest = d.rest[i:]; d.skipToken(`"`) {
+		d.rest = d.rest[i:]
+		if d.skipToken(`"`) {
 			return out.value()
 		}
 		escape, character := jsonEscape.FindString(d.rest[:min(len(d.rest), 12)]), ""

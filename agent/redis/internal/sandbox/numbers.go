@@ -53,7 +53,8 @@ func toNumber(l *lua.LState) lua.LValue {
 		}
 		return lua.LNil
 	}
-	if l.CheckString(1); base < 2 || base > 36 {
+	l.CheckString(1)
+	if base < 2 || base > 36 {
 		l.ArgError(2, "base out of range")
 	}
 	digits, negative := strings.CutPrefix(strings.Trim(truncateAtNUL(Text(l.Get(1))), spaces), "-")

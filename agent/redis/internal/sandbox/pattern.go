@@ -46,7 +46,8 @@ func (m *matcher) search() bool {
 	for m.nextStart <= len(m.subject) {
 		m.start, m.captures = m.nextStart, m.captures[:0]
 		m.end = m.match(m.start, m.pattern)
-		if m.nextStart = max(m.end, m.start+1); m.anchored {
+		m.nextStart = max(m.end, m.start+1)
+		if m.anchored {
 			m.nextStart = len(m.subject) + 1
 		}
 		if m.end != noMatch {
@@ -58,7 +59,8 @@ func (m *matcher) search() bool {
 
 // match matches the pattern p at offset i of the subject. It returns the end of the match, or noMatch.
 func (m *matcher) match(i int, p string) int {
-	switch m.interp.charge(m.state, 1); {
+	m.interp.charge(m.state, 1)
+	switch {
 	case p == "", p == "$" && i == len(m.subject):
 		return i
 	case p == "$":
@@ -79,7 +81,8 @@ func (m *matcher) match(i int, p string) int {
 		return noMatch
 	case len(p) > 1 && p[0] == '%' && inClass('d', p[1]):
 		earlier, ok := m.capture(int(p[1]) - '1').(lua.LString)
-		if m.interp.charge(m.state, len(earlier)); ok && strings.HasPrefix(m.subject[i:], string(earlier)) {
+		m.interp.charge(m.state, len(earlier))
+		if ok && strings.HasPrefix(m.subject[i:], string(earlier)) {
 			return m.match(i+len(earlier), p[2:])
 		}
 		return noMatch
@@ -144,9 +147,11 @@ func (m *matcher) closeCapture(i int, p string) int {
 func (m *matcher) matchBalanced(i int, p string) int {
 	m.require(len(p) >= 2, "unbalanced pattern")
 	for depth := 0; i < len(m.subject); i++ {
-		switch m.interp.charge(m.state, 1); {
+		m.interp.charge(m.state, 1)
+		switch {
 		case depth > 0 && m.subject[i] == p[1]:
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return m.match(i+1, p[2:])
 			}
 		case m.subject[i] == p[0]:
@@ -185,7 +190,8 @@ func (m *matcher) accepts(item string, i int) bool {
 	if i >= 0 && i < len(m.subject) {
 		c = m.subject[i]
 	}
-	if m.interp.charge(m.state, 1); item[0] == '%' {
+	m.interp.charge(m.state, 1)
+	if item[0] == '%' {
 		return inClass(item[1], c)
 	} else if item[0] != '[' {
 		return item == "." || item[0] == c
@@ -231,7 +237,8 @@ func (m *matcher) wholeMatch() lua.LValue { return lua.LString(m.subject[m.start
 
 // captureValues returns the captures, or the whole match if there are none.
 func (m *matcher) captureValues() (values []lua.LValue) {
-	if m.interp.charge(m.state, elementBytes*(len(m.captures)+1)); len(m.captures) == 0 {
+	m.interp.charge(m.state, elementBytes*(len(m.captures)+1))
+	if len(m.captures) == 0 {
 		return []lua.LValue{m.wholeMatch()}
 	}
 	for n := range m.captures {

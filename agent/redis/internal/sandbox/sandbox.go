@@ -126,7 +126,8 @@ func (vm *Interpreter) Abort(l *lua.LState, reason string) {
 }
 
 func (vm *Interpreter) stop(reason string) {
-	if vm.meter.cancel(); vm.abortErr == nil {
+	vm.meter.cancel()
+	if vm.abortErr == nil {
 		vm.abortErr = errors.New(reason)
 	}
 }
@@ -255,7 +256,8 @@ func (vm *Interpreter) reserveCopies(length int) {
 		vm.stop(fmt.Sprintf("a string can have at most %d MiB", stringBytesMax>>20))
 	} else if growth := length - freeStringBytes - vm.reservedLength; growth > 0 {
 		growth = max(growth, freeStringBytes) // or a growing string would lock the pool for each byte
-		if vm.reservedLength += growth; !vm.reserve(stringCopies * growth) {
+		vm.reservedLength += growth
+		if !vm.reserve(stringCopies * growth) {
 			vm.meter.cancel()
 		}
 	}
@@ -361,7 +363,8 @@ func invoke(l *lua.LState, function lua.LValue, args ...lua.LValue) lua.LValue {
 // pcall implements Lua's protected call. It uses another stack, because an error makes the interpreter detach the local
 // variables of its whole stack from their closures.
 func (vm *Interpreter) pcall(l *lua.LState) int {
-	if l.CheckAny(1); vm.pcallDepth == pcallDepthMax {
+	l.CheckAny(1)
+	if vm.pcallDepth == pcallDepthMax {
 		l.RaiseError("stack overflow")
 	}
 	if vm.pcallDepth == len(vm.pcallThreads) {
@@ -379,7 +382,8 @@ func (vm *Interpreter) pcall(l *lua.LState) int {
 	vm.pcallDepth++
 	err := thread.PCall(thread.GetTop()-1, lua.MultRet, nil)
 	vm.pcallDepth--
-	if l.Push(lua.LBool(err == nil)); err == nil {
+	l.Push(lua.LBool(err == nil))
+	if err == nil {
 		thread.XMoveTo(l, thread.GetTop())
 		return l.GetTop()
 	}

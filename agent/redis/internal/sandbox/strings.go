@@ -50,7 +50,8 @@ func (vm *Interpreter) patchStrings(library *lua.LTable) {
 	addPrecheck(library, "reverse", func(l *lua.LState) { vm.charge(l, 3*len(l.CheckString(1))) })
 	addPrecheck(library, "char", func(l *lua.LState) {
 		for i := 1; i <= l.GetTop(); i++ {
-			if vm.charge(l, 1); uint(l.CheckInt(i)) > 255 {
+			vm.charge(l, 1)
+			if uint(l.CheckInt(i)) > 255 {
 				l.ArgError(i, "invalid value")
 			}
 		}
@@ -105,7 +106,8 @@ func (vm *Interpreter) find(l *lua.LState) int {
 	start := startOffset(subject, l.OptInt(3, 1))
 	if !l.ToBool(4) && strings.ContainsAny(truncateAtNUL(pattern), "^$*+?.([%-") {
 		m := vm.newMatcher(l)
-		if m.nextStart = start; m.search() {
+		m.nextStart = start
+		if m.search() {
 			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.captureValues()[:len(m.captures)]...)
 		}
 	} else if i := vm.indexOf(l, subject[start:], pattern); i >= 0 {
@@ -125,7 +127,8 @@ func (vm *Interpreter) indexOf(l *lua.LState, subject, pattern string) int {
 			return -1
 		}
 		vm.charge(l, skipped+len(pattern))
-		if at += skipped; strings.HasPrefix(subject[at:], pattern) {
+		at += skipped
+		if strings.HasPrefix(subject[at:], pattern) {
 			return at
 		}
 	}
@@ -133,7 +136,8 @@ func (vm *Interpreter) indexOf(l *lua.LState, subject, pattern string) int {
 
 func (vm *Interpreter) match(l *lua.LState) int {
 	m := vm.newMatcher(l)
-	if m.nextStart = startOffset(m.subject, l.OptInt(3, 1)); m.search() {
+	m.nextStart = startOffset(m.subject, l.OptInt(3, 1))
+	if m.search() {
 		return push(l, m.captureValues()...)
 	}
 	return push(l, lua.LNil)
@@ -145,7 +149,8 @@ func (vm *Interpreter) gmatch(l *lua.LState) lua.LValue {
 	m := vm.newMatcher(l)
 	m.pattern, m.anchored = truncateAtNUL(l.CheckString(2)), false
 	return l.NewFunction(func(l *lua.LState) int {
-		if m.state = l; m.search() {
+		m.state = l
+		if m.search() {
 			return push(l, m.captureValues()...)
 		}
 		return 0
@@ -183,7 +188,8 @@ func (vm *Interpreter) gsubReplacement(l *lua.LState, m *matcher) lua.LValue {
 	for template := l.CheckString(3); ; {
 		literal, rest, found := strings.Cut(template, "%")
 		rest = cmp.Or(rest, "\x00") // Lua reads the end of the C string
-		switch out.add(literal); {
+		out.add(literal)
+		switch {
 		case !found:
 			return out.value()
 		case !inClass('d', rest[0]):
@@ -207,7 +213,8 @@ func (vm *Interpreter) format(l *lua.LState) lua.LValue {
 	out := vm.newBuilder(l)
 	for template, arg := l.CheckString(1), 2; ; arg++ {
 		literal, rest, found := strings.Cut(template, "%")
-		if out.add(literal); !found {
+		out.add(literal)
+		if !found {
 			return out.value()
 		}
 		spec := formatDirective.FindString(rest)

@@ -57,7 +57,8 @@ func (vm *Interpreter) patchTables(library *lua.LTable) {
 				if !lua.LVCanConvToString(element) {
 					l.RaiseError("invalid value (%s) at index %d in table for 'concat'", element.Type(), i)
 				}
-				if out.add(Text(element)); i < last {
+				out.add(Text(element))
+				if i < last {
 					out.add(separator)
 				}
 			}
@@ -89,7 +90,8 @@ func (vm *Interpreter) remove(l *lua.LState) int {
 	}
 	n := table.Len()
 	field, _ := table.Next(lua.LNumber(n))
-	if l.Push(table.Remove(i)); field != lua.LNil {
+	l.Push(table.Remove(i))
+	if field != lua.LNil {
 		table.RawSetInt(n, lua.LNil) // an iteration would skip this field if the array shrank
 	}
 	return 1
@@ -98,7 +100,8 @@ func (vm *Interpreter) remove(l *lua.LState) int {
 func (vm *Interpreter) sort(l *lua.LState) int {
 	table, less := vm.checkWritable(l), l.OptFunction(2, nil)
 	quicksort(l, table, 1, vm.arrayLength(l, table), func(x, y lua.LValue) bool {
-		if vm.charge(l, instructionBytes); less == nil {
+		vm.charge(l, instructionBytes)
+		if less == nil {
 			return l.LessThan(x, y)
 		}
 		return lua.LVAsBool(invoke(l, less, x, y))

@@ -110,7 +110,8 @@ func (c *memberChange) awaitEpoch(ctx context.Context, epoch uint64) error {
 		if err == nil && c.members.Epoch >= epoch {
 			return nil
 		}
-		if sleepBeforeRetry(ctx); ctx.Err() != nil {
+		sleepBeforeRetry(ctx)
+		if ctx.Err() != nil {
 			return cmp.Or(err, fmt.Errorf("no replica that responds has begun epoch %d: \"epaxos member list\" shows when "+
 				"one has", epoch))
 		}

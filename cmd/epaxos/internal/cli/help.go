@@ -56,7 +56,8 @@ const exitCodesAnnotation = "epaxos-exits"
 func usageText(cmd *cobra.Command) string {
 	var text strings.Builder
 	section := func(title, body string) {
-		if body = strings.Trim(body, "\n"); body != "" {
+		body = strings.Trim(body, "\n")
+		if body != "" {
 			fmt.Fprintf(&text, "\n%s:\n%s\n", title, strings.TrimRight(body, "\n"))
 		}
 	}

@@ -50,7 +50,8 @@ func callCommand(env *cli.Env) *cobra.Command {
 		if at < 0 {
 			return cli.UsageErrorf("unknown command %q. %s", args[0], known)
 		}
-		if command = env.Commands[at]; len(args) == 2 {
+		command = env.Commands[at]
+		if len(args) == 2 {
 			arguments, err = readArguments(env, args[1])
 		}
 		return cmp.Or(err, opts.validate())
@@ -82,7 +83,8 @@ func callCommand(env *cli.Env) *cobra.Command {
 
 // readArguments returns the JSON of an argument, or that of standard input.
 func readArguments(env *cli.Env, arg string) (arguments []byte, err error) {
-	if arguments = []byte(arg); arg == cli.Stdio {
+	arguments = []byte(arg)
+	if arg == cli.Stdio {
 		if arguments, err = io.ReadAll(io.LimitReader(cli.Text(env.PromptInput("the JSON")), scriptBytesMax+1)); err != nil {
 			return nil, fmt.Errorf("read the arguments: %w", err)
 		}

@@ -121,7 +121,8 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 	for span := clients.Prefix(e.prefix); ; {
 		pageCtx, cancel := context.WithTimeout(ctx, e.Timeout)
 		page, err := snapshot.Range(pageCtx, span, clients.Limit(pageKeysMax))
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 		records := make([]record, len(page.Pairs))
@@ -138,7 +139,8 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 			}
 			return nil
 		})
-		if span.From = page.Next; err != nil || !page.More() {
+		span.From = page.Next
+		if err != nil || !page.More() {
 			return err
 		}
 	}

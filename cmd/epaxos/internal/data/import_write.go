@@ -59,7 +59,8 @@ func importRecords(
 		for i := range g.records {
 			delete(openKeys, g.records[i].key)
 		}
-		if summary.add(g); g.err != nil {
+		summary.add(g)
+		if g.err != nil {
 			cancel(g.err)
 		}
 		done.add(len(g.records) + len(g.skipped))
@@ -130,7 +131,8 @@ func readGroups(ctx context.Context, read source, prefix string, groups chan<- *
 		mu.Lock()
 		defer mu.Unlock()
 		r.key = prefix + r.key
-		if r.leftOut = cmp.Or(r.leftOut, exceededLimit(len(r.key), len(r.value))); r.leftOut != "" {
+		r.leftOut = cmp.Or(r.leftOut, exceededLimit(len(r.key), len(r.value)))
+		if r.leftOut != "" {
 			r.value = nil
 		}
 		size := len(r.key) + len(r.value)

@@ -18,7 +18,8 @@ func TestPartlyDeletedPrefixIsNotReportedAsUnchanged(t *testing.T) {
 		c := &keyCommand{Env: &cli.Env{Stdout: io.Discard}, Output: cli.FormatTable}
 		run := func(context.Context, []string) error {
 			return c.deletePrefix("k", true, func(clients.Span) (clients.Page, error) {
-				if steps--; steps >= 0 {
+				steps--
+				if steps >= 0 {
 					return clients.Page{Count: 1, Next: "k2", Replica: 1}, nil
 				}
 				return clients.Page{}, &clients.Error{Code: clients.CodeIsolated, Outcome: clients.NotApplied}

@@ -139,7 +139,8 @@ func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
 	version, value := fmt.Sprint(e.Version), ""
 	switch e.Type {
 	case clients.EventPut, clients.EventState:
-		if value = string(e.Value); w.Output != cli.FormatRaw {
+		value = string(e.Value)
+		if w.Output != cli.FormatRaw {
 			value = cli.Printable(e.Value)
 		}
 	case clients.EventAdd:

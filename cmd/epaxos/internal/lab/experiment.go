@@ -94,7 +94,8 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 // validate completes the options from the flags, and returns the notes on the round trips.
 func (e *experiment) validate() (notes []string, err error) {
 	o := &e.options
-	if o.OutDir, o.KeepRequests = e.output.dir, e.output.requests; o.KeepRequests && o.OutDir == "" {
+	o.OutDir, o.KeepRequests = e.output.dir, e.output.requests
+	if o.KeepRequests && o.OutDir == "" {
 		return nil, errors.New("--requests requires --out")
 	}
 	takesOneRate := len(o.ConflictPercents) == 1 // as in its defaults

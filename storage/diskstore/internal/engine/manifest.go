@@ -112,7 +112,8 @@ func readManifestRecords(path string) (header []byte, records []manifestRecord, 
 	if err != nil {
 		return nil, nil, err
 	}
-	if records, _ = parseManifestRecords(data[min(len(data), manifestHeaderBytes):]); len(records) == 0 {
+	records, _ = parseManifestRecords(data[min(len(data), manifestHeaderBytes):])
+	if len(records) == 0 {
 		return nil, nil, fmt.Errorf("%w: the manifest is empty", storage.ErrDamaged)
 	}
 	return data[:manifestHeaderBytes], records, nil

@@ -57,7 +57,8 @@ func (w *walSyncer) sync() error {
 // close closes the log, if one is open.
 func (w *walSyncer) close() error {
 	file := w.file
-	if w.file = nil; file == nil {
+	w.file = nil
+	if file == nil {
 		return nil
 	}
 	return file.Close()
