@@ -15,7 +15,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/prompt"
 )
 
 const completionHelp = `Prints a script that completes commands, flags and their values when you press Tab. Keys

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/prompt"
 	"github.com/epaxos/epaxos/server/servertest"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/prompt"
 )
 
 const shellHelp = `Runs epaxos commands line by line, over one connection. Start it without FILE for

@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/prompt"
 )
 
 // repl runs the commands of one shell.

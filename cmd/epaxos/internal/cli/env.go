@@ -6,11 +6,11 @@ import (
 	"os"
 	"time"
 
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/prompt"
 	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
-	"github.com/epaxos/epaxos/internal/prompt"
 )
 
 // Env is the environment of a command: its input, output and variables. Tests replace it.

@@ -23,9 +23,9 @@ import (
 	"github.com/epaxos/epaxos/agent/redis"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/osuser"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/loglimit"
-	"github.com/epaxos/epaxos/internal/osuser"
 )
 
 // agentFlags are the flags of "epaxos agent".
