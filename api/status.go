@@ -54,7 +54,7 @@ type Status struct {
 	JournalAgeMS     int64  `json:"journal_age_ms"`   // of the oldest one
 	JournalIsShort   bool   `json:"journal_is_short"` // whether the journal is full, and covers less than an hour
 	JournalGaps      uint64 `json:"journal_gaps"`     // failed writes and reads since the start
-	// These fields show which part of the log can be truncated (docs/internals/protocol.md, section K).
+	// These fields show which part of the log can be truncated (docs/internals/protocol, section K).
 	Stable        []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
 	Truncated     []uint64         `json:"truncated"`   // part of Stable that every replica knows to be stable
 	GroupFirst    uint64           `json:"group_first"` // oldest group of the log

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A client is cut off if it reaches no replica that has a quorum (rule L16 of docs/internals/protocol.md).
+// A client is cut off if it reaches no replica that has a quorum (rule L16 of docs/internals/protocol).
 
 // watchPatience is how long a watch waits while the client is cut off.
 const watchPatience = 5 * time.Second

@@ -40,6 +40,6 @@
 // # What the index does not know
 //
 // The index does not contain phases, ballots or outcomes. An instance must be kept even if it became a no-op, because
-// removing it would break Agreement (docs/internals/protocol.md, rule D4). The index has no lock, so only the goroutine
+// removing it would break Agreement (docs/internals/protocol, rule D4). The index has no lock, so only the goroutine
 // that runs the protocol may use it.
 package deps

@@ -1,6 +1,6 @@
 package epaxos
 
-// The slow path: Figure 1, lines 20-34 (docs/internals/protocol.md, A). Recoveries also use it.
+// The slow path: Figure 1, lines 20-34 (docs/internals/protocol, A). Recoveries also use it.
 
 // startAccept sends Accept for a value at a ballot that this replica owns. It must not be called more than once per
 // round, because at most one value can be proposed at a ballot (rule A3).

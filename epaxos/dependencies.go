@@ -4,7 +4,7 @@ import "slices"
 
 // Dependencies is a vector with one slot for each voter, in the order of Membership.Voters. Slot s in column r includes
 // every instance of voter r up to slot s whose initial command interferes with the command of the vector
-// (docs/internals/protocol.md, rule D1). Thus, a vector describes the same set on every replica, even if some of the
+// (docs/internals/protocol, rule D1). Thus, a vector describes the same set on every replica, even if some of the
 // instances have not been received there.
 type Dependencies []Slot
 

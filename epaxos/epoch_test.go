@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// These tests check the end of an epoch on a single replica (docs/internals/protocol.md, M5 to M7). The tests in
+// These tests check the end of an epoch on a single replica (docs/internals/protocol, M5 to M7). The tests in
 // package replica use several replicas.
 
 // singleReplica is replica 1 of 3. The test creates the messages of the other replicas.

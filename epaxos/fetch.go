@@ -1,6 +1,6 @@
 package epaxos
 
-// How a replica responds to a peer that has missed decisions (docs/internals/protocol.md, L). liveness.go sends the
+// How a replica responds to a peer that has missed decisions (docs/internals/protocol, L). liveness.go sends the
 // requests.
 
 func (r *Replica) onFetch(from int, m Fetch) bool {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Local reads (docs/internals/protocol.md, B). A local reader serves linearizable reads of some ranges without asking
+// Local reads (docs/internals/protocol, B). A local reader serves linearizable reads of some ranges without asking
 // anybody, as long as it has read grants from f other voters. In return, no write of these ranges is committed before
 // the reader knows it, or before the grants have ended. The idea is that of "Paxos Quorum Leases" (Moraru, Andersen,
 // Kaminsky, SoCC 2014). Since there is no leader, each vote tells the replica that counts it which grants are running.

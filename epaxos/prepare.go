@@ -1,6 +1,6 @@
 package epaxos
 
-// What the leader of an instance needs to add effects to its requests (docs/internals/protocol.md, rules Y4 and Y6).
+// What the leader of an instance needs to add effects to its requests (docs/internals/protocol, rules Y4 and Y6).
 
 // Draft is a command that is about to become an instance.
 type Draft struct {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// What need not wait for the next save (docs/internals/protocol.md, rules S1, S9 and S12).
+// What need not wait for the next save (docs/internals/protocol, rules S1, S9 and S12).
 
 // slowSaveMin is the duration of a save from which new commands do not wait for its end. With faster saves, waiting
 // costs little, and lets more requests share an instance, a packet and a sync.

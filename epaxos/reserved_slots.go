@@ -2,7 +2,7 @@ package epaxos
 
 import "iter"
 
-// A PreAccept can leave before its record is synced (docs/internals/protocol.md, rule S9). A crash may then erase an
+// A PreAccept can leave before its record is synced (docs/internals/protocol, rule S9). A crash may then erase an
 // instance that other replicas know. This can only be one of the reserved slots after the last one in the log. A
 // restarted replica does not know whether it has used them. So it skips them, and behaves as if they contained commands
 // that interfere with everything.

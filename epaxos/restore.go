@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// How a replica continues after a restart (docs/internals/protocol.md, S).
+// How a replica continues after a restart (docs/internals/protocol, S).
 
 // ErrOtherMembers is returned if a record was saved with different members.
 var ErrOtherMembers = errors.New("the log was written with other members")

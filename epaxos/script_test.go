@@ -130,12 +130,16 @@ var (
 	ruleID      = regexp.MustCompile(`[A-Z][0-9]+`)
 )
 
-// TestEveryRuleIsCited checks that a script or test cites each rule of the listed sections of protocol.md, and
+// TestEveryRuleIsCited checks that a script or test cites each rule of the listed sections of docs/internals/protocol, and
 // that all cited rules exist.
 func TestEveryRuleIsCited(t *testing.T) {
 	const sections = "PACRVWDLG"
-	document, err := os.ReadFile("../docs/internals/protocol.md")
-	require.NoError(t, err)
+	var document []byte
+	for _, page := range []string{"consensus", "replica", "services"} {
+		text, err := os.ReadFile("../docs/internals/protocol/" + page + ".md")
+		require.NoError(t, err)
+		document = append(document, text...)
+	}
 	cited := map[string]string{} // by rule: the first file that cites it
 	scripts, _ := filepath.Glob("testdata/*.txt")
 	executions, _ := filepath.Glob("../execution/graph/testdata/*.txt")
@@ -162,11 +166,11 @@ func TestEveryRuleIsCited(t *testing.T) {
 		}
 	}
 	if len(defined) < 40 {
-		t.Fatalf("only %d rules found in protocol.md", len(defined))
+		t.Fatalf("only %d rules found in docs/internals/protocol", len(defined))
 	}
 	for rule, name := range cited {
 		if !defined[rule] {
-			t.Errorf("%s cites rule %s, which is not in protocol.md", name, rule)
+			t.Errorf("%s cites rule %s, which is not in docs/internals/protocol", name, rule)
 		}
 	}
 }

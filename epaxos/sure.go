@@ -2,7 +2,7 @@ package epaxos
 
 import "time"
 
-// A commit on a sure quorum needs no sync (docs/internals/protocol.md, rule S2). So a leader that has a fast quorum can
+// A commit on a sure quorum needs no sync (docs/internals/protocol, rule S2). So a leader that has a fast quorum can
 // either save its commit, or wait for the remaining votes. It does what has recently been faster. Within a site with
 // slow disks, that is waiting. Between regions, it is the save.
 

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Watermarks (docs/internals/protocol.md, K) let a replica delete the instances that every replica has executed. Thus,
+// Watermarks (docs/internals/protocol, K) let a replica delete the instances that every replica has executed. Thus,
 // the required memory and disk space depend on what is in flight, and not on the whole history.
 
 // watermarks contains the progress of all replicas in each column.

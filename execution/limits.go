@@ -2,7 +2,7 @@ package execution
 
 import "github.com/epaxos/epaxos/internal/wire"
 
-// The limits of a request (rules X11 and X12 of docs/internals/protocol.md). All replicas must count alike, so a change
+// The limits of a request (rules X11 and X12 of docs/internals/protocol). All replicas must count alike, so a change
 // of any number in this file requires a new format level.
 
 const (

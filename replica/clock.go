@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/replica/peers"
 )
 
-// The agreed time, and how far this replica may be behind (rules E6 and E7 of docs/internals/protocol.md).
+// The agreed time, and how far this replica may be behind (rules E6 and E7 of docs/internals/protocol).
 
 // lagCheck finds out until when this replica has executed all instances that another voter knows (rule E7).
 type lagCheck struct {

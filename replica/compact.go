@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// CompactionConfig configures when old log groups are deleted (rule K7 in docs/internals/protocol.md).
+// CompactionConfig configures when old log groups are deleted (rule K7 in docs/internals/protocol).
 type CompactionConfig struct {
 	// The oldest groups are deleted once GroupsMin of them are obsolete, or once these have BytesMin. A deletion saves a
 	// group itself. So if GroupsMin and SegmentGroups are both 1, each deletion causes the next one.

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/replica/peers"
 )
 
-// Voters compare the checksums of their states at a snapshot (rule Q9 in docs/internals/protocol.md).
+// Voters compare the checksums of their states at a snapshot (rule Q9 in docs/internals/protocol).
 
 // ErrDiverged means that a majority of the voters agrees on a state, and that this replica has another one.
 var ErrDiverged = errors.New("the state of this replica differs from that of the majority; replace the replica")

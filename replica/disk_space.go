@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Quotas and nearly full disks (rules U9 and U10 of docs/internals/protocol.md).
+// Quotas and nearly full disks (rules U9 and U10 of docs/internals/protocol).
 
 var (
 	// ErrQuotaExceeded means that a request could add data, and that its user has reached the quota.

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// The end of an epoch, and what is kept of it (rules M2 to M9 and M16 of docs/internals/protocol.md).
+// The end of an epoch, and what is kept of it (rules M2 to M9 and M16 of docs/internals/protocol).
 
 // markEpochEnd is markExecuted for a Reconfigure that ends the epoch. The rest of its component is never executed (rule
 // M3).

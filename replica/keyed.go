@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Requests with an idempotency key (rules O11 to O14 of docs/internals/protocol.md).
+// Requests with an idempotency key (rules O11 to O14 of docs/internals/protocol).
 
 var (
 	// ErrKeyNeedsFormat means that the format level of the cluster is too low for an idempotency key.

@@ -9,7 +9,7 @@ import (
 )
 
 // A linearizable read requests a read point, and waits until this replica has executed up to it. If the attempt fails,
-// the read tries again or becomes a command (rules Q1 to Q3 and Q10 in docs/internals/protocol.md).
+// the read tries again or becomes a command (rules Q1 to Q3 and Q10 in docs/internals/protocol).
 
 // attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
 // succeed, it proposes the read as a command instead, and returns the error of Propose.

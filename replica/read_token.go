@@ -4,7 +4,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A token names the commands that a later read must include (rules Q4 and Q8 in docs/internals/protocol.md).
+// A token names the commands that a later read must include (rules Q4 and Q8 in docs/internals/protocol).
 
 // ErrOtherHistory means that a token or a snapshot belongs to a different history of the cluster, in which the same
 // instance IDs refer to other commands.

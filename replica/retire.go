@@ -6,7 +6,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// A replica that was removed keeps running while the other members need it (rule M12 in docs/internals/protocol.md).
+// A replica that was removed keeps running while the other members need it (rule M12 in docs/internals/protocol).
 
 // NoteRemovalReportedBy records that a peer rejected this replica because it was removed.
 func (n *Node) NoteRemovalReportedBy(now time.Duration, by epaxos.ReplicaID) {

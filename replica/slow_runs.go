@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// A function that is slow or hangs must not stop the event loop (rule Y8 of docs/internals/protocol.md).
+// A function that is slow or hangs must not stop the event loop (rule Y8 of docs/internals/protocol).
 
 // Runner runs the functions of calls in other goroutines.
 type Runner interface {

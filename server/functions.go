@@ -17,7 +17,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// The goroutines in which the functions of commands run (rule Y8 of docs/internals/protocol.md).
+// The goroutines in which the functions of commands run (rule Y8 of docs/internals/protocol).
 
 // functionRunner implements replica.Runner. It also runs the calls that only read, and keeps the troubles of each
 // command.

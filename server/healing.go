@@ -18,7 +18,7 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// What a member does for replicas that wait (section J of docs/internals/protocol.md). None of it runs on the event
+// What a member does for replicas that wait (section J of docs/internals/protocol). None of it runs on the event
 // loop.
 
 // handleCall implements transport.CallHandler.

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// History, and the reads of the journal's files (rules H10 and H13 of docs/internals/protocol.md).
+// History, and the reads of the journal's files (rules H10 and H13 of docs/internals/protocol).
 
 // submitHistory passes a request for history, or to purge it, to the event loop.
 func (s *Server) submitHistory(c *call, r *gateway.Request) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Operations on sessions and leases (docs/internals/protocol.md, sections O and T).
+// Operations on sessions and leases (docs/internals/protocol, sections O and T).
 
 var errBusyLease = wire.RefuseForNow(wire.CodeOverloaded,
 	"the request had no effect, because clients keep attaching keys to the lease: try again")

@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// These errors reject a client's connection (rules U11 and U12 of docs/internals/protocol.md).
+// These errors reject a client's connection (rules U11 and U12 of docs/internals/protocol).
 
 var (
 	errNoUser  = fmt.Errorf("%w: its user does not exist; see \"epaxos access add\"", gateway.ErrForbidden)

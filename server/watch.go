@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// Watches (docs/internals/protocol.md, section H). A client polls: its request stays open until something changes or
+// Watches (docs/internals/protocol, section H). A client polls: its request stays open until something changes or
 // the wait ends. Since the position is stored in the token of the request, any replica can serve the next request.
 
 const (

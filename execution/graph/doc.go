@@ -35,7 +35,7 @@
 // # Invariants
 //
 //	I1  All replicas execute two interfering commands in the same order. It depends only on their decisions, and
-//	    not on the order in which commands and decisions arrive (section X of docs/internals/protocol.md).
+//	    not on the order in which commands and decisions arrive (section X of docs/internals/protocol).
 //	I2  When Pop returns nil, it has returned the largest set of committed commands that contains all its
 //	    dependencies, and each command only once.
 //	I3  As long as a committed command is pending, Blockers returns at least one instance that it waits for.

@@ -5,7 +5,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 )
 
-// The changes of keys, for watches and history (section H of docs/internals/protocol.md).
+// The changes of keys, for watches and history (section H of docs/internals/protocol).
 
 // Sender tells who has sent a request, and when. It is zero for the work of the service itself.
 type Sender struct {

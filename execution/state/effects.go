@@ -9,7 +9,7 @@ import (
 )
 
 // All replicas check and apply what the function of a call has done at its leader (rule Y5 of
-// docs/internals/protocol.md). None of this uses code of the application.
+// docs/internals/protocol). None of this uses code of the application.
 
 // executeEffects is executeIfPermitted for a call from format level 3 on. The rights are those for its steps: the
 // replica that has accepted the call has checked those for all its keys.

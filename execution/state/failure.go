@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The failures of a state machine, which only end one request (rule X5 of docs/internals/protocol.md).
+// The failures of a state machine, which only end one request (rule X5 of docs/internals/protocol).
 
 // Failure is the error of a request that the state machine has refused, or that has run into one of its bugs. The
 // request has no effect on any replica. It matches Failed.

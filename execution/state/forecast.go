@@ -10,7 +10,7 @@ import (
 )
 
 // Forecast is the applied state together with requests that are not executed yet. The leader of a call runs its
-// function on it (rule Y6 of docs/internals/protocol.md). It is never saved, and a wrong one only costs another attempt.
+// function on it (rule Y6 of docs/internals/protocol). It is never saved, and a wrong one only costs another attempt.
 //
 // It reads the applied state, which must not change or be used meanwhile. Detach and Close end this, and may be called
 // while another goroutine is in Run or Read.

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Requests with an idempotency key (rules O11 to O14 of docs/internals/protocol.md). Their records are stored under the
+// Requests with an idempotency key (rules O11 to O14 of docs/internals/protocol). Their records are stored under the
 // zero session ID, which no session has. The first byte of the hash of a key selects one of 256 shards.
 //
 //	ZERO SHARD      the floor of the shard: a time before which requests are not executed any more

@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The state names its state machine, and the commands that are enabled (section Y of docs/internals/protocol.md).
+// The state names its state machine, and the commands that are enabled (section Y of docs/internals/protocol).
 
 // ErrProgram means that this program cannot execute what its cluster has committed.
 var ErrProgram = errors.New("this program does not fit its cluster")

@@ -1,4 +1,4 @@
-// Package admission decides whose request a replica starts next (rule U8 of docs/internals/protocol.md). It has three
+// Package admission decides whose request a replica starts next (rule U8 of docs/internals/protocol). It has three
 // parts:
 //
 //   - Cost estimates a request once, in units of 10 µs of a replica.

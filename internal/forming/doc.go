@@ -1,4 +1,4 @@
-// Package forming turns replicas with empty directories into members (section J of docs/internals/protocol.md).
+// Package forming turns replicas with empty directories into members (section J of docs/internals/protocol).
 //
 // A replica that has no ID yet waits. It becomes a member in one of two ways:
 //

@@ -1,4 +1,4 @@
-// Package share divides the resources of a replica between its users (rule U7 of docs/internals/protocol.md).
+// Package share divides the resources of a replica between its users (rule U7 of docs/internals/protocol).
 //
 // A Pool divides what users hold, such as connections or bytes of memory. A Queue and a Budget divide time.
 // docs/limits.md lists the resources. The types are not safe for concurrent use. They are deterministic, except for a

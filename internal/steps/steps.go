@@ -1,7 +1,7 @@
 // Package steps takes the steps of a command's function on a store: its reads and writes.
 //
 // The leader of a call records the steps, and all replicas repeat them. Both use a Stepper, so they compute the same
-// digest if the steps return the same (rule Y5 of docs/internals/protocol.md).
+// digest if the steps return the same (rule Y5 of docs/internals/protocol).
 package steps
 
 import (

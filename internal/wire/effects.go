@@ -6,7 +6,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// What the function of a call has done at its leader (rules Y4 to Y9 of docs/internals/protocol.md).
+// What the function of a call has done at its leader (rules Y4 to Y9 of docs/internals/protocol).
 
 // Ending is how an attempt to run a function has ended.
 type Ending uint8

@@ -6,7 +6,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// The blocks in the files of a journal (rule H8 of docs/internals/protocol.md), and the requests that read them.
+// The blocks in the files of a journal (rule H8 of docs/internals/protocol), and the requests that read them.
 
 // JournalMark is a moment in the execution of one replica.
 type JournalMark struct {

@@ -108,7 +108,7 @@ func (m *Members) Validate() error {
 	return m.validateLocalReads()
 }
 
-// ValidateNext returns an error if next is not allowed to follow m (rule M1 in docs/internals/protocol.md).
+// ValidateNext returns an error if next is not allowed to follow m (rule M1 in docs/internals/protocol).
 func (m *Members) ValidateNext(next *Members) error {
 	if next.Epoch != m.Epoch+1 {
 		return fmt.Errorf("superseded: the change was made for epoch %d, but the current epoch is %d",

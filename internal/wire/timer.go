@@ -1,6 +1,6 @@
 package wire
 
-// Timer describes the expiry of a key (section E of docs/internals/protocol.md).
+// Timer describes the expiry of a key (section E of docs/internals/protocol).
 type Timer struct {
 	Key             string
 	Stamp           uint64 // together with TTLMillis, identifies one expiry of the key

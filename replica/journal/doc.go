@@ -1,5 +1,5 @@
 // Package journal writes the changes that a voter executes to files, and reads them for watches and history (rules H8
-// to H14 of docs/internals/protocol.md).
+// to H14 of docs/internals/protocol).
 //
 // A file is a sequence of blocks. Each block names the instances that were executed before and after it, and has all
 // changes of those in between. So a reader can tell from the blocks alone whether it has missed something. Nothing else

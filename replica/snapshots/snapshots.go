@@ -1,6 +1,6 @@
 // Package snapshots keeps earlier states of a replica readable. A snapshot is a command that interferes with all
 // writes to the keys that its user may read, so it identifies a single state of them. Each replica that executes it
-// pins this state in its store for some time (rules Q5 to Q7 in docs/internals/protocol.md).
+// pins this state in its store for some time (rules Q5 to Q7 in docs/internals/protocol).
 package snapshots
 
 import (

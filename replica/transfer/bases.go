@@ -15,7 +15,7 @@ import (
 )
 
 // The base of a member is an earlier state of this replica that the member includes. As long as the store keeps it, the
-// member only needs the changes since (rule M17 in docs/internals/protocol.md).
+// member only needs the changes since (rule M17 in docs/internals/protocol).
 
 // savedState identifies a state in the store. The zero value is no state.
 type savedState struct {

@@ -1,5 +1,5 @@
 // Package transfer copies the applied state of one replica to another (rules M9 to M11 and M17 in
-// docs/internals/protocol.md). This package is not a stable API.
+// docs/internals/protocol). This package is not a stable API.
 //
 // The source sends a state, or its differences from one that the receiver includes, as a sequence of chunks. A window
 // of them may be unacknowledged, so the transfer fills a long link, but is never faster than the receiver. It continues

@@ -1,5 +1,5 @@
 // Package watch remembers the changes of the last executed commands, and finds the ones that a client has not
-// received yet (section H of docs/internals/protocol.md).
+// received yet (section H of docs/internals/protocol).
 //
 // To watch a range of keys, a client polls again and again, using any replica. Its token is the set of instances whose
 // changes it has received. Interfering commands are executed in the same order by all replicas, other commands in any

@@ -58,7 +58,7 @@
 //
 // This cannot detect that the directory was erased or replaced with an older copy, because its mark would match.
 // Store.IsCopy reports a copy of the files, but only the peers know whether it is old, because they remember how long
-// the log was (rule S8 in docs/internals/protocol.md).
+// the log was (rule S8 in docs/internals/protocol).
 //
 // Some failures kill the process instead of returning an error. Badger maps its files into memory, so a full disk or a
 // failed read raises SIGBUS. To avoid this, Save requires a reserve of free space, and compactions half of it.

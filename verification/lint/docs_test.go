@@ -45,7 +45,8 @@ func TestDocsNameExistingCode(t *testing.T) {
 	}
 	for _, doc := range []string{
 		"README.md", "CONTRIBUTING.md", "docs/limits.md", "docs/experiments.md", "docs/performance.md",
-		"docs/internals/architecture.md", protocolFile, "docs/internals/testing.md",
+		"docs/internals/architecture.md", "docs/internals/testing.md",
+		protocolDir + "/consensus.md", protocolDir + "/replica.md", protocolDir + "/services.md",
 	} {
 		require.NotEmpty(t, texts[doc], doc)
 		for _, span := range codeSpan.FindAllStringSubmatch(texts[doc], -1) {

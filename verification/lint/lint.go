@@ -98,7 +98,7 @@ func Check(sources []Source, resolve Resolver) []Finding {
 
 type checker struct {
 	fset     *token.FileSet
-	ruleIDs  map[string]bool     // IDs of the rules that protocolFile defines
+	ruleIDs  map[string]bool     // IDs of the rules that the pages in protocolDir define
 	packages map[string][]goFile // by directory, without tests
 	findings []Finding
 }

@@ -132,9 +132,9 @@ var lintCases = []lintCase{
 	{"relative path", "", "", []Source{{"docs/x.md", "docs/work/x, ./home/x"}}},
 	{"broken syntax", "server/x.go:1: syntax", "expected", goSource("server/x.go", "", "func {")},
 	{"cited rule that does not exist", "deps/x.go:5: citation", "rule D9",
-		withFile(goSource("deps/x.go", "", "// See protocol.md, rules D1 and D9."), protocolFile, "**D1 prefix.** x\n\n**D2 row.** y\n")},
+		withFile(goSource("deps/x.go", "", "// See docs/internals/protocol, rules D1 and D9."), protocolDir+"/x.md", "**D1 prefix.** x\n\n**D2 row.** y\n")},
 	{"cited rule", "", "",
-		withFile(goSource("deps/x.go", "", "// See protocol.md, rules D1,\n// D2. Decision D9 is no rule."), protocolFile, "**D1 prefix.** x\n- **D2 row.** y\n")},
+		withFile(goSource("deps/x.go", "", "// See docs/internals/protocol, rules D1,\n// D2. Decision D9 is no rule."), protocolDir+"/x.md", "**D1 prefix.** x\n- **D2 row.** y\n")},
 }
 
 // TestReadLeavesNestedModulesOut checks that ReadSources skips a nested module.

@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"path"
 	"regexp"
 	"strings"
 )
@@ -17,8 +18,8 @@ var (
 	ruleID = regexp.MustCompile(`[A-Z][0-9]+`)
 )
 
-// protocolFile defines the rules that code cites.
-const protocolFile = "docs/internals/protocol.md"
+// protocolDir has the pages that define the rules that code cites.
+const protocolDir = "docs/internals/protocol"
 
 func (c *checker) checkText(source Source) {
 	for i, line := range strings.Split(source.Text, "\n") {
@@ -36,14 +37,16 @@ func (c *checker) checkText(source Source) {
 	}
 }
 
-// definedRules returns the IDs of the rules in the protocol document, or nil if there is no such document.
+// definedRules returns the IDs of the rules in the protocol's pages, or nil if there are none.
 func definedRules(sources []Source) map[string]bool {
 	var rules map[string]bool
 	for _, source := range sources {
-		if source.Name != protocolFile {
+		if path.Dir(source.Name) != protocolDir {
 			continue
 		}
-		rules = map[string]bool{}
+		if rules == nil {
+			rules = map[string]bool{}
+		}
 		for _, match := range ruleDefinition.FindAllStringSubmatch(source.Text, -1) {
 			rules[match[1]] = true
 		}
@@ -61,7 +64,7 @@ func (c *checker) checkCitations(f goFile) {
 			for _, id := range ruleID.FindAllString(match[1], -1) {
 				if !c.ruleIDs[id] {
 					c.addFindingAt(f, group, "citation",
-						"rule %s is not in %s: cite an existing rule, or add it there", id, protocolFile)
+						"rule %s is not in %s: cite an existing rule, or add it there", id, protocolDir)
 				}
 			}
 		}

@@ -1,4 +1,4 @@
-// Package model checks the fast path and its recovery (docs/internals/protocol.md, rules P, R, V, W, S2 and S9) in
+// Package model checks the fast path and its recovery (docs/internals/protocol, rules P, R, V, W, S2 and S9) in
 // every order of proposals, votes, crashes and recoveries. It shares no code with package epaxos. The explorer there
 // runs the real code, but only reaches two commands and a few faults. The model has no limit on faults, and reaches
 // three commands, or five voters.

@@ -12,7 +12,7 @@ import (
 // mutant is a planted bug.
 type mutant struct {
 	name        string
-	rule        string // the violated rule of docs/internals/protocol.md
+	rule        string // the violated rule of docs/internals/protocol
 	description string // a description in one sentence
 	knownFrom   string // an implementation or paper with this bug
 	inShortSet  bool   // whether it also runs with -short

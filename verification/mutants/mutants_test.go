@@ -39,8 +39,12 @@ func TestCatalogue(t *testing.T) {
 	if len(mutants) < 55 {
 		t.Fatalf("%d mutants", len(mutants))
 	}
-	rules, err := os.ReadFile(filepath.Join(root, "docs", "internals", "protocol.md"))
-	require.NoError(t, err)
+	var rules []byte
+	for _, page := range []string{"consensus.md", "replica.md", "services.md"} {
+		text, err := os.ReadFile(filepath.Join(root, "docs", "internals", "protocol", page))
+		require.NoError(t, err)
+		rules = append(rules, text...)
+	}
 	tests := testNames(t, root)
 	var checker *typeChecker
 	if longtest.Pick(false, true) {
@@ -53,7 +57,7 @@ func TestCatalogue(t *testing.T) {
 				prefix = filepath.Base(filepath.Dir(m.edits[0].file)) + "-"
 			}
 			if m.rule != "none" && !bytes.Contains(rules, []byte("\n**"+m.rule+". ")) || !strings.HasPrefix(m.name, prefix) {
-				t.Errorf("rule %q is not in protocol.md, or the name does not begin with %s", m.rule, prefix)
+				t.Errorf("rule %q is not in docs/internals/protocol, or the name does not begin with %s", m.rule, prefix)
 			}
 			changed, err := m.apply(root)
 			require.NoError(t, err)

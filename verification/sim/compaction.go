@@ -9,7 +9,7 @@ import (
 )
 
 // These functions check that replicas do not delete too much, and that their logs still contain what is needed after a
-// restart (docs/internals/protocol.md, rules K3 to K7).
+// restart (docs/internals/protocol, rules K3 to K7).
 
 // executedByAll reports whether all voters have durably executed an instance. In this case a later command does not
 // need to depend on it (rule K4), so we do not check visibility.

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/replica/ttl"
 )
 
-// In some runs, the keys that begin with deletableKey also expire (docs/internals/protocol.md, section E). For the
+// In some runs, the keys that begin with deletableKey also expire (docs/internals/protocol, section E). For the
 // checks of histories and watches, an expiry is a delete by a client that never learns the result.
 
 // rateLimitKey is a counter whose additions have different TTLs.

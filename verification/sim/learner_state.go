@@ -6,7 +6,7 @@ import (
 )
 
 // A learner does not execute commands, but installs the changes of a voter. So its state must always be equal to one
-// that some voter has had (docs/internals/protocol.md, rule M11). We compare hashes.
+// that some voter has had (docs/internals/protocol, rule M11). We compare hashes.
 
 // stateHash is the hash of a state, as a sum over its keys.
 type stateHash struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Local reads (docs/internals/protocol.md, B). The histories of the clients rarely show a missing rule, because a read
+// Local reads (docs/internals/protocol, B). The histories of the clients rarely show a missing rule, because a read
 // must arrive at just the wrong moment. So we check what the rules ensure: whenever a local reader has its grants, it
 // is aware of every write of its ranges that any replica has committed.
 

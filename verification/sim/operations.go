@@ -332,7 +332,7 @@ func hasUniqueValue(op *wire.Op) bool {
 }
 
 // widenFootprint sometimes returns a footprint that covers more than what is needed for the request. This is allowed
-// (docs/internals/protocol.md, rule D6), and lets us test the order of ranges and snapshots.
+// (docs/internals/protocol, rule D6), and lets us test the order of ranges and snapshots.
 func (c *client) widenFootprint(footprint epaxos.Footprint) epaxos.Footprint {
 	if c.rand.Float64() >= c.sim.mix.widenRate {
 		return footprint

@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Reads without an instance (docs/internals/protocol.md, Q). Linearizable ones are checked with the histories. Here we
+// Reads without an instance (docs/internals/protocol, Q). Linearizable ones are checked with the histories. Here we
 // check session reads and stale reads, using the versions of keys, which can only increase.
 
 // requiredVersion is the lowest version of a key that a read may return.

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// Watchers are clients that watch keys (docs/internals/protocol.md, H). They send their token to any replica, lose some
+// Watchers are clients that watch keys (docs/internals/protocol, H). They send their token to any replica, lose some
 // of the responses, and use only a part of the rest. A watcher must still receive each change exactly once, in the
 // order of its key, unless it has to resync.
 
