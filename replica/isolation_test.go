@@ -170,3 +170,16 @@ func TestLearnerIsNotIsolated(t *testing.T) {
 	}
 	require.Equal(t, []epaxos.Epoch{3, 3, 3}, c.epochs())
 }
+
+// Rule P7: the anchor sends its own votes unasked, so they also arrive over a link that only works in one direction.
+func TestOpenVotesDoNotHideIsolation(t *testing.T) {
+	c := withAnchors(newIsolatingCluster(t))
+	c.proposeAnchor(1, 2)
+	c.wantAnchor(2, 2, "after a claim")
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 1 }
+	for range 2 * isolationTimeout / time.Second {
+		c.put(1, "k", "new")
+		c.runFor(time.Second)
+	}
+	c.wantIsolated(0, true)
+}
