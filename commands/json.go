@@ -30,6 +30,7 @@ type partialRead struct {
 func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 	stored, found := tx.Get(key)
 	if !found || tx.effects != nil && jsonv2.Unmarshal(stored, &value, strictOptions) == nil {
+		tx.setIgnored(key, partialRead{})
 		return value, found
 	}
 	var partial T
@@ -43,8 +44,8 @@ func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 	return partial, true
 }
 
-// PutJSON is Put for the JSON encoding of a value, whose texts must be UTF-8. It keeps the members that GetJSON has
-// ignored in this call, because their type has no field for them. To remove these, use Put.
+// PutJSON is Put for the JSON encoding of a value, whose texts must be UTF-8. It keeps the members that the last
+// GetJSON of the key has ignored in this call, because its type has no field for them. To remove these, use Put.
 func (tx *Tx) PutJSON(key string, value any, ttl ...time.Duration) {
 	options := putOptions
 	if tx.onAllReplicas {
@@ -122,11 +123,12 @@ func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	if err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out)); err != nil {
 		return nil, err
 	}
-	respelled, changed := known.namesNotIn(all), false
+	respelled, added, changed := known.namesNotIn(all), out.namesNotIn(all), false
 	for name, value := range all {
 		field, isKnown := known.find(name, respelled)
+		_, isWritten := out.find(name, added) // seen lacks a field that omits its zero
 		switch {
-		case !isKnown && out[name] == nil:
+		case !isKnown && !isWritten:
 			out[name], changed = value, true
 		case isKnown && out[field] != nil:
 			merged, err := keepIgnored(jsontext.Value(value), jsontext.Value(known[field]), jsontext.Value(out[field]))

@@ -16,6 +16,7 @@ func TestKeepIgnored(t *testing.T) {
 		"another case":               {`{"count":1,"new":2}`, `{"Count":1}`, `{"Count":2}`, `{"Count":2,"new":2}`},
 		"keys of a map":              {`{"a":1,"A":2}`, `{"A":2,"a":1}`, `{"a":1}`, `{"a":1}`},
 		"an omitted zero":            {`{"n":0,"new":1}`, `{}`, `{"n":4}`, `{"n":4,"new":1}`},
+		"one in another case":        {`{"n":0,"new":1}`, `{}`, `{"N":4}`, `{"N":4,"new":1}`},
 		"a large number":             {`{"new":12345678901234567890123}`, `{}`, `{}`, `{"new":12345678901234567890123}`},
 		"another kind":               {`{"new":1}`, `{}`, `null`, `null`},
 		"moved elements":             {`[{"a":1,"new":7},{"a":2,"new":8}]`, `[{"a":1},{"a":2}]`, `[{"a":2},{"a":3},{"a":1}]`, `[{"a":2,"new":8},{"a":3},{"a":1,"new":7}]`},

@@ -89,6 +89,26 @@ func TestOlderBodyKeepsNewFields(t *testing.T) {
 		string(must(client.Get(t.Context(), "user")).Value))
 }
 
+// A function may look at one member to choose the type of a record.
+func TestOnlyTheLastReadDecidesWhichMembersAreKept(t *testing.T) {
+	type task struct {
+		Kind  string
+		Owner string `json:",omitempty"`
+	}
+	release := commands.Define("release", func(key string) commands.Keys { return commands.Write(key) },
+		func(tx *commands.Tx, key string) (string, error) {
+			head, _ := tx.GetJSON[struct{ Kind string }](key)
+			record, _ := tx.GetJSON[task](key)
+			record.Owner = ""
+			tx.PutJSON(key, record)
+			return head.Kind, nil
+		})
+	_, client := start(t, 1, release)
+	must(client.Put(t.Context(), "task", []byte(`{"Kind": "mail", "Owner": "worker"}`)))
+	require.Equal(t, "mail", must(release.Call(t.Context(), client, "task")))
+	require.JSONEq(t, `{"Kind": "mail"}`, string(must(client.Get(t.Context(), "task")).Value))
+}
+
 // Rule Y9: the home of a busy key lacks a command, or has other keys for it.
 func TestSenderLeadsWhatItsHomeDeclines(t *testing.T) {
 	wider := commands.Define("restock", func(o order) commands.Keys { return stockKey(o).Read("price") }, add)
