@@ -139,10 +139,10 @@ func isRefusedForContent(err error) bool {
 }
 
 func (b *Batch) flush() {
-	held := b.unsent
+	unsent := b.unsent
 	b.unsent = nil
-	if !b.client.pool.enqueueAtCurrent(held...) {
-		for _, f := range held {
+	if !b.client.pool.enqueueAtCurrent(unsent...) {
+		for _, f := range unsent {
 			b.client.route(f)
 		}
 	}

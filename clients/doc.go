@@ -146,7 +146,8 @@
 // Without WithValues, the event of an addition (Client.Add) only contains what was added.
 //
 // To continue a watch later, or in another process, save Watch.Token and pass it to FromToken. The voters keep the
-// changes on disk, for a day by default. If a watch is farther behind, it returns EventResync and then the current state.
+// changes on disk, for a day by default. If a watch is farther behind, it returns EventResync and then the current
+// state.
 //
 // Client.History returns the same changes with their times, users and old values. Client.PlanUndo takes them back.
 //

@@ -18,7 +18,8 @@ const (
 	// EventGap means that no reachable voter has kept all changes between Change.Time and Change.Until. If Time is zero,
 	// the history begins at Until.
 	EventGap EventType = 130
-	// EventExcluded means that keys with the prefix Change.Key have changed, but that the replicas do not keep such changes.
+	// EventExcluded means that keys with the prefix Change.Key have changed, but that the replicas do not keep such
+	// changes.
 	EventExcluded EventType = 131
 )
 
@@ -55,8 +56,8 @@ type HistoryPage struct {
 
 // History iterates over the changes of a span since a time, which may be zero. It ends after those that were
 // acknowledged before the call, or after an error. The order is that of a Watch: each key's changes are in the order of
-// their versions. The user needs the right to read the span now, and then sees all that the voters have kept, which is a
-// day by default. Missing parts are reported as EventGap and EventExcluded.
+// their versions. The user needs the right to read the span now, and then sees all that the voters have kept, which is
+// a day by default. Missing parts are reported as EventGap and EventExcluded.
 func (c *Client) History(ctx context.Context, span Span, since time.Time) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		for change, err := range c.newHistory(span, since).changes(ctx) {
@@ -159,7 +160,8 @@ func (h *history) next(ctx context.Context) (changes []Change, more bool, err er
 
 func (h *history) send(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
 	request := Request{
-		Payload: wire.AppendHistoryRequest(nil, &h.request), ReadOnly: true, Replica: at, Operation: "history", Key: h.span.From,
+		Payload: wire.AppendHistoryRequest(nil, &h.request), ReadOnly: true,
+		Replica: at, Operation: "history", Key: h.span.From,
 	}
 	if reply, err = h.client.startOperation(ctx, request, wire.RequestHistory).Wait(); err != nil {
 		return result, reply, err
@@ -227,7 +229,8 @@ func (a Admin) PurgeHistory(ctx context.Context) error {
 	for _, voter := range members.Voters { // one at a time, so that watches that keep up can continue at the others
 		requestCtx, cancel := context.WithTimeout(ctx, busyVoterTimeout)
 		request := Request{
-			Payload: wire.AppendHistoryRequest(nil, &wire.HistoryRequest{Through: through}), ReadOnly: true, Replica: voter.Replica,
+			Payload: wire.AppendHistoryRequest(nil, &wire.HistoryRequest{Through: through}), ReadOnly: true,
+			Replica: voter.Replica,
 		}
 		_, err := a.client.startOperation(requestCtx, request, wire.RequestPurgeHistory).Wait()
 		cancel()

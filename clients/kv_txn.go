@@ -123,8 +123,8 @@ func OpRange(span Span, options ...RangeOption) Op {
 	return Op{rangeOp(wire.OpRange, span, new(Request), options)}
 }
 
-// OpDeleteRange deletes a range, like Client.DeleteRange. The number of keys is in Result.Page. A transaction fails with
-// ErrLimit if it cannot delete all of its ranges, which is the case beyond about 900 keys.
+// OpDeleteRange deletes a range, like Client.DeleteRange. The number of keys is in Result.Page. A transaction fails
+// with ErrLimit if it cannot delete all of its ranges, which is the case beyond about 900 keys.
 func OpDeleteRange(span Span) Op { return Op{rangeOp(wire.OpDeleteRange, span, nil, nil)} }
 
 // OpDeletePage is like OpDeleteRange, but may only delete the first keys of the range. Result.Page.Next is then the key

@@ -16,8 +16,8 @@ import (
 //
 // change always sees a state of one moment, but it may be an old one, so it should have no other effects. Only its last
 // call counts. If that returns an error, nothing is written, and Update returns the error unchanged. Nothing is written
-// either if one of the operations cannot be done, see OpError. There can be up to 2,048 keys. The operations may also use
-// other keys, which are not checked.
+// either if one of the operations cannot be done, see OpError. There can be up to 2,048 keys. The operations may also
+// use other keys, which are not checked.
 //
 // Updates that conflict take turns, oldest first, so a far region is not starved as with a loop of Get and
 // CompareAndSet. There are no turns for missing keys and for values above 256 KiB, and other kinds of writes do not

@@ -38,10 +38,11 @@ func (k Kind) String() string {
 // Report describes a finished operation.
 type Report struct {
 	Kind Kind
-	// Operation is a name for a span, such as "get", "put", "range", "txn", "watch" or the name of a command. For a raw request, it is
-	// Request.Operation. Where there is no such name, it is that of Kind.
+	// Operation is a name for a span, such as "get", "put", "range", "txn", "watch" or the name of a command. For a raw
+	// request, it is Request.Operation. Where there is no such name, it is that of Kind.
 	Operation string
-	// Key is the key, the start of a range or a watch, or the first key of a transaction or a call. Otherwise it is Request.Key.
+	// Key is the key, the start of a range or a watch, or the first key of a transaction or a call. Otherwise it is
+	// Request.Key.
 	Key string
 
 	Copies  int           // how often it was sent; 0 if it never was
@@ -110,7 +111,9 @@ func (f *Future) startObserver() {
 		return
 	}
 	kind, began := kindOf(f), time.Now()
-	started := Report{Kind: kind, Operation: cmp.Or(f.request.Operation, kind.String()), Key: f.request.Key, Request: f.request.ID}
+	started := Report{
+		Kind: kind, Operation: cmp.Or(f.request.Operation, kind.String()), Key: f.request.Key, Request: f.request.ID,
+	}
 	if chosen, ok := f.ctx.Value(requestIDKey{}).(*callerRequestID); ok && kind == KindCommand {
 		started.Request = chosen.id
 	}
@@ -120,7 +123,8 @@ func (f *Future) startObserver() {
 	}
 	f.notifyObserver = func() {
 		report := started
-		report.Copies, report.Took, report.Request, report.Reply = int(f.copiesSent.Load()), time.Since(began), f.RequestID(), f.reply
+		report.Copies, report.Took = int(f.copiesSent.Load()), time.Since(began)
+		report.Request, report.Reply = f.RequestID(), f.reply
 		report.Reply.Result = nil
 		if f.err != nil {
 			report.Err = f.err

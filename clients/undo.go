@@ -85,8 +85,9 @@ func (s *valueSummary) equals(o *valueSummary) bool {
 	return !s.isUnknown && !o.isUnknown && s.digest == o.digest && s.expires.Sub(o.expires).Abs() <= clockTolerance
 }
 
-// PlanUndo reads the history of a span, and plans to take back the selected changes. It writes nothing. The ends of TTLs
-// and leases are never selected. It fails with ErrHistoryGap unless the voters have all changes since selection.Since.
+// PlanUndo reads the history of a span, and plans to take back the selected changes. It writes nothing. The ends of
+// TTLs and leases are never selected. It fails with ErrHistoryGap unless the voters have all changes since
+// selection.Since.
 func (c *Client) PlanUndo(ctx context.Context, span Span, selection Selection) (*Undo, error) {
 	u := &Undo{client: c, selection: selection, history: c.newHistory(span, selection.Since), keys: map[string]*undoKey{}}
 	if err := u.readHistory(ctx, true); err != nil {
@@ -180,8 +181,8 @@ func (u *Undo) Steps() (steps []UndoStep) {
 	return steps
 }
 
-// Apply writes the keys whose action is UndoRestore or UndoDelete, in transactions of up to 200 keys or 1 MiB. A key that
-// has changed since the plan becomes a conflict instead. progress may be nil, or gets the number of keys of each
+// Apply writes the keys whose action is UndoRestore or UndoDelete, in transactions of up to 200 keys or 1 MiB. A key
+// that has changed since the plan becomes a conflict instead. progress may be nil, or gets the number of keys of each
 // transaction. After an error, some keys may have been written. It is safe to plan and apply the undo again.
 func (u *Undo) Apply(ctx context.Context, progress func(keys int)) error {
 	if u.isApplied { // after an error, keys may have versions that the history has not confirmed

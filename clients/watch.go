@@ -99,8 +99,8 @@ func FromToken(token WatchToken) WatchOption {
 // It loses no event, but the caller cannot tell that it is behind.
 func AllowStale() WatchOption { return watchOption(func(w *Watch) { w.allowStale = true }) }
 
-// WithSharedValues lets watches of the same keys share the memory of Event.Value, which must then not be modified. It is
-// for a client with thousands of such watches, each of which would otherwise get a copy at the same moment.
+// WithSharedValues lets watches of the same keys share the memory of Event.Value, which must then not be modified. It
+// is for a client with thousands of such watches, each of which would otherwise get a copy at the same moment.
 func WithSharedValues() WatchOption { return watchOption(func(w *Watch) { w.sharesValues = true }) }
 
 const (
@@ -342,7 +342,9 @@ func (w *Watch) pollOtherReplicas(
 }
 
 // askOtherVoters calls ask for each voter but one, until it is done. Those that seem unavailable come last.
-func (c *Client) askOtherVoters(ctx context.Context, except ReplicaID, ask func(context.Context, ReplicaID) (done bool)) {
+func (c *Client) askOtherVoters(
+	ctx context.Context, except ReplicaID, ask func(context.Context, ReplicaID) (done bool),
+) {
 	askWithin := func(timeout time.Duration, voter ReplicaID) bool {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()

@@ -1,5 +1,6 @@
 // Package commands runs functions of an application inside the cluster, beside the key-value store and on the same
-// keys. A command reads and writes its keys in one step, which takes as long as a put and the caller never has to repeat it.
+// keys. A command reads and writes its keys in one step, which takes as long as a put and the caller never has to
+// repeat it.
 //
 // One definition serves the replicas and their clients:
 //

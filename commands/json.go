@@ -119,7 +119,8 @@ func (o object) namesNotIn(other object) (names []string) {
 
 func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	var all, known, out object
-	if err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out)); err != nil {
+	err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out))
+	if err != nil {
 		return nil, err
 	}
 	respelled, changed := known.namesNotIn(all), false
@@ -150,7 +151,8 @@ var errElementChanged = errors.New("it changes an element of an array that has m
 // have no names, so it cannot tell a changed one from a new one that has replaced it.
 func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	var all, known, out []json.RawMessage
-	if err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out)); err != nil {
+	err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out))
+	if err != nil {
 		return nil, err
 	}
 	whole, hasIgnored := map[string][]jsontext.Value{}, map[string]bool{} // by what the function has seen of them

@@ -52,13 +52,13 @@ func (k *keyInstances) raise(mode epaxos.Mode, into epaxos.Dependencies) {
 	}
 }
 
-// above appends the instances above floor that do not commute with mode.
-func (k *keyInstances) above(
+// appendAbove appends the instances above floor that do not commute with mode.
+func (k *keyInstances) appendAbove(
 	mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
 ) []epaxos.ColumnSlot {
-	found = k.firstList.above(mode, floor, found)
+	found = k.firstList.appendAbove(mode, floor, found)
 	for i := range k.otherLists {
-		found = k.otherLists[i].above(mode, floor, found)
+		found = k.otherLists[i].appendAbove(mode, floor, found)
 	}
 	return found
 }
@@ -119,7 +119,9 @@ func (l *slotList) raise(mode epaxos.Mode, into epaxos.Dependencies) {
 	}
 }
 
-func (l *slotList) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.ColumnSlot) []epaxos.ColumnSlot {
+func (l *slotList) appendAbove(
+	mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
+) []epaxos.ColumnSlot {
 	column := int(l.column)
 	if l.last <= slotAt(floor, column) || l.mode.CommutesWith(mode) {
 		return found
@@ -200,7 +202,7 @@ func (r slotRuns) highest() epaxos.Slot {
 	return r[len(r)-1].to
 }
 
-func (r slotRuns) above(column int, floor epaxos.Slot, found []epaxos.ColumnSlot) []epaxos.ColumnSlot {
+func (r slotRuns) appendAbove(column int, floor epaxos.Slot, found []epaxos.ColumnSlot) []epaxos.ColumnSlot {
 	first, _ := slices.BinarySearchFunc(r, floor, func(run slotRun, floor epaxos.Slot) int {
 		if run.to <= floor {
 			return -1

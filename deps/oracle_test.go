@@ -136,9 +136,9 @@ func compareWithOracle(
 }
 
 func compareAbove(t *rapid.T, index *Index, reference *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies) {
-	above, wanted := index.Above(footprint, floor), reference.Above(footprint, floor)
-	if !slices.Equal(above, wanted) {
-		t.Fatalf("violation of visibility: above %v of %v: got %.999v, want %.999v", floor, footprint, above, wanted)
+	appendAbove, wanted := index.Above(footprint, floor), reference.Above(footprint, floor)
+	if !slices.Equal(appendAbove, wanted) {
+		t.Fatalf("violation of visibility: above %v of %v: got %.999v, want %.999v", floor, footprint, appendAbove, wanted)
 	}
 }
 

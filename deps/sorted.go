@@ -111,8 +111,8 @@ func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
 	}
 }
 
-// above appends the instances above floor of all entries that overlap the group.
-func (s *sortedEntries) above(
+// appendAbove appends the instances above floor of all entries that overlap the group.
+func (s *sortedEntries) appendAbove(
 	group accessGroup, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
 ) []epaxos.ColumnSlot {
 	mode := group[0].Mode
@@ -126,7 +126,7 @@ func (s *sortedEntries) above(
 		}
 		for _, e := range c.entries {
 			if group.overlaps(e) {
-				found = e.keyInstances.above(mode, floor, found)
+				found = e.keyInstances.appendAbove(mode, floor, found)
 			}
 		}
 	}

@@ -170,12 +170,12 @@ func TestHeldRequestsCanBeCancelled(t *testing.T) {
 	write := epaxos.Access{Mode: epaxos.Write, Key: "a"}
 	b.propose(write)
 	waiting := b.propose(write)
-	b.replica.HoldProposals(0, true)
+	b.replica.SuspendProposals(0, true)
 	later := b.propose(epaxos.Access{Mode: epaxos.Write, Key: "b"})
 	b.execute()
 	require.Equal(t, []epaxos.ProposalID{waiting, later}, b.replica.Cancellable())
 	require.True(t, b.replica.Cancel(waiting))
-	b.replica.HoldProposals(0, false)
+	b.replica.SuspendProposals(0, false)
 	b.processReady()
 	require.False(t, b.led[waiting])
 	require.True(t, b.led[later])
@@ -227,7 +227,7 @@ func TestL5NewCommandDoesNotOvertakeTheQueue(t *testing.T) {
 // A queue that does not move keeps cancelled entries until they are its majority.
 func TestCancelledCommandKeepsNoKeys(t *testing.T) {
 	b := newAdmissionFixture(t)
-	b.replica.HoldProposals(0, true)
+	b.replica.SuspendProposals(0, true)
 	b.propose(writeFootprint("first")...)
 	key := strings.Repeat("k", 4096)
 	memory := weak.Make(unsafe.StringData(key))

@@ -35,10 +35,10 @@
 //
 // There is a file for each phase, which contains both the sender and the receiver: preaccept.go, accept.go,
 // commit.go, recovery.go and validate.go. sure.go, open_vote.go, ready_early.go and reserved_slots.go shorten the
-// fast path, and home.go and forward.go avoid the slow one. The other main files are propose.go (admission), liveness.go (retries and
-// recovery), fetch.go (missed decisions), gossip.go (progress of the voters), watermark.go (garbage collection),
-// read.go (reads without an instance), restore.go (restarts), epoch.go (the end of an epoch) and limits.go. The
-// messages in transfer.go and clock.go are for package replica.
+// fast path, and home.go and forward.go avoid the slow one. The other main files are propose.go (admission),
+// liveness.go (retries and recovery), fetch.go (missed decisions), gossip.go (progress of the voters), watermark.go
+// (garbage collection), read.go (reads without an instance), restore.go (restarts), epoch.go (the end of an epoch) and
+// limits.go. The messages in transfer.go and clock.go are for package replica.
 //
 // # Invariants
 //

@@ -367,13 +367,13 @@ func TestCopiesCountAfterANoOp(t *testing.T) {
 			Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: make(epaxos.Dependencies, 3),
 		})
 	}
-	r.HoldProposals(0, true)
+	r.SuspendProposals(0, true)
 	deliver(noOps[0])
 	require.Equal(t, share-copiesPerInstance, forward(share), "violation of boundedness: they do not count")
 	deliver(noOps[1])
 	require.Zero(t, forward(1), "violation of boundedness: the share grows")
-	r.HoldProposals(0, false)
-	r.HoldProposals(0, true)
+	r.SuspendProposals(0, false)
+	r.SuspendProposals(0, true)
 	require.Equal(t, share, forward(limits.Queue), "the share is not released")
 }
 

@@ -201,9 +201,9 @@ func (r *Replica) Watermarks() Watermarks {
 	return w
 }
 
-// Truncated returns the truncation vector G without copying it. The result is valid until the next input and must not
-// be changed.
-func (r *Replica) Truncated() Dependencies { return r.truncated }
+// TruncatedSlots returns the truncation vector G without copying it. The result is valid until the next input and must
+// not be changed.
+func (r *Replica) TruncatedSlots() Dependencies { return r.truncated }
 
 // Stable returns the vector S without copying it. The result is valid until the next input and must not be changed.
 func (r *Replica) Stable() Dependencies { return r.stable }

@@ -120,7 +120,8 @@ func (r *versionRaiser) add(key, value []byte) error {
 }
 
 func (r *versionRaiser) queue(key, value []byte) (err error) {
-	if space := epaxos.Space(key[0]); r.machine.HasVersions() && (space == epaxos.SpaceState || space == epaxos.SpaceTombstones) {
+	space := epaxos.Space(key[0])
+	if r.machine.HasVersions() && (space == epaxos.SpaceState || space == epaxos.SpaceTombstones) {
 		if value, err = r.machine.RaiseVersion(value, r.floor); err != nil {
 			return fmt.Errorf("key %q: %w", key[1:], err)
 		}

@@ -56,7 +56,8 @@ func (n *Node) isDiskFull() bool { return n.diskFullErr != nil }
 func (n *Node) votes() bool { return n.promises() && !n.isDiskFull() }
 
 // promises is like votes, but ignores a full disk. It is for inputs that nobody repeats, such as suspicions: what the
-// core promises because of them waits until there is space. On probation, it could reuse ballots that the disk has lost.
+// core promises because of them waits until there is space. On probation, it could reuse ballots that the disk has
+// lost.
 func (n *Node) promises() bool { return n.isVoter() && !n.onProbation() && !n.isEnding() }
 
 // saves reports whether the log may grow. On probation, it could otherwise reach the position that a peer remembers,

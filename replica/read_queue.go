@@ -11,12 +11,13 @@ import (
 
 // readQueue contains the reads that are not commands and do not have a result yet.
 type readQueue struct {
-	waiting          []pendingRead                               // reads in the order in which they are checked
-	cancelled        map[epaxos.ProposalID]struct{}              // cancelled reads that are still in waiting
-	proposed         map[epaxos.ProposalID]execution.Description // reads that are commands, and have no answer yet
-	executedAdds     []epaxos.Access                             // additions executed since we last served reads
-	freshAsOf        time.Duration                               // our state has all writes acknowledged before this time; 0 if unknown
-	probingStaleness bool                                        // whether we are determining freshAsOf
+	waiting      []pendingRead                               // reads in the order in which they are checked
+	cancelled    map[epaxos.ProposalID]struct{}              // cancelled reads that are still in waiting
+	proposed     map[epaxos.ProposalID]execution.Description // reads that are commands, and have no answer yet
+	executedAdds []epaxos.Access                             // additions executed since we last served reads
+
+	freshAsOf        time.Duration // our state has all writes acknowledged before this time; 0 if unknown
+	probingStaleness bool          // whether we are determining freshAsOf
 }
 
 // pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.

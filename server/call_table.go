@@ -122,7 +122,8 @@ func (l *loop) expireCalls(now time.Time) {
 		refuse(c)
 	}
 	until := l.now() + dispatchTimeMax // thousands of polls can end at once, each with a large token
-	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.Proposal, b.Proposal) }) {
+	byProposal := func(a, b *call) int { return cmp.Compare(a.Proposal, b.Proposal) }
+	for _, c := range slices.SortedFunc(maps.Keys(late), byProposal) {
 		switch {
 		case c.kind == kindPoll && l.now() >= until:
 			l.calls.latePollsLeft = true

@@ -165,9 +165,9 @@ func (l *loop) addDependencyWaits(one *api.CommandInfo, d *graph.Delay, v *viewe
 		one.WaitsFor = d.CurrentBlocker.String()
 	}
 	one.MoreWaits = d.WaitCount - len(d.LongestWaits)
-	for _, held := range d.LongestWaits {
-		w := api.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
-		if p, known := l.node.Progress(held.Instance); known {
+	for _, wait := range d.LongestWaits {
+		w := api.WaitInfo{ID: wait.Instance.String(), Leader: wait.Instance.Replica, Micros: wait.Duration.Microseconds()}
+		if p, known := l.node.Progress(wait.Instance); known {
 			w.RecoveredBy = p.RecoveredBy
 			if p.Command != nil {
 				w.Keys, w.MoreKeys = v.visibleKeys(p.Command.Footprint)

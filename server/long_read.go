@@ -75,7 +75,7 @@ func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
 	isSame := func(w *pinnedUnsavedWrites) bool { return w.unsaved.Same(unsaved) }
 	if i := slices.IndexFunc(q.pinned[user], isSame); i >= 0 {
 		writes = q.pinned[user][i]
-	} else if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
+	} else if q.memory.Used(user) > 0 { // a user's first read must fit, however large the writes are
 		writes.bytes = unsaved.Bytes()
 		if writes.bytes > q.memory.Room(user, admin)/2 {
 			writes.unsaved = one.narrow(unsaved)
@@ -163,7 +163,8 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse)
 		reply.Result = result
 		if err != nil {
 			l.logFailure(c, err)
-			c.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, c)) // a failure may show the state
+			// A failure may show the state, so it has a token, too.
+			c.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, c))
 		} else {
 			c.done(reply, nil)
 		}

@@ -76,8 +76,8 @@ func (s *Server) stopLoop(mode stopMode) {
 	<-s.done
 }
 
-// endLoop closes the store, fails all remaining calls, and returns the result of Server.Err. Only with stopClean does it save the changes
-// in memory first, because after an error, nothing may be written to the store.
+// endLoop closes the store, fails all remaining calls, and returns the result of Server.Err. Only with stopClean does
+// it save the changes in memory first, because after an error, nothing may be written to the store.
 func (l *loop) endLoop(fault error, mode stopMode) error {
 	if l.node.Saving() {
 		l.writer.wait()

@@ -93,14 +93,14 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	if !ok {
 		return nil, errTooManyHandshakes
 	}
-	held, release := context.WithCancel(ctx)
+	admitted, release := context.WithCancel(ctx)
 	releaseOwn := sync.OnceFunc(func() { a.release(kind, source) })
-	context.AfterFunc(held, releaseOwn)
+	context.AfterFunc(admitted, releaseOwn)
 	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own}
 	return withGuard(context.WithValue(ctx, slotKey{}, s), func() bool {
 		_, ok := a.take(&a.largeHandshakes, source)
 		if ok {
-			context.AfterFunc(held, func() { a.release(&a.largeHandshakes, source) })
+			context.AfterFunc(admitted, func() { a.release(&a.largeHandshakes, source) })
 		}
 		return ok
 	}), nil

@@ -246,7 +246,7 @@ func marshal(value any, pretty bool) ([]byte, error) {
 func (r *request) replyWithStatus(code int, value any) error {
 	body, err := marshal(value, r.query.Has("pretty"))
 	if err == nil {
-		r.memory.Set(r.memory.Held()/bufferCopies + len(body)) // JSON may be larger than we have estimated
+		r.memory.Set(r.memory.Bytes()/bufferCopies + len(body)) // JSON may be larger than we have estimated
 		httpgate.Send(r.w, code, "application/json", body)
 	}
 	return err

@@ -68,7 +68,7 @@ func (r *request) deleteTree(prefix string) error {
 
 // deleteSpan deletes the keys of a span, and moves its beginning past them.
 func (r *request) deleteSpan(span *clients.Span) error {
-	held := r.memory.Held()
+	reserved := r.memory.Bytes()
 	markers, err := r.scanRunningDelays(*span)
 	for err == nil {
 		markers = slices.DeleteFunc(markers, func(p clients.Pair) bool { return p.Key < span.From })
@@ -83,7 +83,7 @@ func (r *request) deleteSpan(span *clients.Span) error {
 			break
 		}
 		if !result.Succeeded {
-			r.memory.Set(held)
+			r.memory.Set(reserved)
 			markers, err = r.scanRunningDelays(*span)
 			continue
 		}

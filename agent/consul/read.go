@@ -254,7 +254,7 @@ func (r *reader) consistency() clients.Consistency {
 // reserve reserves memory for something that was read, and for its part of the answer.
 func (r *reader) reserve(bytes int) error {
 	switch {
-	case r.memory.Held()/bufferCopies+bytes > readBytesMax:
+	case r.memory.Bytes()/bufferCopies+bytes > readBytesMax:
 		return errorf(http.StatusRequestEntityTooLarge,
 			"Result too large, max size: %d bytes: use a longer prefix", readBytesMax)
 	case !r.memory.Take(bufferCopies * bytes):

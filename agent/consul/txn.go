@@ -73,7 +73,7 @@ type resultBuilder func([]clients.Result) []entry
 // transact executes operations atomically. After a conflict with another write, it starts again, for up to
 // retryTimeout.
 func (r *request) transact(ops []kvOp) (*transaction, error) {
-	pruned, before := false, r.memory.Held()
+	pruned, before := false, r.memory.Bytes()
 	for first := time.Now(); time.Since(first) < retryTimeout; {
 		r.memory.Set(before)
 		t := &transaction{
@@ -269,7 +269,8 @@ func (t *transaction) commit() (done bool, err error) {
 			return false, errors.New("the transaction was applied, but a tree had grown too large to read all of it")
 		}
 	}
-	t.memory.Set(t.memory.Held() + bufferCopies*max(growth, 0)) // it has taken effect, so its results are sent in any case
+	// It has taken effect, so its results are sent in any case.
+	t.memory.Set(t.memory.Bytes() + bufferCopies*max(growth, 0))
 	for _, output := range t.resultBuilders {
 		for _, e := range output(committed.Results) {
 			t.results = append(t.results, txnResult{e.toKVPair()})

@@ -36,7 +36,7 @@ func (r *request) respond(ctx context.Context, result any) error {
 		return httpgate.ErrOutOfMemory
 	default:
 		response = bytes.Buffer{}
-		r.reserved.Set(r.reserved.Held() + min(size, wire.ResultMax))
+		r.reserved.Set(r.reserved.Bytes() + min(size, wire.ResultMax))
 	}
 	turns := r.shared[r.user].excessResults
 	select {

@@ -115,7 +115,7 @@ func (r *request) streamNextEvents(ctx context.Context, watch *clients.Watch) er
 	defer cancel()
 	m := messages{values: r.shared[r.user].values, parts: make([][]byte, 1)}
 	defer m.release()
-	defer r.reserved.Set(r.reserved.Held())
+	defer r.reserved.Set(r.reserved.Bytes())
 	for more := true; more; more = watch.Buffered() > 0 {
 		event, err := watch.Next(waiting)
 		if err != nil && waiting.Err() != nil && ctx.Err() == nil {

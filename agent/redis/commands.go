@@ -186,7 +186,7 @@ func (r request) errUnknownSubcommand() respError {
 // Afterwards, only the memory for its reply stays reserved.
 func immediateCommand(run func(request) reply) func(request) step {
 	return func(r request) step {
-		before := r.conn.workMemory.Held()
+		before := r.conn.workMemory.Bytes()
 		result := run(r)
 		size := sizeOfReply(result)
 		r.conn.workMemory.Set(before)

@@ -218,15 +218,15 @@ func (c *conn) reserveArgs(args []string) (ok bool) {
 // reserveInput resizes inputMemory to cover the partial command, the pending and queued commands, and the watched keys.
 // It reports whether the user has room for them.
 func (c *conn) reserveInput() bool {
-	held := c.commandBytesRead + c.commandArgCount*argumentOverheadBytes
-	held += c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
+	reserved := c.commandBytesRead + c.commandArgCount*argumentOverheadBytes
+	reserved += c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
 	if c.multi != nil {
-		held += c.multi.bytes
+		reserved += c.multi.bytes
 	}
 	for key := range c.watched {
-		held += len(key) + argumentOverheadBytes
+		reserved += len(key) + argumentOverheadBytes
 	}
-	return c.inputMemory.Take(held - c.inputMemory.Held())
+	return c.inputMemory.Take(reserved - c.inputMemory.Bytes())
 }
 
 func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
@@ -269,7 +269,7 @@ func (c *conn) handleCommand(args []string) {
 	}
 	c.pendingSteps = append(c.pendingSteps, next)
 	// With the operations, each batch would end just above the keys of one transaction, and be split.
-	if max(c.pendingBytes, c.workMemory.Held()-c.pendingOperationsBytes) >= pendingBytesMax || !c.reserveInput() {
+	if max(c.pendingBytes, c.workMemory.Bytes()-c.pendingOperationsBytes) >= pendingBytesMax || !c.reserveInput() {
 		c.executePending()
 	}
 }

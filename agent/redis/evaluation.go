@@ -95,7 +95,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 
 // runStep adds the outcome of a step. Afterwards, the job holds memory for its reply and for what it has written.
 func (e *evaluation) runStep(j *job, s *step, budget int) error {
-	v, held := e.view, j.memory.Held()
+	v, reserved := e.view, j.memory.Bytes()
 	v.beginStep(j.memory, budget)
 	var outcome stepOutcome
 	keptBytes := 0
@@ -122,7 +122,7 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 		keptBytes = 0
 	}
 	keptBytes += v.newKeyBytes // they stay in the view even if the step has failed
-	j.memory.Set(held)
+	j.memory.Set(reserved)
 	if !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
 		v.err = errOutOfMemory
 	}
@@ -184,7 +184,7 @@ func (e *evaluation) writes() bool {
 func (e *evaluation) setRemoteResults(results []clients.Result) {
 	for i, r := range e.remoteResults {
 		*r.result = results[i]
-		r.job.memory.Set(r.job.memory.Held() + len(results[i].Value))
+		r.job.memory.Set(r.job.memory.Bytes() + len(results[i].Value))
 	}
 }
 

@@ -77,7 +77,7 @@ func (c *conn) flush() (ok bool) {
 // encodePending executes the pending commands, and leaves it to the caller to flush the last replies. It tries all of
 // them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
 func (c *conn) encodePending() {
-	steps, parsedBytes := c.pendingSteps, c.workMemory.Held()
+	steps, parsedBytes := c.pendingSteps, c.workMemory.Bytes()
 	c.pendingSteps, c.pendingBytes, c.pendingOperationsBytes = nil, 0, 0
 	defer c.workMemory.Set(0)
 	for limit := len(steps); len(steps) > 0; c.workMemory.Set(parsedBytes) {
@@ -125,8 +125,8 @@ func prefixLength(steps []step, limit int) (length, count int) {
 // replies or the error are for. Steps that need a view share a batch with those of other connections. If that is
 // refused, the connection runs its own batches for some time, so that it does not delay the others again.
 func (c *conn) execute(steps []step) (*job, error) {
-	j := &job{steps: steps, memory: c.workMemory, parsedBytes: c.workMemory.Held(), arrivedAt: time.Now()}
-	small := j.parsedBytes+c.inputMemory.Held() < sharedInputBytesMax
+	j := &job{steps: steps, memory: c.workMemory, parsedBytes: c.workMemory.Bytes(), arrivedAt: time.Now()}
+	small := j.parsedBytes+c.inputMemory.Bytes() < sharedInputBytesMax
 	if names := j.queueNames(); len(names) > 0 && small && j.arrivedAt.After(c.aloneUntil) {
 		if err := c.user.queues.execute(j, names); !isRefusal(err) {
 			return j, err

@@ -100,7 +100,7 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	for i, pair := range page.Pairs {
 		all[i], bytes = strings.TrimPrefix(pair.Key, prefix), bytes+len(pair.Key)+argumentOverheadBytes
 	}
-	before := r.conn.workMemory.Held()
+	before := r.conn.workMemory.Bytes()
 	if !r.conn.workMemory.Take(bytes) {
 		return nil, "", errOutOfMemory
 	}

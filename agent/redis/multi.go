@@ -78,7 +78,7 @@ func exec(r request) step {
 		return whole
 	}
 	// The keys of the next commands depend on whether the SELECT in this transaction takes effect.
-	parsed = c.workMemory.Held()
+	parsed = c.workMemory.Bytes()
 	c.executePending()
 	c.workMemory.Set(parsed)
 	result, err := c.executeStep(whole)

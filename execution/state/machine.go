@@ -37,8 +37,8 @@ type Machine struct {
 	retired       []string
 }
 
-// builtin is implemented by kv.Machine and by the machine of package commands. A machine that embeds kv.Machine has these
-// methods, too, but they know nothing of what it overrides.
+// builtin is implemented by kv.Machine and by the machine of package commands. A machine that embeds kv.Machine has
+// these methods, too, but they know nothing of what it overrides.
 type builtin interface {
 	IsSame(running execution.StateMachine) bool
 	Describe(payload []byte) (execution.Description, error) // decodes the payload only once

@@ -25,17 +25,17 @@ type indexEntry struct {
 const (
 	// indexEntriesPerWork is the number of entries that can be passed or moved in one unit of State.Work.
 	indexEntriesPerWork = 32
-	// longRunDeletes is the number of deletes from which a scan skips a run. Reading so few is usually faster
+	// skippedDeletesMin is the number of deletes from which a scan skips a run. Reading so few is usually faster
 	// than a seek, but the store may have to pass dozens of its own deleted keys between any two of them.
-	longRunDeletes = 3
+	skippedDeletesMin = 3
 )
 
-// beginsLongRun reports whether the first entries are longRunDeletes deletes of one run.
+// beginsLongRun reports whether the first entries are skippedDeletesMin deletes of one run.
 func beginsLongRun(entries []indexEntry) bool {
-	if len(entries) < longRunDeletes {
+	if len(entries) < skippedDeletesMin {
 		return false
 	}
-	for i, e := range entries[:longRunDeletes] {
+	for i, e := range entries[:skippedDeletesMin] {
 		if e.found || i > 0 && !entries[i-1].adjoinsNext {
 			return false
 		}

@@ -69,7 +69,7 @@ func (r *replica) run(d time.Duration) {
 		for _, u := range r.users {
 			arrivals := u.perSecond / int(time.Second/tick)
 			if u.perSecond == 0 {
-				arrivals = admission.Window/u.cost + 1 - u.waiting
+				arrivals = admission.InFlightCostMax/u.cost + 1 - u.waiting
 			}
 			for range arrivals {
 				q := &request{User: u.name, Lane: u.lane, Cost: u.cost, user: u, arrivedAt: r.now}
@@ -91,7 +91,7 @@ func TestWithoutPressureOnlyTheWindowLimitsAUser(t *testing.T) {
 	admin, tenant := &user{name: "admin", cost: 100}, &user{name: "tenant", cost: 100, measured: time.Second}
 	newReplica(admin, tenant).run(5 * time.Second)
 	require.Equal(t, admin.done, tenant.done)
-	require.InEpsilon(t, 5*time.Second/roundTrip*admission.Window/100, admin.done, 0.05)
+	require.InEpsilon(t, 5*time.Second/roundTrip*admission.InFlightCostMax/100, admin.done, 0.05)
 }
 
 func TestPressureOnlySlowsDownHeavyRestrictedUsers(t *testing.T) {
@@ -130,7 +130,7 @@ func TestMeasurementCorrectsAWrongEstimate(t *testing.T) {
 }
 
 func TestHugeRequestsStartAndLeaveALimitedDebt(t *testing.T) {
-	huge := &user{name: "huge", cost: 100 * admission.Window, measured: time.Minute}
+	huge := &user{name: "huge", cost: 100 * admission.InFlightCostMax, measured: time.Minute}
 	r := newReplica(huge)
 	r.pressure = reports(backlog)
 	r.run(5 * time.Second)
@@ -208,7 +208,7 @@ func TestCostFollowsTheWork(t *testing.T) {
 
 func TestRequestAboveTheWindowStartsAlone(t *testing.T) {
 	queue := newReplica().queue
-	small, large := &request{Cost: 1}, &request{Cost: admission.Window}
+	small, large := &request{Cost: 1}, &request{Cost: admission.InFlightCostMax}
 	queue.Push(&small.Ticket, small)
 	queue.Push(&large.Ticket, large)
 	started, _ := queue.Pop()

@@ -14,12 +14,12 @@ const (
 	// writes, and Badger's tables and their indexes. Large values are stored once.
 	keyCopies = 6
 	// globalCost is for a command that interferes with everything, and thus makes all users wait.
-	globalCost = Window / 4
+	globalCost = InFlightCostMax / 4
 )
 
-// Window limits the cost that a user has in flight in one lane. It is 40 ms of work that another user may find ahead of
-// it, 2 MiB on a link, or 58,000 small writes per second at a round trip of 70 ms.
-const Window = 4096
+// InFlightCostMax limits the cost that a user has in flight in one lane. It is 40 ms of work that another user may find
+// ahead of it, 2 MiB on a link, or 58,000 small writes per second at a round trip of 70 ms.
+const InFlightCostMax = 4096
 
 // The allowance, in units for each Step.
 const (

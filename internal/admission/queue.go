@@ -68,7 +68,7 @@ func (q *Queue[T]) Push(t *Ticket, request T) {
 // alone, because it already fills a slow link for long.
 func (q *Queue[T]) Pop() (request T, ok bool) {
 	mayStart := func(e entry[T]) bool {
-		hasRoom := *e.inFlight == 0 || max(*e.inFlight, e.ticket.Cost) < Window
+		hasRoom := *e.inFlight == 0 || max(*e.inFlight, e.ticket.Cost) < InFlightCostMax
 		return hasRoom && (e.ticket.Lane == Upkeep || !q.allowance.InDebt(e.ticket.User))
 	}
 	for range laneCount {

@@ -18,7 +18,7 @@ type Writer[Op any] struct {
 
 	claim, release func(key string, rank uint64) Op
 	busy           map[string]*busyKey
-	held           map[string]bool // the keys that may have our claim
+	claimed        map[string]bool // the keys that may have our claim
 }
 
 // busyKey is a key that has made a commit fail, or that another writer has claimed.
@@ -48,7 +48,7 @@ func (w *Writer[Op]) Observe(key string, version, claim uint64, changed, writes 
 	case k == nil:
 		k = (&busyKey{})
 		if w.busy == nil {
-			w.busy, w.held = map[string]*busyKey{}, map[string]bool{}
+			w.busy, w.claimed = map[string]*busyKey{}, map[string]bool{}
 		}
 		w.busy[key] = k
 	case changed && !w.isOlder(k.claim) && !w.isOlder(claim):
@@ -82,20 +82,20 @@ func (w *Writer[Op]) FailureOps(keys []string, mayClaim bool) (ops []Op, claimed
 // Hold records that the claims of FailureOps may have taken effect.
 func (w *Writer[Op]) Hold(claimed []string) {
 	for _, key := range claimed {
-		w.held[key] = true
+		w.claimed[key] = true
 	}
 }
 
 // ReleaseOps returns the operations that remove all claims of the writer. They have no effect on other keys.
 func (w *Writer[Op]) ReleaseOps() (ops []Op) {
-	for key := range w.held {
+	for key := range w.claimed {
 		ops = append(ops, w.release(key, w.Rank))
 	}
 	return ops
 }
 
 // Released records that ReleaseOps have taken effect.
-func (w *Writer[Op]) Released() { clear(w.held) }
+func (w *Writer[Op]) Released() { clear(w.claimed) }
 
 // IsIgnored reports whether claims do not protect one of the keys, as when additions or plain puts keep writing it.
 func (w *Writer[Op]) IsIgnored() bool {

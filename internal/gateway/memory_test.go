@@ -36,11 +36,11 @@ func TestModestClientSurvivesGreedyOnes(t *testing.T) {
 		refusal := last.readResponse()
 		require.Equal(t, wire.CodeOverloaded, refusal.Code, "violation of boundedness: every result has room")
 		require.True(t, refusal.Outcome == wire.OutcomeUnknown && refusal.Retryable)
-		held := 0
+		used := 0
 		for _, c := range frozen[:len(frozen)-1] {
-			held += len(c.readResponse().Result)
+			used += len(c.readResponse().Result)
 		}
-		require.Less(t, held, limit, "violation of boundedness: the results exceed the limit")
+		require.Less(t, used, limit, "violation of boundedness: the results exceed the limit")
 		ask(last, resultBytes).wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 		require.Empty(t, r.serveErrs, "violation of progress: a client was disconnected")
 	})

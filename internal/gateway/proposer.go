@@ -33,6 +33,7 @@ type Proposer interface {
 	// must be called exactly once. It doesn't block, and can be called from any goroutine and even before Propose returns.
 	// Until then, the request counts against the limits of the gateway, even if the client has disconnected.
 	//
-	// The gateway fills in the ID, the replica and the time of the response. Its result and token must not change any more.
+	// The gateway fills in the ID, the replica and the time of the response. Its result and token must not change any
+	// more.
 	Propose(request Request, done func(wire.ClientResponse))
 }

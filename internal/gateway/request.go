@@ -45,9 +45,12 @@ func (c *conn) handleRequest(r *wire.ClientRequest) error {
 
 func (c *conn) statusResponse() wire.ClientResponse {
 	if c.gateway.config.Status == nil {
-		return wire.ClientResponse{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: "this replica provides no status"}
+		return wire.ClientResponse{
+			Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: "this replica provides no status",
+		}
 	}
-	return wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: c.gateway.config.Status(c.user.name)}
+	status := c.gateway.config.Status(c.user.name)
+	return wire.ClientResponse{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: status}
 }
 
 // submit admits a request and passes it to the proposer, or rejects it. It only returns an error if a request ID is
@@ -132,7 +135,7 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	case c.clientNotReading():
 		return fmt.Errorf("the client has not read %d bytes of responses", c.unsentBytes.Load())
 	case r.resource == requests:
-		r.aheadCount = g.shares.held(user, requests)
+		r.aheadCount = g.shares.used(user, requests)
 		err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt))
 		if err != nil && !maintainsSession(sent) {
 			return err

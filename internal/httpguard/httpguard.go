@@ -98,16 +98,16 @@ func Throttle(h http.Handler) http.Handler {
 		began := time.Now()
 		release := sync.OnceFunc(func() { time.AfterFunc(min(9*time.Since(began), time.Second), func() { <-busy }) })
 		defer release()
-		h.ServeHTTP(releasingWriter{w, release}, r)
+		h.ServeHTTP(firstWriteNotifier{w, release}, r)
 	})
 }
 
-type releasingWriter struct {
+type firstWriteNotifier struct {
 	http.ResponseWriter
 	release func()
 }
 
-func (w releasingWriter) Write(p []byte) (int, error) {
+func (w firstWriteNotifier) Write(p []byte) (int, error) {
 	w.release()
 	return w.ResponseWriter.Write(p)
 }

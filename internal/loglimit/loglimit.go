@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// Each message is logged at most logBurst times per logWindow. Other machines can cause failed connections, and must
+// Each message is logged at most logBurst times per logPeriod. Other machines can cause failed connections, and must
 // not be able to fill the disk.
 const (
 	logBurst  = 30
-	logWindow = time.Minute
+	logPeriod = time.Minute
 	// logMessagesMax limits how many different messages are counted.
 	logMessagesMax = 256
 )
@@ -30,7 +30,7 @@ type logCounts struct {
 }
 
 type logCount struct {
-	windowStart      time.Time
+	periodStart      time.Time
 	written, omitted int
 }
 
@@ -40,7 +40,7 @@ func New(log *slog.Logger) *slog.Logger {
 	return slog.New(rateLimitedHandler{log.Handler(), &logCounts{messages: map[string]*logCount{}}})
 }
 
-// Handle implements slog.Handler. The first message in a new window includes the number of omitted ones.
+// Handle implements slog.Handler. The first message in a new period includes the number of omitted ones.
 func (l rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelInfo && r.Level < slog.LevelError {
 		omitted, write := l.counts.allow(r.Message, r.Time)
@@ -74,12 +74,12 @@ func (c *logCounts) allow(message string, now time.Time) (omitted int, write boo
 		if len(c.messages) == logMessagesMax {
 			clear(c.messages)
 		}
-		m = &logCount{windowStart: now}
+		m = &logCount{periodStart: now}
 		c.messages[message] = m
 	}
-	if now.Sub(m.windowStart) >= logWindow {
+	if now.Sub(m.periodStart) >= logPeriod {
 		omitted = m.omitted
-		*m = logCount{windowStart: now}
+		*m = logCount{periodStart: now}
 	}
 	if m.written == logBurst {
 		m.omitted++

@@ -15,22 +15,22 @@ import "fmt"
 // all that is left.
 type Pool struct {
 	capacity int
-	held     map[string]int
+	used     map[string]int
 	total    int
 	excess   int // the sum of excessOf for all users
 }
 
 // NewPool returns an empty pool. The capacity has the unit of the resource.
-func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, held: map[string]int{}} }
+func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, used: map[string]int{}} }
 
 // Room returns how much more a user may take. It is negative if the user holds more than the current share.
 func (p *Pool) Room(user string, admin bool) int {
-	held := p.held[user]
-	free := p.capacity - p.total + p.excess - p.excessOf(user, held)
+	used := p.used[user]
+	free := p.capacity - p.total + p.excess - p.excessOf(user, used)
 	if user == "" {
 		return free
 	}
-	keep := max(free+held, 0) / 4
+	keep := max(free+used, 0) / 4
 	if admin {
 		return free - keep
 	}
@@ -38,14 +38,14 @@ func (p *Pool) Room(user string, admin bool) int {
 }
 
 // RoomAlone returns the room that a user would have if no other one held anything.
-func (p *Pool) RoomAlone(user string) int { return p.capacity - p.capacity/4 - p.held[user] }
+func (p *Pool) RoomAlone(user string) int { return p.capacity - p.capacity/4 - p.used[user] }
 
 // CheckRoom returns an error that wraps full if a user has no room.
 func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 	if p.Room(user, admin) > 0 {
 		return nil
 	}
-	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Held(user), p.Total(), full)
+	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Used(user), p.Total(), full)
 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.
@@ -59,28 +59,28 @@ func (p *Pool) Take(user string, admin bool, n int) bool {
 
 // Add adds n to what a user holds, even if there is no room. A negative n releases the resource.
 func (p *Pool) Add(user string, n int) {
-	before := p.held[user]
+	before := p.used[user]
 	p.total += n
 	p.excess += p.excessOf(user, before+n) - p.excessOf(user, before)
 	if before+n == 0 {
-		delete(p.held, user)
+		delete(p.used, user)
 	} else {
-		p.held[user] = before + n
+		p.used[user] = before + n
 	}
 }
 
 // excessOf returns what a user holds beyond three quarters of the capacity. This part does not reduce the room of other
 // users. An excess is possible because some resources are checked when a request is proposed, but only added when it
 // executes. A burst of one user can thus exceed the capacity, and this must not lock other users out.
-func (p *Pool) excessOf(user string, held int) int {
+func (p *Pool) excessOf(user string, used int) int {
 	if user == "" {
 		return 0
 	}
-	return max(held-(p.capacity-p.capacity/4), 0)
+	return max(used-(p.capacity-p.capacity/4), 0)
 }
 
-// Held returns what a user holds.
-func (p *Pool) Held(user string) int { return p.held[user] }
+// Used returns what a user holds.
+func (p *Pool) Used(user string) int { return p.used[user] }
 
 // Total returns what all users hold.
 func (p *Pool) Total() int { return p.total }

@@ -15,14 +15,14 @@ func TestPoolLeavesRoom(t *testing.T) {
 		user := fmt.Sprint(i)
 		for p.Take(user, test.admin, 1) {
 		}
-		if got := p.Held(user); got != test.want {
+		if got := p.Used(user); got != test.want {
 			t.Errorf("user %d got %d, want %d", i, got, test.want)
 		}
 	}
-	for user, held := range p.held {
-		p.Add(user, -held)
+	for user, used := range p.used {
+		p.Add(user, -used)
 	}
-	if p.Total() != 0 || len(p.held) != 0 || p.Room("", false) != 64 {
+	if p.Total() != 0 || len(p.used) != 0 || p.Room("", false) != 64 {
 		t.Errorf("after everything was released: %+v", p)
 	}
 }

@@ -1,8 +1,8 @@
 // Package wire contains all encodings: messages between replicas, log groups on disk, requests and responses of
 // clients, and the operations of the built-in key-value store.
 //
-// We use msgpack without reflection. A message is an array of fields in a fixed order, and there are no maps. One method
-// of coder lists these fields and their limits, both for writing and for reading.
+// We use msgpack without reflection. A message is an array of fields in a fixed order, and there are no maps. One
+// method of coder lists these fields and their limits, both for writing and for reading.
 //
 // This package does not perform I/O. Since it is not aware of the members of the cluster, the
 // protocol core must check that a vector has one slot for each voter, and that a ballot belongs to a voter.

@@ -62,7 +62,9 @@ func (r *Reader) Watch(request *wire.WatchRequest, token wire.WatchToken) wire.W
 }
 
 // History returns a page of history (rule H13). The token is nil for the first one. through must be within End.
-func (r *Reader) History(request *wire.HistoryRequest, token *wire.WatchToken, through *wire.InstanceSet) wire.HistoryResult {
+func (r *Reader) History(
+	request *wire.HistoryRequest, token *wire.WatchToken, through *wire.InstanceSet,
+) wire.HistoryResult {
 	var result wire.HistoryResult
 	p := page{countMax: wire.HistoryChangesMax, bytesMax: wire.HistoryBytesMax}
 	s := scan{Reader: r, from: string(request.From), end: string(request.End), goal: through}
@@ -85,7 +87,8 @@ func (r *Reader) History(request *wire.HistoryRequest, token *wire.WatchToken, t
 		if !ok {
 			return nil
 		}
-		if err := p.add(len(c.Key) + len(c.User) + len(c.Value) + len(cmp.Or(c.Old, &wire.HistoryValue{}).Value)); err != nil {
+		size := len(c.Key) + len(c.User) + len(c.Value) + len(cmp.Or(c.Old, &wire.HistoryValue{}).Value)
+		if err := p.add(size); err != nil {
 			return err
 		}
 		result.Changes = append(result.Changes, c)

@@ -85,7 +85,8 @@ func (s *scan) isPast(m *wire.JournalMark, partial *epaxos.InstanceID) bool {
 	return s.token.Delivered.Covers(&m.Executed)
 }
 
-// filesFrom returns the last file whose first block meets a condition, and all later ones. If none does, it returns all.
+// filesFrom returns the last file whose first block meets a condition, and all later ones. If none does, it returns
+// all.
 func (r *Reader) filesFrom(meets func(*block) bool) []uint64 {
 	if r.Files == nil {
 		return nil

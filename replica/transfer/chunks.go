@@ -44,7 +44,7 @@ func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.State
 		}
 		buffered += chunkBytes(c)
 	}
-	if buffered > 2*windowChunks*r.chunkBytes {
+	if buffered > 2*unackedChunksMax*r.chunkBytes {
 		r.chunks = nil
 	}
 	r.chunks = append(r.chunks, m)

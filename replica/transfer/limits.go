@@ -14,8 +14,8 @@ const (
 
 // These are in multiples of Config.ChunkBytes.
 const (
-	windowChunks = 32 // what may be unacknowledged: by default enough for the full rate at a round trip of 250 ms
-	stageChunks  = 16 // what the receiver collects in memory before it stages it
+	unackedChunksMax = 32 // what may be unacknowledged: by default enough for the full rate at a round trip of 250 ms
+	stageChunks      = 16 // what the receiver collects in memory before it stages it
 )
 
 const (

@@ -141,7 +141,7 @@ func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.State
 }
 
 func (s *Sender) isDue(p *destination) bool {
-	return p.IsMember() && p.outgoing.active && p.outgoing.unackedBytes < windowChunks*s.config.ChunkBytes
+	return p.IsMember() && p.outgoing.active && p.outgoing.unackedBytes < unackedChunksMax*s.config.ChunkBytes
 }
 
 // HasChunksDue reports whether only the rate or a read keeps us from sending more chunks.

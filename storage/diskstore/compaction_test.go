@@ -222,10 +222,10 @@ func testStaleGenerations(t *testing.T, reopened bool) {
 		}
 		mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
 	}
-	if _, found := b.staleGenerations.first(); found {
+	if _, found := b.generationsToDelete.first(); found {
 		mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
 	}
-	if generation, found := b.staleGenerations.first(); found {
+	if generation, found := b.generationsToDelete.first(); found {
 		t.Fatalf("generation %d should have no keys", generation)
 	}
 	want := map[string]string{}

@@ -8,19 +8,19 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
-// staleGenerations contains the generations that are no longer used. A generation is a byte in each stored key, which
-// keeps the current state apart from a staged or replaced one. A stale one can belong to a state that was replaced or
-// dropped, or to one that had only been staged in part before a crash. Each Save deletes some of their keys. Badger
-// would be able to drop a whole prefix, but it would block all writes in the meantime.
-type staleGenerations struct {
+// generationsToDelete contains the generations that are no longer used. A generation is a byte in each stored key,
+// which keeps the current state apart from a staged or replaced one. A stale one can belong to a state that was
+// replaced or dropped, or to one that had only been staged in part before a crash. Each Save deletes some of their
+// keys. Badger would be able to drop a whole prefix, but it would block all writes in the meantime.
+type generationsToDelete struct {
 	generations [256]bool
 	nextKey     []byte // the stored key to continue from, or nil to begin with a generation
 }
 
-func (g *staleGenerations) add(generation byte) { g.generations[generation] = true }
+func (g *generationsToDelete) add(generation byte) { g.generations[generation] = true }
 
 // first returns the generation to be deleted next.
-func (g *staleGenerations) first() (generation byte, found bool) {
+func (g *generationsToDelete) first() (generation byte, found bool) {
 	for i, has := range g.generations {
 		if has {
 			return byte(i), true
@@ -37,7 +37,7 @@ type sweep struct {
 	done       bool // whether no keys of the generation remain
 }
 
-func (g *staleGenerations) applySweep(s sweep) {
+func (g *generationsToDelete) applySweep(s sweep) {
 	g.nextKey = s.nextKey
 	if s.done {
 		g.generations[s.generation] = false
@@ -46,8 +46,8 @@ func (g *staleGenerations) applySweep(s sweep) {
 
 // nextSweep returns the deletions of up to sweepKeysMax stale keys, which take at most spare bytes in a transaction.
 func (s *Store) nextSweep(spare int) (result sweep, err error) {
-	generation, found := s.staleGenerations.first()
-	result = sweep{generation: generation, nextKey: s.staleGenerations.nextKey}
+	generation, found := s.generationsToDelete.first()
+	result = sweep{generation: generation, nextKey: s.generationsToDelete.nextKey}
 	if !found {
 		return sweep{}, nil
 	}
@@ -89,8 +89,8 @@ func (s *Store) nextSweep(spare int) (result sweep, err error) {
 	return result, err
 }
 
-// findStaleGenerations adds to staleGenerations those that have keys but are neither current nor staged.
-func (s *Store) findStaleGenerations() error {
+// findGenerationsToDelete adds to generationsToDelete those that have keys but are neither current nor staged.
+func (s *Store) findGenerationsToDelete() error {
 	staged := s.stagedState.record
 	for from := []byte{prefixState}; from != nil; {
 		start := from
@@ -98,7 +98,7 @@ func (s *Store) findStaleGenerations() error {
 		err := s.iterate([]byte{prefixState}, start, func(key, _ []byte) error {
 			generation := key[1]
 			if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
-				s.staleGenerations.add(generation)
+				s.generationsToDelete.add(generation)
 			}
 			if generation < 255 {
 				from = appendStateKey(nil, generation+1, nil)
@@ -117,7 +117,7 @@ func (s *Store) emptyGeneration() (byte, error) {
 	next := s.stagedState.record.generation
 	for range 256 {
 		next++
-		if next != s.meta.generation && !s.staleGenerations.generations[next] {
+		if next != s.meta.generation && !s.generationsToDelete.generations[next] {
 			return next, nil
 		}
 	}
@@ -126,7 +126,7 @@ func (s *Store) emptyGeneration() (byte, error) {
 	if next == s.meta.generation {
 		next++
 	}
-	for s.staleGenerations.generations[next] {
+	for s.generationsToDelete.generations[next] {
 		swept, err := s.nextSweep(s.BatchBytesMax() / 2)
 		if err == nil {
 			err = s.commitAll(s.stagingVersion(), swept.deletions)
@@ -134,7 +134,7 @@ func (s *Store) emptyGeneration() (byte, error) {
 		if err != nil {
 			return 0, err
 		}
-		s.staleGenerations.applySweep(swept)
+		s.generationsToDelete.applySweep(swept)
 	}
 	return next, nil
 }

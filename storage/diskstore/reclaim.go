@@ -17,7 +17,7 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	// awaits reports whether a batch with KeepFrom set to keepFrom would release the kept states before a group. If it
 	// would not, a batch does not help the work that waits for this group.
 	awaits := func(group uint64) bool { return s.meta.keptGroup < group && group <= keepFrom }
-	if _, stale := s.staleGenerations.first(); stale || s.mayCollectValues(false) {
+	if _, stale := s.generationsToDelete.first(); stale || s.mayCollectValues(false) {
 		return true
 	}
 	c := s.values.collectedPrefixes

@@ -105,7 +105,7 @@ func TestSweepCountsDeletedKeys(t *testing.T) {
 	old := appendStateKey(nil, s.meta.generation, nil)
 	must(t, s.Stage(nil, nil), s.Save(storage.Batch{Adopt: true}))
 	steps := 0
-	for ; s.staleGenerations.generations[old[1]]; steps++ {
+	for ; s.generationsToDelete.generations[old[1]]; steps++ {
 		mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
 	}
 	require.Equal(t, 4, steps, "violation of boundedness: each key has two entries")

@@ -262,6 +262,6 @@ func (s *Store) DropStaged() error {
 		return s.fail(fmt.Errorf("storage: drop the staged state: %w", err))
 	}
 	s.stagedState.set(old.deactivated())
-	s.staleGenerations.add(old.generation)
+	s.generationsToDelete.add(old.generation)
 	return nil
 }

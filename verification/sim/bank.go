@@ -29,7 +29,9 @@ type balances [3]int64
 
 func accountKey(i int) string { return bankPrefix + strconv.Itoa(i) }
 
-var bankFootprint = epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: bankPrefix, End: wire.PrefixEnd(bankPrefix)}}
+var bankFootprint = epaxos.Footprint{
+	{Mode: epaxos.Write, Range: true, Key: bankPrefix, End: wire.PrefixEnd(bankPrefix)},
+}
 
 // applicationMachine is the key-value machine, perhaps with bankCommand.
 type applicationMachine struct {
@@ -55,7 +57,9 @@ func (m applicationMachine) Commands() (offered, retired []string) {
 }
 
 // RunCall is the function of bankCommand. Its result or error says which balances it has seen.
-func (m applicationMachine) RunCall(view execution.View, _ []byte, _ epaxos.Footprint, e *wire.Effects) ([]byte, error) {
+func (m applicationMachine) RunCall(
+	view execution.View, _ []byte, _ epaxos.Footprint, e *wire.Effects,
+) ([]byte, error) {
 	if m.sim.faultsActive && m.rand.IntN(16) == 0 {
 		e.Ending = wire.EndDeclined
 		return nil, errors.New("this program lacks the command")

@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// The calls of the command in bank.go, and a model of its accounts. A call interferes with all requests for them, so the
-// order in which any replica first executes these is a serial order. The orderChecker checks it against real time.
+// The calls of the command in bank.go, and a model of its accounts. A call interferes with all requests for them, so
+// the order in which any replica first executes these is a serial order. The orderChecker checks it against real time.
 
 // callModel knows the balances after the requests that any replica has executed, and what has decided each call.
 type callModel struct {

@@ -120,7 +120,8 @@ func (s *crashingStore) Save(b storage.Batch) error {
 // restore writes the state of a store to a new one.
 func restore(backup *memstore.Store, history epaxos.HistoryID) (*memstore.Store, error) {
 	store := memstore.New(memstore.Options{})
-	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), history, replica.FirstAccess{Admin: wire.FirstUser})
+	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), history,
+		replica.FirstAccess{Admin: wire.FirstUser})
 	err := backup.Scan(nil, nil, func(key, value []byte) error { return first.Add(bytes.Clone(key), bytes.Clone(value)) })
 	return store, errors.Join(err, first.Finish())
 }

@@ -220,7 +220,8 @@ func (sim *simulator) checkKeptHistory(i int) {
 		request.Token, more = page.Token, page.More
 	}
 	for _, key := range sim.checker.keyHistories.keysInOrder {
-		if p := positions[key]; p == nil || p.lastOverwrite+len(p.includedAdds)+1 < len(sim.checker.keyHistories.keys[key].writes) {
+		p := positions[key]
+		if p == nil || p.lastOverwrite+len(p.includedAdds)+1 < len(sim.checker.keyHistories.keys[key].writes) {
 			sim.failf("watch", "the history of r%d lacks a change of %q, but has no gap", replicaOf(i), key)
 		}
 	}

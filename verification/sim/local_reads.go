@@ -103,7 +103,7 @@ func (c *checkedCore) checkAwareOfCommits() {
 		return
 	}
 	members, decisions := c.Membership(), c.orderChecker().commitLog.decisions
-	footprint, truncated := localFootprint(members, replicaOf(c.host)), c.Truncated()
+	footprint, truncated := localFootprint(members, replicaOf(c.host)), c.TruncatedSlots()
 	for _, d := range decisions[c.checkedCommits:] {
 		column, _ := members.Column(d.ID.Replica)
 		if p, _ := c.Progress(d.ID); p.Command == nil && !truncated.Covers(column, d.ID.Slot) &&

@@ -16,7 +16,7 @@ import (
 
 // A TLS handshake can hold 64 KiB and take milliseconds, so strangers may only have a few such connections.
 const (
-	strangersMax = 256
+	anonymousConnsMax = 256
 	// loginTime is how long a connection may stay anonymous while others wait for its place.
 	loginTime = 500 * time.Millisecond
 )
@@ -71,7 +71,7 @@ func (p *Pool) LimitStrangers(c net.Conn) {
 func (p *Pool) makeRoomForStranger() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.anonymous.Len() < strangersMax {
+	if p.anonymous.Len() < anonymousConnsMax {
 		return true
 	}
 	if oldest := p.anonymous.Front().Value.(net.Conn); time.Since(p.entries[oldest].addedAt) < loginTime {

@@ -23,7 +23,7 @@ func (c *fakeConn) Close() error {
 // Four times as many connections arrive at once as strangers may have. Every second one logs in after 200 ms.
 func TestStrangersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, all := NewPool(16<<10), make([]fakeConn, 4*strangersMax)
+		p, all := NewPool(16<<10), make([]fakeConn, 4*anonymousConnsMax)
 		for i := range all {
 			p.LimitStrangers(&tls.Conn{})
 			require.True(t, p.Add(&all[i]))
@@ -39,13 +39,13 @@ func TestStrangersAreLimited(t *testing.T) {
 				strangers++
 			}
 		}
-		require.LessOrEqual(t, strangers, strangersMax)
+		require.LessOrEqual(t, strangers, anonymousConnsMax)
 	})
 }
 
 func TestStrangersWithoutTLSDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, all, began := NewPool(16<<10), make([]fakeConn, 4*strangersMax), time.Now()
+		p, all, began := NewPool(16<<10), make([]fakeConn, 4*anonymousConnsMax), time.Now()
 		for i := range all {
 			p.LimitStrangers(&all[i])
 			require.True(t, p.Add(&all[i]))

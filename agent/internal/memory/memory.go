@@ -40,23 +40,23 @@ func (p *Pool) Reserve(user string) *Reservation { return &Reservation{pool: p, 
 
 // Reservation is the memory that one user holds for one purpose.
 type Reservation struct {
-	pool      *Pool // its mu protects the other fields
-	user      string
-	heldBytes int
+	pool  *Pool // its mu protects the other fields
+	user  string
+	bytes int
 }
 
-func aboveAllowance(held int) int { return max(held-AllowanceBytes, 0) }
+func aboveAllowance(reserved int) int { return max(reserved-AllowanceBytes, 0) }
 
 func (r *Reservation) fits(n int) bool {
-	more := aboveAllowance(r.heldBytes+n) - aboveAllowance(r.heldBytes)
+	more := aboveAllowance(r.bytes+n) - aboveAllowance(r.bytes)
 	return more <= 0 || more <= r.pool.shares.Room(r.user, false)
 }
 
-func (r *Reservation) set(held int) {
-	if more := aboveAllowance(held) - aboveAllowance(r.heldBytes); more != 0 {
+func (r *Reservation) set(reserved int) {
+	if more := aboveAllowance(reserved) - aboveAllowance(r.bytes); more != 0 {
 		r.pool.shares.Add(r.user, more)
 	}
-	r.heldBytes = held
+	r.bytes = reserved
 }
 
 // Fits reports whether Take would succeed now.
@@ -72,7 +72,7 @@ func (r *Reservation) Take(n int) bool {
 	defer r.pool.mu.Unlock()
 	ok := r.fits(n)
 	if ok {
-		r.set(r.heldBytes + n)
+		r.set(r.bytes + n)
 	}
 	return ok
 }
@@ -87,18 +87,18 @@ func (r *Reservation) Set(n int) {
 	r.set(n)
 }
 
-// Held returns the size of the reservation.
-func (r *Reservation) Held() int {
+// Bytes returns the size of the reservation.
+func (r *Reservation) Bytes() int {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	return r.heldBytes
+	return r.bytes
 }
 
 // Transfer moves the reservation to another user. It has no effect and returns false if this user has no room.
 func (r *Reservation) Transfer(user string) bool {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	if n := aboveAllowance(r.heldBytes); n > 0 && user != r.user {
+	if n := aboveAllowance(r.bytes); n > 0 && user != r.user {
 		if !r.pool.shares.Take(user, false, n) {
 			return false
 		}

@@ -21,7 +21,9 @@ type Payment struct {
 }
 
 // Deposit adds money to an account, and returns its balance.
-var Deposit = commands.Define("deposit", func(p Payment) commands.Keys { return commands.Write(accounts + p.To) }, credit)
+var Deposit = commands.Define("deposit", func(p Payment) commands.Keys {
+	return commands.Write(accounts + p.To)
+}, credit)
 
 // Transfer moves money, and returns the balance that is left. Transfers between other accounts do not delay it.
 var Transfer = commands.Define("transfer",

@@ -46,7 +46,8 @@ The exit code is 1 if there is something to fix, or if a member cannot be examin
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` of the replica on this machine")
-	cmd.Flags().BoolVar(&machine, "machine", false, "examine this machine, with the settings in the environment and in $"+cli.ConfigEnv)
+	cmd.Flags().BoolVar(&machine, "machine", false,
+		"examine this machine, with the settings in the environment and in $"+cli.ConfigEnv)
 	c.Formats = []string{cli.FormatTable}
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
@@ -167,8 +168,8 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	return all
 }
 
-// These findings warn without failing, because each step of an upgrade waits for this command. There is no way back from
-// a higher level, an upgrade is what mends a function, and a busy cluster may always have a short journal.
+// These findings warn without failing, because each step of an upgrade waits for this command. There is no way back
+// from a higher level, an upgrade is what mends a function, and a busy cluster may always have a short journal.
 const (
 	formatSubject  = "format"
 	commandSubject = "command"
@@ -182,7 +183,8 @@ func checkJournals(replicas []cli.ReplicaStatus) (found []finding) {
 			age := (time.Duration(one.Status.JournalAgeMS) * time.Millisecond).Round(time.Second)
 			found = append(found, finding{
 				journalSubject, fmt.Sprintf("watches, history and undo only reach back %v at replica %d", age, one.Replica),
-				fmt.Sprintf("at replica %d, raise journal.bytes, free disk space, or add busy prefixes to journal.exclude", one.Replica),
+				fmt.Sprintf("at replica %d, raise journal.bytes, free disk space, or add busy prefixes to journal.exclude",
+					one.Replica),
 			})
 		}
 	}

@@ -114,7 +114,8 @@ func (e *explanation) print(env *cli.Env, key string) error {
 	}
 	fmt.Fprintln(env.Stdout, e.advice(key))
 	if e.anchor != 0 && len(e.commands) > 0 {
-		fmt.Fprintf(env.Stdout, "Replica %d is the anchor: it leads the writes of keys that several replicas use.\n", e.anchor)
+		fmt.Fprintf(env.Stdout, "Replica %d is the anchor: it leads the writes of keys that several replicas use.\n",
+			e.anchor)
 	}
 	return nil
 }

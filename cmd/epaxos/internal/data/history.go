@@ -47,10 +47,12 @@ func newSelectionCommand(
 	addBulkFlags(&f.ClientFlags, cmd)
 	f.keys.register(&f.ClientFlags, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.since, "since", "", "only changes from this `time` on: 2026-05-04T13:30:00Z, or 10m for ten minutes ago")
+	flags.StringVar(&f.since, "since", "",
+		"only changes from this `time` on: 2026-05-04T13:30:00Z, or 10m for ten minutes ago")
 	flags.StringVar(&f.until, "until", "", "only changes up to and including this `time`")
 	flags.StringVar(&f.selection.User, "user", "", "only changes by the user with this `name`")
-	flags.StringVar(&f.selection.Request, "request", "", "only changes by the request with this `ID`, as epaxos history prints it")
+	flags.StringVar(&f.selection.Request, "request", "",
+		"only changes by the request with this `ID`, as epaxos history prints it")
 	flags.BoolVar(&f.selection.OnlyDeletes, "only-deletes", false, "only deletes")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		if flags.Changed("prefix") == (len(args) == 1) {

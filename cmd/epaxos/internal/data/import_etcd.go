@@ -82,9 +82,9 @@ type etcdDump struct {
 
 	// An empty value looks like one that --keys-only has omitted. So entries are held back until one of their range has a
 	// value.
-	hasValues bool
-	held      []record
-	heldBytes int
+	hasValues    bool
+	pending      []record
+	pendingBytes int
 }
 
 func readEtcd(r *jsonReader) error {
@@ -124,29 +124,29 @@ func (d *etcdDump) readNext() error {
 
 func (d *etcdDump) add(e *etcdEntry) error {
 	rec := record{key: string(e.Key), value: e.Value, leftOut: cli.Choose(e.Lease != 0, reasonLeased, "")}
-	d.lastKey, d.held, d.heldBytes = rec.key, append(d.held, rec), d.heldBytes+len(rec.key)
+	d.lastKey, d.pending, d.pendingBytes = rec.key, append(d.pending, rec), d.pendingBytes+len(rec.key)
 	d.hasValues = d.hasValues || e.Value != nil
 	switch {
 	case rec.key == "":
 		return errNoKey
-	case !d.hasValues && (len(d.held) > heldKeysMax || d.heldBytes > importBytesMax):
+	case !d.hasValues && (len(d.pending) > pendingKeysMax || d.pendingBytes > importBytesMax):
 		return errEtcdKeysOnly
 	case !d.hasValues:
 		return nil
 	}
-	for _, rec := range d.held {
+	for _, rec := range d.pending {
 		if err := d.reader.emitRecord(rec); err != nil {
 			return err
 		}
 	}
-	clear(d.held)
-	d.held, d.heldBytes = d.held[:0], 0
+	clear(d.pending)
+	d.pending, d.pendingBytes = d.pending[:0], 0
 	return nil
 }
 
 func (d *etcdDump) endRange() error {
 	d.hasValues = false
-	if len(d.held) > 0 {
+	if len(d.pending) > 0 {
 		return errEtcdKeysOnly
 	}
 	return nil

@@ -118,7 +118,7 @@ func TestImportRefusesAnEndlessEntry(t *testing.T) {
 }
 
 func TestImportHoldsBackFewKeys(t *testing.T) {
-	in := strings.NewReader(strings.Repeat(etcdC, 2*heldKeysMax))
+	in := strings.NewReader(strings.Repeat(etcdC, 2*pendingKeysMax))
 	all, err := readAll("etcd", in)
 	require.ErrorIs(t, err, errEtcdKeysOnly)
 	require.Empty(t, all)

@@ -16,8 +16,8 @@ const (
 	// 70 ms, they allow 230,000 keys or 60 MB per second.
 	importGroupsMax = 128
 	importBytesMax  = 4 << 20
-	// heldKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
-	heldKeysMax = 1 << 16
+	// pendingKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
+	pendingKeysMax = 1 << 16
 	// pageKeysMax is the number of keys that an export reads at a time, and an import from Redis.
 	pageKeysMax = 2048
 

@@ -58,7 +58,8 @@ func undoCommand(env *cli.Env) *cobra.Command {
 	}, func(ctx context.Context, f *selectionFlags, client *clients.Client, span clients.Span) error {
 		undo, err := client.PlanUndo(ctx, span, f.selection)
 		if errors.Is(err, clients.ErrHistoryGap) {
-			return fmt.Errorf("nothing was changed: %w. Start the voters that are down, use a later --since, or restore a backup", err)
+			return fmt.Errorf("nothing was changed: %w. Start the voters that are down, use a later --since, "+
+				"or restore a backup", err)
 		}
 		if err != nil {
 			return err
@@ -117,7 +118,8 @@ func (f *selectionFlags) printUndo(s *undoJSON) error {
 		}
 	}
 	c := s.Counts
-	_, err := fmt.Fprintf(f.Env.Stdout, "%s%d written, %d to restore, %d to delete, %d already undone, %d skipped, %d in conflict\n",
+	_, err := fmt.Fprintf(f.Env.Stdout,
+		"%s%d written, %d to restore, %d to delete, %d already undone, %d skipped, %d in conflict\n",
 		&text, s.Written, c[clients.UndoRestore], c[clients.UndoDelete], c[clients.UndoDone]-s.Written, c[clients.UndoSkip],
 		c[clients.UndoConflict])
 	return err
@@ -129,7 +131,8 @@ const requestLeadMax = 3 * time.Second
 // printUndoHint prints the command that takes back the deletes of a prefix since a time.
 func printUndoHint(c *cli.ClientFlags, client *clients.Client, prefix string, began time.Time) {
 	since, until := began.Add(-client.ClockError()), time.Now().Add(requestLeadMax-client.ClockError())
-	fmt.Fprintf(c.Env.Stderr, "to take this back: epaxos undo --prefix %s --only-deletes --user %s --since %s --until %s\n",
+	fmt.Fprintf(c.Env.Stderr,
+		"to take this back: epaxos undo --prefix %s --only-deletes --user %s --since %s --until %s\n",
 		shellWord(prefix), shellWord(c.User), formatMoment(since), formatMoment(until))
 }
 
