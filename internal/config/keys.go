@@ -79,30 +79,33 @@ var keys = []Key{
 	{Name: "tls.key", kind: kindPath, Required: true,
 		Help: "private key of this replica (PEM)"},
 	{Name: "limits.in_flight", kind: kindCount, Default: "1024",
-		Help: "commands that this replica leads at once; further requests wait"},
+		Help: "writes that this replica has in progress at once, where those that are sent together count as one; " +
+			"further ones wait"},
 	{Name: "limits.in_flight_per_key", kind: kindCount, Default: "16",
-		Help: "the same for one key, and for each voter at its home; waiting requests are packed into one command"},
+		Help: "writes of one key that this replica has in progress at once; further ones wait, and are then sent " +
+			"together; a replica to which the others forward their writes has this many for each voter"},
 	{Name: "limits.queue", kind: kindCount, Default: "16384",
-		Help: "requests that can wait; further ones are rejected, and clients retry"},
+		Help: "requests that can be open at this replica; further ones are rejected, and clients retry"},
 	{Name: "limits.homes", kind: kindCount, Default: "1",
-		Help: "0 stops forwarding the writes of busy keys to one replica, their home; there is never more than one"},
+		Help: "1 forwards the writes of a key that several regions write to one replica, its home, which avoids " +
+			"conflicts; 0 turns this off"},
 	{Name: "limits.client_requests", kind: kindCount, Default: "4096",
 		Help: "open requests per client connection"},
 	{Name: "limits.request_keys", kind: kindCount, Default: "4000",
 		Help: "different keys, ranges and leases in one request; a lower limit shortens the wait behind a large transaction"},
 	{Name: "limits.peer_queue_bytes", kind: kindBytes, Default: "8MiB",
-		Help: "queue of commands to one peer; when it is full, they are dropped and fetched later"},
+		Help: "memory for the writes that wait to be sent to one other replica; when it is full, that replica " +
+			"fetches them later"},
 	{Name: "limits.transfer_rate", kind: kindBytes, Default: "32MiB",
 		Help: "maximum rate per second at which this replica sends its state to replicas that join or catch up"},
 	{Name: "limits.watches", kind: kindCount, Default: "16384",
 		Help: "watches at this replica; further ones must use another replica"},
 	{Name: "limits.memory", kind: kindBytes, Default: "0",
-		Help: "memory of the process, which limits its caches and buffers; close to it, garbage is collected more often; " +
-			"at least 256MiB; a full heap may exceed it by a sixth; " +
-			"0 is three quarters of the memory of the machine or container"},
+		Help: "memory of the process, at least 256MiB; caches and capacities follow from it, see limits.md; 0 is " +
+			"three quarters of the memory of the machine or container; a full heap may exceed it by a sixth"},
 	{Name: "limits.expiry_bytes", kind: kindBytes, Default: "512MiB",
-		Help: "memory for the keys with a TTL, 160 bytes and twice the name for each, at most 1/16 of " +
-			"limits.memory; further ones are rejected"},
+		Help: "memory for keeping track of keys with a TTL, but at most 1/16 of limits.memory; each counts 128 " +
+			"bytes and its name; when it is full, new TTLs are rejected"},
 	{Name: "watch.journal_bytes", kind: kindBytes, Default: "16MiB",
 		Help: "memory for recent changes, at most 1/32 of limits.memory; a watch that is further behind reads the disk"},
 	{Name: "journal.bytes", kind: kindBytes, Default: "1GiB",
@@ -113,24 +116,27 @@ var keys = []Key{
 		Help: "prefixes of keys whose changes are not kept on disk; set it on all replicas; in a flag or a variable, " +
 			"separated by commas"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",
-		Help: "how often timers are checked, up to half of it later while messages arrive; " +
-			"at most as long as the times below"},
+		Help: "how often timers are checked; while messages arrive, a check may be half a tick late; it must not " +
+			"exceed the other settings of timing"},
 	{Name: "timing.heartbeat", kind: kindDuration, Default: "300ms",
 		Help: "interval between heartbeats"},
 	{Name: "timing.suspect", kind: kindDuration, Default: "1s",
-		Help: "time without a heartbeat after which a peer counts as down; a fifth of it, but at least 200ms, " +
-			"if writes are waiting for the peer; after five times as long without a quorum, requests are refused"},
+		Help: "time without a heartbeat after which another replica counts as down; if writes are waiting for it, " +
+			"a fifth of this time is enough, but at least 200ms; a replica without a quorum refuses requests " +
+			"after five times this time"},
 	{Name: "timing.resend", kind: kindDuration, Default: "700ms",
-		Help: "time after which unanswered messages are sent again; longer than the longest round trip"},
+		Help: "time after which unanswered messages are sent again; it must exceed the longest round trip"},
 	{Name: "timing.recover_stagger", kind: kindDuration, Default: "700ms",
-		Help: "delay between replicas that recover the same command, so that they do not interrupt each other"},
+		Help: "when a replica fails, the others finish its writes; they begin this far apart, so that they do not " +
+			"interrupt each other"},
 	{Name: "storage.reserve_bytes", kind: kindBytes, Default: "256MiB",
-		Help: "free disk space below which the replica stops working, because a full disk would crash it; " +
-			"below twice as much plus one to four times the size of its data, it refuses new data"},
+		Help: "free disk space below which the replica stops working, because a full disk would crash it; it " +
+			"refuses new data much earlier, see operations.md"},
 	{Name: "storage.scrub_period", kind: kindDuration, Default: "24h0m0s",
 		Help: "read and verify all data on disk once within this time; 0s disables it"},
 	{Name: "storage.compare_period", kind: kindDuration, Default: "5m0s",
-		Help: "time between comparisons of the voters' data; one that differs from the majority retires; 0s disables it"},
+		Help: "time between comparisons of the voters' data; one that differs from the majority stops for good; " +
+			"0s disables it"},
 	{Name: "admin.listen", kind: kindAdmin, Default: "auto",
 		Help: "TCP address for metrics and health checks, which need no certificate; auto is 127.0.0.1 with the port of " +
 			"listen, off disables it"},
