@@ -39,16 +39,16 @@ func newInstruments() instruments {
 		}, []string{"command"}),
 		throttles: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "epaxos_user_throttles_total",
-			Help: "Minutes in which a user has had to wait for its allowance, for each user. The log names the user.",
+			Help: "Grows by one for each user and minute in which the user was slowed down. The log names the user.",
 		}),
 		allowance: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "epaxos_allowance_units_per_second",
-			Help: "What each restricted user may spend, in units of 10 µs. 200,000 means no limit.",
+			Help: "Rate limit of each restricted user. A unit is 10 µs of work, about one small write. " +
+				"200,000 means no limit.",
 		}),
 		pressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "epaxos_pressure",
-			Help: "Whether the allowance falls because of this cause at any voter: backlog, transfer, store, disk, heap, " +
-				"turns or link.",
+			Help: "Whether users are slowed down because of this cause at any voter.",
 		}, []string{"cause"}),
 	}
 	for cause := admission.None + 1; cause < admission.CauseCount; cause++ {
@@ -77,7 +77,7 @@ func newUserCounters() userCounters {
 	}
 	return userCounters{
 		requests: counter("requests_total", "Requests of a user that this replica has accepted and answered."),
-		errors:   counter("errors_total", "Those of these requests that have returned an error."),
+		errors:   counter("errors_total", "Requests of a user that this replica has accepted, and answered with an error."),
 		conflicts: counter("conflicts_total",
 			"Writes of a user that have met a write of another replica, and were forwarded or needed a second round trip."),
 	}
