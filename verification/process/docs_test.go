@@ -248,7 +248,7 @@ var implicitImports = map[string]string{
 }
 
 // TestDocumentedGo compiles the Go code in all documents. Blocks without a package clause become the body of a function
-// that has a ctx and returns an error. Those of one document that have a package clause form one package.
+// that has a ctx and a client, and returns an error. Those of one document that have a package clause form one package.
 func TestDocumentedGo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -289,9 +289,15 @@ func wrapInProgram(text string) string {
 	if strings.HasPrefix(text, "package ") {
 		return text
 	}
-	imports := []string{`"context"`}
+	text = "func block(ctx context.Context, client *clients.Client) error {\n" + text + "\nreturn nil\n}\n"
+	return withImports("documented", text)
+}
+
+// withImports returns a Go file with some declarations, and the implicit imports that they use.
+func withImports(packageName, text string) string {
+	var imports []string
 	for name, path := range implicitImports {
-		if name == "context" || !regexp.MustCompile(`\b`+name+`\.`).MatchString(text) {
+		if !regexp.MustCompile(`\b` + name + `\.`).MatchString(text) {
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(root, path)); err == nil {
@@ -300,6 +306,5 @@ func wrapInProgram(text string) string {
 		imports = append(imports, fmt.Sprintf("%q", path))
 	}
 	slices.Sort(imports)
-	return fmt.Sprintf("package documented\n\nimport (\n%s\n)\n\nfunc block(ctx context.Context) error {\n%s\n"+
-		"return nil\n}\n", strings.Join(imports, "\n"), text)
+	return fmt.Sprintf("package %s\n\nimport (\n%s\n)\n\n%s", packageName, strings.Join(imports, "\n"), text)
 }
