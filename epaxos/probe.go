@@ -135,6 +135,7 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 		p.repliedAt = r.now
 		p.roundTrips.add(min(max(r.now-m.SentAt, time.Microsecond), r.timing.Recover))
 		r.home.roundTrips[r.column][from] = p.roundTrips.shortest()
+		r.home.isNear[from] = r.home.isNear[from] || r.now-m.SentAt < anchorRoundTripMin
 	}
 	return true
 }
