@@ -130,12 +130,12 @@ func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 		case !isKnown && out[name] == nil:
 			out[name], changed = value, true
 		case isKnown && out[field] != nil:
-			merged, err := keepIgnored(jsontext.Value(value), jsontext.Value(known[field]), jsontext.Value(out[field]))
+			merged, err := keepIgnored(value, known[field], out[field])
 			if err != nil {
 				return nil, err
 			}
 			changed = changed || !bytes.Equal(merged, out[field])
-			out[field] = json.RawMessage(merged)
+			out[field] = merged
 		}
 	}
 	if !changed {
@@ -157,7 +157,7 @@ func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	}
 	whole, hasIgnored := map[string][]jsontext.Value{}, map[string]bool{} // by what the function has seen of them
 	for i := range min(len(all), len(known)) {
-		element, err := keepIgnored(jsontext.Value(all[i]), jsontext.Value(known[i]), jsontext.Value(known[i]))
+		element, err := keepIgnored(all[i], known[i], known[i])
 		if err != nil {
 			return nil, err
 		}
@@ -176,7 +176,7 @@ func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 			hasNew = true
 			continue
 		}
-		out[i], whole[string(element)] = json.RawMessage(candidates[0]), candidates[1:]
+		out[i], whole[string(element)] = candidates[0], candidates[1:]
 		taken[string(element)] = true
 	}
 	for visible, gone := range whole {

@@ -43,9 +43,6 @@ const combinedAccessesMax = 4 * combinedRequestsMax
 // forwardBytesMax limits forwarded requests. They cross a link twice, and large ones would often exceed the timeout.
 const forwardBytesMax = 64 << 10
 
-// homeRangesMax limits the ranges whose usage we track. Each command is compared with all of them.
-const homeRangesMax = 16
-
 // Messages.
 
 // VotersMax is the largest number of voters, and thus the maximum length of a vector.

@@ -36,7 +36,7 @@ func (s *Server) enqueuePoll(c *call, r *gateway.Request) error {
 func (l *loop) startFileRead(c *call, read func() ([]byte, error), reply wire.ClientResponse) {
 	one := &query{call: c, admin: l.published.isAdmin(c.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
-		began, err := time.Now(), error(errClientNotReading)
+		began, err := time.Now(), errClientNotReading
 		if c.clientNotReading == nil || !c.clientNotReading() { // the deadline of a poll only limits its wait
 			reply.Result, err = read()
 		}

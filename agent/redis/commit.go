@@ -124,8 +124,8 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 	return nil
 }
 
-// releaseClaims removes the claims that no commit has removed. It must precede the replies, because a release is a new
-// version, which would fail the client's next WATCH.
+// releaseClaims removes the claims that no commit has removed. It must precede the replies, because below format
+// level 3 a release is a new version, which would fail the client's next WATCH.
 func (b *batch) releaseClaims() {
 	if ops := b.claims.ReleaseOps(); len(ops) > 0 {
 		ctx, cancel := context.WithTimeout(b.server.ctx, b.claims.Patience)

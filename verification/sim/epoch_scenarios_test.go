@@ -304,7 +304,7 @@ func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 // already been executed in the next epoch. If we send a read to this replica, it must wait for the next epoch.
 func TestReadWaitsForNextEpoch(t *testing.T) {
 	s := newMembershipScenario(t, 3)
-	end := s.members.ID(0, 1)
+	end := s.members.ID(0, s.hosts[0].core.HighestSlots()[0]+1)
 	s.shouldDrop = anyOf(messageFilter{id: end, kind: typeCommit}, messageFilter{id: end, kind: typeRecover},
 		messageFilter{kind: typeEnded})
 	s.reconfigure(t, 0, func(m *wire.Members) {

@@ -63,6 +63,8 @@ func TestProgramWithCommands(t *testing.T) {
 	stock(0, "is sound", "", "snapshot save "+backup)
 	stock(0, `{"key":"stock/book","value":"4"}`, "", "export --backup "+backup)
 	stop()
-	stock(cli.ExitFailed, "To develop with new data", "", "serve --dev --http= --redis=127.0.0.1:0")
+	_, _, stop = startDev(t, nil, vars) // a program without the commands opens their data
+	stock(0, "4", "", "get stock/book")
+	stop()
 	shop(0, "", "", "member force-new-cluster --yes --config "+filepath.Join(vars["HOME"], ".local/share/epaxos/dev/n1/config.yaml"))
 }

@@ -87,7 +87,7 @@ func Open(o Options) *Dir {
 	d := &Dir{options: o, grown: make(chan struct{}, 1), stop: make(chan struct{})}
 	var disk unix.Statfs_t
 	if unix.Statfs(filepath.Dir(o.Path), &disk) == nil && disk.Blocks > 0 {
-		d.options.BytesMax = min(o.BytesMax, int64(disk.Blocks)*int64(disk.Bsize)/diskShareDivisor)
+		d.options.BytesMax = min(o.BytesMax, int64(disk.Blocks*uint64(disk.Bsize))/diskShareDivisor)
 	}
 	err := os.MkdirAll(o.Path, 0o700)
 	entries, readErr := os.ReadDir(o.Path)
