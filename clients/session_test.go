@@ -542,6 +542,7 @@ func loseRequest(t *testing.T, w *fakeCluster, c *clients.Client) clients.Reques
 // TestCheckpointWithUnknownOutcome checks that the outcome of a lost request counts as forgotten if the checkpoint that
 // covers it was repeated. Only the first copy of a checkpoint reports the requests that were never executed.
 func TestCheckpointWithUnknownOutcome(t *testing.T) {
+	longtest.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		w.shareMachine(m)

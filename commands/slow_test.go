@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -86,6 +87,7 @@ func TestHangingFunctionsOnlyFailTheirCalls(t *testing.T) {
 
 // The client sends copies to the other replicas while it waits. They must not hang, too.
 func TestCopiesOfAHangingCallDoNotRun(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	var runs atomic.Int32
 	release := make(chan struct{})

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -35,6 +36,7 @@ func callAt[A, R any](
 }
 
 func TestRollingUpgradeAddsAndRetiresCommands(t *testing.T) {
+	longtest.Slow(t)
 	ctx, next := t.Context(), commands.Define("restock@2", stockKey, add)
 	cluster, client := start(t, 3, restock)
 	must(restock.Call(ctx, client, order{"book", 1}))
@@ -111,6 +113,7 @@ func TestOnlyTheLastReadDecidesWhichMembersAreKept(t *testing.T) {
 
 // Rule Y9: the home of a busy key lacks a command, or has other keys for it.
 func TestSenderLeadsWhatItsHomeDeclines(t *testing.T) {
+	longtest.Slow(t)
 	wider := commands.Define("restock", func(o order) commands.Keys { return stockKey(o).Read("price") }, add)
 	machines := []execution.StateMachine{commands.Machine(restock), commands.Machine(wider), kv.Machine{}}
 	for first := range machines {

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // Each query for a range visits all chunks in it, so a few entries must not keep one each.
@@ -32,6 +33,7 @@ func TestSmallChunksAreMerged(t *testing.T) {
 // TestManyOverlappingRanges compares an index with several chunks of ranges with the oracle, while it is truncated.
 // Most ranges are short, so that the highest slot of a chunk is rarely the answer.
 func TestManyOverlappingRanges(t *testing.T) {
+	longtest.Slow(t)
 	const keys = 100_000
 	rapid.Check(t, func(t *rapid.T) {
 		random := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))

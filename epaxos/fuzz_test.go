@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/hostile"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // fuzzedReplica is a replica that receives arbitrary inputs. After each input, it checks that peers are unable to
@@ -312,6 +313,7 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 // TestPeerCannotExhaustMemory checks that a peer cannot use up memory. What is kept for its messages, and the size of
 // the replies, must be proportional to what was sent.
 func TestPeerCannotExhaustMemory(t *testing.T) {
+	longtest.Slow(t)
 	kinds := unknownInstanceMessages()
 	// The range includes Hello and Waiting, which the core never gets, and lacks Pending.
 	if all := int(wire.TypeTruncated - wire.TypePreAccept); len(kinds) != all {

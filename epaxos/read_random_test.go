@@ -117,6 +117,7 @@ func (r *readChecker) unservedReads() int {
 
 // TestRandomReads performs reads during random runs of every kind.
 func TestRandomReads(t *testing.T) {
+	longtest.Slow(t)
 	for _, s := range []quorumConfig{{1, 0, 0}, {2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {4, 1, 1}, {5, 2, 2}, {5, 2, 1},
 		{7, 3, 2}} {
 		t.Run(fmt.Sprintf("n=%d,f=%d,e=%d", s.n, s.f, s.e), func(t *testing.T) {

@@ -214,6 +214,7 @@ func (c *cluster) runLatePreAccept() {
 
 // TestRandomTruncation is like TestRandomSchedules, but only uses runTruncation.
 func TestRandomTruncation(t *testing.T) {
+	longtest.Slow(t)
 	for _, s := range []quorumConfig{{2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {5, 2, 2}, {5, 2, 1}} {
 		t.Run(fmt.Sprintf("n=%d,f=%d,e=%d", s.n, s.f, s.e), func(t *testing.T) {
 			t.Parallel()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 const chainStep = 10 * time.Millisecond
@@ -71,6 +72,7 @@ func overlappingTxns(c *testCluster, i, step int) {
 
 // Rule X17: commands that keep depending on later ones are executed all the same.
 func TestGrowingChainEnds(t *testing.T) {
+	longtest.Slow(t)
 	for name, load := range map[string]chainLoad{
 		"keep-alives":  func(c *testCluster, i, _ int) { c.keepAliveOfEve(i, sessionOf(1)) },
 		"transactions": overlappingTxns,

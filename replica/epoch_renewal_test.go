@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // These tests cover rules M16 and M17, with a voter that is absent or too slow.
@@ -281,6 +282,7 @@ func TestSecondFailureDuringReturn(t *testing.T) {
 
 // The voter works, but its link is slower than the writes. It must not hold up the others, or fill their disks.
 func TestVoterThatIsAlwaysTooSlow(t *testing.T) {
+	longtest.Slow(t)
 	c := newRenewingCluster(t, 3)
 	var freeAt time.Duration
 	c.drop = func(e epaxos.Envelope) bool {

@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/verification/hostile"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 func withTTL(kind wire.OpKind, key string, ttl time.Duration) wire.Op {
@@ -211,6 +212,7 @@ func TestEarlyStartDoesNotAffectRunningReplicas(t *testing.T) {
 }
 
 func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
+	longtest.Slow(t)
 	c := newExpiryCluster(t, ttl.Config{})
 	c.putExpiring(40*wire.TimersMax, time.Second)
 	c.execute(0, withTTL(wire.OpPut, "z", time.Second))
@@ -274,6 +276,7 @@ func (c *testCluster) putExpiring(keys int, ttl time.Duration) {
 
 // Rule E8. The key "z" is the last one of a backlog that takes several ticks to load and to delete.
 func TestOverdueKeyIsDeletedFirst(t *testing.T) {
+	longtest.Slow(t)
 	get := wire.Op{Kind: wire.OpGet, Key: []byte("z")}
 	for name, request := range map[string]struct {
 		op          wire.Op

@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // execute executes an operation on a replica without advancing the time.
@@ -177,6 +178,7 @@ func TestLeaseWithFewDetachedKeysIsCleanedUp(t *testing.T) {
 
 // A transaction that names many leases must not make one turn read the keys of all of them.
 func TestCleanUpOfLeasesIsPaced(t *testing.T) {
+	longtest.Slow(t)
 	const leases = 40
 	c := newTestCluster(t, 1)
 	c.nodes[0].State().LimitCache(16 << 20) // so that each key is one unit of work

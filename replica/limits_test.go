@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // storeSessions saves sessions directly, because it would take too long to open that many.
@@ -38,6 +39,7 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 // If a client creates leases without ever revoking them, other clients must still be able to write, and operators must
 // be able to find the client.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
+	longtest.Slow(t)
 	c := newTestCluster(t, 1)
 	leaked := storeSessions(t, c.stores[0], sessions.Max,
 		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, Holder: "leaky"})

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // countTombstones counts the tombstones in a replica's state.
@@ -151,6 +152,7 @@ func TestCollectionIsPaced(t *testing.T) {
 
 // A user who deletes short keys must not make the replicas delete as many tombstones with long keys meanwhile.
 func TestShortKeysDoNotSpeedUpTheCollectionOfLongOnes(t *testing.T) {
+	longtest.Slow(t)
 	const keys, keysPerStep = 1 << 10, 64
 	c := newTestCluster(t, 1)
 	c.configs[0].TombstonesMax = keys

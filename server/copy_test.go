@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -42,6 +43,7 @@ func (c *cluster) awaitAdmitted(i int) {
 
 // Replica 3 starts on a copy that lacks a write, beside replica 2, which has missed it.
 func TestOldCopyWaitsForTheVoterThatCanTell(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, false)
 	c.StartAll()
@@ -69,6 +71,7 @@ func TestOldCopyWaitsForTheVoterThatCanTell(t *testing.T) {
 }
 
 func TestCompleteCopiesVote(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, false)
 	c.StartAll()
@@ -95,6 +98,7 @@ func TestCompleteCopiesVote(t *testing.T) {
 }
 
 func TestCopyVotesOnceTheMissingVoterIsRemoved(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 5, false)
 	c.StartAll()

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // noHairpin is a socket behind a NAT that drops the packets to its own address.
@@ -20,6 +21,7 @@ func (c noHairpin) WriteTo(p []byte, to net.Addr) (int, error) {
 }
 
 func TestVotersThatCannotReachThemselvesFinishAReplacement(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, false)
 	c.StartAll()

@@ -9,11 +9,13 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestReplicaWithoutAQuorumSaysSo checks rule L16 with real clients, and with more writes than a window holds.
 func TestReplicaWithoutAQuorumSaysSo(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
@@ -74,6 +76,7 @@ func TestReplicaWithoutAQuorumSaysSo(t *testing.T) {
 
 // TestDemotedVoterIsNoLongerIsolated checks that clients read from a learner that was isolated as a voter.
 func TestDemotedVoterIsNoLongerIsolated(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)

@@ -20,6 +20,7 @@ import (
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/transport"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -156,6 +157,7 @@ func TestPreparedReplicaFollowsTheOthers(t *testing.T) {
 
 // TestEmptyReplicasFormNothingUnasked empties two of three directories, and then all of them.
 func TestEmptyReplicasFormNothingUnasked(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, true)
 	c.Start(0)
@@ -182,6 +184,7 @@ func TestEmptyReplicasFormNothingUnasked(t *testing.T) {
 
 // TestLostDiskHealsAndOldDiskIsRefused replaces a member at its own address, and then mounts its old disk again.
 func TestLostDiskHealsAndOldDiskIsRefused(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, false)
 	c.StartAll()
@@ -219,6 +222,7 @@ func TestLostDiskHealsAndOldDiskIsRefused(t *testing.T) {
 
 // TestAutoReplaceSurvivesASecondLoss empties the directory again as soon as the replica has an ID.
 func TestAutoReplaceSurvivesASecondLoss(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, true)
 	c.StartAll()
@@ -233,6 +237,7 @@ func TestAutoReplaceSurvivesASecondLoss(t *testing.T) {
 
 // TestReturningMemberIsNotReplaced mounts the disk of a member after an empty replica was approved in its place.
 func TestReturningMemberIsNotReplaced(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, true)
 	c.Start(0)
@@ -289,6 +294,7 @@ func TestJoinPointsAtAnotherCluster(t *testing.T) {
 }
 
 func TestForeignAddressDoesNotPreventAReplacement(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	other, c := startCluster(t, 1), newHastyCluster(t, 3, true)
 	c.StartAll()
@@ -303,6 +309,7 @@ func TestForeignAddressDoesNotPreventAReplacement(t *testing.T) {
 }
 
 func TestMembersFindEachOtherAfterAllHaveMoved(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := newHastyCluster(t, 2, false)
 	moved := []string{servertest.FreeAddr(t), servertest.FreeAddr(t)}

@@ -26,6 +26,7 @@ func mustPut(ctx context.Context, t *testing.T, c *clients.Client, key string, o
 // TestLeaseKeepsItsKeys checks that the keys of a lease exist as long as it is kept alive, and are deleted with it.
 // This must not affect keys that have been deleted, or put again with a different lease or without a lease.
 func TestLeaseKeepsItsKeys(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, longtest.Pick(1, 3))

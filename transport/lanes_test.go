@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // flow sends numbered bodies from replica 1 to replica 2 in virtual time. It checks that none arrives twice, and that
@@ -102,6 +103,7 @@ func (f *flow) requireAllArrived() {
 }
 
 func TestLanesComeAndGoWithoutLosingBodies(t *testing.T) {
+	longtest.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := startFlow(t, fakeLink{loss: 0.01})
 		for range 2 { // the second time, the lane numbers are used again
@@ -152,6 +154,7 @@ func TestShortBodiesHardlyWaitOnAFullLink(t *testing.T) {
 }
 
 func TestLanesAreGivenUpWhenTheLinkIsFull(t *testing.T) {
+	longtest.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := startFlow(t, fakeLink{loss: 0.01})
 		f.saturate(Large, 6*time.Second)
@@ -163,6 +166,7 @@ func TestLanesAreGivenUpWhenTheLinkIsFull(t *testing.T) {
 }
 
 func TestAnOutageDropsTheBacklog(t *testing.T) {
+	longtest.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := startFlow(t, fakeLink{loss: 0.01})
 		f.saturate(Bulk, 3*time.Second)

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/internal/dial"
 	"github.com/epaxos/epaxos/internal/dial/dialtest"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // These tests use real QUIC in virtual time.
@@ -163,6 +164,7 @@ func TestRestartedPeerIsDialedAtOnce(t *testing.T) {
 // A connection whose congestion window is full only sends probes, which soon are seconds apart. So it would take long
 // to get a stateless reset, and the restarted peer would not get our votes meanwhile.
 func TestConnToARestartedPeerIsReplacedAtOnce(t *testing.T) {
+	longtest.Slow(t)
 	for outage := 1100 * time.Millisecond; outage < 5*time.Second; outage += 300 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			cluster, network := newFakeCluster(t, 2)

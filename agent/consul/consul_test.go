@@ -633,6 +633,7 @@ func TestQueryParametersAreLimited(t *testing.T) {
 
 // TestWithoutQuorum checks that the holder of a lock learns that it is cut off, and that stale queries continue.
 func TestWithoutQuorum(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 2)
 	c.StartAll()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -50,6 +51,7 @@ func (a testAgent) putKeys(n int, format func(int) string) {
 
 // The keys would fill several pages.
 func TestListingSkipsFolders(t *testing.T) {
+	longtest.Slow(t)
 	a, requests := startCountingAgent(t)
 	a.putKeys(2000, func(i int) string { return fmt.Sprintf("top/%03d/%02000d", i%200, i) })
 	requests.Store(0)

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -53,6 +54,7 @@ func TestUserWithoutMemoryOnlyGetsSmallResponses(t *testing.T) {
 
 // The user has room for the largest value, but not for its JSON.
 func TestResultIsSentAfterItsEffect(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	f := start(t, 1)
 	value := make([]byte, 1<<20)

@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -111,6 +112,7 @@ func TestWaitingScriptsJoinTheNextAttempt(t *testing.T) {
 }
 
 func TestBadCommandsDoNotFailTheirBatch(t *testing.T) {
+	longtest.Slow(t)
 	const write = `eval "redis.call('incrby', KEYS[1], 100) `
 	for name, test := range map[string]struct{ pipeline, want string }{
 		"forbidden key":    {write + `redis.call('get', 'secret')" 1 hot`, "NOPERM"},

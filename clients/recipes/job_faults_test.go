@@ -63,6 +63,7 @@ func (w *faultyWorkers) ack(ctx context.Context, client *clients.Client, job *re
 // Workers in three regions are killed again and again, while one region after another is cut off or loses its replica.
 // Each job must be acknowledged exactly once, by its last attempt.
 func TestKilledWorkersFinishEachJobDuringPartitions(t *testing.T) {
+	longtest.Slow(t)
 	jobs, faultTime := longtest.Pick(300, 10_000), longtest.Pick(200*time.Millisecond, 3*time.Second)
 	cluster := servertest.NewRegions(t, 3, longtest.Pick(2*time.Millisecond, 20*time.Millisecond))
 	cluster.StartAll()

@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 var (
@@ -251,6 +252,7 @@ func TestIdleWorkerDoesNotPoll(t *testing.T) {
 
 // Each worker has its own JobQueue, like a process. If all tried the first job, each job would take about 30 claims.
 func TestWorkersAvoidEachOther(t *testing.T) {
+	longtest.Slow(t)
 	var counts requestCounts
 	ctx, client := contextWithTimeout(t, time.Minute), servertest.Start(t, counts.option())
 	const workers, singleJobs, backlog = 30, 20, 600

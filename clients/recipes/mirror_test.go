@@ -18,6 +18,7 @@ import (
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -136,6 +137,7 @@ func TestMirrorThatFallsBehindReadsTheStateAgain(t *testing.T) {
 }
 
 func TestMirrorAndLeaderOutlastACutOff(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	cluster := servertest.NewRegions(t, 3, 2*time.Millisecond)
 	cluster.StartAll()

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // sparseFootprint returns accesses that rarely interfere if keyCount is large. Their bounds are often neighbours.
@@ -51,6 +52,7 @@ func checkQuery(t *testing.T, c *column, f epaxos.Footprint, after, limit epaxos
 }
 
 func TestBlocksAgreeWithALinearSearch(t *testing.T) {
+	longtest.Slow(t)
 	for seed, size := range []struct{ slots, keys, graphs int }{{40, 30, 400}, {600, 1000, 20}, {9000, 20_000, 1}} {
 		random := rand.New(rand.NewPCG(uint64(seed), 0))
 		for range size.graphs {
@@ -122,6 +124,7 @@ func searchBacklog(t require.TestingT, count int, s backlogShape) (work uint64) 
 
 // At a voter that was behind, the searches took the square of the backlog.
 func TestSearchesSkipIndependentCommands(t *testing.T) {
+	longtest.Slow(t)
 	for _, shape := range backlogShapes {
 		t.Run(shape.name, func(t *testing.T) {
 			const count = 1500 // comparing all pairs takes at least count/2 for each access

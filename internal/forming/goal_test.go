@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // machine is a replica in the model. All its state is durable, so a crash only loses messages.
@@ -216,6 +217,7 @@ func (m *model) finish(g *Goal) error {
 // TestFormingUnderFaults checks rules J1 to J5 with concurrent commands that die at any step, late and repeated
 // messages, emptied directories and changing join lists.
 func TestFormingUnderFaults(t *testing.T) {
+	longtest.Slow(t)
 	formed := 0
 	for seed := range uint64(3000) {
 		m := newModel(t, seed, 2+int(seed%2))

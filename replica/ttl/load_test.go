@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage/memstore"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 func stateWithTimers(keys []string) *state.State {
@@ -22,6 +23,7 @@ func stateWithTimers(keys []string) *state.State {
 }
 
 func TestLoadedRangesHaveAllTheirTimers(t *testing.T) {
+	longtest.Slow(t)
 	for seed := range uint64(10) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		randomKey := func(length int) string {

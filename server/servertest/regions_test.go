@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -24,6 +25,7 @@ func (c countingConn) WriteTo(p []byte, to net.Addr) (int, error) {
 }
 
 func TestRegions(t *testing.T) {
+	longtest.Slow(t)
 	ctx := t.Context()
 	cluster := servertest.NewRegions(t, 3, 10*time.Millisecond, 30*time.Millisecond, 50*time.Millisecond)
 	var sent atomic.Int64

@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // The cache may forget a key, but must never return an older entry or that of another key.
 func TestKeyCacheReturnsTheLastEntryOrNothing(t *testing.T) {
+	longtest.Slow(t)
 	random := rand.New(rand.NewPCG(1, 1))
 	sizes := []int{0, 0, 1, 100, 2000, cacheChunkBytes / 2, cacheChunkBytes - cacheHeaderBytes, cacheChunkBytes}
 	for _, ringBytes := range []int64{0, cacheChunkBytes, 3 * cacheChunkBytes} {

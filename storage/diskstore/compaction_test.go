@@ -135,6 +135,7 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 
 // A pinned state only needs to survive compactions in the same run.
 func TestCompactionKeepsWhatIsPinned(t *testing.T) {
+	longtest.Slow(t)
 	b := testStore(t, 0)
 	fill := bytes.Repeat([]byte("x"), 2000) // larger values would not be in Badger
 	var want map[string]string

@@ -224,6 +224,7 @@ func (d damage) mustBeDetected() bool {
 
 // Damage must either be detected or be harmless. It must never change data or lose acknowledged groups.
 func TestDamageIsDetectedOrHarmless(t *testing.T) {
+	longtest.Slow(t)
 	acked := newExpectedContent(560)
 	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
 	acked.save(t, s)

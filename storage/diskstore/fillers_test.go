@@ -75,6 +75,7 @@ func filler(s *Store, after string, valueBytes int) storage.Write {
 }
 
 func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
+	longtest.Slow(t)
 	q, want := storeWithGarbage(t, longtest.Pick(40, 80))
 	s := q.store
 	for written := int64(0); countFillers(t, s) == 0; written += queueLength * queueValueBytes { // other writes can free the garbage by chance
@@ -102,6 +103,7 @@ func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
 
 // A learner may only write by merges. The store must also start again if fillers are its last writes.
 func TestMergesCauseFillers(t *testing.T) {
+	longtest.Slow(t)
 	q, _ := storeWithGarbage(t, 24)
 	s := q.store
 	var writes []storage.Write

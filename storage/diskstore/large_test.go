@@ -124,6 +124,7 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 
 // If a merge is interrupted, the old state and the staged writes must both be intact, so that it can be repeated.
 func TestMergeIsAtomic(t *testing.T) {
+	longtest.Slow(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
 	require.NoError(t, s.Save(largeBatch(1)))

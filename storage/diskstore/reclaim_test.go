@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // fillAndDelete writes totalBytes in values of some size, and deletes all but every 50th. It returns what remains.
@@ -66,6 +67,7 @@ func sizeOfData(s *Store) int64 {
 }
 
 func TestIdleStoreFreesDeletedData(t *testing.T) {
+	longtest.Slow(t)
 	for _, test := range []struct {
 		name                   string
 		totalBytes, valueBytes int

@@ -18,11 +18,13 @@ import (
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // TestCrashesWithFlushedLogs crashes a store while iterators keep the logs of flushed memory tables. A start must
 // neither remove a log that it needs, nor replay one that brings a key back.
 func TestCrashesWithFlushedLogs(t *testing.T) {
+	longtest.Slow(t)
 	for _, seed := range Seeds(1, 5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r, b := rand.New(rand.NewPCG(seed, 4)), testStore(t, 0)

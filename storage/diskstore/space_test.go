@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // saveRandom saves count entries that do not compress, and returns their keys.
@@ -132,6 +133,7 @@ func TestEagerStoreFlattensEarlierGarbage(t *testing.T) {
 
 // Keep-alives and claims are still accepted on a nearly full disk.
 func TestLightWritesDoNotKeepADiskFull(t *testing.T) {
+	longtest.Slow(t)
 	for name, w := range map[string]struct{ count, valueBytes int }{"large values": {12, 100_000}, "small values": {200, 1000}} {
 		t.Run(name, func(t *testing.T) {
 			s := testStore(t, 0)
@@ -229,6 +231,7 @@ func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 
 // The index is tiny for short keys, and nearly as large as the data for the longest ones.
 func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
+	longtest.Slow(t)
 	for _, keyBytes := range []int{100, 16_000} {
 		s, random := testStore(t, 0), rand.NewChaCha8([32]byte{})
 		for range 400 {

@@ -77,6 +77,7 @@ func TestLargeValuesShareARecord(t *testing.T) {
 
 // Moving a value writes its key again, which takes much longer than copying as many bytes of the value.
 func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
+	longtest.Slow(t)
 	for name, batch := range map[string]storage.Batch{
 		"eagerly":            {CollectEagerly: true},
 		"after large writes": {Writes: []storage.Write{{Key: []byte("large"), Value: make([]byte, 400_000)}}},
@@ -146,6 +147,7 @@ func TestCollectionMovesFewBytesAtATime(t *testing.T) {
 
 // Live values with long keys slow down the collection, but decision "Value log" promises a limit.
 func TestGarbageBetweenLongKeysIsLimited(t *testing.T) {
+	longtest.Slow(t)
 	b := testStore(t, 0)
 	for first := 0; first < 2000; first += 100 {
 		var batch storage.Batch
@@ -163,6 +165,7 @@ func TestGarbageBetweenLongKeysIsLimited(t *testing.T) {
 
 // Garbage with long keys takes long to examine, so its writers must pay more than its bytes.
 func TestCollectionKeepsUpWithLongKeys(t *testing.T) {
+	longtest.Slow(t)
 	b := testStore(t, 0)
 	var batch storage.Batch
 	for i := range 100 {
@@ -177,6 +180,7 @@ func TestCollectionKeepsUpWithLongKeys(t *testing.T) {
 // TestCollectionRewritesLiveValues overwrites some values until the ones that never change have been copied to the end
 // of the value log. While an earlier state is held or pinned, its values must remain.
 func TestCollectionRewritesLiveValues(t *testing.T) {
+	longtest.Slow(t)
 	b := testStore(t, 0)
 	constant, want := storage.Batch{Hold: storage.HoldThis}, map[string]string{}
 	for i := range 300 {
@@ -377,6 +381,7 @@ func TestCollectFreesDeletedValues(t *testing.T) {
 
 // Reads or snapshots that overlap always pin some state. That must only keep what was written since the oldest one.
 func TestValueLogStaysSmallWithOverlappingPins(t *testing.T) {
+	longtest.Slow(t)
 	b := testStore(t, 0)
 	const savesPerPin = 48
 	batch := storage.Batch{Writes: []storage.Write{{Key: []byte("key"), Value: make([]byte, b.opts.MemTableBytes*3/4)}}}

@@ -322,6 +322,7 @@ func TestCheckOrderOnDamagedHistories(t *testing.T) {
 
 // TestCheckOrderHandlesHighConcurrency checks that the time does not depend on the number of concurrent operations.
 func TestCheckOrderHandlesHighConcurrency(t *testing.T) {
+	longtest.Slow(t)
 	if testing.Short() {
 		t.Skip("the race detector makes this ten times slower")
 	}

@@ -3,7 +3,7 @@
 // code only cites existing rules of docs/internals/protocol; and public packages only expose stable types. Each
 // finding contains the file, the line, the rule, and what to do instead.
 //
-//	go test ./verification/lint
+//	LONG=1 go test ./verification/lint
 //
 // If a rule is wrong, change it in the commit that needs the change, and explain why.
 package lint

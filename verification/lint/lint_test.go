@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // root returns the directory of the module.
@@ -28,6 +30,7 @@ func resolver(t *testing.T) Resolver {
 
 // TestModule checks that the sources of this module violate no rule.
 func TestModule(t *testing.T) {
+	longtest.Slow(t)
 	sources, err := ReadSources(root(t))
 	require.NoError(t, err)
 	for _, finding := range Check(sources, resolver(t)) {

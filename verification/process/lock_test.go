@@ -9,12 +9,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // TestLockEndsItsCommands checks that a command run by `epaxos lock` ends together with the process that holds the
 // lock, including all its child processes, regardless of the signal. Another process must not be able to acquire the
 // lock before that.
 func TestLockEndsItsCommands(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := startCluster(t, 1)
 	profile := filepath.Join(c.Dir(), "client.yaml")

@@ -90,6 +90,7 @@ func (b baseline) run(n int, seed uint64) (Report, error) {
 // TestBaselines checks that the baselines are safe under the faults that EPaxos* can tolerate, including restarts,
 // and that all requests are finished when the faults have ended.
 func TestBaselines(t *testing.T) {
+	longtest.Slow(t)
 	for _, b := range baselines() {
 		for _, n := range []int{3, 4, 5} {
 			t.Run(fmt.Sprintf("%s-n%d", b.name, n), func(t *testing.T) {

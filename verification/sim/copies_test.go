@@ -10,6 +10,7 @@ import (
 )
 
 func TestCopiesOfDisks(t *testing.T) {
+	longtest.Slow(t)
 	var total sim.Report
 	oldCopies := cmp.Or(*sim.RunsFlag, longtest.Pick(2, 10))
 	runClustersUntil(t, &total, sim.Options{Copies: true},

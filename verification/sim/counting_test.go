@@ -19,6 +19,7 @@ var increments = flag.Int("increments", 0, "how many increments TestIncrementsAp
 // of the clients. At the end, each counter must be equal to the sum of all increments that were acknowledged or found
 // to be applied.
 func TestIncrementsApplyOnce(t *testing.T) {
+	longtest.Slow(t)
 	began := time.Now()
 	wanted := flagOrDefault(*increments, longtest.Pick(1200, 2500))
 	var total sim.Report

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // plantedOptions returns a run that fails after two kinds of faults and some responses.
@@ -41,6 +43,7 @@ func plantedSeed(t *testing.T) (Options, Report, *Violation) {
 // TestShrink checks that a run can be reduced to a few replicas and requests, and to the two faults that are needed for
 // the failure. There can be one more if it delays the responses.
 func TestShrink(t *testing.T) {
+	longtest.Slow(t)
 	options, _, found := plantedSeed(t)
 	small := Shrink(options, found, 300)
 	if n := len(small.Options.KeepFaults); n < 2 || n > 3 {
@@ -69,6 +72,7 @@ func TestShrinkStops(t *testing.T) {
 // TestExplain checks that the text helps to find a bug: it must contain the invariant, the command to run the seed
 // again, and the relevant lines of the trace.
 func TestExplain(t *testing.T) {
+	longtest.Slow(t)
 	options, report, found := plantedSeed(t)
 	text := Explain(options, report, found, false)
 	t.Log(text)

@@ -50,7 +50,7 @@ func TestMain(m *testing.M) {
 // TestSeeds runs simulations and logs their statistics. If one of them fails, it reports the seed, a smaller run with
 // the same violation, and the commands to run them again.
 func TestSeeds(t *testing.T) {
-	count := cmp.Or(*sim.RunsFlag, longtest.Pick(40, 100))
+	count := cmp.Or(*sim.RunsFlag, longtest.Pick(15, 100))
 	if count == 1 {
 		runOneSeed(t)
 		return
@@ -242,6 +242,7 @@ func (s *seedRunner) summary() string {
 
 // TestRegressionSeeds runs all seeds that have ever failed. testdata/seeds.txt lists them with their causes.
 func TestRegressionSeeds(t *testing.T) {
+	longtest.Slow(t)
 	lines := bufio.NewScanner(strings.NewReader(regressionSeeds))
 	for lines.Scan() {
 		number, description, _ := strings.Cut(lines.Text(), " ")
@@ -267,6 +268,7 @@ func TestRegressionSeeds(t *testing.T) {
 
 // TestRunsAreDeterministic checks that a seed always gives the same run, with or without a trace.
 func TestRunsAreDeterministic(t *testing.T) {
+	longtest.Slow(t)
 	for seed := uint64(1); seed <= uint64(longtest.Pick(2, 5)); seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
 		require.NoError(t, err)

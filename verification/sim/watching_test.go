@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/sim"
 )
 
@@ -17,6 +18,7 @@ var reconnects = flag.Int("reconnects", 0,
 // difficult, watchers often switch to another replica or lose a response, while replicas crash, damage their
 // files and begin new epochs. A replica may only ask for a resync if it has lost a change.
 func TestWatchesMissNoChange(t *testing.T) {
+	longtest.Slow(t)
 	began := time.Now()
 	wanted := flagOrDefault(*reconnects, 2500)
 	var total sim.Report

@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 func TestBenchUsage(t *testing.T) {
@@ -35,6 +36,7 @@ func TestBenchUsage(t *testing.T) {
 // TestBenchOutputFormatsAgree checks that all output formats agree, and that --out writes the same files as an
 // experiment.
 func TestBenchOutputFormatsAgree(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	dir := t.TempDir()

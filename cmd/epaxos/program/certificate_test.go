@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 func TestCertificateCommands(t *testing.T) {
@@ -40,6 +41,7 @@ func TestCertificateCommands(t *testing.T) {
 
 // A client needs no profile. Without the authority, "access add" only sets rights.
 func TestClientWithoutAProfile(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	file := servertest.StartCluster(t, 1)
 	dir := filepath.Dir(file)

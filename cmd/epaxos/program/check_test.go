@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -47,6 +48,7 @@ func TestCheckStoppedMachine(t *testing.T) {
 
 // The machine has the configuration that serve would use, and a flag of the connection adds the cluster.
 func TestCheckObeysTheEnvironmentAndTheEndpoint(t *testing.T) {
+	longtest.Slow(t)
 	env := map[string]string{cli.ConfigEnv: initCluster(t).ConfigPaths[0]}
 	got := runCommand(t.Context(), "", env, "check", "--machine", "--timeout", "100ms")
 	if !strings.Contains(collapseSpaces(got.stdout), "certificate ok") {

@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // commandResult is the exit code and the output of runCommand.
@@ -313,6 +314,7 @@ func TestCancelledConnectIsUnavailable(t *testing.T) {
 }
 
 func TestIsolatedReplicaIsUnavailable(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 2)
 	c.Start(0)

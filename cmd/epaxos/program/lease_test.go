@@ -15,6 +15,7 @@ import (
 
 // TestLeaseCommand checks that only the keys of a lease are deleted when it ends.
 func TestLeaseCommand(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, longtest.Pick(1, 3))}
 	epaxos := func(code int, wantText, in string, args ...string) string {

@@ -36,6 +36,7 @@ func addReplica(
 
 // TestMemberCommands adds, promotes, replaces and removes replicas, using one command each.
 func TestMemberCommands(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 3)
 	c.StartAll()
@@ -149,6 +150,7 @@ func memberAddr(t *testing.T, got commandResult, i int) string {
 
 // TestForceNewCluster continues with one directory of three, and adds replicas to it.
 func TestForceNewCluster(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -207,6 +209,7 @@ func TestForceNewCluster(t *testing.T) {
 
 // TestCommandsWhileEpochsAreRenewed runs commands while a voter is absent, and epochs begin with the same members.
 func TestCommandsWhileEpochsAreRenewed(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 3)
 	c.StartAll()
@@ -238,6 +241,7 @@ func TestCommandsWhileEpochsAreRenewed(t *testing.T) {
 
 // TestMemberAddSurvivesACrash crashes the only replica that the command was told of.
 func TestMemberAddSurvivesACrash(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 3)
 	c.StartAll()

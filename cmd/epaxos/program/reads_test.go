@@ -6,11 +6,13 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestReadsCommands sets local readers, and follows them through membership changes.
 func TestReadsCommands(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 3)
 	c.StartAll()

@@ -20,10 +20,12 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/prompt"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // TestShell runs commands from a pipe. Each command sees the effects of the previous ones.
 func TestShell(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	for i, c := range []struct {

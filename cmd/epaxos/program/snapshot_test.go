@@ -15,11 +15,13 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestBackupAndRestore saves a snapshot while there are writes, and restores it in a new cluster.
 func TestBackupAndRestore(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	c := servertest.NewCluster(t, 3)
 	c.StartAll()

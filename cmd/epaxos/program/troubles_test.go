@@ -18,6 +18,7 @@ import (
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -47,6 +48,7 @@ func metricsOf(s *server.Server) string {
 }
 
 func TestCheckNamesTheKeysThatDiffer(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	cluster := servertest.NewCluster(t, 2)
 	for i, value := range []string{"value-A", "value-B"} {
@@ -83,6 +85,7 @@ func (b *syncBuffer) String() string {
 }
 
 func TestReplicaThatHangsSaysSo(t *testing.T) {
+	longtest.Slow(t)
 	t.Parallel()
 	cluster, log, release := servertest.NewCluster(t, 1), &syncBuffer{}, make(chan struct{})
 	cluster.Configure = func(c *server.Config) { c.Logger = slog.New(slog.NewTextHandler(log, nil)) }

@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 const budgetBytes = 4 << 20
@@ -130,6 +132,7 @@ func TestCopiesInErrorsArePaidFor(t *testing.T) {
 }
 
 func TestHostilePrograms(t *testing.T) {
+	longtest.Slow(t)
 	const prelude = `local s, t = ('x'):rep(20000), {} `
 	const variables = ", a, b, c, d, e, g, h, j, k, l, m, n, o, p, q, r, v, w, x, y, z"
 	forever := func(expression string) string { return "for i = 1, 1e9 do t[i] = " + expression + " end" }
