@@ -17,7 +17,9 @@ type campaign struct {
 	options            options
 	root               string
 	out                io.Writer
-	mu                 sync.Mutex // protects out and results while mutants run
+	combination        *combination
+	shared             *testRunner // builds the combination
+	mu                 sync.Mutex  // protects out and results while mutants run
 	results            []result
 	passedControlCount int // detectors that found nothing in the unchanged code
 }
@@ -49,19 +51,21 @@ func (c *campaign) runMutants(all []mutant) error {
 
 // runMutant plants a bug, and runs its detectors until it has been found.
 func (c *campaign) runMutant(m mutant) (err error) {
-	changed, err := m.apply(c.root)
-	if err != nil {
-		return err
+	runner := c.shared
+	if !c.combination.contains[m.name] {
+		var changed map[string][]byte
+		if changed, err = m.apply(c.root); err != nil {
+			return err
+		}
+		if runner, err = newTestRunner(c.root, changed); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, runner.close()) }()
 	}
-	runner, err := newTestRunner(c.root, changed, c.options.cpuLimit)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, runner.close()) }()
 	r := result{mutant: m}
 	killed := false
 	for _, d := range m.detectors {
-		o, err := runner.run(d)
+		o, err := runner.run(d, m.name, c.options.cpuLimit)
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.name, err)
 		}
@@ -100,9 +104,9 @@ func (c *campaign) addResult(r result) {
 	fmt.Fprintf(c.out, "%-32s %6.2f s  %s\n", r.mutant.name, r.cpuTime.Seconds(), line)
 }
 
-// runControls runs each successful detector on the unchanged code, with at least as many seeds as were needed to find a
-// bug. If it also fails there, its violation is meaningless.
-func (c *campaign) runControls() (err error) {
+// runControls runs each successful detector without a bug, with at least as many seeds as were needed to find one.
+// If it also fails there, its violation is meaningless.
+func (c *campaign) runControls() error {
 	longest := map[string]detector{}
 	var names []string
 	for _, r := range c.results {
@@ -121,14 +125,9 @@ func (c *campaign) runControls() (err error) {
 			longest[d.String()] = d
 		}
 	}
-	runner, err := newTestRunner(c.root, nil, 10*c.options.cpuLimit)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, runner.close()) }()
 	slices.Sort(names)
 	for _, name := range names {
-		o, err := runner.run(longest[name])
+		o, err := c.shared.run(longest[name], "", 10*c.options.cpuLimit)
 		switch {
 		case err != nil:
 			return err

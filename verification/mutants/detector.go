@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -106,18 +107,19 @@ type testRunner struct {
 	root        string // root directory of the module
 	tempDir     string // directory for its files
 	overlayPath string // -overlay file for the go command; empty for the unchanged code
-	cpuLimit    time.Duration
-	binaries    map[string]string // test binaries by directory
+
+	mu       sync.Mutex        // is held during a build
+	binaries map[string]string // test binaries by directory
 }
 
 // newTestRunner returns a runner that builds the module with the changed files, using an overlay in a temporary
 // directory.
-func newTestRunner(root string, changed map[string][]byte, budget time.Duration) (*testRunner, error) {
+func newTestRunner(root string, changed map[string][]byte) (*testRunner, error) {
 	dir, err := os.MkdirTemp("", "mutant")
 	if err != nil {
 		return nil, err
 	}
-	runner := &testRunner{root: root, tempDir: dir, cpuLimit: budget, binaries: map[string]string{}}
+	runner := &testRunner{root: root, tempDir: dir, binaries: map[string]string{}}
 	if len(changed) == 0 {
 		return runner, nil
 	}
@@ -140,6 +142,8 @@ func (runner *testRunner) close() error { return os.RemoveAll(runner.tempDir) }
 
 // build builds the tests of a package. This is done only once.
 func (runner *testRunner) build(dir string) (string, error) {
+	runner.mu.Lock()
+	defer runner.mu.Unlock()
 	if path, done := runner.binaries[dir]; done {
 		return path, nil
 	}
@@ -171,20 +175,20 @@ const cpuLimitScript = `ulimit -t "$0" && exec "$@"`
 // wallClockFactor is how much longer than its CPU time a detector can take on a busy machine.
 const wallClockFactor = 20
 
-// run runs a detector on one CPU.
-func (runner *testRunner) run(d detector) (outcome, error) {
+// run runs a detector on one CPU. If the code is a combination, mutant selects its bug.
+func (runner *testRunner) run(d detector, mutant string, cpuLimit time.Duration) (outcome, error) {
 	binary, err := runner.build(d.dir)
 	if err != nil {
 		return outcome{}, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), wallClockFactor*runner.cpuLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), wallClockFactor*cpuLimit)
 	defer cancel()
-	seconds := strconv.Itoa(max(1, int(runner.cpuLimit.Seconds())))
+	seconds := strconv.Itoa(max(1, int(cpuLimit.Seconds())))
 	arguments := append([]string{"-c", cpuLimitScript, seconds, binary, "-test.timeout=0"}, d.arguments()...)
 	command := exec.CommandContext(ctx, "sh", arguments...)
 	command.Dir = filepath.Join(runner.root, filepath.FromSlash(d.dir))
 	// In protocol scripts, a difference from the expected output must not end the run.
-	command.Env = append(os.Environ(), "GOMAXPROCS=1", "LONG=1", "SCRIPT_INVARIANTS_ONLY=1")
+	command.Env = append(os.Environ(), "GOMAXPROCS=1", "LONG=1", "SCRIPT_INVARIANTS_ONLY=1", selectorVariable+"="+mutant)
 	var output bytes.Buffer
 	command.Stdout, command.Stderr = &output, &output
 	failed := command.Run()
@@ -199,7 +203,7 @@ func (runner *testRunner) run(d detector) (outcome, error) {
 	if o.violation == nil {
 		o.failure = tail(output.String(), 3)
 		if ctx.Err() != nil || strings.Contains(output.String(), "SIGXCPU") {
-			o.failure = fmt.Sprintf("not done after %v", runner.cpuLimit)
+			o.failure = fmt.Sprintf("not done after %v", cpuLimit)
 		}
 	}
 	return o, nil

@@ -3,9 +3,10 @@
 //
 // Each file in the catalogue describes a bug: the rule that it violates, where it has happened, the changed lines,
 // and the tests that must find it (the detectors). We use the -overlay flag of the go command to compile the changed
-// code, so there is no need to modify any file. Then we run the detectors in their order: random schedules of the core,
-// simulations, exhaustive exploration, or scripts. A detector has only found the bug if it reports the violation of a
-// known invariant ("violation of"). Panics, timeouts and differences in expected output do not count.
+// code, so there is no need to modify any file. Most bugs share one build, see combine.go. Then we run the detectors in
+// their order: random schedules of the core, simulations, exhaustive exploration, or scripts. A detector has only found
+// the bug if it reports the violation of a known invariant ("violation of"). Panics, timeouts and differences in
+// expected output do not count.
 //
 // At the end, we run each successful detector on the unchanged code with at least as many seeds, where it must not find
 // a violation.

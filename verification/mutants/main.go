@@ -53,6 +53,13 @@ func run(o options, pattern string) (err error) {
 	if len(all) == 0 {
 		return fmt.Errorf("no mutant matches %q", pattern)
 	}
+	if c.combination, err = combine(root, all); err != nil {
+		return err
+	}
+	if c.shared, err = newTestRunner(root, c.combination.changedFiles()); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.shared.close()) }()
 	if err := c.runMutants(all); err != nil {
 		return err
 	}
