@@ -82,7 +82,8 @@ func limitOf(op *wire.Op) string {
 	returned := fmt.Sprintf("a transaction can return %d KiB of values", wire.ResultMax>>10)
 	switch op.Kind {
 	case wire.OpIncrement:
-		return fmt.Sprintf("the sum must be between %d and %d, and %s", math.MinInt64, math.MaxInt64, returned)
+		return fmt.Sprintf("the sum must be between %d and %d; in a transaction, it also counts as a returned value",
+			math.MinInt64, math.MaxInt64)
 	case wire.OpAppend:
 		return fmt.Sprintf("after its appends, the values of a request can have %d bytes: put the whole value instead",
 			wire.GrowthBytesMax)

@@ -134,7 +134,8 @@ func OpDeletePage(span Span) Op {
 }
 
 // Txn builds a transaction. If all conditions are true, the operations of Then are executed, otherwise those of Else.
-// All of this is a single atomic step. If one of the writes cannot be done, none takes effect, see OpError.
+// All of this is a single atomic step. If one of the writes cannot be done, none takes effect, see OpError. An
+// operation with a condition of its own, such as OpPutIfAbsent, is only skipped if that is false.
 type Txn struct {
 	client   *Client
 	ctx      context.Context

@@ -278,10 +278,11 @@ func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.Repl
 	if s.Members.Epoch < newest.Members.Epoch && !s.Members.SameAs(&newest.Members) {
 		advice = append(advice, "it does not know the current members yet: check its connections to the others")
 	}
-	laggardCatchesUp := slices.ContainsFunc(all, func(r cli.ReplicaStatus) bool {
-		return r.Reachable && r.Replica == s.HeldBy && r.Status.IsCatchingUp()
+	// One that catches up or is on probation has a finding of its own, with better advice.
+	laggardExplains := slices.ContainsFunc(all, func(r cli.ReplicaStatus) bool {
+		return r.Reachable && r.Replica == s.HeldBy && (r.Status.IsCatchingUp() || !r.Status.Admitted)
 	})
-	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold && !laggardCatchesUp {
+	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold && !laggardExplains {
 		advice = append(advice, fmt.Sprintf("replica %d is behind and makes no progress: start, repair or replace it",
 			s.HeldBy))
 	}

@@ -193,7 +193,8 @@ func addCommand(env *cli.Env) *cobra.Command {
 		Use:   "add KEY",
 		Short: "Add to a counter without reading it",
 		Long: "Adds to a counter like \"epaxos incr\", but prints neither the sum nor the version. In return,\n" +
-			"clients in all regions can add to the same key without waiting for each other.",
+			"clients in all regions can add to the same key without waiting for each other.\n" +
+			"Their order must not matter, so a sum beyond 64 bits wraps around instead of failing.",
 		Example: "  epaxos add visits\n  epaxos add stock --by -3",
 		Args:    cobra.ExactArgs(1),
 	})

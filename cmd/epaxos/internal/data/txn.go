@@ -58,6 +58,7 @@ without running it. Transactions wait for each other if one writes what the othe
 
 If a write cannot be done, for example because its lease has ended, none takes effect. That
 includes a del-range of more than about 900 keys: "epaxos del --prefix" deletes any number.
+A put-if-absent that finds its key is skipped, and the rest takes effect: use "if" to stop all.
 
 If the values do not fit into one response, some are marked as too large: read these keys
 one by one. The exit code is 1 if a condition did not hold, also if "else" succeeded.`

@@ -80,7 +80,7 @@ func undoCommand(env *cli.Env) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "write the keys, instead of printing the plan")
 	cmd.Flags().BoolVar(&partial, "partial", false, "undo the other keys even if some are conflicts")
-	cmd.MarkFlagsOneRequired("since")
+	_ = cmd.MarkFlagRequired("since") // the flag exists
 	return cmd
 }
 
