@@ -17,7 +17,9 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/poll"
 )
@@ -79,6 +81,35 @@ func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
 	_, err := client.PlanUndo(ctx, span, clients.Selection{})
 	require.ErrorIs(t, err, clients.ErrHistoryGap, "violation of watch")
 	poll.Until(t, "the damage is counted", func() (any, bool) { return nil, c.Servers[0].Status().JournalGaps > 0 })
+}
+
+// Rule H13. After a power failure, one voter stays down and another has a wrong clock, so there is no agreed time.
+func TestHistoryIsWholeAfterAStartWithAWrongClock(t *testing.T) {
+	t.Parallel()
+	ctx, since := testContext(t), time.Now().Add(-time.Minute)
+	c := startCluster(t, 3)
+	must(c.Dial(ctx).Put(ctx, "k", nil))(t)
+	c.awaitConvergence()
+	for i := range 3 {
+		c.Stop(i)
+	}
+	require.NoError(t, os.RemoveAll(filepath.Join(c.Config(1).Dir, "journal"))) // so that the other voter must answer
+	c.Start(1)
+	c.Configure = func(config *server.Config) {
+		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
+			right := c.Expiry.WallClock
+			c.Expiry.WallClock = func(at time.Duration) time.Duration { return right(at) - time.Hour }
+		})
+	}
+	c.Start(0)
+	client := c.Dial(ctx)
+	must(client.Delete(ctx, "k"))(t)
+	var types []clients.EventType
+	for change, err := range client.History(ctx, clients.SingleKey("k"), since) {
+		require.NoError(t, err)
+		types = append(types, change.Type)
+	}
+	require.Equal(t, []clients.EventType{clients.EventPut, clients.EventDelete}, types, "violation of watch")
 }
 
 // Rules H13 and H14.

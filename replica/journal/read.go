@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica/watch"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // page limits a response. The first change always fits.
@@ -122,6 +123,21 @@ func (r *Reader) executedBefore(unixMillis uint64) wire.InstanceSet {
 	}
 	pass(&r.End)
 	return executed
+}
+
+// LastMillis returns the time of the last readable block, or 0.
+func LastMillis(files storage.Journal) (unixMillis uint64) {
+	for _, file := range slices.Backward(files.Files()) {
+		for b, err := range blocksOf(files, file) {
+			if err == nil {
+				unixMillis = b.After.UnixMillis
+			}
+		}
+		if unixMillis != 0 {
+			break
+		}
+	}
+	return unixMillis
 }
 
 // describe returns a change for history, or false if it is hidden.
