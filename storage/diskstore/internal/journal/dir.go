@@ -59,7 +59,7 @@ type Usage struct {
 type Dir struct {
 	options  Options
 	keepFree atomic.Uint64
-	isShort  atomic.Bool   // whether the disk has less than keepFree
+	isShort  atomic.Bool   // whether the disk has less than keepFree, or a file cannot be deleted
 	grown    chan struct{} // holds a token if the journal has exceeded its size
 	stop     chan struct{}
 	trimmer  sync.WaitGroup

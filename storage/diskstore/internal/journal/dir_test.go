@@ -120,3 +120,21 @@ func TestStartsAndFailuresBeginAFile(t *testing.T) {
 	d.Append([]byte("f"))
 	require.EqualValues(t, 1, d.Usage().Failures)
 }
+
+func TestJournalStopsGrowingWhileItCannotDelete(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "journal")
+	obstacle := filepath.Join(path, "1.changes", "x") // even root cannot delete a directory that is not empty
+	require.NoError(t, os.MkdirAll(obstacle, 0o700))
+	d := open(t, path)
+	d.KeepFree(10_001)
+	require.Error(t, d.trim(time.Now()))
+	d.Append([]byte("lost"))
+	require.Len(t, d.Files(), 1, "violation of boundedness: it appends to a full disk")
+
+	require.NoError(t, os.Remove(obstacle))
+	require.NoError(t, d.trim(time.Now()))
+	d.KeepFree(0)
+	require.NoError(t, d.trim(time.Now()))
+	d.Append([]byte("kept"))
+	require.Equal(t, []string{"kept"}, contents(t, d))
+}

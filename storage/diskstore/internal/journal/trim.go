@@ -39,6 +39,7 @@ func (d *Dir) trim(now time.Time) error {
 			return nil
 		}
 		if err := d.deleteOldest(files); err != nil {
+			d.isShort.Store(true) // or nothing would limit the journal
 			return err
 		}
 	}
