@@ -51,11 +51,17 @@ func newUndoJSON(undo *clients.Undo, written int) *undoJSON {
 }
 
 func undoCommand(env *cli.Env) *cobra.Command {
-	var yes, partial bool
+	var yes, partial, all bool
 	cmd := newSelectionCommand(env, &cobra.Command{
 		Use: "undo KEY | --prefix PREFIX", Short: "Take back the changes since a time", Long: undoHelp,
 		Example: "  epaxos undo colour --since 10m\n  epaxos undo --prefix user/ --since 1h --user bob --only-deletes --yes",
 	}, func(ctx context.Context, f *selectionFlags, client *clients.Client, span clients.Span) error {
+		switch {
+		case all && !f.keys.cmd.Flags().Changed("prefix"):
+			return cli.UsageErrorf("--all requires --prefix")
+		case span == clients.Span{} && !all:
+			return cli.UsageErrorf("an empty prefix would undo the changes of every key: add --all if you want that")
+		}
 		undo, err := client.PlanUndo(ctx, span, f.selection)
 		if errors.Is(err, clients.ErrHistoryGap) {
 			return fmt.Errorf("nothing was changed: %w. Start the voters that are down, use a later --since, "+
@@ -80,6 +86,7 @@ func undoCommand(env *cli.Env) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "write the keys, instead of printing the plan")
 	cmd.Flags().BoolVar(&partial, "partial", false, "undo the other keys even if some are conflicts")
+	cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: undo the changes of all keys of the cluster")
 	cmd.MarkFlagsOneRequired("since")
 	return cmd
 }
@@ -133,7 +140,7 @@ func printUndoHint(c *cli.ClientFlags, client *clients.Client, prefix string, be
 	since, until := began.Add(-client.ClockError()), time.Now().Add(requestLeadMax-client.ClockError())
 	fmt.Fprintf(c.Env.Stderr,
 		"to take this back: epaxos undo --prefix %s --only-deletes --user %s --since %s --until %s\n",
-		shellWord(prefix), shellWord(c.User), formatMoment(since), formatMoment(until))
+		cli.Choose(prefix == "", "'' --all", shellWord(prefix)), shellWord(c.User), formatMoment(since), formatMoment(until))
 }
 
 // shellWord quotes a text for a shell, without control characters.
