@@ -42,7 +42,7 @@ type Change struct {
 type HistoryValue struct {
 	Value   []byte
 	Version uint64
-	Expires time.Time // zero if it had no TTL
+	Expires time.Time // zero if it had no TTL, and in 1970 if the end of its TTL is unknown
 	Leased  bool      // whether it was attached to a lease
 	NotKept bool      // whether Value is missing, because large values have exceeded the size of the journal
 }

@@ -150,7 +150,7 @@ func (u *Undo) step(key string) UndoStep {
 	case k.current.equals(&k.target):
 		return UndoStep{key, UndoDone, ""}
 	case !k.target.expires.IsZero() && time.Until(k.target.expires) <= 0:
-		return UndoStep{key, UndoSkip, "its earlier value has expired"}
+		return UndoStep{key, UndoSkip, "its earlier value has expired, or the end of its TTL is unknown"}
 	case k.conflict != "":
 		return UndoStep{key, UndoConflict, k.conflict}
 	case k.target.isUnknown:

@@ -18,6 +18,9 @@ func (Machine) Event(c *execution.Change) (e execution.Event, ok bool, err error
 		if !rec.found {
 			return execution.Event{Kind: execution.EventDelete, Version: rec.version}, true, nil
 		}
+		if rec.expiry.ttlMillis > 0 {
+			rec.expiry.deadline = max(rec.expiry.deadline, 1) // Store.Put sets none without an agreed time
+		}
 		return execution.Event{
 			Kind: execution.EventPut, Value: rec.value, Version: rec.version,
 			ExpiresAt: rec.expiry.deadline, IsLeased: !rec.lease.IsZero(),

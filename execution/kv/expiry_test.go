@@ -44,3 +44,11 @@ func TestLargestHeaderFitsIntoTheHead(t *testing.T) {
 	}
 	require.LessOrEqual(t, len(rec.encode()), execution.HeadBytes)
 }
+
+// A command that sets a TTL without an agreed time stores no deadline. An undo must not bring such a key back for good.
+func TestEventShowsATTLWithoutADeadline(t *testing.T) {
+	rec := keyState{found: true, version: 1, expiry: expiry{stamp: 1, ttlMillis: 60_000}}
+	e, _, err := Machine{}.Event(&execution.Change{Kind: execution.ChangePut, Value: rec.encode()})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, e.ExpiresAt, "violation of watch: the key seems to have no TTL")
+}
