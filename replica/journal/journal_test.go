@@ -309,3 +309,27 @@ func FuzzBlock(f *testing.F) {
 		files.history(t, "", 0)
 	})
 }
+
+// BenchmarkHistoryOfOneKey measures the processor time of a search through all changes. The files are in memory.
+func BenchmarkHistoryOfOneKey(b *testing.B) {
+	for _, changes := range []int{100_000, 1_000_000} {
+		b.Run(fmt.Sprint(changes), func(b *testing.B) {
+			f, value := newFixture(), strings.Repeat("x", 100)
+			f.save("wanted=1")
+			for i := 1; i <= changes; i++ {
+				f.execute(fmt.Sprintf("key/%08d=%s", i, value))
+				if i%500 == 0 {
+					f.save()
+				}
+				if i%25_000 == 0 { // about the size of a file
+					f.restart()
+				}
+			}
+			f.save("wanted=2")
+			for b.Loop() {
+				lines, _ := f.history(b, "wanted", 0)
+				require.Equal(b, []string{"wanted=1", "wanted=2"}, lines)
+			}
+		})
+	}
+}
