@@ -17,8 +17,8 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"isProse":   func(cell string) bool { return len(cell) > 32 },
 }).Parse(pageText))
 
-// HTML returns the report as a page without external resources: the findings, the figures, the method, and then the
-// folded tables.
+// HTML returns the report as a page without external resources: the first figure, the findings, the other figures, the
+// method, and then the folded tables.
 func (r *Report) HTML() string {
 	var b strings.Builder
 	if err := pageTemplate.Execute(&b, r); err != nil {
