@@ -74,6 +74,10 @@ type Status struct {
 	DiskFree      uint64           `json:"disk_free"`
 	// DiskFreeMin is the DiskFree below which the replica refuses new data. It grows with the data.
 	DiskFreeMin uint64 `json:"disk_free_min,omitempty"`
+	// DiskLow is set if the replica refuses new data, because its disk or that of a voter that it needs is nearly full.
+	DiskLow bool `json:"disk_low,omitempty"`
+	// LowDisks contains the voters whose own disk is nearly full, as far as they have told this replica.
+	LowDisks []ReplicaID `json:"low_disks,omitempty"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
 	// AgreedTime is the time by the clocks of a majority of the voters, or zero if the replica does not know it.

@@ -104,6 +104,19 @@ func (n *Node) quorumDiskLevel() diskLevel {
 	return fullest
 }
 
+// lowDisks returns the voters whose disks have no room for new data, by their last reports.
+func (n *Node) lowDisks() (low []epaxos.ReplicaID) {
+	if n.isVoter() && n.diskLevel != spaceAmple {
+		low = append(low, n.config.ID)
+	}
+	for _, p := range n.peers.All {
+		if p.IsVoter && p.Replica != n.config.ID && diskLevel(p.DiskLevel) != spaceAmple {
+			low = append(low, p.Replica)
+		}
+	}
+	return low
+}
+
 // allowsUser reports whether a user who is not an administrator may propose a request that adds no data.
 func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
 	switch {

@@ -122,6 +122,7 @@ func (l *loop) publishStatus() {
 	l.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
 	status.DiskFreeMin = max(l.node.FreeBytesMin(usage), n.Transfer.NeededFreeBytes)
+	status.DiskLow, status.LowDisks = n.DiskLow, n.LowDisks
 	l.addJournal(status)
 	l.addWarnings(status, &n, usage)
 	if before := l.published.status.Swap(status); before != nil {
