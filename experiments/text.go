@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
@@ -47,17 +48,12 @@ func countOf(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-var siteNames = map[string]string{
-	"CA": "California", "VA": "Virginia", "EU": "Europe", "OR": "Oregon", "JP": "Japan", "SG": "Singapore",
-	"SP": "São Paulo",
-}
-
-// siteName spells out a site of our own profiles. In those of users, CA may be Canada.
+// siteName spells out a site of our own profiles.
 func (c comparison) siteName(site string) string {
 	if !c.options.hasNamedProfile() {
 		return site
 	}
-	return cmp.Or(siteNames[site], site)
+	return wan.SpellOut(site)
 }
 
 // listSites separates names by commas, or by semicolons if they contain commas.

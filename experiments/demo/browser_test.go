@@ -102,6 +102,27 @@ func (b *browser) call(method string, params object) object {
 	}
 }
 
+// resize sets the size of the window.
+func (b *browser) resize(width, height int) {
+	b.call("Emulation.setDeviceMetricsOverride",
+		object{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < height})
+}
+
+// isVisible reports whether all elements of a selector are completely on the screen, and whether nothing covers them.
+func (b *browser) isVisible(selector string) bool {
+	return b.eval("{ const all = [...document.querySelectorAll(`" + selector + "`)]" + `
+		all.length > 0 && all.every(e => {
+			const box = e.getBoundingClientRect(), x = box.left + box.width / 2
+			return [box.top + 2, box.bottom - 2].every(y => e.contains(document.elementFromPoint(x, y)))
+		}) }`).(bool)
+}
+
+func (b *browser) pressRightArrow() {
+	for _, event := range []string{"rawKeyDown", "keyUp"} {
+		b.call("Input.dispatchKeyEvent", object{"type": event, "key": "ArrowRight", "windowsVirtualKeyCode": 39})
+	}
+}
+
 func (b *browser) open(url string) {
 	b.call("Page.navigate", object{"url": url})
 	b.awaitText("html", "")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/httpguard"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
@@ -93,13 +95,21 @@ func (p *page) handler() http.Handler {
 
 func (p *page) conflicts() float64 { return p.conflictPercent.Load().(float64) }
 
+// regionName spells out the sites of our own tables.
+func (p *page) regionName(i int) string {
+	if slices.Contains(wan.Names(), p.options.RTTProfile) {
+		return wan.SpellOut(p.cluster.Region(i))
+	}
+	return p.cluster.Region(i)
+}
+
 func (p *page) serveState(w http.ResponseWriter, _ *http.Request) {
 	state := pageState{
 		Keep: p.options.KeepRunning, ControlsEnabled: p.controlsEnabled.Load(), Emulated: p.cluster.Emulator != nil,
 		Clients: p.options.ClientsPerRegion, ConflictPercent: p.conflicts(), SecondsMax: timelineSeconds,
 	}
 	for i, t := range p.timelines {
-		region := regionState{Name: p.cluster.Region(i), Seconds: t.seconds()}
+		region := regionState{Name: p.regionName(i), Seconds: t.seconds()}
 		region.Crashed, region.CutOff = p.cluster.Faults(epaxos.ReplicaID(i + 1))
 		state.Regions = append(state.Regions, region)
 	}

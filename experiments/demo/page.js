@@ -1,8 +1,9 @@
 // The parts of the page that only the demo has: what the clients of each region see, and the controls. This script
-// follows that of the status page, and uses its functions make, byID, duration, members and trip.
+// follows that of the status page, and uses its make, byID, enumerate, duration, members, titles and trip.
 'use strict'
 {
   const recentSeconds = 3 // the time that the numbers describe
+  const patience = 3000 // milliseconds without a response, after which we no longer know what the demo does
   const paths = {
     fast: ['Fast: one round trip', '--good'],
     slow: ['Slow: two round trips', '--warn'],
@@ -10,6 +11,8 @@
   }
   let cards = [] // one for each region
   let changes = 0 // grows when a control is used and when it has responded, which makes requested states outdated
+  let unanswered = 0 // uses of controls that the demo has not confirmed yet
+  let lastControl = Promise.resolve()
   let dragging = false
   let failure = '' // why the last use of a control has failed
 
@@ -33,7 +36,6 @@
         'writes as soon as the nearest quorum has them.',
     ),
   )
-  document.querySelector('main').append(make('section', {id: 'notice', class: 'wide', role: 'status', hidden: ''}))
   const network = make(
     'section',
     {id: 'network'},
@@ -60,6 +62,7 @@
       make('p', {}, make('b', {}, 'Crash'), ' stops the replica of a region. Its clients move to another region.'),
       make('p', {}, make('b', {}, 'Cut off'), ' disconnects a whole region. Its replica runs, but its clients are stuck.'),
     ),
+    make('section', {id: 'notice', class: 'wide', role: 'status', hidden: ''}),
     make('div', {id: 'regions', class: 'wide'}),
     make('div', {id: 'key', class: 'wide legend soft'}),
   )
@@ -82,19 +85,25 @@
     byID('path-names').replaceChildren(
       ...all.map(p => make('span', {}, swatch(p.colour), p.name, make('b', {}, wholePercent(p.share)))),
     )
-    byID('explanation').textContent = explain(state, total(seconds, 'forwarded') > 0)
+    byID('explanation').textContent = explain(state, state.conflict_percent > 0 && total(seconds, 'forwarded') > 0)
   }
 
   // describeOutage says which regions have a fault and what follows from that, or returns ''.
   function describeOutage(state) {
-    const names = regions => new Intl.ListFormat('en').format(regions.map(r => r.name))
+    const names = regions => enumerate(regions.map(r => r.name))
     const broken = state.regions.filter(r => r.crashed || r.cut_off)
     const cutOff = broken.filter(r => r.cut_off)
     const crashed = broken.filter(r => !r.cut_off)
     const causes = [crashed.length && `Crashed: ${names(crashed)}.`, cutOff.length && `Cut off: ${names(cutOff)}.`]
+    const majority = Math.floor(state.regions.length / 2) + 1
+    const missing = majority - (state.regions.length - broken.length)
+    const repairs = [broken.some(r => r.crashed) && 'restart', cutOff.length && 'reconnect'].filter(Boolean)
     const effects =
-      2 * broken.length >= state.regions.length
-        ? ['No majority is connected, so nothing is committed until you restart or reconnect a region.']
+      missing > 0
+        ? [
+            `Nothing is committed without ${majority} of the ${state.regions.length} regions:`,
+            `${repairs.join(' or ')} ${missing === 1 ? 'one region' : missing + ' regions'}.`,
+          ]
         : [
             crashed.length && 'The clients of a crashed replica use the nearest other one.',
             cutOff.length && 'A region that is cut off cannot write or read.',
@@ -103,8 +112,14 @@
     return broken.length ? [...causes, ...effects].filter(Boolean).join(' ') : ''
   }
 
+  // anchorIndex returns the index of the region whose replica is the anchor, or -1. Only three voters have one.
+  const anchorIndex = () => members().findIndex(m => m.anchor)
+
   // explain says in a sentence what the paths mean.
   function explain(state, forwards) {
+    const anchor = state.regions[anchorIndex()]
+    if (forwards && anchor && !anchor.crashed && !anchor.cut_off)
+      return `${anchor.name}, the anchor, leads the writes of the shared key. They still take only one round trip.`
     if (forwards) return 'The shared key now has a home: one region leads its writes, so they stop conflicting.'
     if (state.conflict_percent > 0)
       return 'If regions write the same key at the same time, they may need a second round trip to agree on the order.'
@@ -114,6 +129,7 @@
   // makeCard creates the elements of a region once, so that its buttons keep the focus.
   function makeCard(region, index) {
     const card = {
+      anchor: make('span', {class: 'anchor', title: 'It leads the writes of keys that several regions use'}, 'anchor'),
       state: make('span'),
       latency: make('div', {class: 'big'}),
       clients: make('div'),
@@ -127,7 +143,7 @@
     card.section = make(
       'section',
       {id: 'region-' + (index + 1), class: 'region'},
-      make('h2', {}, region.name, card.state),
+      make('h2', {}, region.name, card.anchor, card.state),
       card.latency,
       card.clients,
       card.trips,
@@ -195,6 +211,7 @@
     const notice = byID('notice')
     if (notice.textContent !== text) notice.textContent = text // screen readers repeat it whenever it is set
     notice.hidden = !text
+    byID('faults').hidden = !!text
     notice.classList.toggle('outage', isOutage)
   }
 
@@ -203,22 +220,28 @@
     return state.controls_enabled ? '' : 'The controls are off while the demo starts or measures.'
   }
 
-  function drawEnd() {
-    showNotice('The demo has ended. To play with it, start it with "epaxos demo --keep".')
+  // drawSilence removes all that we only know while the demo responds.
+  function drawSilence(regionState, notice) {
+    showNotice(notice)
+    drawPaths({regions: []})
     for (const input of document.querySelectorAll('.actions button, #conflicts input')) input.disabled = true
     for (const card of cards) {
       card.section.classList.remove('broken')
-      Object.assign(card.state, {className: 'state soft', textContent: 'stopped'})
-      Object.assign(card.clients, {className: 'clients soft', textContent: 'no clients'})
+      Object.assign(card.state, {className: 'state soft', textContent: regionState})
+      Object.assign(card.clients, {className: 'clients soft', textContent: '–'})
       card.latency.replaceChildren('–')
     }
   }
 
   function drawDemo(state) {
+    state.regions.forEach((region, i) => (titles[i + 1] = region.name))
     if (!cards.length) cards = state.regions.map(makeCard)
     const topMS = scaleOf(state)
     state.regions.forEach((region, i) => drawRegion(state, region, cards[i], topMS))
-    cards.forEach((card, i) => (card.trips.textContent = describeTrips(i)))
+    cards.forEach((card, i) => {
+      card.trips.textContent = describeTrips(i)
+      card.anchor.hidden = i !== anchorIndex()
+    })
     byID('key').replaceChildren(
       make('span', {}, `Each bar is one second, as the clients see it. The scale ends at ${duration(topMS)}.`),
       make('span', {}, swatch('var(--blue)'), 'median write'),
@@ -227,7 +250,7 @@
     )
     byID('about').textContent =
       `Real replicas${state.emulated ? ', emulated distance' : ''}, ${state.clients} clients in each region`
-    if (!dragging) slider.value = state.conflict_percent
+    if (!dragging && !unanswered) slider.value = state.conflict_percent
     slider.disabled = !state.controls_enabled || !state.clients
     drawConflictRate()
     drawPaths(state)
@@ -235,20 +258,29 @@
     showNotice([failure, outage || describeControls(state)].join(' ').trim(), !!outage)
   }
 
-  async function control(path) {
+  // control sends a change after all earlier ones, so that the last use of the slider wins.
+  function control(path) {
     changes++
-    const response = await fetch(path, {method: 'POST'}).catch(() => null)
-    changes++
-    failure = response && !response.ok ? await response.text() : ''
-    if (response?.ok) drawDemo(await response.json())
+    unanswered++
+    lastControl = lastControl.then(async () => {
+      const response = await fetch(path, {method: 'POST'}).catch(() => null)
+      const text = await response?.text().catch(() => '')
+      changes++
+      unanswered--
+      failure = response && !response.ok ? text : ''
+      if (response?.ok && text) drawDemo(JSON.parse(text))
+    })
   }
 
   async function refreshDemo() {
     const before = changes
-    const state = await fetch('state')
+    const state = await fetch('state', {signal: AbortSignal.timeout(patience)})
       .then(response => response.json())
-      .catch(() => null)
-    if (!state) drawEnd()
+      .catch(error => error)
+    if (state.name === 'TimeoutError')
+      drawSilence('no response', 'The demo does not respond. If you have paused it with Ctrl-Z, continue it with "fg".')
+    else if (state instanceof Error)
+      drawSilence('stopped', 'The demo has ended. To play with it, start it with "epaxos demo --keep".')
     else if (changes === before) drawDemo(state)
     setTimeout(refreshDemo, 500)
   }

@@ -5,11 +5,16 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	neturl "net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +27,7 @@ import (
 	"github.com/epaxos/epaxos/server/admin"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // keepDemo runs a demo without a measurement until stop is called or the test ends, and returns the URL of its page.
@@ -67,7 +73,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.open(strings.Replace(url, "127.0.0.1", "rebound.example", 1))
 	b.awaitText("body", "Host is not allowed")
 
-	b.call("Emulation.setDeviceMetricsOverride", object{"width": 390, "height": 700, "deviceScaleFactor": 1, "mobile": true})
+	b.resize(390, 700)
 	b.open(url)
 	b.awaitText("#health", "3 of 3 replicas work")
 	b.awaitText("main", `(?s)key-value store.*Round trips between.*Crash stops.*Cut off disconnects.*Round trips: B \d`)
@@ -80,6 +86,10 @@ func TestPageInBrowser(t *testing.T) {
 	b.setConflicts("100")
 	b.awaitText("#keys", "hot")
 	b.awaitText("#conflict-rate", "100 %")
+	b.awaitText("#explanation", "^[ABC], the anchor, leads the writes of the shared key")
+	anchor := b.eval(`fetch('1/status').then(r => r.json()).then(status => ' ABC'[status.anchor])`).(string)
+	b.awaitText("#regions h2:has(.anchor:not([hidden]))", `^`+anchor+`\s+anchor`)
+	b.awaitText("#replicas", anchor+`\s+\w+ \(anchor\)`)
 	b.setConflicts("0")
 	b.press("Crash A")
 	b.awaitText("#region-1", `(?s)crashed.*through [BC]`)
@@ -103,17 +113,98 @@ func TestPageInBrowser(t *testing.T) {
 	require.Empty(t, b.exceptions)
 }
 
-func TestReportFitsAPhone(t *testing.T) {
+func TestPageOnALaptop(t *testing.T) {
+	longtest.Only(t, "starts a browser")
+	b, o := startBrowser(t), defaultOptions()
+	o.ClientsPerRegion = 1
+	address, _ := keepDemo(t, o)
+	target, err := neturl.Parse(address)
+	require.NoError(t, err)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	var polls atomic.Int64
+	var heldPrefix atomic.Value // requests whose path begins with it wait
+	const nothing = "none"
+	heldPrefix.Store(nothing)
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/state" {
+			polls.Add(1)
+		}
+		for strings.HasPrefix(r.URL.Path, heldPrefix.Load().(string)) {
+			time.Sleep(10 * time.Millisecond)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	defer web.Close()
+	defer heldPrefix.Store(nothing)
+	b.resize(1280, 720)
+	b.open(web.URL)
+	b.awaitText("#health", "5 of 5 replicas work")
+
+	// The regions have names, and five voters have no anchor.
+	b.awaitText("#regions", "(?s)Virginia.*California.*Oregon.*Japan.*Europe")
+	require.NotContains(t, b.eval(`document.querySelector('main').innerText`), "anchor")
+
+	// The second of three key presses is slow, so the page receives older states meanwhile.
+	b.awaitText("#conflicts input:enabled", "")
+	b.eval(`document.querySelector('#conflicts input').focus()`)
+	heldPrefix.Store("/conflicts/2")
+	b.pressRightArrow()
+	b.pressRightArrow()
+	before := polls.Load()
+	poll.Until(t, "the page to receive states", func() (int64, bool) { return polls.Load(), polls.Load() >= before+3 })
+	b.pressRightArrow()
+	require.Equal(t, "3", b.eval(`document.querySelector('#conflicts input').value`))
+	heldPrefix.Store(nothing)
+	require.EqualValues(t, 3, b.eval(`new Promise(async done => {
+		for (let percent; ; await new Promise(next => setTimeout(next, 10)))
+			if ((percent = (await (await fetch('state')).json()).conflict_percent) > 2) return done(percent)
+	})`))
+
+	// The process is paused.
+	heldPrefix.Store("/")
+	b.awaitText("#notice", "does not respond")
+	b.awaitText("#regions", `(?s)(no response.*){5}`)
+	require.NotRegexp(t, `running|\d ms|100 %`,
+		b.eval(`['regions', 'conflicts'].map(id => document.getElementById(id).innerText).join()`))
+	heldPrefix.Store(nothing)
+	b.awaitText("#regions", `(?s)(running.*){5}`)
+
+	// A notice neither covers nor moves the buttons, and says how many regions are missing.
+	const buttonTop = `document.querySelector('.actions button').getBoundingClientRect().top`
+	top := b.eval(buttonTop)
+	for _, step := range []struct{ button, notice string }{
+		{"Crash Virginia", "Crashed: Virginia. .*The majority continues"},
+		{"Cut off Japan", "Cut off: Japan. .*The majority continues"},
+		{"Crash Oregon", "without 3 of the 5 regions: restart or reconnect one region"},
+		{"Crash Europe", "without 3 of the 5 regions: restart or reconnect 2 regions"},
+	} {
+		b.press(step.button)
+		b.awaitText("#notice", step.notice)
+		require.True(t, b.isVisible("#notice, .actions button"), step.button)
+		require.Equal(t, top, b.eval(buttonTop), step.button)
+	}
+	require.Empty(t, b.exceptions)
+}
+
+func TestReportBeginsWithAPlotAndFitsAPhone(t *testing.T) {
 	longtest.Only(t, "starts a browser")
 	bars := &report.Bars{Groups: []report.BarGroup{{Name: "California", Bars: []report.Bar{{Value: 80}}}}}
-	page := report.Report{Figures: []report.Figure{{Title: strings.Repeat("Long title ", 6), Panels: []report.Panel{bars, bars}}}}
+	figure := report.Figure{Title: strings.Repeat("Long title ", 6), Panels: []report.Panel{bars, bars}}
+	page := report.Report{
+		Findings: slices.Repeat([]report.Finding{{Claim: "A claim.", Evidence: "Its evidence."}}, 20),
+		Figures:  []report.Figure{figure, figure},
+	}
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, page.HTML()) }))
 	defer web.Close()
 	b := startBrowser(t)
-	b.call("Emulation.setDeviceMetricsOverride", object{"width": 390, "height": 700, "deviceScaleFactor": 1, "mobile": true})
+	b.resize(390, 700)
 	b.open(web.URL)
 	b.awaitText("h2", "Method")
 	require.Equal(t, true, b.eval(`[...document.querySelectorAll('svg, text')].every(e => e.getBoundingClientRect().right <= 390)`))
+	b.resize(1280, 720)
+	require.True(t, b.isVisible("figure:first-of-type"))
+	require.EqualValues(t, 2, b.eval(`document.querySelectorAll('figure').length`))
 }
 
 // The page of a single replica shares its code with that of the demo.
@@ -133,6 +224,8 @@ func TestReplicaPageOnlyShowsWhatItKnows(t *testing.T) {
 			json.NewEncoder(w).Encode([]clients.CommandInfo{
 				{Leader: 1, Micros: 9e6, Phases: votes, Phase: clients.PhaseVotes, RecoveredBy: 1, MissingVotes: []clients.ReplicaID{2}},
 				{Leader: 1, Micros: 9e6, Phases: votes, Disputed: true, LastVote: 3},
+				{Leader: 1, Micros: 8e6, Phases: votes, Keys: []string{"a", "b"}, MoreKeys: 2},
+				{Leader: 1, Micros: 7e6, Phases: votes, Call: "reserve"},
 			})
 		default:
 			real.ServeHTTP(w, r)
@@ -143,6 +236,7 @@ func TestReplicaPageOnlyShowsWhatItKnows(t *testing.T) {
 	b.awaitText("#replicas", `(?s)n1\s+warning.*n2\s+connected.*n3\s+connected`)
 	b.awaitText("#warnings", "n1: the disk is <b>almost</b> full")
 	b.awaitText("#slow", `(?s)none yet from n2\n.*the last from n3, in a second round because a voter knew other commands`)
+	b.awaitText("#slow", `(?s)9000 ms\s+\(a session, lease or setting\).*a, b and 2 more.*\(a call of reserve\)`)
 	c.Stop(0)
 	b.awaitText("#replicas", `(?s)n1\s+unreachable.*n2\s+unknown.*n3\s+unknown`)
 	require.Empty(t, b.exceptions)

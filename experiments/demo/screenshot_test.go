@@ -31,7 +31,7 @@ func TestScreenshot(t *testing.T) {
 	time.Sleep(timelineSeconds * 2 / 3 * time.Second)
 	b.call("Emulation.setDeviceMetricsOverride", object{"width": 1240, "height": 1000, "deviceScaleFactor": 1.5, "mobile": false})
 	b.open(url)
-	b.press("Crash JP")
+	b.press("Crash Japan")
 	time.Sleep(timelineSeconds * 2 / 5 * time.Second)
 	height := b.eval(`document.getElementById('key').getBoundingClientRect().bottom + 12`)
 	picture := b.call("Page.captureScreenshot", object{"clip": object{"x": 0, "y": 0, "width": 1240, "height": height, "scale": 1}})

@@ -1,6 +1,7 @@
 package wan
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -45,6 +46,14 @@ var aws = Profile{
 		{235.8, 181.3, 162.7, 77.0, 186.6, 338.1, 0},
 	},
 }
+
+var siteNames = map[string]string{
+	"CA": "California", "VA": "Virginia", "EU": "Europe", "OR": "Oregon", "JP": "Japan", "SG": "Singapore",
+	"SP": "São Paulo",
+}
+
+// SpellOut returns the full name of a site in our own profiles. In those of users, CA may be Canada.
+func SpellOut(site string) string { return cmp.Or(siteNames[site], site) }
 
 // Regions returns the sites of the comparison with etcd and of the drill: three for members, and one for a new member.
 func Regions() Profile {
