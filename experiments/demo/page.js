@@ -168,7 +168,7 @@
     if (!last.answers) return last.errors ? ['requests fail', 'bad'] : ['requests are waiting', 'warn']
     const served = state.regions[last.replica - 1]
     const rate = `${last.answers} requests/s`
-    return served === region ? [rate, 'soft'] : [`${rate}, through ${served.name}`, 'warn']
+    return served === region ? [rate, 'soft'] : [`${last.answers}/s through ${served.name}`, 'warn']
   }
 
   // describeTrips lists the round trips of a region, for which the map has no room on a phone.
