@@ -58,10 +58,14 @@ func TestSkewedKeysStayCloseToALeader(t *testing.T) {
 	}
 }
 
-func TestHomeMovesWithinSeconds(t *testing.T) {
-	results := runWithFiveReplicas(t, "moving-key", func(o *Options) { o.Duration = 2 * measure.MovePeriod })
-	if m := demandMoves(&results[0])[0]; m.site != "VA" || m.medianMillis > 76 || m.settlingSeconds > 5 {
-		t.Errorf("%+v, want the round trip to the quorum of VA within 5 s", m)
+// The home stays in California when the demand moves to Virginia (rule N1).
+func TestMovingDemandCostsNoMoreThanALeader(t *testing.T) {
+	results := runWithFiveReplicas(t, "moving-key", func(o *Options) {
+		o.Protocols, o.Duration = "epaxos,multipaxos", 2*measure.MovePeriod
+	})
+	ours, theirs := demandMoves(&results[0])[0], demandMoves(&results[1])[0]
+	if ours.site != "VA" || ours.medianMillis > 1.02*theirs.medianMillis || ours.settlingSeconds > 0 {
+		t.Errorf("EPaxos %+v, Multi-Paxos %+v", ours, theirs)
 	}
 }
 
