@@ -104,6 +104,7 @@ var definitions = []struct{ term, text string }{
 	{"Plain EPaxos", "Plain EPaxos is the published protocol."},
 	{"as shipped", "EPaxos as shipped forwards conflicting writes to one replica."},
 	{"Multi-Paxos", "Multi-Paxos has a leader, and the round trips of Raft."},
+	{"Early Multi-Paxos", "In Early Multi-Paxos, the followers count the votes themselves."},
 	{"loses", fmt.Sprintf("A protocol loses if it is more than %d %% slower.", marginPercent)},
 	{tooFewSamples, "If there are too few samples, increase --duration."},
 }

@@ -17,5 +17,5 @@ func TestReportDefinesTheTermsThatItUses(t *testing.T) {
 		require.Contains(t, page.Definitions, want)
 	}
 	require.NotContains(t, page.Definitions, "as shipped")
-	require.Contains(t, page.HTML(), `</h1>`+"\n"+`<p class="note">Simulated.`)
+	require.Contains(t, page.HTML(), `</figure>`+"\n"+`<p class="note">Simulated.`)
 }
