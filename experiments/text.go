@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
@@ -47,17 +48,12 @@ func countOf(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-var siteNames = map[string]string{
-	"CA": "California", "VA": "Virginia", "EU": "Europe", "OR": "Oregon", "JP": "Japan", "SG": "Singapore",
-	"SP": "São Paulo",
-}
-
-// siteName spells out a site of our own profiles. In those of users, CA may be Canada.
+// siteName spells out a site of our own profiles.
 func (c comparison) siteName(site string) string {
 	if !c.options.hasNamedProfile() {
 		return site
 	}
-	return cmp.Or(siteNames[site], site)
+	return wan.SpellOut(site)
 }
 
 // listSites separates names by commas, or by semicolons if they contain commas.
@@ -108,6 +104,7 @@ var definitions = []struct{ term, text string }{
 	{"Plain EPaxos", "Plain EPaxos is the published protocol."},
 	{"as shipped", "EPaxos as shipped forwards conflicting writes to one replica."},
 	{"Multi-Paxos", "Multi-Paxos has a leader, and the round trips of Raft."},
+	{"Early Multi-Paxos", "In Early Multi-Paxos, the followers count the votes themselves."},
 	{"loses", fmt.Sprintf("A protocol loses if it is more than %d %% slower.", marginPercent)},
 	{tooFewSamples, "If there are too few samples, increase --duration."},
 }
