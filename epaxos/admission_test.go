@@ -177,7 +177,7 @@ func TestHeldRequestsCanBeCancelled(t *testing.T) {
 	require.True(t, b.replica.Cancel(waiting))
 	b.replica.SuspendProposals(0, false)
 	b.processReady()
-	require.False(t, b.led[waiting])
+	require.False(t, b.led[waiting], "violation of once: a cancelled request is proposed")
 	require.True(t, b.led[later])
 }
 

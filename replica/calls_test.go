@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"reflect"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,10 +12,11 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
-// Rules M6 and Y9: calls that have shared an instance at format level 2 are proposed again with the keys of all of them.
-func TestPackedCallsSurviveTheRaiseToLevel3(t *testing.T) {
+// newCallCluster starts three nodes with the command "set", and returns a function that calls it for a key.
+func newCallCluster(t *testing.T, adapt func(*replica.Config)) (*testCluster, func(node int, key string) epaxos.ProposalID) {
 	keys := func(key string) commands.Keys { return commands.Write(key) }
 	machine := state.NewMachine(commands.Machine(commands.Define("set", keys, func(tx *commands.Tx, key string) (bool, error) {
 		tx.Put(key, []byte("set"))
@@ -22,23 +24,43 @@ func TestPackedCallsSurviveTheRaiseToLevel3(t *testing.T) {
 	})))
 	c := newTestCluster(t, 3)
 	for i := range c.configs {
-		c.configs[i].Members.Format, c.configs[i].Machine = 2, machine
+		c.configs[i].Machine = machine
+		adapt(&c.configs[i])
 	}
 	c.withoutHomes().runFor(time.Second)
 	offer, _ := machine.Program()
 	codec, _, err := wire.NewValueCodec(reflect.TypeFor[string](), nil)
 	require.NoError(t, err)
-
-	c.drop = func(e epaxos.Envelope) bool { return e.From == 3 }
-	calls := map[string]epaxos.ProposalID{}
-	for _, key := range []string{"a", "b"} {
+	return c, func(node int, key string) epaxos.ProposalID {
 		args, err := codec.Append(nil, &key)
 		require.NoError(t, err)
 		payload := wire.AppendCall(nil, offer.Commands[0], args)
 		footprint, err := machine.Footprint(payload)
 		require.NoError(t, err)
-		calls[key] = c.propose(2, epaxos.Request{Payload: payload}, footprint)
+		return c.propose(node, epaxos.Request{Payload: payload}, footprint)
 	}
+}
+
+// hangingRunner never ends a function.
+type hangingRunner struct{}
+
+func (hangingRunner) Run(string, func()) func() bool { return func() bool { return false } }
+func (hangingRunner) NewMutex() state.Mutex          { return new(sync.Mutex) }
+
+// Rule Y8.
+func TestCallOfAHangingFunctionEnds(t *testing.T) {
+	c, call := newCallCluster(t, func(config *replica.Config) { config.Runner = hangingRunner{} })
+	id := call(0, "a")
+	c.runFor(2 * replica.CallTimeMax)
+	require.Contains(t, c.answers, id, "violation of progress: the call waits for its function")
+	require.ErrorContains(t, c.answers[id].Failure, replica.OverdueText)
+}
+
+// Rules M6 and Y9: calls that have shared an instance at format level 2 are proposed again with the keys of all of them.
+func TestPackedCallsSurviveTheRaiseToLevel3(t *testing.T) {
+	c, call := newCallCluster(t, func(config *replica.Config) { config.Members.Format = 2 })
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 3 }
+	calls := map[string]epaxos.ProposalID{"a": call(2, "a"), "b": call(2, "b")}
 	c.turn(2)
 	c.reconfigure(0, func(m *wire.Members) { m.Format = 3 })
 	c.runFor(time.Second)

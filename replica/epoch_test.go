@@ -481,7 +481,7 @@ func TestRacingReconfigures(t *testing.T) {
 // After a membership change has been refused, it must no longer hold back proposals (rule M5), even if all replicas are
 // restarted and find it in their logs.
 func TestRefusedReconfigureDoesNotBlockProposals(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newTestCluster(t, 3).withoutHomes()
 	refused := c.reconfigure(0, func(m *wire.Members) { m.Epoch++ })
 	c.runFor(time.Second)
 	if result, err := wire.DecodeControlResult(c.mustAnswer(refused).Result); err != nil || result.RefusalReason == "" {

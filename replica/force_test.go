@@ -93,7 +93,7 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 // Tokens that clients stored refer to the old history, whose last writes may be lost. So they must be rejected (rules
 // H7, O8 and Q8).
 func TestForceBeginsAHistory(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newTestCluster(t, 3).withoutHomes()
 	session, lease := c.openSession(0, time.Hour), c.grantLease(0, time.Hour)
 	c.execute(0, putWithLease("leased", lease))
 	before := c.put(0, "a", "1")

@@ -234,7 +234,7 @@ func TestJoinerKeepsTheMembersOfALaterEpoch(t *testing.T) {
 
 // Rule M13: a claim that was accepted without a quorum must not outlast its return.
 func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newTestCluster(t, 3).withoutHomes()
 	c.putKeys(3, "before")
 	c.nodes = append(c.nodes, make([]*replica.Node, 96)...) // the newcomers never answer
 	claim := func(id epaxos.ReplicaID) error {

@@ -44,8 +44,17 @@ func historyOf(ctx context.Context, t *testing.T, client *clients.Client, span c
 func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
 	t.Parallel()
 	ctx, span := testContext(t), clients.Prefix("a/")
-	c := startCluster(t, 3)
+	c := newCluster(t, 3)
+	c.Configure = func(config *server.Config) { // so that history has to wait for a save
+		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
+			c.WriteBackDelay = 300 * time.Millisecond
+		})
+	}
+	c.StartAll()
 	client := c.Dial(ctx)
+	must(client.Put(ctx, "small", nil))(t)
+	require.Equal(t, []string{"admin put small"}, historyOf(ctx, t, client, clients.SingleKey("small")),
+		"violation of watch: an acknowledged write is missing")
 	token := must(client.Watch(ctx, span))(t).Token()
 	large := bytes.Repeat([]byte("L"), 1<<20)
 	must(client.Put(ctx, "a/1", large))(t)
@@ -60,8 +69,11 @@ func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
 	c.StartAll()
 	c.awaitConvergence()
 
-	for lost := range 3 { // a new client must ask the others, although it is not connected to them yet
-		client := c.Dial(ctx)
+	access := must(profile.Load(c.Profile))(t)
+	for lost := range 3 { // a new client of the first voter must ask the others, although it is not connected to them yet
+		client := must(clients.Dial(ctx, access.Endpoints[:1], clients.WithTLS(access.TLS),
+			clients.WithPolicy(clients.Policy{Margin: time.Hour})))(t)
+		defer client.Close()
 		w := must(client.Watch(ctx, span, clients.FromToken(token)))(t)
 		require.True(t, bytes.Equal(large, must(w.Next(ctx))(t).Value), "violation of watch: %d voters lack the change", lost)
 		require.EqualValues(t, 'M', must(w.Next(ctx))(t).Value[len(large)-1])

@@ -149,3 +149,25 @@ func (s *countingStore) Scan(from, to []byte, visit func(key, value []byte) erro
 		return visit(key, value)
 	})
 }
+
+// stoppingStore ends each scan in parts at the key "m", as if it had passed too many deleted keys.
+type stoppingStore struct{ *fakeStore }
+
+func (stoppingStore) ScanHeadsPart(_, _ []byte, _ *int, _ headVisitor) ([]byte, error) {
+	return []byte{byte(epaxos.SpaceState), 'm'}, nil
+}
+
+// Rule X14.
+func TestStoppedScanHasTheUnsavedKeysBeforeItsRest(t *testing.T) {
+	s := New(stoppingStore{newFakeStore()})
+	s.Put(epaxos.SpaceState, "a", nil)
+	s.Put(epaxos.SpaceState, "z", nil)
+	var keys []string
+	rest, err := s.ScanPart(epaxos.SpaceState, "", "", func(key string, _ []byte) bool {
+		keys = append(keys, key)
+		return true
+	})
+	require.NoError(t, err)
+	require.Equal(t, "m", rest)
+	require.Equal(t, []string{"a"}, keys, "violation of integrity: the next part would miss a key")
+}
