@@ -119,9 +119,18 @@ ETCD ?= $(or $(shell command -v etcd),bin/etcd)
 bin/etcd: experiments/compare/go.mod
 	CGO_ENABLED=0 $(GO) -C experiments/compare build -o ../../$@ go.etcd.io/etcd/server/v3
 
-compare: build $(ETCD) ## compare with etcd: ETCD= is its program, FLAGS= changes the loads; needs strace, and root or "unshare -r"
+NATS ?= $(or $(shell command -v nats-server),bin/nats-server)
+
+bin/nats-server: experiments/compare/go.mod
+	CGO_ENABLED=0 $(GO) -C experiments/compare build -o ../../$@ github.com/nats-io/nats-server/v2
+
+interfaces: ## time a get and a put through each interface, and a backup and its restore: KEYS= in the store, default 100000
+	$(GO) test -run '^$$' -bench Interfaces -benchtime 1x -timeout 0 ./verification/process -args -keys=$(or $(KEYS),100000)
+
+compare: build $(ETCD) $(NATS) ## compare with etcd and NATS: ETCD= and NATS= are their programs, FLAGS= changes the loads; needs strace, and root or "unshare -r"
 	rm -rf bin/compare
-	$(GO) -C experiments/compare run . -epaxos ../../bin/epaxos -etcd $(abspath $(ETCD)) -dir ../../bin/compare $(FLAGS)
+	$(GO) -C experiments/compare run . -epaxos ../../bin/epaxos -etcd $(abspath $(ETCD)) -nats $(abspath $(NATS)) \
+		-dir ../../bin/compare $(FLAGS)
 
 results = $(or $(OUT),bin/experiments)
 

@@ -13,10 +13,18 @@ import (
 // A side is a program to measure.
 type side struct {
 	name, program     string
-	isEtcd            bool
-	hasTLS            bool   // whether etcd uses TLS for clients and peers; we always do
+	kind              kind
+	hasTLS            bool   // whether etcd or NATS uses TLS for clients and peers; we always do
 	congestionControl string // of etcd's TCP between regions
 }
+
+type kind int
+
+const (
+	kindEpaxos kind = iota
+	kindEtcd
+	kindNATS
+)
 
 // A cluster is the members of one side.
 type cluster struct {
@@ -80,10 +88,14 @@ func (c *cluster) form(ctx context.Context, memberCount int) error {
 	if err := os.Mkdir(c.dir, 0o700); err != nil {
 		return err
 	}
-	if c.isEtcd {
+	switch c.kind {
+	case kindEtcd:
 		return c.startEtcd(ctx, memberCount)
+	case kindNATS:
+		return c.startNATS(ctx, memberCount)
+	default:
+		return c.startEpaxos(ctx, memberCount)
 	}
-	return c.startEpaxos(ctx, memberCount)
 }
 
 // awaitReady returns when each member has executed a write.

@@ -60,7 +60,7 @@ func plotFailure(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	etcd := side{name: "etcd " + version, program: o.etcdPath, isEtcd: true, congestionControl: "cubic"}
+	etcd := side{name: "etcd " + version, program: o.etcdPath, kind: kindEtcd, congestionControl: "cubic"}
 	theirs, err := measureFailures(ctx, setup, dir, etcd, etcdRetryAfter)
 	if err != nil {
 		return err

@@ -15,18 +15,30 @@ import (
 // compareLoopback measures on the disk as it is, and then with slow syncs.
 func compareLoopback(ctx context.Context, o *options) error {
 	t := &table{title: "on one machine", sides: o.sides(
-		side{name: "etcd", program: o.etcdPath, isEtcd: true},
-		side{name: "with TLS", program: o.etcdPath, isEtcd: true, hasTLS: true},
+		side{name: "etcd", program: o.etcdPath, kind: kindEtcd},
+		side{name: "with TLS", program: o.etcdPath, kind: kindEtcd, hasTLS: true},
 	)}
 	defer t.print(os.Stdout) // even if it is not complete
-	if err := measureLoopback(ctx, o, t, 0, loopbackScenarios); err != nil {
+	if err := measureLoopback(ctx, o, t, 0, seedWithTxns, loopbackScenarios); err != nil {
 		return err
 	}
-	return measureLoopback(ctx, o, t, slowSync, slowDiskScenarios)
+	return measureLoopback(ctx, o, t, slowSync, seedWithTxns, slowDiskScenarios)
 }
 
-// measureLoopback runs scenarios on one new cluster for each side.
-func measureLoopback(ctx context.Context, o *options, t *table, syncDelay time.Duration, all []loopbackScenario) error {
+// compareNATS measures the puts on loopback.
+func compareNATS(ctx context.Context, o *options) error {
+	t := &table{title: "puts on one machine", sides: o.sides(
+		side{name: "NATS", program: o.natsPath, kind: kindNATS},
+		side{name: "with TLS", program: o.natsPath, kind: kindNATS, hasTLS: true},
+	)}
+	defer t.print(os.Stdout)
+	return measureLoopback(ctx, o, t, 0, seedWithPuts, putScenarios)
+}
+
+// measureLoopback runs scenarios on one new cluster for each side, after seed has written its keys.
+func measureLoopback(
+	ctx context.Context, o *options, t *table, syncDelay time.Duration, seed loopbackScenario, all []loopbackScenario,
+) error {
 	chosen := slices.DeleteFunc(slices.Clone(all), func(s loopbackScenario) bool { return !o.filter.MatchString(s.name) })
 	if len(chosen) == 0 {
 		return nil
@@ -34,7 +46,7 @@ func measureLoopback(ctx context.Context, o *options, t *table, syncDelay time.D
 	var clusters []*cluster
 	for i, side := range t.sides {
 		c := &cluster{
-			side: side, dir: filepath.Join(o.dir, fmt.Sprint(side.name, " ", syncDelay)),
+			side: side, dir: filepath.Join(o.dir, fmt.Sprint(t.title, " ", i, " ", syncDelay)),
 			network: network{basePort: o.basePort + 10*i}, syncDelay: syncDelay,
 		}
 		defer c.close()
@@ -60,7 +72,7 @@ func measureLoopback(ctx context.Context, o *options, t *table, syncDelay time.D
 	return nil
 }
 
-// A loopbackScenario is a load on clusters that have the keys of seed.
+// A loopbackScenario is a load on clusters that have seedKeyCount keys.
 type loopbackScenario struct {
 	name string
 	load

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,21 +20,29 @@ const (
 func seedKey(n int) string { return fmt.Sprintf("k%07d", n) }
 func randomKey(int) string { return seedKey(rand.IntN(seedKeyCount)) }
 
-// seed writes the keys that the other scenarios read and overwrite.
-var seed = loopbackScenario{load: load{
+// seedWithTxns and seedWithPuts write the keys that the other scenarios read and overwrite.
+var seedWithTxns = loopbackScenario{load: load{
 	clientCount: 6, count: seedKeyCount / 100,
 	operation: func(ctx context.Context, s store, n int) error {
 		return s.Txn(ctx, keys(100, func(i int) string { return seedKey((100*n + i) % seedKeyCount) }))
 	},
 }}
 
+var seedWithPuts = loopbackScenario{load: load{
+	clientCount: 999, count: seedKeyCount, operation: put(seedKey, smallBytes),
+}}
+
 var smallPut = put(randomKey, smallBytes)
 
-var loopbackScenarios = []loopbackScenario{
-	{name: "idle", load: load{clientCount: 1, operation: rest}, report: footprint},
+var idleScenario = loopbackScenario{name: "idle", load: load{clientCount: 1, operation: rest}, report: footprint}
+
+var putScenarios = []loopbackScenario{
 	{name: "put, 1 client", load: load{clientCount: 1, operation: smallPut}, connCount: 1},
 	{name: "put, 63 connections", load: load{clientCount: 63, operation: smallPut}, connCount: 63},
 	{name: "put, 999 clients", load: load{clientCount: 999, operation: smallPut}},
+}
+
+var loopbackScenarios = slices.Concat([]loopbackScenario{idleScenario}, putScenarios, []loopbackScenario{
 	{name: "linearizable get, 192 clients", load: load{clientCount: 192, operation: get}},
 	{name: "range of 100 keys, 15 clients", load: load{clientCount: 15, operation: scan}},
 	{name: "transaction of 4 puts, 63 clients", load: load{clientCount: 63, operation: puts(store.Txn, 4)}},
@@ -47,11 +56,12 @@ var loopbackScenarios = []loopbackScenario{
 	},
 	{name: "put 4 KiB, 15 clients", load: load{clientCount: 15, operation: put(randomKey, 4<<10)}},
 	{name: "put 100 KiB, 15 clients", load: load{clientCount: 15, operation: put(randomKey, 100<<10)}},
-}
+})
 
 var writers = load{clientCount: 15, operation: smallPut}
 
 var slowDiskScenarios = []loopbackScenario{
+	{name: "slow disk: put, 1 client", load: load{clientCount: 1, operation: smallPut}, connCount: 1, report: latency},
 	{name: "slow disk: put, 63 clients", load: load{clientCount: 63, operation: smallPut}},
 	{name: "slow disk: get beside 15 writers", load: load{rate: 100, operation: get}, beside: &writers, report: latency},
 	{

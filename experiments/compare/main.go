@@ -1,8 +1,9 @@
-// Command compare measures etcd and epaxos on this machine. To run it, use "make compare".
+// Command compare measures etcd, NATS and epaxos on this machine. To run it, use "make compare".
 //
 // The members have their default settings, so each write is synced to disk. The first table is for three emulated
 // regions, with a new cluster for each measurement. The second one is for loopback. There, all clusters run at the
-// same time, but only one of them has load at any moment. They take turns at being the first.
+// same time, but only one of them has load at any moment. They take turns at being the first. The third table
+// compares puts on loopback with the key-value store of NATS, which we set to sync each write.
 package main
 
 import (
@@ -25,6 +26,7 @@ import (
 
 type options struct {
 	epaxosPath, etcdPath string // paths of the programs
+	natsPath             string
 	baselinePath         string // if set, this program of ours replaces etcd
 	dir                  string
 	basePort             int
@@ -39,13 +41,14 @@ func main() {
 	var o options
 	flag.StringVar(&o.epaxosPath, "epaxos", "epaxos", "our program")
 	flag.StringVar(&o.etcdPath, "etcd", "etcd", "etcd's program")
+	flag.StringVar(&o.natsPath, "nats", "nats-server", "the server of NATS")
 	flag.StringVar(&o.baselinePath, "baseline", "", "another version of our program, to measure instead of etcd")
 	flag.StringVar(&o.dir, "dir", "", "new directory for all data, on the disk to measure (required)")
 	flag.IntVar(&o.basePort, "port", 7600, "on loopback, the members use the next 30 ports")
 	flag.DurationVar(&o.duration, "time", 1500*time.Millisecond, "length of one measurement on loopback")
 	flag.IntVar(&o.roundCount, "rounds", 5, "measurements of each load and side")
 	flag.TextVar(&o.filter, "run", regexp.MustCompile(""), "only loads that match this regular expression")
-	flag.StringVar(&o.network, "network", "", "only regions or only loopback")
+	flag.StringVar(&o.network, "network", "", "only one table: regions, loopback or nats")
 	flag.StringVar(&o.plotPath, "plot", "", "only let a region fail, and plot the puts of the others in this SVG file")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -61,8 +64,8 @@ func compare(ctx context.Context, o *options) error {
 	if o.dir == "" || o.roundCount < 1 {
 		return errors.New("need -dir, and at least one round")
 	}
-	if !slices.Contains([]string{"", "regions", "loopback"}, o.network) {
-		return errors.New("-network must be regions or loopback")
+	if !slices.Contains([]string{"", "regions", "loopback", "nats"}, o.network) {
+		return errors.New("-network must be regions, loopback or nats")
 	}
 	if err := os.MkdirAll(filepath.Dir(o.dir), 0o755); err != nil {
 		return err
@@ -75,27 +78,36 @@ func compare(ctx context.Context, o *options) error {
 		return err
 	}
 	fmt.Println(machine)
-	if o.plotPath != "" {
-		err = plotFailure(ctx, o)
-	} else if o.network != "loopback" {
-		err = compareRegions(ctx, o)
-	}
-	if o.plotPath == "" && o.network != "regions" && err == nil {
-		err = compareLoopback(ctx, o)
-	}
-	if err != nil {
+	if err := measure(ctx, o); err != nil {
 		return fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
 	}
 	return os.RemoveAll(o.dir)
 }
 
+// measure prints the chosen tables, or draws the plot.
+func measure(ctx context.Context, o *options) (err error) {
+	if o.plotPath != "" {
+		return plotFailure(ctx, o)
+	}
+	if o.network == "" || o.network == "regions" {
+		err = compareRegions(ctx, o)
+	}
+	if err == nil && (o.network == "" || o.network == "loopback") {
+		err = compareLoopback(ctx, o)
+	}
+	if err == nil && (o.network == "" && o.baselinePath == "" || o.network == "nats") {
+		err = compareNATS(ctx, o)
+	}
+	return err
+}
+
 // sides returns our program, and those that we compare it with.
-func (o *options) sides(etcds ...side) []side {
+func (o *options) sides(others ...side) []side {
 	ours := side{name: "epaxos", program: o.epaxosPath}
 	if o.baselinePath != "" {
 		return []side{ours, {name: "baseline", program: o.baselinePath}}
 	}
-	return append([]side{ours}, etcds...)
+	return append([]side{ours}, others...)
 }
 
 // describeSetup describes the processor, the sync time of the disk, and the other side of the comparison.

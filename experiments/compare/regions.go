@@ -15,7 +15,7 @@ import (
 func compareRegions(ctx context.Context, o *options) error {
 	t := &table{
 		title: "between regions",
-		sides: o.sides(side{name: "etcd", program: o.etcdPath, isEtcd: true, congestionControl: "bbr"}),
+		sides: o.sides(side{name: "etcd", program: o.etcdPath, kind: kindEtcd, congestionControl: "bbr"}),
 	}
 	defer t.print(os.Stdout) // even if it is not complete
 	for round := range o.roundCount {
@@ -61,7 +61,7 @@ func (s regionSetup) run(ctx context.Context, dir string, side side, measure fun
 	defer router.Close()
 	c := &cluster{side: side, dir: dir, network: network{router: router, basePort: 7400}, epaxosFlags: s.epaxosFlags}
 	defer c.close()
-	if side.isEtcd {
+	if side.kind == kindEtcd {
 		err = router.SetCongestionControl(side.congestionControl)
 	}
 	if err == nil {

@@ -1,0 +1,185 @@
+package process
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	mathrand "math/rand/v2"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+var keysFlag = flag.Int("keys", 100_000, "the keys in the store of BenchmarkInterfaces")
+
+// An access is one way to reach the store. count is how many operations a measurement has.
+type access struct {
+	name  string
+	count int
+	put   func(key string, value []byte) error
+	get   func(key string) error
+}
+
+// BenchmarkInterfaces reports the figures under "Each interface" in docs/performance.md.
+func BenchmarkInterfaces(b *testing.B) {
+	c := servertest.NewCluster(b, 3)
+	c.StartAll()
+	client := c.Dial(b.Context())
+	fill(b, client, *keysFlag)
+	file := filepath.Join(b.TempDir(), "backup")
+	b.Run("backup", func(b *testing.B) {
+		require.NoError(b, runAs(c.Profile, nil, "snapshot", "save", file))
+	})
+
+	for _, a := range slices.Concat(accessesInGo(b, c, client), accessesOfAgent(b, c), []access{commandLine(c)}) {
+		for _, size := range []int{64, 100 << 10} {
+			value := randomText(size)
+			keys := make([]string, a.count)
+			for i := range keys {
+				keys[i] = filledKey(mathrand.IntN(*keysFlag))
+			}
+			timeEach(b, fmt.Sprintf("%s/put %d B", a.name, size), keys, func(key string) error { return a.put(key, value) })
+			timeEach(b, fmt.Sprintf("%s/get %d B", a.name, size), keys, a.get)
+		}
+	}
+
+	for i := range c.Servers {
+		c.Stop(i)
+	}
+	restored := servertest.NewCluster(b, 1)
+	restored.Wipe(0)
+	empty := restored.StartEmpty(0)
+	b.Run("restore", func(b *testing.B) {
+		require.NoError(b, runAs(restored.Profile, nil, "form", "--restore", file))
+	})
+	empty.Await()
+}
+
+func filledKey(n int) string { return fmt.Sprintf("redis/0/%08d", n) }
+
+func randomText(size int) (text []byte) {
+	for len(text) < size {
+		text = append(text, rand.Text()...)
+	}
+	return text[:size]
+}
+
+func fill(b *testing.B, client *clients.Client, keyCount int) {
+	for first := 0; first < keyCount; first += 2000 {
+		batch := client.Batch(b.Context())
+		for n := first; n < min(first+2000, keyCount); n++ {
+			batch.Add(clients.OpPut(filledKey(n), randomText(64)))
+		}
+		_, err := batch.Do()
+		require.NoError(b, err)
+	}
+}
+
+// timeEach reports the median time of an operation on each key.
+func timeEach(b *testing.B, name string, keys []string, operation func(key string) error) {
+	b.Run(name, func(b *testing.B) {
+		var times []time.Duration
+		for _, key := range keys {
+			began := time.Now()
+			require.NoError(b, operation(key))
+			times = append(times, time.Since(began))
+		}
+		slices.Sort(times)
+		b.ReportMetric(0, "ns/op")
+		b.ReportMetric(times[len(times)/2].Seconds()*1000, "p50-ms")
+	})
+}
+
+func accessesInGo(b *testing.B, c *servertest.Cluster, client *clients.Client) []access {
+	execute := func(op wire.Op) error {
+		_, err := c.Servers[0].Execute(b.Context(), wire.AppendOp(nil, &op))
+		return err
+	}
+	return []access{{
+		name: "embedded replica", count: 200,
+		put: func(key string, value []byte) error {
+			return execute(wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: value})
+		},
+		get: func(key string) error { return execute(wire.Op{Kind: wire.OpGet, Key: []byte(key)}) },
+	}, {
+		name: "Go client", count: 200,
+		put: func(key string, value []byte) error { return errOf(client.Put(b.Context(), key, value)) },
+		get: func(key string) error { return errOf(client.Get(b.Context(), key)) },
+	}}
+}
+
+func accessesOfAgent(b *testing.B, c *servertest.Cluster) []access {
+	redisAddr, httpAddr := servertest.FreeAddr(b), servertest.FreeAddr(b)
+	agent := exec.CommandContext(b.Context(), binary, "agent", "--profile", c.Profile, "--redis", redisAddr, "--http", httpAddr)
+	require.NoError(b, agent.Start())
+	b.Cleanup(func() { agent.Wait() })
+	send := func(method, path string, body []byte) error {
+		request := orExit(http.NewRequest(method, "http://"+httpAddr+path, bytes.NewReader(body)))
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if text, err := io.ReadAll(response.Body); err != nil || response.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s: %s %s (%v)", path, response.Status, text, err)
+		}
+		return nil
+	}
+	post := func(operation string, fields map[string]string) error {
+		return send("POST", "/epaxos/v1/"+operation, orExit(json.Marshal(fields)))
+	}
+	poll.Until(b, "the agent", func() (any, bool) {
+		err := post("get", map[string]string{"key": "k"})
+		return err, err == nil
+	})
+	conn := orExit(redis.Dial("tcp", redisAddr))
+	b.Cleanup(func() { conn.Close() })
+	inRedis := func(key string) string { return strings.TrimPrefix(key, "redis/0/") }
+	return []access{{
+		name: "agent, HTTP", count: 200,
+		put: func(key string, value []byte) error {
+			return post("put", map[string]string{"key": key, "value": string(value)})
+		},
+		get: func(key string) error { return post("get", map[string]string{"key": key}) },
+	}, {
+		name: "agent, Redis", count: 200,
+		put: func(key string, value []byte) error { return errOf(conn.Do("SET", inRedis(key), value)) },
+		get: func(key string) error { return errOf(conn.Do("GET", inRedis(key))) },
+	}, {
+		name: "agent, Consul", count: 200,
+		put: func(key string, value []byte) error { return send("PUT", "/v1/kv/"+key, value) },
+		get: func(key string) error { return send("GET", "/v1/kv/"+key, nil) },
+	}}
+}
+
+func commandLine(c *servertest.Cluster) access {
+	return access{
+		name: "command line", count: 30,
+		put: func(key string, value []byte) error { return runAs(c.Profile, value, "put", key) },
+		get: func(key string) error { return runAs(c.Profile, nil, "get", key) },
+	}
+}
+
+func runAs(profile string, input []byte, arguments ...string) error {
+	command := exec.Command(binary, append(arguments, "--profile", profile)...)
+	command.Stdin = bytes.NewReader(input)
+	if output, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("%v: %w: %s", arguments, err, output)
+	}
+	return nil
+}
