@@ -151,7 +151,7 @@ func (s *countingStore) Scan(from, to []byte, visit func(key, value []byte) erro
 }
 
 // stoppingStore ends each scan in parts at the key "m", as if it had passed too many deleted keys.
-type stoppingStore struct{ *fakeStore }
+type stoppingStore struct{ wholeValueReader }
 
 func (stoppingStore) ScanHeadsPart(_, _ []byte, _ *int, _ headVisitor) ([]byte, error) {
 	return []byte{byte(epaxos.SpaceState), 'm'}, nil
@@ -159,7 +159,7 @@ func (stoppingStore) ScanHeadsPart(_, _ []byte, _ *int, _ headVisitor) ([]byte, 
 
 // Rule X14.
 func TestStoppedScanHasTheUnsavedKeysBeforeItsRest(t *testing.T) {
-	s := New(stoppingStore{newFakeStore()})
+	s := New(stoppingStore{wholeValueReader{newFakeStore()}})
 	s.Put(epaxos.SpaceState, "a", nil)
 	s.Put(epaxos.SpaceState, "z", nil)
 	var keys []string

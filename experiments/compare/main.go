@@ -78,14 +78,14 @@ func compare(ctx context.Context, o *options) error {
 		return err
 	}
 	fmt.Println(machine)
-	if err := measure(ctx, o); err != nil {
+	if err := compareChosen(ctx, o); err != nil {
 		return fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
 	}
 	return os.RemoveAll(o.dir)
 }
 
-// measure prints the chosen tables, or draws the plot.
-func measure(ctx context.Context, o *options) (err error) {
+// compareChosen prints the chosen tables, or draws the plot.
+func compareChosen(ctx context.Context, o *options) (err error) {
 	if o.plotPath != "" {
 		return plotFailure(ctx, o)
 	}
