@@ -165,7 +165,7 @@ func TestReportJSON(t *testing.T) {
 	}
 	killed := report["regions"].([]any)[1].(map[string]any)
 	want := map[string]any{
-		"name": "CA", "replica": 2.0, "killed": true, "ops": 5.0, "p50_ms": 0.0, "p99_ms": 0.0, "fast_path": nil,
+		"name": "CA", "replica": 2.0, "killed": true, "anchor": false, "ops": 5.0, "p50_ms": 0.0, "p99_ms": 0.0, "fast_path": nil,
 		"nearest_quorum_rtt_ms": nil, "errors": 4.0, "max_gap_ms": 1500.0, "max_gap_at_ms": 1000.0,
 	}
 	if !maps.Equal(killed, want) {
