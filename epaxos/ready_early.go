@@ -8,7 +8,8 @@ import (
 // What need not wait for the next save (docs/internals/protocol, rules S1, S9 and S12).
 
 // slowSaveMin is the duration of a save from which new commands do not wait for its end. With faster saves, waiting
-// costs little, and lets more requests share an instance, a packet and a sync.
+// costs little, and lets more requests share an instance, a packet and a sync. So it is if a save is only
+// slow because the processor is busy.
 const slowSaveMin = 2 * time.Millisecond
 
 // Saved describes what the caller has synced.
@@ -25,7 +26,7 @@ func (r *Replica) ReadyEarly(saved Saved) (early Ready) {
 	if saved.Slot > 0 { // a restart only skips slots if the log has one
 		reserved = saved.Slot + r.members.ReservedSlots()
 	}
-	if r.nextSlot <= reserved && (!saved.Saving || r.sure.saveTime >= slowSaveMin) {
+	if r.nextSlot <= reserved && (!saved.Saving || r.sure.diskTime >= slowSaveMin) {
 		r.leadBatch()
 	}
 	r.sendReadQueries()

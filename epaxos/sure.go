@@ -9,21 +9,25 @@ import "time"
 const (
 	// recentWeight is the inverse of the weight of a new measurement in a mean.
 	recentWeight = 8
+	// shortestWeight is the same for a minimum, which must rise when the disk gets slower.
+	shortestWeight = 32
 	// A leader waits for sureWaitSaves saves at most. A lag counts with sureLagSavesMax of them at most, so that the mean
 	// returns soon after an outage.
 	sureWaitSaves   = 2
 	sureLagSavesMax = 4
 )
 
-// sureQuorumTracker contains two recent means.
+// sureQuorumTracker contains recent times.
 type sureQuorumTracker struct {
-	saveTime time.Duration
-	lag      time.Duration // from a fast quorum to a sure one
+	saveTime time.Duration // a mean
+	lag      time.Duration // the mean from a fast quorum to a sure one
+	diskTime time.Duration // about the shortest save, which did not also wait for a busy processor
 }
 
 // NoteSaveTime records how long the caller has needed for a save.
 func (r *Replica) NoteSaveTime(d time.Duration) {
 	r.sure.saveTime += (d - r.sure.saveTime) / recentWeight
+	r.sure.diskTime = min(d, r.sure.diskTime+(d-r.sure.diskTime)/shortestWeight)
 }
 
 // isSure reports whether the votes decide an own instance even if this replica forgets the commit.

@@ -62,6 +62,19 @@ func TestS2SureCommitIsOnlyUnsavedFromLevel3On(t *testing.T) {
 }
 
 // Rule S9: with a fast disk, the requests that arrive during a save share an instance after it.
+func TestS9BusyProcessorIsNoSlowDisk(t *testing.T) {
+	p := newScriptedCluster(threeVoters.membership(), epaxos.DefaultLimits(), time.Millisecond)
+	for i := range 100 {
+		p.host(1).NoteSaveTime([]time.Duration{time.Millisecond / 2, 4 * time.Millisecond, 8 * time.Millisecond}[i%3])
+	}
+	p.propose(1, writeFootprint("a"))
+	p.stall(1)
+	p.propose(1, writeFootprint("b"))
+	p.inFlight = nil
+	p.propose(1, writeFootprint("c"))
+	require.Empty(t, p.inFlight)
+}
+
 func TestS9OnlySlowSavesAreOvertakenByNewCommands(t *testing.T) {
 	for saveTime, want := range map[time.Duration]int{time.Millisecond: 0, 5 * time.Millisecond: 2} {
 		p := newScriptedCluster(threeVoters.membership(), epaxos.DefaultLimits(), saveTime)
