@@ -78,7 +78,7 @@ func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
 		require.True(t, bytes.Equal(large, must(w.Next(ctx))(t).Value), "violation of watch: %d voters lack the change", lost)
 		require.EqualValues(t, 'M', must(w.Next(ctx))(t).Value[len(large)-1])
 		wantEvents(ctx, t, w, "put a/2=x@1", "delete a/1@3")
-		require.Equal(t, want, historyOf(ctx, t, client, span), "violation of watch")
+		require.Equal(t, want, historyOf(ctx, t, client, span), "violation of watch: history shows too much or too little")
 
 		c.Stop(lost)
 		for _, name := range must(filepath.Glob(filepath.Join(c.Config(lost).Dir, "journal", "*")))(t) {
@@ -91,7 +91,7 @@ func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
 	wantEvents(ctx, t, must(client.Watch(ctx, span, clients.FromToken(token)))(t), "resync")
 	require.Equal(t, []string{"gap"}, historyOf(ctx, t, client, span))
 	_, err := client.PlanUndo(ctx, span, clients.Selection{})
-	require.ErrorIs(t, err, clients.ErrHistoryGap, "violation of watch")
+	require.ErrorIs(t, err, clients.ErrHistoryGap, "violation of watch: history shows too much or too little")
 	poll.Until(t, "the damage is counted", func() (any, bool) { return nil, c.Servers[0].Status().JournalGaps > 0 })
 }
 
@@ -121,7 +121,7 @@ func TestHistoryIsWholeAfterAStartWithAWrongClock(t *testing.T) {
 		require.NoError(t, err)
 		types = append(types, change.Type)
 	}
-	require.Equal(t, []clients.EventType{clients.EventPut, clients.EventDelete}, types, "violation of watch")
+	require.Equal(t, []clients.EventType{clients.EventPut, clients.EventDelete}, types, "violation of watch: history shows too much or too little")
 }
 
 // Rules H13 and H14.
@@ -148,13 +148,13 @@ func TestHistoryIsPrivate(t *testing.T) {
 		Through: wire.ReadToken{HistoryID: c.Servers[0].Status().Members.HistoryID, Epoch: 1, Deps: make(epaxos.Dependencies, 3)},
 	}))
 	_, err = shop.HistoryPage(ctx, clients.Span{}, time.Time{}, laterPage) // it needs no read, so the replica must refuse it
-	require.ErrorIs(t, err, clients.ErrForbidden, "violation of watch")
+	require.ErrorIs(t, err, clients.ErrForbidden, "violation of watch: history shows too much or too little")
 
 	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{""}}))
-	require.ErrorIs(t, shop.Admin().PurgeHistory(ctx), clients.ErrForbidden, "violation of watch")
+	require.ErrorIs(t, shop.Admin().PurgeHistory(ctx), clients.ErrForbidden, "violation of watch: history shows too much or too little")
 
 	require.NoError(t, admin.Admin().PurgeHistory(ctx))
-	require.Equal(t, []string{"gap"}, historyOf(ctx, t, admin, clients.Span{}), "violation of watch")
+	require.Equal(t, []string{"gap"}, historyOf(ctx, t, admin, clients.Span{}), "violation of watch: history shows too much or too little")
 	w := must(admin.Watch(ctx, clients.SingleKey("shop/1"), clients.FromToken(token)))(t)
 	require.Equal(t, clients.EventResync, must(w.Next(ctx))(t).Type, "violation of watch: the memory has a purged change")
 
@@ -212,7 +212,7 @@ func TestUndo(t *testing.T) {
 	require.Equal(t, map[clients.UndoAction]string{
 		"restore": "again changed large meanwhile ttl ", "delete": "created ", "done": "repaired ", "skip": "leased ",
 		"conflict": "counter later ",
-	}, actions(undo), "violation of watch")
+	}, actions(undo), "violation of watch: the undo does something else")
 
 	must(client.Put(ctx, "meanwhile", []byte("new")))(t)
 	must(client.Txn(ctx).Then(clients.OpPut("again", nil), clients.OpDelete("again")).Commit())(t)
@@ -221,7 +221,7 @@ func TestUndo(t *testing.T) {
 	want := map[clients.UndoAction]string{
 		"done": "changed created large repaired ttl ", "skip": "leased ", "conflict": "again counter later meanwhile ",
 	}
-	require.Equal(t, want, actions(undo), "violation of watch")
+	require.Equal(t, want, actions(undo), "violation of watch: the undo does something else")
 	require.Equal(t, 454, written)
 	for key, value := range map[string]string{
 		"changed": "good", "later": "new", "meanwhile": "new", "large": string(large), "counter": "6", "many/449": "449",

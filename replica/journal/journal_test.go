@@ -159,7 +159,7 @@ func (f *fixture) history(t testing.TB, prefix string, since uint64) (lines []st
 func (f *fixture) requireHistory(t *testing.T, prefix string, since uint64, want ...string) {
 	t.Helper()
 	got, _ := f.history(t, prefix, since)
-	require.Equal(t, want, got, "violation of watch")
+	require.Equal(t, want, got, "violation of watch: other changes than were made")
 }
 
 func threeFiles() *fixture {
@@ -185,7 +185,7 @@ func TestDamageIsAGap(t *testing.T) {
 		}
 		require.Equal(t, []string{"a=1", "b=1", "a=2", "resync"}, f.watch(t, ""), "violation of watch: byte %d", i)
 		got, _ := f.history(t, "", 0)
-		require.Regexp(t, `^a=1 b=1 a=2 gap [23]000 [34]000 a=3$`, strings.Join(got, " "), "violation of watch")
+		require.Regexp(t, `^a=1 b=1 a=2 gap [23]000 [34]000 a=3$`, strings.Join(got, " "), "violation of watch: other changes than were made")
 	}
 }
 
@@ -228,7 +228,7 @@ func TestBlocksOfAnInterruptedSaveAreHarmless(t *testing.T) {
 			f.restart()
 		}
 	}
-	require.Equal(t, []string{"a=1", "a=2", "a=3", "b=xxxxxxxx"}, f.watch(t, ""), "violation of watch")
+	require.Equal(t, []string{"a=1", "a=2", "a=3", "b=xxxxxxxx"}, f.watch(t, ""), "violation of watch: other changes than were made")
 }
 
 // Rule H11.
@@ -237,7 +237,7 @@ func TestMissingValueIsNeverCutShort(t *testing.T) {
 	f.save("a=1", "b="+strings.Repeat("x", storage.LargeValueBytesMin))
 	require.Less(t, len(f.files[0]), 300)
 	clear(f.values)
-	require.Equal(t, []string{"a=1", "resync"}, f.watch(t, ""), "violation of watch")
+	require.Equal(t, []string{"a=1", "resync"}, f.watch(t, ""), "violation of watch: other changes than were made")
 	f.requireHistory(t, "", 0, "a=1", "b=gone@1")
 }
 
@@ -246,9 +246,9 @@ func TestExcludedKeys(t *testing.T) {
 	f := newFixture("secret/", "unused/")
 	f.save("a=1")
 	f.save("a=2", "secret/x=hunter2")
-	require.NotContains(t, string(f.files[0]), "hunter2", "violation of watch")
-	require.Equal(t, []string{"a=1", "resync"}, f.watch(t, ""), "violation of watch")
-	require.Equal(t, []string{"resync"}, f.watch(t, "secret/x"), "violation of watch")
+	require.NotContains(t, string(f.files[0]), "hunter2", "violation of watch: other changes than were made")
+	require.Equal(t, []string{"a=1", "resync"}, f.watch(t, ""), "violation of watch: other changes than were made")
+	require.Equal(t, []string{"resync"}, f.watch(t, "secret/x"), "violation of watch: other changes than were made")
 	require.Equal(t, []string{"a=1", "a=2"}, f.watch(t, "a"))
 	require.Empty(t, f.watch(t, "unused/"))
 	f.requireHistory(t, "", 0, "excluded secret/", "a=1", "a=2")
@@ -265,7 +265,7 @@ func TestFilesOfAnotherHistoryAreIgnored(t *testing.T) {
 	r := f.reader()
 	r.HistoryID = 8
 	result := r.Watch(&wire.WatchRequest{}, wire.WatchToken{Delivered: wire.InstanceSet{Epoch: 1}})
-	require.Equal(t, "new", string(result.Events[0].Value), "violation of watch")
+	require.Equal(t, "new", string(result.Events[0].Value), "violation of watch: other changes than were made")
 }
 
 // Rule H10.

@@ -58,7 +58,7 @@ func TestLimits(t *testing.T) {
 	trimTo := func(now time.Time, want int64) {
 		t.Helper()
 		require.NoError(t, d.trim(now))
-		require.Equal(t, want, bytesIn(path), "violation of boundedness")
+		require.Equal(t, want, bytesIn(path), "violation of boundedness: the size of the files")
 		require.Equal(t, want, d.Usage().Bytes)
 	}
 	for i := range 30 {
@@ -109,7 +109,7 @@ func TestStartsAndFailuresBeginAFile(t *testing.T) {
 
 	require.True(t, keep(t, d, 1, 10))
 	require.NoError(t, d.Clear())
-	require.Zero(t, bytesIn(path), "violation of boundedness")
+	require.Zero(t, bytesIn(path), "violation of boundedness: the size of the files")
 	require.NoError(t, os.RemoveAll(path))
 	d.Append([]byte("e"))
 	require.Equal(t, []string{"e"}, contents(t, d))
