@@ -213,7 +213,7 @@ func (s *seedRunner) work() {
 		options := sim.Options{
 			Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals,
 			LocalReads: *localReads, Copies: *copies, Calls: *calls,
-			Keys: *keys,
+			Keys: *keys, Replicas: *replicas, Commands: *commands,
 		}
 		s.next++
 		s.mu.Unlock()
