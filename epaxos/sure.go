@@ -1,6 +1,9 @@
 package epaxos
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A commit on a sure quorum needs no sync (docs/internals/protocol, rule S2). So a leader that has a fast quorum can
 // either save its commit, or wait for the remaining votes. It does what has recently been faster. Within a site with
@@ -27,7 +30,8 @@ type sureQuorumTracker struct {
 // NoteSaveTime records how long the caller has needed for a save.
 func (r *Replica) NoteSaveTime(d time.Duration) {
 	r.sure.saveTime += (d - r.sure.saveTime) / recentWeight
-	r.sure.diskTime = min(d, r.sure.diskTime+(d-r.sure.diskTime)/shortestWeight)
+	shortest := cmp.Or(r.sure.diskTime, d)
+	r.sure.diskTime = min(d, shortest+(d-shortest)/shortestWeight)
 }
 
 // isSure reports whether the votes decide an own instance even if this replica forgets the commit.
