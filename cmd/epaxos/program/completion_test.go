@@ -35,6 +35,9 @@ func TestCompletions(t *testing.T) {
 	if got := runCommand(t.Context(), in+".", vars, "shell"); got.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
+	for _, replica := range []string{"1", "2", "3"} { // completions are stale reads
+		require.Zero(t, runCommand(t.Context(), "", vars, "range", "--prefix", "many/", "--replica", replica).exitCode)
+	}
 	for _, c := range []struct {
 		words []string
 		want  []string // without descriptions
