@@ -138,6 +138,7 @@ func (c Config) checkLimits(ch *checker) {
 		"%v is too short: must be at least 1m; to keep no changes, set journal.bytes to 0", c.Journal.Age)
 	for _, prefix := range c.Journal.Exclude {
 		ch.require(prefix != "" && len(prefix) <= 4096, "journal.exclude", "%.64q is no prefix of a key", prefix)
+		ch.require(utf8.ValidString(prefix), "journal.exclude", "%.64q is not UTF-8", prefix)
 	}
 	ch.requireBytesBetween("limits.transfer_rate", c.Limits.TransferRate, transferRateMin, 4*GiB)
 	ch.require(c.Storage.ReserveBytes >= reserveBytesMin, "storage.reserve_bytes",
