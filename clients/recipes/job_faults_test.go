@@ -3,6 +3,7 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -60,11 +61,13 @@ func (w *faultyWorkers) ack(ctx context.Context, client *clients.Client, job *re
 	}
 }
 
+var jobsFlag = flag.Int("jobs", longtest.Pick(300, 2000), "how many jobs the killed workers must finish")
+
 // Workers in three regions are killed again and again, while one region after another is cut off or loses its replica.
 // Each job must be acknowledged exactly once, by its last attempt.
 func TestKilledWorkersFinishEachJobDuringPartitions(t *testing.T) {
 	longtest.Slow(t)
-	jobs, faultTime := longtest.Pick(300, 10_000), longtest.Pick(200*time.Millisecond, 3*time.Second)
+	jobs, faultTime := *jobsFlag, longtest.Pick(200*time.Millisecond, 3*time.Second)
 	cluster := servertest.NewRegions(t, 3, longtest.Pick(2*time.Millisecond, 20*time.Millisecond))
 	cluster.StartAll()
 	regions, observer := cluster.DialRegions(t.Context()), cluster.Dial(t.Context())

@@ -1,17 +1,15 @@
 package longtest
 
 import (
-	"runtime/debug"
-	"slices"
+	"os"
 	"testing"
 )
 
-// Slow is Only for a test that takes about a second of processor time, or waits for several. It also runs under the
-// race detector, which the longer tests are too slow for.
+// Slow is Only for a test that takes about a second of processor time, or waits for several. SLOW=1 also runs it, in its
+// quick size. That is for the race detector, for which the other long tests are too slow.
 func Slow(t testing.TB) {
 	t.Helper()
-	build, _ := debug.ReadBuildInfo()
-	if build == nil || !slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if os.Getenv("SLOW") == "" {
 		Only(t, "takes seconds")
 	}
 }
