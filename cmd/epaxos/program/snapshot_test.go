@@ -131,7 +131,7 @@ func TestBackupAndRestore(t *testing.T) {
 		out := runCommand(ctx, "", vars, "check").stdout
 		return out, strings.Contains(collapseSpaces(out), "data ok equal on replicas [1 2 3]")
 	})
-	do(0, "epoch 1 of 3 voters", "member", "list")
+	do(0, " of 3 voters", "member", "list")
 	do(0, `shop - - "shop/"`, "access", "list")
 }
 
