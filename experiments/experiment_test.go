@@ -68,6 +68,7 @@ func runToFiles(t *testing.T, o Options) map[string]string {
 
 // TestSameSeedSameBytes checks that the results only depend on the options, and not on the number of concurrent runs.
 func TestSameSeedSameBytes(t *testing.T) {
+	longtest.Slow(t)
 	names := Names()
 	if raceDetector {
 		names = []string{"failover", "plan"}
@@ -201,6 +202,7 @@ func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 // TestProcessorTimeRaisesLatency checks that latency increases with the processor time for messages, and that a leader
 // handles more messages than any replica of a protocol without one, as long as there are few requests in each turn.
 func TestProcessorTimeRaisesLatency(t *testing.T) {
+	longtest.Slow(t)
 	o, err := Defaults("scale")
 	require.NoError(t, err)
 	o.Load, o.Emulation.CPUPerMessage, o.Emulation.SyncTime, o.RTTProfile = "closed:3", 200*time.Microsecond, 0, "uniform:40"

@@ -29,6 +29,7 @@ func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []mea
 
 // The waiting clients need more than one leader's window at the home, and their sessions make checkpoints.
 func TestHotKeyCostsNoMoreThanALeader(t *testing.T) {
+	longtest.Slow(t)
 	results := runWithFiveReplicas(t, "conflict-rate", func(o *Options) {
 		o.Protocols, o.ConflictPercents, o.Load, o.Duration = "epaxos,multipaxos", []float64{100}, "closed:20", 4*time.Second
 	})
@@ -39,6 +40,7 @@ func TestHotKeyCostsNoMoreThanALeader(t *testing.T) {
 }
 
 func TestScansBesideInsertsCostNoMoreThanALeader(t *testing.T) {
+	longtest.Slow(t)
 	results := runWithFiveReplicas(t, "workloads", func(o *Options) {
 		o.Protocols, o.Workloads, o.Duration = "epaxos,multipaxos", "e", 5*time.Second
 	})
@@ -70,6 +72,7 @@ func TestMovingDemandCostsNoMoreThanALeader(t *testing.T) {
 }
 
 func TestSlowReplicaSlowsNobodyElse(t *testing.T) {
+	longtest.Slow(t)
 	results := runWithFiveReplicas(t, "slow-replica", func(o *Options) {
 		o.RTTProfile, o.ConflictPercents, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 20*time.Second
 	})

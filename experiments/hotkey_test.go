@@ -15,6 +15,7 @@ import (
 // TestHotKeyKeepsFastPath checks that adds to a shared key are as fast as adds to separate keys. Puts to a shared key
 // go to its home and avoid the slow path. Without a home, no component exceeds the limit given by the windows.
 func TestHotKeyKeepsFastPath(t *testing.T) {
+	longtest.Slow(t)
 	if raceDetector {
 		t.Skip("uses only one goroutine")
 	}

@@ -9,10 +9,12 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // TestPredictionMatchesMeasurement checks that predictions match measurements, with and without conflicts.
 func TestPredictionMatchesMeasurement(t *testing.T) {
+	longtest.Slow(t)
 	if raceDetector {
 		t.Skip("uses only one goroutine")
 	}

@@ -243,6 +243,7 @@ func runDemo(t *testing.T, o Options) *Report {
 }
 
 func TestRunWithoutEmulator(t *testing.T) {
+	longtest.Slow(t)
 	o := defaultOptions()
 	o.ReplicaCount, o.Duration, o.ClientsPerRegion, o.RTTProfile, o.Verify, o.ConflictPercent = 3, 500*time.Millisecond, 4, RTTNone, true, 20
 	report := runDemo(t, o)
