@@ -97,9 +97,9 @@ func TestWaitsForACrashedLocalReaderAreReported(t *testing.T) {
 		c.Start(2)
 		awaitLocalRead(ctx, t, client, 3, key, "new")
 		all := c.Servers[0].SlowWrites()
-		return all, slices.ContainsFunc(all, func(w clients.CommandInfo) bool { return w.AwaitedReader == 3 })
+		isCounted := c.Servers[0].StatusNow().ReaderWaits > 0 // a new epoch resets it
+		return all, isCounted && slices.ContainsFunc(all, func(w clients.CommandInfo) bool { return w.AwaitedReader == 3 })
 	})
-	require.NotZero(t, c.Servers[0].StatusNow().ReaderWaits)
 }
 
 func TestMembershipChangesKeepTheLocalReadersThatVote(t *testing.T) {
