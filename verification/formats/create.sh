@@ -82,6 +82,22 @@ write_through_agent() {
   done
 }
 
+# write_history changes the keys under history/ in each way.
+write_history() {
+  epaxos access add clerk --write history/
+  epaxos put history/small first
+  epaxos put history/small second --ttl $century --profile cluster/clerk.yaml
+  epaxos add history/added --by 3
+  digits 5000 | epaxos put history/large
+  printf '%s\n' 'then del history/large' 'then del history/small' | epaxos txn
+}
+
+write_through_api() {
+  api() { curl -fsS "127.0.0.1:4704/epaxos/v1/$1" -d "${@:2}"; }
+  api enqueue '{"queue": "mail", "id": "17", "value": "waiting"}'
+  api incr '{"key": "keyed"}' -H 'Idempotency-Key: any string'
+}
+
 # record_keys prints the keys with a prefix. "get" adds the lease and the expiry, unless the key cannot be an argument.
 record_keys() {
   epaxos range --prefix "$1" --all -o json | jq -c '.pairs[] | select(.key != "overdue")' | while read -r pair; do
@@ -118,6 +134,11 @@ epaxos put request "$session/1"
 if has expire; then write_ttls; fi
 if has access; then write_users; fi
 if has agent; then write_through_agent; fi
+if has history; then
+  write_history
+  write_through_api
+  epaxos history --prefix history/ -o json | jq -s 'sort_by(.key)' >history.json
+fi
 if [[ -z $only ]]; then
   printf '%s\n' 'then put "\xff\xfe" binary' | epaxos txn
   epaxos access add gone --write gone/ --quota 1MiB

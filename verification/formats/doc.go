@@ -10,6 +10,8 @@
 //	                  entries of Consul
 //	replayed.json     the keys under replay/, as that program has read them after a restart of cluster/. The requests for
 //	                  them are only in the logs. Fixtures before ac75e43e have neither these nor the commands of ./stock
+//	history.json      the changes under history/. Only fixtures from format level 3 on have a journal, a job and an
+//	                  idempotency key
 //
 // The programs whose directories need not open only have a backup, and the content that they support.
 //

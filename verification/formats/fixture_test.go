@@ -32,6 +32,7 @@ var digests = map[string]string{
 	"format-3": "804b0407dcb88456",
 	"level-2":  "c69d99ddd598f75f",
 	"ac75e43e": "54f05228662ed0c5",
+	"level-3":  "88b061506be02511",
 }
 
 func TestMain(m *testing.M) {
