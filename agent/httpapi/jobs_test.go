@@ -82,6 +82,7 @@ func TestFailedJobsComeInPages(t *testing.T) {
 	next := fmt.Sprintf(`{"queue": "mail", "after": %q}`, page[1].(object)["receipt"])
 	page = f.expect("job/failed", next, `"more": false`)["jobs"].([]any)
 	require.Equal(t, "2", page[0].(object)["id"])
+	f.refused("POST", "job/failed", strings.Replace(next, "mail", "fax", 1), "not among the failed ones")
 }
 
 func TestAnyStringIsAnIdempotencyKey(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 	"sync"
 	"time"
 	"uuid"
@@ -62,13 +63,17 @@ func (q *JobQueue) Key(id string, due time.Time) string {
 }
 
 // Failed iterates over the jobs that have failed, oldest first. Job.Retry puts one back, and Job.Ack deletes it. If
-// after is not nil, it begins after this job.
+// after is not nil, it begins after this job, which must be one that it has returned.
 func (q *JobQueue) Failed(ctx context.Context, client *clients.Client, after *Job) iter.Seq2[*Job, error] {
 	span := clients.Prefix(q.name + failedJobs)
 	if after != nil {
-		span.From = max(span.From, after.Key+"\x00")
+		span.From = after.Key + "\x00"
 	}
 	return func(yield func(*Job, error) bool) {
+		if after != nil && !strings.HasPrefix(after.Key, q.name+failedJobs) {
+			yield(nil, fmt.Errorf("%w: job %.200q is not among the failed ones of queue %.200q", ErrName, after.ID, q.name))
+			return
+		}
 		for pair, err := range client.Scan(ctx, span) {
 			var job *Job
 			if err == nil {
