@@ -19,7 +19,7 @@ const (
 	BelowFloor
 	// BeyondWindow means that the number is too high, so this copy was not executed.
 	BeyondWindow
-	// NeverApplied means that the request was settled before any copy was executed. It will never be executed.
+	// NeverApplied means that the request was settled before any copy was executed, or denied. It never will be.
 	NeverApplied
 	// RequestIDReused means that a different request with the same number was executed. This one will never be executed.
 	RequestIDReused
@@ -63,7 +63,8 @@ var statusErrors = [...]wire.Refusal{
 		Text: "the request number is too far above the first one that the session remembers: make a checkpoint first",
 	},
 	NeverApplied: {
-		Code: wire.CodeSettled, Text: "a client asked for the outcome before the request was executed, so it never will be",
+		Code: wire.CodeSettled,
+		Text: "the request will never be executed: an earlier copy was denied, or a client has asked for its outcome first",
 	},
 	RequestIDReused: {
 		Code: wire.CodeRequestIDReused,
