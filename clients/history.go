@@ -30,7 +30,7 @@ type Change struct {
 	ID      ChangeID
 	Time    time.Time // when a replica accepted the request, by the clocks of the cluster
 	Until   time.Time // the end of an EventGap
-	User    string    // empty if a TTL or a lease has ended
+	User    string    // empty if a TTL or a lease has expired
 	Request string    // is the same for all changes of one request, such as a transaction
 	Version uint64    // of the key after the change; 0 for EventAdd
 	Delta   int64

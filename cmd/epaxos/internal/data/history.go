@@ -17,7 +17,7 @@ them for a day. The changes of each key are in order, oldest first.
 
 Each line contains the time, the user, the request, the type (put, delete or add), the key, its
 new version, its old value and its new value, separated by tabs. "-" means none: a key whose
-TTL or lease has ended has no user. Long values are shortened, except with -o json.
+TTL or lease expired has no user. Long values are shortened, except with -o json.
 
 The line "gap" gives two times between which changes are missing. If the first is "-", the
 history begins at the second. The line "excluded" names a prefix whose changes are not kept.`
