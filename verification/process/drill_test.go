@@ -313,8 +313,9 @@ func (d *drill) measureOperations() {
 		ctx, cancel := context.WithTimeout(d.ctx, 10*time.Minute)
 		defer cancel()
 		for _, r := range d.cluster.Replicas {
-			for d.status(r.ID).DiskBytes > 256<<20 {
-				require.True(d, cluster.Sleep(ctx), "replica %d still uses %d MiB", r.ID, d.status(r.ID).DiskBytes>>20)
+			// The journal keeps some of the deleted values, within its limit.
+			for s := d.status(r.ID); s.DiskBytes > min(s.JournalDiskBytes, 1<<30)+256<<20; s = d.status(r.ID) {
+				require.True(d, cluster.Sleep(ctx), "replica %d still uses %d MiB", r.ID, s.DiskBytes>>20)
 			}
 		}
 	})
