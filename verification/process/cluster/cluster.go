@@ -2,9 +2,8 @@
 // with `epaxos init`, and run them with `epaxos serve`. Tests can send signals, and use an emulated network and
 // separate file systems.
 //
-// The binary does not contain any code for these tests. To emulate the network, we give each replica different
-// addresses of its peers, in its directory and in --join. At these addresses, there are relays that forward the
-// datagrams (see Network).
+// The binary does not contain any code for these tests. To emulate the network, we give the members the addresses of
+// relays, in their directories and in --join. These forward the datagrams (see Network).
 package cluster
 
 import (
@@ -37,7 +36,7 @@ type Options struct {
 	Profile *wan.Profile
 	Seed    uint64
 	// Router replaces Profile. Replica i runs in the namespace of its site i-1, and commands run at the first site. Unlike
-	// relays, this also covers new members and new epochs, which use the addresses in the replicated state.
+	// relays, this also covers new members.
 	Router *wan.Router
 	// OwnRouter emulates Profile with a Router that the cluster creates and closes. If this process isn't allowed to
 	// create one, New returns wan.ErrNoNamespaces.
@@ -156,8 +155,8 @@ func (c *Cluster) connect() error {
 	if c.Network, err = newNetwork(c.options, c.Replicas); err != nil {
 		return err
 	}
-	for i, r := range c.Replicas {
-		addrs := c.Network.relayAddrs[i]
+	addrs := c.Network.relayAddrs
+	for _, r := range c.Replicas {
 		if err := r.setFirstAddrs(addrs); err != nil {
 			return err
 		}

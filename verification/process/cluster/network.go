@@ -21,12 +21,11 @@ const (
 	loopbackMargin = time.Second
 )
 
-// Network emulates the network between replicas at different sites. For each pair of replicas, there is a relay with
-// two sockets. It uses the emulator to forward the datagrams in both directions:
+// Network emulates the network between replicas at different sites. Each site has a relay, whose address is that of its
+// replica among the members:
 //
-//	replica i  ->  front (at the site of j)
-//	               back  (at the site of i)  ->  emulated path i to j  ->  replica j
-//	replica i  <-  emulated path j to i  <-  front
+//	replica i  ->  relay j
+//	               relay i  ->  emulated path i to j  ->  replica j
 //
 // As a result, the emulator handles every datagram between two replicas, and the replicas don't notice it. With
 // Options.OwnRouter, a router takes the place of the relays.
@@ -34,7 +33,7 @@ type Network struct {
 	*wan.Emulator
 	siteCount  int
 	router     *wan.Router // nil if there are relays
-	relayAddrs [][]string  // [i][j] is the address at which replica i reaches replica j
+	relayAddrs []string
 	addrs      []netip.AddrPort
 	conns      []*wan.Conn
 	relays     sync.WaitGroup
@@ -87,54 +86,42 @@ func newNetwork(o Options, replicas []*Replica) (*Network, error) {
 		}
 		n.addrs = append(n.addrs, addr)
 	}
-	for i := range replicas {
-		n.relayAddrs = append(n.relayAddrs, make([]string, len(replicas)))
-		for j := range replicas {
-			n.relayAddrs[i][j] = replicas[j].Addr
-			if i == j {
-				continue
-			}
-			if n.relayAddrs[i][j], err = n.startRelay(i, j); err != nil {
-				return nil, errors.Join(err, n.close())
-			}
+	for site := range replicas {
+		conn, err := n.Listen(site, "udp", "127.0.0.1:0")
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("open a relay: %w", err), n.close())
 		}
+		// Use large buffers, so that no datagrams are lost while the relay is waiting for a processor.
+		conn.SetReadBuffer(4 << 20) //nolint:errcheck // the system may limit the size
+		n.conns, n.relayAddrs = append(n.conns, conn), append(n.relayAddrs, conn.LocalAddr().String())
+	}
+	for site := range replicas {
+		n.relays.Go(func() { n.relay(site) })
 	}
 	return n, nil
 }
 
-// startRelay creates the relay for connections from replica i to replica j.
-func (n *Network) startRelay(i, j int) (addr string, err error) {
-	ends := make([]*wan.Conn, 2)
-	for k, site := range []int{j, i} {
-		if ends[k], err = n.Listen(site, "udp", "127.0.0.1:0"); err != nil {
-			return "", fmt.Errorf("open a relay: %w", err)
-		}
-		// Use large buffers, so that no datagrams are lost while the relay is waiting for a processor.
-		ends[k].SetReadBuffer(4 << 20) //nolint:errcheck // the system may limit the size
-		n.conns = append(n.conns, ends[k])
-	}
-	n.relays.Go(func() { n.relay(ends[0], ends[1], n.addrs[i], n.addrs[j]) })
-	n.relays.Go(func() { n.relay(ends[1], ends[0], n.addrs[j], n.addrs[i]) })
-	return ends[0].LocalAddr().String(), nil
-}
-
-// relay forwards the datagrams of one sender until from is closed.
-func (n *Network) relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
-	buffer := make([]byte, datagramBytesMax)
+// relay forwards the datagrams for the replica of a site until its socket is closed.
+func (n *Network) relay(site int) {
+	buffer, receiver := make([]byte, datagramBytesMax), n.addrs[site]
 	destination := net.UDPAddrFromAddrPort(receiver)
 	for {
-		size, source, err := from.ReadFrom(buffer)
+		size, source, err := n.conns[site].ReadFrom(buffer)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		udp, ok := source.(*net.UDPAddr)
-		if err != nil || !ok || udp.AddrPort().Port() != sender.Port() {
-			continue // an ICMP error, or a datagram of a client to which a replica has announced this relay
+		if err != nil || !ok {
+			continue // an ICMP error
 		}
-		if detached := n.detached.Load(); detached != nil && (*detached == sender || *detached == receiver) {
+		from := slices.IndexFunc(n.addrs, func(a netip.AddrPort) bool { return a.Port() == udp.AddrPort().Port() })
+		if from < 0 {
+			continue // a client to which a replica has announced this relay
+		}
+		if detached := n.detached.Load(); detached != nil && (*detached == n.addrs[from] || *detached == receiver) {
 			continue
 		}
-		to.WriteTo(buffer[:size], destination) //nolint:errcheck // lost datagrams are normal
+		n.conns[from].WriteTo(buffer[:size], destination) //nolint:errcheck // lost datagrams are normal
 	}
 }
 
@@ -151,7 +138,7 @@ func (n *Network) clientConn(site int) func() (net.PacketConn, error) {
 }
 
 // clientConn only sends to replicas. It drops datagrams to relays. Replicas announce the addresses of relays to clients
-// as those of their peers, but relays are only for traffic between replicas.
+// as those of the members, but relays are only for traffic between replicas.
 type clientConn struct {
 	*wan.Conn
 	replicas []netip.AddrPort
