@@ -42,10 +42,15 @@ func NewFirstState(store storage.Store, m *state.Machine, history epaxos.History
 	}
 }
 
-// Add writes an entry of a backup, and keeps its slices. It skips the members and the commands. Sessions and leases
-// expire soon after the start (rule O8).
+// Add writes an entry of a backup, and keeps its slices. The keys must ascend. It skips the members and the commands.
+// Sessions and leases expire soon after the start (rule O8).
 func (f *FirstState) Add(key, value []byte) error {
-	f.restores = true
+	if !f.restores {
+		f.restores = true
+		if err := f.raiser.beginLoad(); err != nil {
+			return err
+		}
+	}
 	if epaxos.Space(key[0]) != epaxos.SpaceControl {
 		return f.raiser.add(key, value)
 	}
@@ -79,6 +84,9 @@ func (f *FirstState) addUser(u wire.User, unconfirmedBefore uint64) error {
 
 // Finish writes the administrator and the name of the state machine, and saves the rest.
 func (f *FirstState) Finish() error {
+	if err := f.raiser.endLoad(); err != nil {
+		return err
+	}
 	if !f.hasFirst && f.access.Admin != wire.FirstUser { // without a record, this user is an administrator
 		if err := f.addUser(wire.User{Name: wire.FirstUser, Admin: f.restores}, wire.AllCertificates); err != nil {
 			return err
@@ -99,6 +107,7 @@ func controlKey(name string) []byte { return append([]byte{byte(epaxos.SpaceCont
 // versionRaiser saves entries in batches, with versions above those of all earlier histories.
 type versionRaiser struct {
 	store    storage.Store
+	loader   storage.Loader // takes the batches instead of the store, unless it is nil
 	machine  *state.Machine
 	floor    uint64
 	hasFloor bool // whether the tombstone floor was among the entries
@@ -109,6 +118,25 @@ type versionRaiser struct {
 
 func newVersionRaiser(store storage.Store, m *state.Machine, history epaxos.HistoryID) versionRaiser {
 	return versionRaiser{store: store, machine: m, floor: history.VersionFloor()}
+}
+
+// beginLoad uses the faster way of a new store, if there is one. Until endLoad, the keys must ascend.
+func (r *versionRaiser) beginLoad() (err error) {
+	if store, ok := r.store.(storage.Loadable); ok {
+		r.loader, err = store.Load()
+	}
+	return err
+}
+
+func (r *versionRaiser) endLoad() error {
+	if r.loader == nil {
+		return nil
+	}
+	defer func() { r.loader = nil }()
+	if err := r.save(storage.HoldKeep); err != nil {
+		return err
+	}
+	return r.loader.Finish()
 }
 
 // add queues an entry, and saves the batch if it is full.
@@ -176,6 +204,9 @@ func (r *versionRaiser) save(hold storage.HoldAction) error {
 	if hold != storage.HoldKeep {
 		batch.KeepFrom = r.store.LastGroup() + 1
 	}
-	r.writes, r.bytes = nil, 0
+	r.writes, r.bytes = r.writes[:0], 0
+	if r.loader != nil {
+		return r.loader.Add(batch.Writes)
+	}
 	return r.store.Save(batch)
 }

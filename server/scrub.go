@@ -14,20 +14,25 @@ import (
 const (
 	scrubStepBytes = 512 << 10
 	scrubPauseMin  = 20 * time.Millisecond
+	// If the start has not read the keys, the first pass does not wait for hours. It pauses this many times as long as
+	// it works, so it takes a tenth of a processor, or of the disk.
+	firstScrubPauseFactor = 9
 )
 
 // scrub reads and verifies all saved data, once in each scrub period. If data is damaged, it stops the replica, whose
 // messages could otherwise be wrong.
 func (s *Server) scrub(ctx context.Context) {
 	var at storage.ScrubPosition
+	var stepTime time.Duration
 	for {
-		steps := time.Duration(s.store.Usage().DiskBytes/scrubStepBytes + 8)
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(max(scrubPauseMin, s.config.ScrubPeriod/(2*steps))):
+		case <-time.After(s.scrubPause(stepTime)):
 		}
+		began := s.now()
 		next, done, err := s.store.Scrub(at, scrubStepBytes)
+		stepTime = s.now() - began
 		switch {
 		case errors.Is(err, storage.ErrClosed):
 			return
@@ -42,4 +47,14 @@ func (s *Server) scrub(ctx context.Context) {
 			at = next
 		}
 	}
+}
+
+// scrubPause returns the time until the next step, given that of the last one.
+func (s *Server) scrubPause(stepTime time.Duration) time.Duration {
+	steps := time.Duration(s.store.Usage().DiskBytes/scrubStepBytes + 8)
+	pause := s.config.ScrubPeriod / (2 * steps)
+	if s.published.scrubCount.Load() == 0 && !s.store.VerifiedAtOpen() {
+		pause = min(pause, firstScrubPauseFactor*stepTime)
+	}
+	return max(pause, scrubPauseMin)
 }

@@ -88,7 +88,7 @@ func TestChecksumFindsChangedState(t *testing.T) {
 			mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte("a")}, {Key: []byte("b"), Delete: true}}})
 			mustSave(t, b, storage.Batch{})
 			must(t, b.commitWrites(lastVersion(test.group), b.meta.generation, []storage.Write{test.write}))
-			if _, _, err := b.Scrub(storage.ScrubPosition{}, 1<<30); test.group != b.Held() && !errors.Is(err, storage.ErrDamaged) {
+			if _, _, err := b.Scrub(storage.ScrubPosition{}, 1<<30); !errors.Is(err, storage.ErrDamaged) {
 				t.Errorf("violation of integrity: Scrub returns %v, want ErrDamaged", err)
 			}
 			must(t, b.Close())

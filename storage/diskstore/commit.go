@@ -61,10 +61,17 @@ func (s *Store) commitWrites(version uint64, generation byte, writes []storage.W
 	return s.commitAll(version, entries)
 }
 
-// encodeWrites appends the large values of some writes to the value log, and returns their entries. These are valid
-// until the next call. Staged deletions are stored as values, because a compaction could drop a deletion of Badger.
+// encodeWrites is encodeEntries for entries that will be committed, and may then replace others.
 func (s *Store) encodeWrites(generation byte, writes []storage.Write, isStaged bool) ([]storage.Write, error) {
-	entries := append(make([]storage.Write, 0, len(writes)+1), writes...) // with room for the meta record
+	entries, err := s.encodeEntries(generation, writes, isStaged)
+	s.noteWrittenToTables(txnBytes(entries))
+	return entries, err
+}
+
+// encodeEntries appends the large values of some writes to the value log, and returns their entries. These are valid
+// until the next call. Staged deletions are stored as values, because a compaction could drop a deletion of Badger.
+func (s *Store) encodeEntries(generation byte, writes []storage.Write, isStaged bool) ([]storage.Write, error) {
+	entries := append(make([]storage.Write, 0, len(writes)+2), writes...) // with room for two records
 	if err := s.saveValues(generation, entries); err != nil {
 		return nil, err
 	}
@@ -95,7 +102,6 @@ func (s *Store) encodeWrites(generation byte, writes []storage.Write, isStaged b
 		start, b = len(b), appendStateValue(b, e.Key, kind, e.Value)
 		e.Value, e.Delete = slices.Clip(b[start:]), false
 	}
-	s.noteWrittenToTables(txnBytes(entries))
 	return entries, nil
 }
 

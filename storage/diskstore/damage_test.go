@@ -236,14 +236,16 @@ func TestDamageIsDetectedOrHarmless(t *testing.T) {
 		}
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
-			damaged := copyDir(t, dir)
-			require.NoError(t, d.apply(damaged))
-			err := openAndCheck(damaged, acked)
-			if err == nil && d.mustBeDetected() {
-				t.Fatal("the damage went unnoticed")
-			}
-			if err != nil && !errors.Is(err, storage.ErrDamaged) {
-				t.Fatalf("%v, want ErrDamaged or no error at all", err)
+			for _, check := range []func(string, expectedContent) error{openAndCheck, openUnverifiedAndCheck} {
+				damaged := copyDir(t, dir)
+				require.NoError(t, d.apply(damaged))
+				err := check(damaged, acked)
+				if err == nil && d.mustBeDetected() {
+					t.Fatal("the damage went unnoticed")
+				}
+				if err != nil && !errors.Is(err, storage.ErrDamaged) {
+					t.Fatalf("%v, want ErrDamaged or no error at all", err)
+				}
 			}
 		})
 	}
@@ -257,10 +259,24 @@ func openAndCheck(dir string, want expectedContent) error {
 	return errors.Join(want.check(s), s.Close())
 }
 
+// openUnverifiedAndCheck opens a directory as if it were large. Damage that no read needs is left to the scrub.
+func openUnverifiedAndCheck(dir string, want expectedContent) error {
+	s, err := diskstore.OpenUnverified(damageOptions(dir))
+	if err != nil {
+		return err
+	}
+	s.ShortenScrubRetries()
+	if err = want.check(s); err == nil {
+		err = scrubAll(s, 1<<30)
+	}
+	return cmp.Or(err, s.Close())
+}
+
 func TestUndamagedIsIntact(t *testing.T) {
 	acked := newExpectedContent(560)
 	dir := acked.writeKilledDir(t)
 	for range 2 { // after a crash, and after a close
+		require.NoError(t, openUnverifiedAndCheck(copyDir(t, dir), acked))
 		require.NoError(t, openAndCheck(dir, acked))
 	}
 }

@@ -12,6 +12,7 @@
 //	journal/   the changes for watches and history, on which nothing else depends; see journal.go
 //	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
 //	           the Badger database
+//	load/      tables that a restore is building; see load.go
 //	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started
 //	secret     random bytes, from which the keys for the headers in both logs are derived; see Store.Secret
 //	mark       the highest group that is known to be durable, in two alternating slots with checksums
@@ -24,12 +25,14 @@
 //
 //	m                  the meta record: format, identity, the first group that the log needs, the newest group that has
 //	                   changed the state, and the groups whose states are held and kept
+//	k                  the checksums and sizes of the newest and the held state; see summaries.go
 //	s generation key   the state: CRC-32C of all that is stored for this key, 0 and the value, or 1 and a pointer to it;
 //	                   2 marks a staged deletion; with 128 more, padding follows, see paddingBytes; an expired entry
 //	                   is a deletion with padding, or a filler, see engine.DB.Fillers
 //	n sequence         what is staged: in which generation, and a note
 //	l                  a change that needs several transactions; see large.go
 //	r, t               only deletions, see engine.DB.SpanningDeletions
+//	0 number           the number of the newest transaction, which package engine adds
 //
 // # Crashes
 //
@@ -43,18 +46,20 @@
 //
 // # Damage
 //
-// If data in the directory has been lost or changed, Open or Groups returns ErrDamaged. A replica must not vote
-// before it has read all groups.
+// If data in the directory has been lost or changed, Open or Groups returns ErrDamaged, or else the first read that
+// would depend on it. A replica must not vote before it has read all groups.
 //
 //   - The log detects missing, changed and exchanged records by a chain of checksums.
 //   - The mark detects that the log has lost its last groups. After a power failure, the mark may be older than the
 //     log, by up to markSyncEvery groups. We do not notice if exactly these are lost.
 //   - Each group contains the newest group that had changed the state before. So we notice if Badger has lost its last
 //     transactions, which it does silently at the first record that does not fit its checksum.
-//   - We verify each table and the manifest before Badger opens them, because Badger ignores damaged tables.
+//   - Transactions are numbered, so we notice if Badger has lost earlier ones with a log or a record of its manifest.
+//   - We verify the manifest and the index of each table before Badger opens them, and each block before Badger first
+//     reads it, because Badger ignores such damage.
 //   - Reading a value of the state verifies its checksum. The meta record contains the end of the value log.
-//   - Open compares all keys with the checksum in the log. This detects keys that are missing or have an old value.
-//   - Scrub finds damage while the store is running.
+//   - Scrub finds damage while the store is running. It also compares all keys with the checksum in the log, which detects
+//     keys that are missing or have an old value. Open does the same for a small directory, and for a copy.
 //
 // This cannot detect that the directory was erased or replaced with an older copy, because its mark would match.
 // Store.IsCopy reports a copy of the files, but only the peers know whether it is old, because they remember how long

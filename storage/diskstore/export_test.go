@@ -64,3 +64,9 @@ func RememberOnlyLongRuns(b *testing.B) {
 	runEntriesMin = entriesPerSeek
 	b.Cleanup(func() { runEntriesMin = 0 })
 }
+
+// OpenUnverified makes Open treat a directory like a large one, of which it reads no keys.
+func OpenUnverified(o Options) (*Store, error) {
+	o.opensUnverified = true
+	return Open(o)
+}

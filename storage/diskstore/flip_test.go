@@ -92,7 +92,7 @@ func (f *bitFlip) apply(dir string) error {
 // be there.
 func (f *bitFlip) classify(t *testing.T, dir string, want func(storage.Store) error) {
 	t.Helper()
-	s, err := diskstore.Open(damageOptions(dir))
+	s, err := diskstore.OpenUnverified(damageOptions(dir)) // with Open, more would be refused
 	if err != nil {
 		f.outcome, f.err = refusedAtOpen, err
 	} else {

@@ -32,8 +32,10 @@ func TestGoldenBytes(t *testing.T) {
 		"state value": {fmt.Sprintf("%08x", stateEntryCRC(key, []byte("value"))), "85e05eb4"},
 		"meta":        {fmt.Sprintf("%x", newMeta(goldenIdentity).encode()), goldenMeta},
 		"attempt":     {fmt.Sprintf("%x", commitAttempt{258, 3, true}.encode()), "000000000000010200030177cb8531"},
-		"staged key":  {fmt.Sprintf("%x", golden.key()), "6e0000000000000102"},
-		"staged":      {fmt.Sprintf("%x", golden.encode()), "ecb344f301026e6f7465"},
+		"summaries": {fmt.Sprintf("%x", savedSummaries{1, summary{2, 3, 4, 5, 6}, summary{7, 8, 9, 10, 11}}.entry().Value),
+			fmt.Sprintf(strings.Repeat("%016x", 11), 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11) + "549db443"},
+		"staged key": {fmt.Sprintf("%x", golden.key()), "6e0000000000000102"},
+		"staged":     {fmt.Sprintf("%x", golden.encode()), "ecb344f301026e6f7465"},
 		"identity": {string(encodeIdentity(goldenIdentity, true, 1)), "epaxos-storage 1\n" +
 			"cluster 000102030405060708090a0b0c0d0e0f\nreplica 3\nincarnation 7\nstate started\nchecksum e891801f\n"},
 	} {
@@ -75,6 +77,10 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 	}{
 		"meta":    {newMeta(goldenIdentity).encode(), func(b []byte) error { _, err := parseMeta(b); return err }},
 		"attempt": {commitAttempt{group: 7}.encode(), func(b []byte) error { _, err := parseAttempt(b); return err }},
+		"summaries": {savedSummaries{appliedGroup: 7}.entry().Value, func(b []byte) error {
+			_, err := parseSummaries(b)
+			return err
+		}},
 		"staged": {stagedNote.encode(), func(b []byte) error {
 			_, err := parseStaged(stagedNote.key(), b)
 			return err

@@ -88,6 +88,8 @@ const (
 	// scrubRetriesDefault is how often a check is repeated if it finds damage. The pauses are 1 ms, 2 ms and so on. They
 	// add up to a second, because Badger may be slow on a busy machine.
 	scrubRetriesDefault = 10
+	// verifyAtOpenMemTables is the size of the tables up to which Open reads all keys: 250,000 small ones, in 0.1 s.
+	verifyAtOpenMemTables = 4
 	// markSyncEvery is the maximum number of groups that can be missing from the mark after a power failure. If it were
 	// synced with each group, Save would take twice as long.
 	markSyncEvery = 1024

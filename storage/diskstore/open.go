@@ -16,8 +16,8 @@ import (
 // checked. Groups checks the rest. A replica must not vote before it has read all groups.
 //
 // Open returns ErrEmpty if no replica has been created in the directory, and ErrForeign if it belongs to a different
-// one. It may also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system. It reads
-// every table and every key, so it takes time in proportion to the size of the database.
+// one. It may also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system. Usually, it
+// reads only the ends of the tables (summaries.go), so damage in them may only be found by a later read, or by Scrub.
 func Open(o Options) (*Store, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -86,10 +86,10 @@ func (s *Store) start() error {
 		}
 	}
 	s.retention.Restore(s.lastGroup.Load(), s.meta.heldGroup, s.meta.keptGroup, s.meta.generation)
-	if err := s.verifyChecksums(); err != nil {
+	if err := s.loadSummaries(); err != nil {
 		return err
 	}
-	s.findDeletedTables() // needs the sizes that verifyChecksums has computed
+	s.findDeletedTables() // needs the sizes of the summaries
 	s.shareState()
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err

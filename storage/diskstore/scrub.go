@@ -149,6 +149,7 @@ func (s *scrubber) checkNextTable() error {
 		at++
 	}
 	if at == len(ids) || ids[at] > s.cursor.end.tableID {
+		s.store.db.NoteTablesVerified()
 		s.cursor.stage = scrubGroups
 		return nil
 	}
@@ -177,20 +178,27 @@ func (s *scrubber) checkLog(log *segment.Log, last uint64) error {
 	return nil
 }
 
-// checkState compares the state with its checksum. It reads the whole state in one call. The state must stay pinned
-// while it is read, and if we spread this over hours, the old versions could fill the disk.
+// checkState compares the newest and the held state with their checksums. It reads each in one call. A state must stay
+// pinned while it is read, and if we spread this over hours, the old versions could fill the disk.
 func (s *scrubber) checkState() error {
-	total, err := s.store.computeSummary(s.pinnedGroup)
-	found := total.checksum
+	err := s.compareState(s.pinnedGroup, s.checksum)
+	if held, checksum := s.store.retention.HeldWithChecksum(); err == nil && held > 0 {
+		err = s.compareState(held, checksum)
+	}
 	switch {
-	case errors.Is(err, storage.ErrGone): // another state was adopted, which the next step verifies
+	case errors.Is(err, storage.ErrGone): // it was released, or another one was adopted; the next step tries again
 		s.bytesLeft = 0
 		return nil
-	case err != nil:
-		return err
-	case found != s.checksum:
-		return checksumError(s.pinnedGroup, found, s.checksum)
+	case err == nil:
+		s.cursor = scrubCursor{stage: scrubDone}
 	}
-	s.cursor = scrubCursor{stage: scrubDone}
-	return nil
+	return err
+}
+
+func (s *scrubber) compareState(group, checksum uint64) error {
+	total, err := s.store.computeSummary(group)
+	if err == nil && total.checksum != checksum {
+		return checksumError(group, total.checksum, checksum)
+	}
+	return err
 }

@@ -18,6 +18,7 @@ type Tracker struct {
 	lastGroup    uint64 // the newest group
 	checksum     uint64 // checksum of the newest state
 	heldGroup    uint64 // the group whose state is held durably, or 0
+	heldChecksum uint64
 	keptGroup    uint64 // all states from this group on are kept durably; 0 if there is none
 	adoptedGroup uint64 // the group that has replaced the whole state; earlier states are no longer available
 	// generation is the current generation of the state keys. Goroutines that do not save also use it.
@@ -37,14 +38,21 @@ func (t *Tracker) Restore(last, held, kept uint64, generation byte) {
 	t.raiseFloor()
 }
 
-// RestoreChecksum sets the checksum of the newest state. Like Restore, it must precede all concurrent calls.
-func (t *Tracker) RestoreChecksum(checksum uint64) { t.checksum = checksum }
+// RestoreChecksums sets the checksums of the newest and the held state. Like Restore, it must precede all concurrent
+// calls.
+func (t *Tracker) RestoreChecksums(newest, held uint64) { t.checksum, t.heldChecksum = newest, held }
 
 // Held returns the group whose state is held durably, or 0.
 func (t *Tracker) Held() (group uint64) {
+	group, _ = t.HeldWithChecksum()
+	return group
+}
+
+// HeldWithChecksum is like Held, but also returns the checksum of the state.
+func (t *Tracker) HeldWithChecksum() (group, checksum uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.heldGroup
+	return t.heldGroup, t.heldChecksum
 }
 
 // Kept returns the oldest group from which all states are kept durably, or 0.
@@ -90,6 +98,9 @@ func (t *Tracker) Publish(number uint64, batch storage.Batch, generation byte, c
 	defer t.mu.Unlock()
 	t.lastGroup, t.generation, t.checksum = number, generation, checksum
 	t.heldGroup = batch.Hold.HeldAfter(t.heldGroup, number, batch.Adopt)
+	if t.heldGroup == number {
+		t.heldChecksum = checksum
+	}
 	t.keptGroup = batch.KeptAfter(t.keptGroup)
 	if batch.Adopt {
 		t.adoptedGroup = number

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/dgraph-io/badger/v4/pb"
+	"github.com/dgraph-io/badger/v4/table"
+	"github.com/stretchr/testify/require"
 )
 
 // manifestChanges returns a record that creates the tables with positive IDs, and deletes those with negative ones.
@@ -86,4 +88,13 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 		}
 		must(t, g.checkNoTableLost())
 	})
+}
+
+func TestInputsOfAnUnlistedCompactionAreNoticed(t *testing.T) {
+	for id, want := range map[uint64]bool{3: true, 4: false, 6: false} {
+		dir := t.TempDir()
+		must(t, writeManifest(dir, make([]byte, manifestHeaderBytes), []manifestRecord{manifestChanges(4, 5)}))
+		must(t, os.WriteFile(table.NewFilename(id, dir), nil, 0o600))
+		require.Equal(t, want, hasInputsOfUnlistedCompaction(dir), "table %d", id)
+	}
 }

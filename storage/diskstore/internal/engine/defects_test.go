@@ -47,7 +47,7 @@ type rawDB struct {
 }
 
 func rawOptions(dir string) badger.Options {
-	return badgerOptions(Options{Dir: dir, MemTableBytes: MemTableBytesMin}, nil).WithNumCompactors(0)
+	return badgerOptions(Options{Dir: dir, MemTableBytes: MemTableBytesMin}, nil)
 }
 
 func openRaw(t *testing.T, o badger.Options) rawDB {
@@ -127,7 +127,7 @@ func TestBadgerEndsATableAtADamagedBlock(t *testing.T) {
 	must(t, db.Close())
 	db.write("000001.sst", bytes.Replace(db.read("000001.sst"), []byte("the value"), []byte("THE VALUE"), 1))
 	db = openRaw(t, db.options.WithChecksumVerificationMode(options.OnBlockRead))
-	require.False(t, db.has("k"), "replace verifyTables with the option")
+	require.False(t, db.has("k"), "replace the blockChecker with the option")
 }
 
 func TestBadgerIgnoresADamagedManifest(t *testing.T) {

@@ -9,7 +9,8 @@
 //	drops deletions that are still needed when it merges within level 0      internals.go
 //	replays the log of a memory table that it has already flushed            memtable_log.go
 //	ends a log at a damaged record, although later logs follow               memtable_log.go
-//	takes a damaged block for the end of its table                           table.go
+//	takes a damaged block for the end of its table                           table.go, block_check.go
+//	opens although a whole log, or the record of a flush, is missing         commit_numbers.go
 //	ignores a damaged end of the manifest, and deletes its tables            manifest.go
 //	refuses an empty log, and exits if a log exceeds the memory table        repair.go
 //	deletes replaced tables in the goroutine that closes an iterator         iterator.go
@@ -20,7 +21,9 @@
 //	only logs a failed sync or flush, and retries a flush forever            logger.go, open.go
 //	does not sync the directory after it has created a log                   wal.go
 //	dies of SIGBUS on a full disk                                            compaction_space.go
-//	cannot cancel Flatten                                                    flatten.go
+//	compacts while it opens and closes                                       compactors.go
+//	cannot add a finished table                                              load.go
+//	cannot cancel Flatten, which also ignores waiting flushes                flatten.go
 //	keeps eight idle buffers for tables                                      internals.go
 //
 // Some workarounds depend on Badger's log messages and private fields, so version.go refuses any other version.

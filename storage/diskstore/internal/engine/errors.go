@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -12,7 +13,10 @@ import (
 // catchPanic calls into Badger, and turns a panic into ErrDamaged, because some kinds of damage cause one.
 func catchPanic(action string, call func() error) (err error) {
 	defer func() {
-		if r := recover(); r != nil {
+		r := recover()
+		if damage, ok := r.(error); ok && errors.Is(damage, storage.ErrDamaged) { // see abandonRead
+			err = damage
+		} else if r != nil {
 			err = fmt.Errorf("%w: %s: %v", storage.ErrDamaged, action, r)
 		}
 	}()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"runtime"
+	"time"
 
 	"github.com/epaxos/epaxos/storage"
 )
@@ -34,6 +35,7 @@ func (db *DB) SpanningDeletions(prefix byte) iter.Seq[[]storage.Write] {
 // again with each new table, so it might never end while there are writes. It returns before its next compaction once
 // isCancelled returns true, and at once if the database fails. Only one call may run at a time.
 func (db *DB) Flatten(isCancelled func() bool) (completed bool) {
+	db.awaitFlushes(isCancelled)
 	db.log.isFlattenCancelled.Store(&isCancelled)
 	defer db.log.isFlattenCancelled.Store(nil)
 	result := make(chan bool, 1)
@@ -50,6 +52,14 @@ func (db *DB) Flatten(isCancelled func() bool) (completed bool) {
 	case <-db.log.failed:
 	}
 	return completed
+}
+
+// awaitFlushes waits until all full memory tables have become tables. Flatten only sees those. If the flush of the
+// spanning deletions came later, their table would stay, and so would the garbage below it.
+func (db *DB) awaitFlushes(isCancelled func() bool) {
+	for !isCancelled() && db.log.err() == nil && db.internals.hasFullMemTables() {
+		time.Sleep(flushPollInterval)
+	}
 }
 
 // flattenStepFormat is logged by the goroutine of Flatten before each compaction, and by no other.

@@ -10,58 +10,83 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/table"
 	"github.com/dgraph-io/ristretto/v2/z"
-	"golang.org/x/sys/unix"
 )
 
-// This file uses private fields of Badger 4.9.6 for two things that it has no option for (decision
-// "Workarounds for Badger"):
+// This file finds the private fields of Badger 4.9.6 that we need (decision "Workarounds for Badger"). Its supervisor
+// uses them for three things that Badger has no option for:
 //
 //   - It must not merge tables within level 0, which can bring deleted keys back. A merge needs four tables that are
 //     older than ten seconds, so we let none get that old.
 //   - It must not keep eight unused buffers for tables, each of which grows to the size for a flush.
+//   - A flush that waits for room in level 0 must notice that Badger is closing, although no compaction wakes it.
 
-// startSupervisor starts a goroutine that postdates level 0 and releases idle buffers. stop is never nil.
-func startSupervisor(db *badger.DB) (stop func(), err error) {
+// startSupervisor postdates level 0, and starts the goroutine of the supervisor.
+func (b badgerInternals) startSupervisor() (stop func()) {
 	ctx, stop := context.WithCancel(context.Background())
-	b, err := findInternals(db)
-	if err != nil {
-		return stop, err
-	}
+	b.postdateLevelZero()
 	go func() {
 		for ticks := time.Tick(supervisorInterval); ; {
-			b.postdateLevelZero()
-			b.releaseIdleBuffers()
 			select {
 			case <-ticks:
 			case <-ctx.Done():
 				return
 			}
+			b.postdateLevelZero()
+			b.releaseIdleBuffers()
+			b.levelZeroStall.Broadcast()
 		}
 	}()
-	return stop, nil
+	return stop
 }
 
 // badgerInternals points to private fields of an open database.
 type badgerInternals struct {
-	levelZeroMu *sync.RWMutex // Badger holds it while it reads the age of a table
-	levelZero   *[]*table.Table
-	idleBuffers chan *z.Allocator // closed with the database
+	levels         []badgerLevel
+	idleBuffers    chan *z.Allocator // closed with the database
+	compactorCount *int
+	levelZeroStall *sync.Cond
+	memTablesMu    *sync.RWMutex
+	fullMemTables  reflect.Value // a slice of those that wait for their flush
+}
+
+type badgerLevel struct {
+	mu     *sync.RWMutex // Badger also holds it while it reads the age of a table
+	tables *[]*table.Table
 }
 
 // findInternals returns errBadgerVersion if the fields have other names or types than we expect.
-func findInternals(db any) (_ badgerInternals, err error) {
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %v", errBadgerVersion, r)
-		}
-	}()
+func findInternals(db any) (b badgerInternals, err error) {
+	defer catchMissingField(&err)
 	fields := reflect.ValueOf(db).Elem()
-	level := fields.FieldByName("lc").Elem().FieldByName("levels").Index(0).Elem()
-	return badgerInternals{
-		levelZeroMu: privateField[sync.RWMutex](level, "RWMutex"),
-		levelZero:   privateField[[]*table.Table](level, "tables"),
-		idleBuffers: *privateField[chan *z.Allocator](fields.FieldByName("allocPool").Elem(), "allocCh"),
-	}, nil
+	levels := fields.FieldByName("lc").Elem().FieldByName("levels")
+	for i := range levels.Len() {
+		level := levels.Index(i).Elem()
+		b.levels = append(b.levels, badgerLevel{
+			mu:     privateField[sync.RWMutex](level, "RWMutex"),
+			tables: privateField[[]*table.Table](level, "tables"),
+		})
+	}
+	b.idleBuffers = *privateField[chan *z.Allocator](fields.FieldByName("allocPool").Elem(), "allocCh")
+	b.levelZeroStall = *privateField[*sync.Cond](levels.Index(0).Elem(), "l0stall")
+	b.compactorCount = &privateField[badger.Options](fields, "opt").NumCompactors
+	b.memTablesMu = privateField[sync.RWMutex](fields, "lock")
+	b.fullMemTables = fields.FieldByName("imm")
+	b.hasFullMemTables() // panics unless the field is a slice
+	return b, nil
+}
+
+// hasFullMemTables reports whether a flush is running or waiting.
+func (b badgerInternals) hasFullMemTables() bool {
+	b.memTablesMu.RLock()
+	defer b.memTablesMu.RUnlock()
+	return b.fullMemTables.Len() > 0
+}
+
+// catchMissingField must be deferred. It turns the panic of a lookup into errBadgerVersion.
+func catchMissingField(err *error) {
+	if r := recover(); r != nil {
+		*err = fmt.Errorf("%w: %v", errBadgerVersion, r)
+	}
 }
 
 // privateField returns a pointer to a field of a struct. It panics unless the field exists and has the type T.
@@ -82,28 +107,20 @@ func (b badgerInternals) releaseIdleBuffers() {
 
 // postdateLevelZero moves the creation of all tables in level 0 into the far future.
 func (b badgerInternals) postdateLevelZero() {
-	b.levelZeroMu.Lock()
-	defer b.levelZeroMu.Unlock()
-	for _, t := range *b.levelZero {
+	level := b.levels[0]
+	level.mu.Lock()
+	defer level.mu.Unlock()
+	for _, t := range *level.tables {
 		t.CreatedAt = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 	}
 }
 
-// touchLevelZero resets the times of the files in level 0, from which Badger takes the age of a table. It must be
-// called just before Badger opens, and covers the time until startSupervisor.
-func touchLevelZero(o Options, log badger.Logger) error {
-	manifest, err := readManifest(o, log)
-	if err != nil {
-		return err
+// tables returns the tables of all levels. They may be deleted as soon as compactions run.
+func (b badgerInternals) tables() (all []*table.Table) {
+	for _, level := range b.levels {
+		level.mu.RLock()
+		all = append(all, *level.tables...)
+		level.mu.RUnlock()
 	}
-	for id, t := range manifest.Tables {
-		if t.Level > 0 {
-			continue
-		}
-		// Unlike os.Chtimes, this also works if we may write the file but do not own it.
-		if err := unix.Utimes(table.NewFilename(id, o.Dir), nil); err != nil {
-			return fmt.Errorf("storage: set the time of table %d: %w", id, err)
-		}
-	}
-	return nil
+	return all
 }

@@ -57,17 +57,17 @@ func TestSlowCompactionRevivesNoKey(t *testing.T) {
 	}
 }
 
-// Badger starts its compactors before we can reach its tables.
-func TestOpenTouchesLevelZero(t *testing.T) {
+// A table of an earlier run must not look old to the first compaction.
+func TestOpenPostdatesLevelZero(t *testing.T) {
 	db := newDB(t)
 	commitNewKeys(t, db)
 	db = reopen(t, db)
 	path, old := table.NewFilename(1, db.opts.Dir), time.Unix(1e9, 0)
 	must(t, os.Chtimes(path, old, old))
-	reopen(t, db)
-	info, err := os.Stat(path)
-	must(t, err)
-	assert.True(t, info.ModTime().After(old), "violation of durability: Badger may merge an old table")
+	level := reopen(t, db).internals.levels[0]
+	level.mu.RLock()
+	defer level.mu.RUnlock()
+	assert.Negative(t, time.Since((*level.tables)[0].CreatedAt), "violation of durability: Badger may merge an old table")
 }
 
 func TestOtherFieldsOfBadgerAreRefused(t *testing.T) {

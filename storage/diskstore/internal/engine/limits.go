@@ -35,6 +35,8 @@ const (
 	// largeTablesMemoryMin is the memory from which the size of tables doubles with each level. Badger builds ten or more
 	// at a time, each in a buffer of twice its size. But each small one is an open file, and slows down every scan.
 	largeTablesMemoryMin = 1 << 30
+	// compactorCount is the least number that Badger allows.
+	compactorCount = 2
 	// idleBuffersMax is the number of unused buffers for tables: one for flushes, and one for compactions.
 	idleBuffersMax = 2
 	// spanKeyBytes is close to the size of the longest key that Badger accepts, so that few keys fill a memory table.
@@ -60,6 +62,8 @@ const (
 const (
 	// supervisorInterval is too short for Badger to flush four tables.
 	supervisorInterval = 100 * time.Millisecond
+	// flushPollInterval is a small part of the time that a flush takes.
+	flushPollInterval = 5 * time.Millisecond
 	// spacePollInterval is how soon a waiting compaction notices that there is space again.
 	spacePollInterval = 100 * time.Millisecond
 	// openCleanupTimeout is how long Badger may take to return from an open after it has reported a failure.

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -11,7 +12,7 @@ import (
 // Badger just logs an error and continues, or retries forever. In this case, we have to stop.
 type badgerLogger struct {
 	log     *slog.Logger
-	failure atomic.Pointer[string]
+	failure atomic.Pointer[error]
 	failed  chan struct{} // closed with the first failure
 
 	isFlattenCancelled atomic.Pointer[func() bool] // nil unless Flatten is running
@@ -46,16 +47,18 @@ func (l *badgerLogger) Infof(format string, args ...any) {
 
 func (l *badgerLogger) Debugf(format string, args ...any) {}
 
-func (l *badgerLogger) fail(text string) {
-	if l.failure.CompareAndSwap(nil, &text) {
+func (l *badgerLogger) fail(text string) { l.failWith(errors.New("storage: badger reports: " + text)) }
+
+func (l *badgerLogger) failWith(err error) {
+	if l.failure.CompareAndSwap(nil, &err) {
 		close(l.failed)
 	}
 }
 
 // err returns the first failure, or nil.
 func (l *badgerLogger) err() error {
-	if text := l.failure.Load(); text != nil {
-		return fmt.Errorf("storage: badger reports: %s", *text)
+	if err := l.failure.Load(); err != nil {
+		return *err
 	}
 	return nil
 }

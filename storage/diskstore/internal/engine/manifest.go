@@ -90,6 +90,15 @@ func (r manifestRecord) verifyInputs(dir string) error {
 	return nil
 }
 
+// namedTables returns the IDs of the tables that some records create or delete.
+func namedTables(records []manifestRecord) map[uint64]bool {
+	named := map[uint64]bool{}
+	for _, change := range slices.Concat(records...) {
+		named[change.Id] = true
+	}
+	return named
+}
+
 // tableSet maps the IDs of tables to the changes that created them.
 type tableSet map[uint64]*pb.ManifestChange
 

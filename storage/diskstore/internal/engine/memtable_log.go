@@ -39,7 +39,10 @@ func verifyMemTableLogs(dir string) (v verifiedLogs, err error) {
 			return v, fmt.Errorf("storage: verify the log of a memory table: %w", err)
 		}
 		log := scanMemTableLog(data)
-		v.fileCount, v.bytes, v.lastVersion = v.fileCount+1, v.bytes+log.bytes, max(v.lastVersion, log.lastVersion)
+		v.fileCount++
+		v.bytes += log.bytes
+		v.lastVersion = max(v.lastVersion, log.lastVersion)
+		v.commits = append(v.commits, log.commits...)
 		if v.tornLog != "" && (log.lastVersion > 0 || !log.endsCleanly) {
 			return v, fmt.Errorf("%w: log %s ends at a record that does not fit its checksum, but %s follows",
 				storage.ErrDamaged, v.tornLog, name)
@@ -114,8 +117,9 @@ func readUnlessTruncated(path string) ([]byte, error) {
 }
 
 type verifiedLogs struct {
-	lastVersion uint64 // the highest version in the logs, 0 if they are empty
-	tornLog     string // the newest log, if it ends at a record that cannot be read
+	lastVersion uint64   // the highest version in the logs, 0 if they are empty
+	commits     []uint64 // see scannedLog
+	tornLog     string   // the newest log, if it ends at a record that cannot be read
 	fileCount   int
 	bytes       int
 }
@@ -188,6 +192,7 @@ func listMemTableLogs(dir string) (names []string, err error) {
 type scannedLog struct {
 	lastVersion uint64   // the highest version of a complete transaction
 	versions    []uint64 // of the complete transactions, in their order
+	commits     []uint64 // the numbers of those that have one, see commit_numbers.go
 	endsCleanly bool     // whether only zeros follow the last complete transaction
 	bytes       int      // size of this part
 }
@@ -206,6 +211,7 @@ func scanMemTableLog(data []byte) (s scannedLog) {
 		return s
 	}
 	var open uint64                     // version of the current transaction, or 0
+	var commit uint64                   // its number, or 0
 	rest := data[badgerLogHeaderBytes:] // after the last complete transaction
 	for at := rest; ; {
 		e, n := parseBadgerLogEntry(at)
@@ -217,9 +223,14 @@ func scanMemTableLog(data []byte) (s scannedLog) {
 			return s
 		case e.meta&endOfTxnFlag > 0:
 			s.lastVersion, s.versions = max(s.lastVersion, version), append(s.versions, version)
-			open, rest = 0, at
+			if commit > 0 {
+				s.commits = append(s.commits, commit)
+			}
+			open, commit = 0, 0
+			rest = at
 		default:
 			open = version
+			commit = max(commit, commitNumberOf(e.key))
 		}
 	}
 }

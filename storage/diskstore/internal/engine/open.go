@@ -14,8 +14,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Open checks, repairs and opens a database. It reads every table, so it takes time in proportion to their size. It
-// returns storage.ErrDamaged if data has been lost or changed, and storage.ErrNoSpace if the reserve is not free.
+// Open checks, repairs and opens a database. It reads the logs, but only the end of each table. The other blocks are
+// verified when they are first read. It returns storage.ErrDamaged if data has been lost or changed, and
+// storage.ErrNoSpace if the reserve is not free.
 func Open(o Options) (_ *DB, err error) {
 	db := &DB{opts: o, log: newBadgerLogger(o.Logger)}
 	if db.dir, err = os.Open(o.Dir); err != nil {
@@ -37,11 +38,12 @@ func Open(o Options) (_ *DB, err error) {
 }
 
 func (db *DB) openBadger() error {
-	opened, err := openManaged(badgerOptions(db.opts, db.guard), db.log)
-	if err == nil { // a database that is returned with an error cannot be closed
-		db.badger = opened
-		db.guard.setDB(opened)
-		db.stopSupervisor, err = startSupervisor(opened)
+	options := badgerOptions(db.opts, db.guard)
+	// Badger only returns when all logs wait for their flush. If level 0 is full, no flush ends before a compaction.
+	options.NumMemtables = max(options.NumMemtables, db.logCountAtOpen-1)
+	opened, err := openManaged(options, db.log)
+	if err == nil {
+		err = db.takeOver(opened)
 	}
 	switch err = cmp.Or(err, db.log.err()); {
 	case err == nil:
@@ -59,10 +61,25 @@ func (db *DB) openBadger() error {
 	return nil
 }
 
+// takeOver puts the workarounds in place, and then starts the compactions.
+func (db *DB) takeOver(opened *badger.DB) (err error) {
+	if db.internals, err = findInternals(opened); err == nil {
+		db.blocks, err = newBlockChecker(db.internals.tables(), db.log.failWith)
+	}
+	if err != nil {
+		return errors.Join(err, opened.Close())
+	}
+	db.badger = opened
+	db.guard.setDB(opened)
+	db.stopSupervisor = db.internals.startSupervisor()
+	db.setCompactors(compactorCount)
+	return nil
+}
+
 var errOpenStuck = errors.New("it does not stop, and stays locked until this process ends")
 
 // openManaged is badger.OpenManaged, but does not hang. Before Badger returns an error, it waits for its flushes, which
-// it retries forever, and for its compactions, which the compactionGuard blocks.
+// it retries forever.
 func openManaged(o badger.Options, log *badgerLogger) (*badger.DB, error) {
 	var db *badger.DB
 	opened := make(chan error, 1)
@@ -90,12 +107,15 @@ func openManaged(o badger.Options, log *badgerLogger) (*badger.DB, error) {
 func (db *DB) Close() error {
 	db.closingIterators.Wait()
 	defer db.stopSupervisor() // after a failure, the guard admits no compaction
-	db.guard.setDB(nil)
+	if db.log.err() == nil {
+		db.setCompactors(0)
+	}
 	closed := make(chan error, 1)
 	go func() { closed <- catchPanic("close the database", db.badger.Close) }()
 	var err error
 	select {
 	case err = <-closed:
+		db.blocks.close()
 	case <-db.log.failed:
 	}
 	return errors.Join(err, db.log.err(), db.Release())

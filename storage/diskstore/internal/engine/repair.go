@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	badger "github.com/dgraph-io/badger/v4"
@@ -22,6 +21,7 @@ func (db *DB) repair() error {
 	if err := checkBadgerStopped(db.dir); err != nil {
 		return err
 	}
+	db.mayLackTables = !o.IsNew && hasInputsOfUnlistedCompaction(o.Dir)
 	if !o.IsNew && db.checkReserve() != nil {
 		if err := removeUncommittedTables(*o, db.log); err != nil {
 			return err
@@ -36,9 +36,11 @@ func (db *DB) repair() error {
 	if err := syncMemTableLogs(o.Dir); err != nil {
 		return err
 	}
-	if _, err := verifyMemTableLogs(o.Dir); err != nil {
+	logs, err := verifyMemTableLogs(o.Dir)
+	if err != nil {
 		return err
 	}
+	db.logCountAtOpen = logs.fileCount
 	need, err := requiredMemTableBytes(*o)
 	if err != nil {
 		return err
@@ -51,14 +53,14 @@ func (db *DB) repair() error {
 	if err := undoCompaction(*o, db.log); err != nil {
 		return err
 	}
-	flushed, err := verifyTables(*o, db.log)
+	flushed, err := verifyTableEnds(*o, db.log)
 	if err != nil {
 		return err
 	}
-	if err := removeFlushedLogs(*o, flushed); err != nil {
+	if db.lastCommit, err = lastCommitWithoutGap(flushed.commit, logs.commits); err != nil {
 		return err
 	}
-	return touchLevelZero(*o, db.log)
+	return removeFlushedLogs(*o, flushed.version)
 }
 
 func (db *DB) checkReserve() error {
@@ -98,10 +100,7 @@ func removeUncommittedTables(o Options, log badger.Logger) error {
 	if err != nil {
 		return fmt.Errorf("storage: read the manifest: %w", err)
 	}
-	named := map[uint64]bool{}
-	for _, change := range slices.Concat(records...) {
-		named[change.Id] = true
-	}
+	named := namedTables(records)
 	return eachFile(o.Dir, func(info os.FileInfo) error {
 		if id, isTable := table.ParseFileID(info.Name()); isTable && !named[id] {
 			return os.Remove(filepath.Join(o.Dir, info.Name()))

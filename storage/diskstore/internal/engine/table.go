@@ -20,68 +20,190 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// verifyTables verifies every table in Badger's manifest. Badger ignores tables with a damaged index, and treats a
-// damaged block as the end of its table. Without this check, keys could disappear, or old values could return, without
-// an error. It returns the highest version in the tables.
-func verifyTables(o Options, log badger.Logger) (newest uint64, err error) {
+// This file verifies tables. Badger ignores one with a damaged index, and treats a damaged block as the end of its
+// table. Without these checks, keys could disappear, or old values could return, without an error.
+//
+// A table consists of blocks, the index, the length of the index (4 bytes), the checksum of the index, and the length of
+// this checksum (4 bytes). A block consists of entries, their checksum, and the length of the checksum (4 bytes).
+
+// flushedMarks describes the newest commit in some tables.
+type flushedMarks struct {
+	version uint64
+	commit  uint64 // see commit_numbers.go; 0 if none has a number
+}
+
+// verifyTableEnds verifies what Badger reads when it opens the tables in its manifest: the index and the last block of
+// each. That is about a hundredth of their size.
+func verifyTableEnds(o Options, log badger.Logger) (newest flushedMarks, err error) {
 	manifest, err := readManifest(o, log)
 	if err != nil {
-		return 0, err
+		return newest, err
 	}
+	var reader tableEndReader
 	for _, id := range slices.Sorted(maps.Keys(manifest.Tables)) {
 		path := table.NewFilename(id, o.Dir)
-		data, err := verifyTable(path)
+		marks, err := reader.verify(path)
 		if err != nil {
-			return 0, fmt.Errorf("table %s: %w", filepath.Base(path), err)
+			return newest, fmt.Errorf("table %s: %w", filepath.Base(path), err)
 		}
-		rest, _, _ := cutLastField(data)
-		_, index, _ := cutLastField(rest)
-		newest = max(newest, fb.GetRootAsTableIndex(index, 0).MaxVersion())
+		newest.version = max(newest.version, marks.version)
+		newest.commit = max(newest.commit, marks.commit)
 	}
 	return newest, nil
+}
+
+// tableEndReader reads the ends of tables, one after another, into the same buffer.
+type tableEndReader struct {
+	file   *os.File
+	size   int64
+	buffer []byte
+}
+
+// tableTrailerBytesMax is more than follows the index of a table.
+const tableTrailerBytesMax = 32
+
+// verify verifies the index and the last block of a table.
+func (r *tableEndReader) verify(path string) (marks flushedMarks, err error) {
+	if r.file, err = os.Open(path); err != nil {
+		return marks, tableReadError(err)
+	}
+	defer r.file.Close() // read only
+	info, err := r.file.Stat()
+	if err != nil {
+		return marks, tableReadError(err)
+	}
+	r.size = info.Size()
+	index, err := r.readIndex()
+	if err != nil {
+		return marks, err
+	}
+	var block fb.BlockOffset
+	var lastBlock int
+	var from, size int64
+	err = catchPanic("read the index", func() error {
+		lastBlock = index.OffsetsLength() - 1
+		if lastBlock < 0 {
+			return fmt.Errorf("%w: it has no blocks", storage.ErrDamaged)
+		}
+		index.Offsets(&block, 0)
+		marks = flushedMarks{version: index.MaxVersion(), commit: commitNumberOf(block.KeyBytes())}
+		index.Offsets(&block, lastBlock)
+		from, size = int64(block.Offset()), int64(block.Len())
+		return nil
+	})
+	if err != nil {
+		return marks, err
+	}
+	data, err := r.read(from, size)
+	if err != nil {
+		return marks, err
+	}
+	return marks, verifyBlockData(data, lastBlock)
+}
+
+// readIndex returns the verified index, which is valid until the next read.
+func (r *tableEndReader) readIndex() (*fb.TableIndex, error) {
+	trailer, err := r.readLast(tableTrailerBytesMax)
+	if err != nil {
+		return nil, err
+	}
+	beforeSum, _, ok := cutLastField(trailer)
+	if !ok || len(beforeSum) < 4 {
+		return nil, fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
+	}
+	indexBytes := binary.BigEndian.Uint32(beforeSum[len(beforeSum)-4:])
+	end, err := r.readLast(int64(indexBytes) + tableTrailerBytesMax)
+	if err != nil {
+		return nil, err
+	}
+	_, index, err := cutIndex(end)
+	return index, err
+}
+
+// readLast reads the last bytes of the file, or all if it has fewer.
+func (r *tableEndReader) readLast(bytes int64) ([]byte, error) {
+	bytes = min(bytes, r.size)
+	return r.read(r.size-bytes, bytes)
+}
+
+func (r *tableEndReader) read(from, bytes int64) ([]byte, error) {
+	if from+bytes > r.size {
+		return nil, fmt.Errorf("%w: a block is outside of the file", storage.ErrDamaged)
+	}
+	r.buffer = slices.Grow(r.buffer[:0], int(bytes))[:bytes]
+	if _, err := r.file.ReadAt(r.buffer, from); err != nil {
+		return nil, tableReadError(err)
+	}
+	return r.buffer, nil
+}
+
+// tableReadError describes an error of the operating system. Only a missing file is damage.
+func tableReadError(err error) error {
+	if errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("%w: the file is missing: %w", storage.ErrDamaged, err)
+	}
+	return fmt.Errorf("storage: verify: %w", err)
 }
 
 // verifyTable verifies a table and returns its content.
 func verifyTable(path string) ([]byte, error) {
 	data, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: the file is missing: %w", storage.ErrDamaged, err)
-	}
 	if err != nil {
-		return nil, fmt.Errorf("storage: verify: %w", err)
+		return nil, tableReadError(err)
 	}
 	return data, verifyTableData(data)
 }
 
-// verifyTableData verifies the index of a table, and each block in the index. A table consists of the blocks, the
-// index, the length of the index (4 bytes), the checksum of the index, and the length of this checksum (4 bytes).
+// verifyTableData verifies the index of a table, and each block in the index.
 func verifyTableData(data []byte) error {
-	rest, sum, ok := cutLastField(data)
-	if !ok {
-		return fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
+	blocks, index, err := cutIndex(data)
+	if err != nil {
+		return err
 	}
-	blocks, index, ok := cutLastField(rest)
-	if !ok || !checksumMatches(index, sum) {
-		return fmt.Errorf("%w: the index does not fit its checksum", storage.ErrDamaged)
-	}
-	return catchPanic("read the index", func() error { return verifyBlocks(blocks, fb.GetRootAsTableIndex(index, 0)) })
+	return catchPanic("read the index", func() error {
+		for i := range index.OffsetsLength() {
+			if err := verifyBlock(blocks, index, i); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
-// verifyBlocks verifies each block. It consists of entries, their checksum, and the length of the checksum (4 bytes).
-func verifyBlocks(blocks []byte, index *fb.TableIndex) error {
+// cutIndex splits the verified index off a table, or off its end.
+func cutIndex(data []byte) (blocks []byte, index *fb.TableIndex, err error) {
+	rest, sum, ok := cutLastField(data)
+	if !ok {
+		return nil, nil, fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
+	}
+	blocks, encoded, ok := cutLastField(rest)
+	if !ok || !checksumMatches(encoded, sum) {
+		return nil, nil, fmt.Errorf("%w: the index does not fit its checksum", storage.ErrDamaged)
+	}
+	err = catchPanic("read the index", func() error {
+		index = fb.GetRootAsTableIndex(encoded, 0)
+		return nil
+	})
+	return blocks, index, err
+}
+
+// verifyBlock verifies block i of a table that begins with blocks.
+func verifyBlock(blocks []byte, index *fb.TableIndex, i int) error {
 	var at fb.BlockOffset
-	for i := range index.OffsetsLength() {
-		if !index.Offsets(&at, i) {
-			return fmt.Errorf("%w: the index has no block %d", storage.ErrDamaged, i)
-		}
-		from, size := uint64(at.Offset()), uint64(at.Len())
-		if from+size > uint64(len(blocks)) {
-			return fmt.Errorf("%w: block %d is outside of the file", storage.ErrDamaged, i)
-		}
-		entries, sum, ok := cutLastField(blocks[from : from+size])
-		if !ok || !checksumMatches(entries, sum) {
-			return fmt.Errorf("%w: block %d does not fit its checksum", storage.ErrDamaged, i)
-		}
+	if !index.Offsets(&at, i) {
+		return fmt.Errorf("%w: the index has no block %d", storage.ErrDamaged, i)
+	}
+	from, size := uint64(at.Offset()), uint64(at.Len())
+	if from+size > uint64(len(blocks)) {
+		return fmt.Errorf("%w: block %d is outside of the file", storage.ErrDamaged, i)
+	}
+	return verifyBlockData(blocks[from:from+size], i)
+}
+
+func verifyBlockData(block []byte, i int) error {
+	entries, sum, ok := cutLastField(block)
+	if !ok || !checksumMatches(entries, sum) {
+		return fmt.Errorf("%w: block %d does not fit its checksum", storage.ErrDamaged, i)
 	}
 	return nil
 }
