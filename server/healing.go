@@ -116,7 +116,7 @@ func (s *Server) waitingStatuses() (all []api.WaitingReplica) {
 // heal proposes the changes that replace silent members, until ctx ends. All voters do this, and all but one of their
 // changes for an epoch have no effect (rule M1).
 func (s *Server) heal(ctx context.Context) {
-	for sleepAbout(ctx, s.config.Timing.Suspect) {
+	for sleepAbout(ctx, s.config.Timing.Suspect, nil) {
 		h := s.healer()
 		if s.published.members.Load().role != replica.Voter || !h.HasWork() {
 			continue

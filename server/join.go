@@ -57,7 +57,7 @@ func Join(ctx context.Context, config Config, report func(reason string)) error 
 	if err != nil {
 		return err
 	}
-	w.poll(ctx, port.Call)
+	w.poll(ctx, port.Call, port.PeerDialed())
 	err = port.Close() // it waits for the handlers, so nothing changes any more
 	if err = errors.Join(err, w.saveErr); err != nil || dir.Record.Replica != 0 {
 		return err
@@ -118,8 +118,9 @@ type waitingReplica struct {
 	saveErr error // after an error, nothing more is saved
 }
 
-// poll announces the replica and looks for members that include it, until ctx ends.
-func (w *waitingReplica) poll(ctx context.Context, call forming.Caller) {
+// poll announces the replica and looks for members that include it, until ctx ends. It looks at once if a member has
+// dialed it.
+func (w *waitingReplica) poll(ctx context.Context, call forming.Caller, peerDialed <-chan struct{}) {
 	self := forming.Candidate{
 		Name: w.credential.Name.Replica, Incarnation: w.incarnation, Addr: w.config.Advertise,
 		AutoReplace: w.config.AutoReplace, FormatMax: w.config.formatMax(),
@@ -145,17 +146,20 @@ func (w *waitingReplica) poll(ctx context.Context, call forming.Caller) {
 			}
 		}
 		setReason(reason)
-		if !sleepAbout(ctx, w.config.Timing.Suspect) {
+		if !sleepAbout(ctx, w.config.Timing.Suspect, peerDialed) {
 			return
 		}
 	}
 }
 
-// sleepAbout waits for a random time with this average. It returns false if ctx ends first.
-func sleepAbout(ctx context.Context, average time.Duration) bool {
+// sleepAbout waits for a random time with this average, or for wake, which may be nil. It returns false if ctx ends
+// first.
+func sleepAbout(ctx context.Context, average time.Duration, wake <-chan struct{}) bool {
 	select {
 	case <-ctx.Done():
 		return false
+	case <-wake:
+		return true
 	case <-time.After(average/2 + rand.N(average+1)):
 		return true
 	}

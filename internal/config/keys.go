@@ -96,7 +96,7 @@ var keys = []Key{
 	{Name: "limits.peer_queue_bytes", kind: kindBytes, Default: "8MiB",
 		Help: "memory for the writes that wait to be sent to one other replica; when it is full, that replica " +
 			"fetches them later"},
-	{Name: "limits.transfer_rate", kind: kindBytes, Default: "32MiB",
+	{Name: "limits.transfer_rate", kind: kindBytes, Default: "256MiB",
 		Help: "maximum rate per second at which this replica sends its state to replicas that join or catch up"},
 	{Name: "limits.watches", kind: kindCount, Default: "16384",
 		Help: "watches at this replica; further ones must use another replica"},

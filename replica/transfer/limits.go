@@ -6,16 +6,19 @@ import "time"
 
 // The sender.
 
-// With these defaults, a transfer uses a small part of the CPU time and of the network.
+// The default rate is above that of most links between regions. Votes and commands overtake the chunks.
 const (
 	transferChunkBytes     = 256 << 10
-	transferBytesPerSecond = 32 << 20
+	transferBytesPerSecond = 256 << 20
 )
 
 // These are in multiples of Config.ChunkBytes.
 const (
-	unackedChunksMax = 32 // what may be unacknowledged: by default enough for the full rate at a round trip of 250 ms
-	stageChunks      = 16 // what the receiver collects in memory before it stages it
+	// unackedChunksMax is what may be unacknowledged. With half as many, a transfer at a round trip of 100 ms stayed at
+	// 45 MB/s. They must fit into the transport's queue for bulk data.
+	unackedChunksMax = 64
+	// stageChunks is what the receiver collects in memory before it stages it.
+	stageChunks = 16
 )
 
 const (
