@@ -73,6 +73,7 @@ type Status struct {
 	OldStateBytes uint64           `json:"old_state_bytes"`     // disk space for old states that members need
 	Scrubs        uint64           `json:"scrubs"`              // finished checks of all data on disk since the start
 	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last scrub
+	StateBytes    uint64           `json:"state_bytes"`         // size of all keys and values, as in a backup
 	DiskBytes     uint64           `json:"disk_bytes"`
 	DiskFree      uint64           `json:"disk_free"`
 	// DiskFreeMin is the DiskFree below which the replica refuses new data. It grows with the data.

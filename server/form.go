@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/api"
@@ -63,6 +64,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	if err != nil {
 		return FormResult{}, fmt.Errorf("form a cluster: %w", err)
 	}
+	o.Progress = serialized(o.Progress)
 	auto := forming.Auto
 	command := forming.Command{
 		Goal: forming.Goal{
@@ -75,9 +77,6 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 		},
 		Endpoints: o.Endpoints, Progress: o.Progress,
 		Call: forming.NewCaller(o.TLS),
-	}
-	if command.Progress == nil {
-		command.Progress = func(string) {}
 	}
 	var result FormResult
 	if o.Backup != "" || o.BackupReader != nil {
@@ -106,10 +105,22 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	return result, nil
 }
 
+// serialized returns a function that calls report, which may be nil, from one goroutine at a time.
+func serialized(report func(string)) func(string) {
+	var mu sync.Mutex
+	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if report != nil {
+			report(text)
+		}
+	}
+}
+
 // prepareBackup checks a backup, and returns the file for the replicas and the users that have rights in it.
 func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*backup.Prepared, []api.User, error) {
 	users := []api.User{{Name: wire.FirstUser, Admin: true}} // unless the backup has a record of this user
-	file, err := backup.Prepare(ctx, o.Backup, o.BackupReader, func(p *wire.SnapshotPart) error {
+	file, err := backup.Prepare(ctx, o.Backup, o.BackupReader, o.Progress, func(p *wire.SnapshotPart) error {
 		for _, e := range p.Entries {
 			if !forming.IsUserKey(e.Key) {
 				continue

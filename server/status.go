@@ -95,6 +95,7 @@ func (l *loop) publishStatus() {
 		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
 		ExpiringKeys: n.ExpiringKeys,
 		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
+		StateBytes: l.store.StateBytes(),
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances

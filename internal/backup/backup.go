@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/progress"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -135,14 +136,15 @@ func (w *Writer) Finish() error {
 }
 
 // Read verifies the checksums of a file. If visit is not nil, it is called for each valid part. However, the parts are
-// only a valid snapshot if Read returns no error. If the file is damaged, the error wraps ErrDamaged.
-func Read(path string, visit func(*wire.SnapshotPart) error) (Info, error) {
+// only a valid snapshot if Read returns no error. If the file is damaged, the error wraps ErrDamaged. report
+// receives lines about the progress.
+func Read(path string, report func(line string), visit func(*wire.SnapshotPart) error) (Info, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return Info{}, fmt.Errorf("read the snapshot: %w", err)
 	}
 	defer file.Close() // read only
-	info, err := read(file, visit)
+	info, err := read(progress.Reader(file, "reading the backup", report), visit)
 	if err != nil {
 		return Info{}, fmt.Errorf("read the snapshot %s: %w", path, err)
 	}

@@ -54,7 +54,7 @@ func TestCheckRefusesWhatReplicasCannotUse(t *testing.T) {
 		require.NoError(t, err, name)
 		_, err = Check(bytes.NewReader(file.Bytes()), nil)
 		require.ErrorIs(t, err, ErrUnreadable, name)
-		_, err = Prepare(t.Context(), "", file, nil)
+		_, err = Prepare(t.Context(), "", file, ignore, nil)
 		require.ErrorIs(t, err, ErrUnreadable, name)
 	}
 }
@@ -72,7 +72,7 @@ func TestPrepareOnlyCopiesStreamsAndLeavesNothing(t *testing.T) {
 	content := backupOf(t, 1, "\x00a", version1).Bytes()
 	require.NoError(t, os.WriteFile(path, content, 0o600))
 	for _, in := range []io.Reader{nil, bytes.NewReader(content)} {
-		p, err := Prepare(t.Context(), path, in, nil)
+		p, err := Prepare(t.Context(), path, in, ignore, nil)
 		require.NoError(t, err)
 		require.Equal(t, in == nil, p.Path == path)
 		require.NoError(t, p.Close())
@@ -83,7 +83,7 @@ func TestPrepareOnlyCopiesStreamsAndLeavesNothing(t *testing.T) {
 	stalled, writer := io.Pipe()
 	defer writer.Close()
 	go func() { writer.Write(content[:50]); cancel() }()
-	_, err := Prepare(ctx, "", stalled, nil)
+	_, err := Prepare(ctx, "", stalled, ignore, nil)
 	require.ErrorIs(t, err, context.Canceled)
 	left, err := os.ReadDir(temp)
 	require.NoError(t, err)
@@ -122,3 +122,5 @@ func FuzzConvertPart(f *testing.F) {
 		})
 	})
 }
+
+func ignore(string) {}

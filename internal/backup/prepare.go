@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/epaxos/epaxos/internal/progress"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -17,12 +18,16 @@ type Prepared struct {
 	Info
 	Path   string
 	isCopy bool
+	report func(line string)
 }
 
 // Prepare calls Check for the backup in a stream, or at a path if the stream is nil. If necessary, it makes a private
-// copy in os.TempDir, which Close removes. The same backup always gives the same digest.
-func Prepare(ctx context.Context, path string, in io.Reader, visit func(*wire.SnapshotPart) error) (*Prepared, error) {
-	p := &Prepared{Path: path}
+// copy in os.TempDir, which Close removes. The same backup always gives the same digest. report receives lines about the
+// progress.
+func Prepare(
+	ctx context.Context, path string, in io.Reader, report func(line string), visit func(*wire.SnapshotPart) error,
+) (*Prepared, error) {
+	p := &Prepared{Path: path, report: report}
 	if err := p.prepare(ctx, in, visit); err != nil {
 		return nil, errors.Join(fmt.Errorf("read the snapshot %s: %w", cmp.Or(path, "-"), err), p.Close())
 	}
@@ -40,10 +45,10 @@ func (p *Prepared) prepare(ctx context.Context, stream io.Reader, visit func(*wi
 			return p.replace(func(out io.Writer) error { return check(io.TeeReader(in, out)) })
 		}
 	}
-	if err := withInput(ctx, p.Path, stream, use); err != nil || !p.outdated {
+	if err := p.withInput(ctx, stream, use); err != nil || !p.outdated {
 		return err
 	}
-	return withInput(ctx, p.Path, nil, func(in io.Reader) error {
+	return p.withInput(ctx, nil, func(in io.Reader) error {
 		return p.replace(func(out io.Writer) (err error) {
 			p.Info, err = convert(bufio.NewReader(in), out, !p.OtherMachine, nil)
 			return err
@@ -70,15 +75,15 @@ func (p *Prepared) Close() error {
 	return os.Remove(p.Path)
 }
 
-// withInput calls use with a stream, or with a file if that is nil. Its reads fail when ctx ends, even if it waits for
+// withInput calls use with a stream, or with the file if that is nil. Its reads fail when ctx ends, even if it waits for
 // the other end of a pipe.
-func withInput(ctx context.Context, path string, stream io.Reader, use func(io.Reader) error) error {
+func (p *Prepared) withInput(ctx context.Context, stream io.Reader, use func(io.Reader) error) error {
 	in, out := io.Pipe()
 	defer in.Close()
 	defer context.AfterFunc(ctx, func() { out.CloseWithError(context.Cause(ctx)) })()
 	go func() {
 		if stream == nil {
-			file, err := os.Open(path)
+			file, err := os.Open(p.Path)
 			if err != nil {
 				out.CloseWithError(err)
 				return
@@ -86,7 +91,7 @@ func withInput(ctx context.Context, path string, stream io.Reader, use func(io.R
 			defer file.Close() // read only
 			stream = file
 		}
-		_, err := io.Copy(out, stream)
+		_, err := io.Copy(out, progress.Reader(stream, "checking the backup", p.report))
 		out.CloseWithError(err)
 	}()
 	return use(in)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/internal/dial"
+	"github.com/epaxos/epaxos/internal/progress"
 )
 
 // Command forms a cluster.
@@ -21,7 +22,7 @@ type Command struct {
 	BackupFile string   // contains Goal.Backup
 	Endpoints  []string // addresses of one or more replicas
 	Call       Caller
-	Progress   func(text string) // is told each step, and what the command waits for
+	Progress   func(text string) // is told each step, and what the command waits for; several goroutines call it
 }
 
 // ErrIncomplete means that the context has ended before all replicas were members. The command can be repeated.
@@ -138,7 +139,7 @@ func (c *Command) send(ctx context.Context, s step) Results {
 			return &Response{Refusal: err.Error()}, nil
 		}
 		defer file.Close() // read only
-		return c.Call.call(ctx, addr, request, file)
+		return c.Call.call(ctx, addr, request, progress.Reader(file, "sending the backup to "+addr, c.Progress))
 	})
 }
 

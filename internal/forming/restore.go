@@ -69,15 +69,15 @@ type StateWriter interface {
 
 // WriteFirstState passes the backup of a member's plan, if it has one, to w, unless this has been done. It then deletes
 // all backups. The replica must not start before this has succeeded, so that it can be repeated after a crash. The open
-// store takes the place of the lock.
-func (d *Directory) WriteFirstState(w StateWriter) error {
+// store takes the place of the lock. report receives lines about the progress.
+func (d *Directory) WriteFirstState(w StateWriter, report func(line string)) error {
 	if err := d.readRecord(); err != nil { // another process may have had the lock in the meantime
 		return err
 	}
 	switch r := d.Record; {
 	case r.Restored:
 	case r.Plan.Admin != "":
-		if err := d.writeState(w); err != nil {
+		if err := d.writeState(w, report); err != nil {
 			return err
 		}
 		r.Restored = true
@@ -90,14 +90,14 @@ func (d *Directory) WriteFirstState(w StateWriter) error {
 	return os.RemoveAll(filepath.Join(d.Path, backupsDirName))
 }
 
-func (d *Directory) writeState(w StateWriter) error {
+func (d *Directory) writeState(w StateWriter, report func(string)) error {
 	digest := d.Record.Plan.Backup
 	if digest == "" {
 		return w.Finish()
 	}
 	path, err := backupPath(d.Path, digest)
 	if err == nil {
-		_, err = backup.Read(path, func(p *wire.SnapshotPart) error {
+		_, err = backup.Read(path, report, func(p *wire.SnapshotPart) error {
 			for _, e := range p.Entries {
 				if err := w.Add(e.Key, e.Value); err != nil {
 					return err

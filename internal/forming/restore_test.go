@@ -65,13 +65,13 @@ func TestRestoreIsRepeatedUntilItIsComplete(t *testing.T) {
 	defer d.Unlock()
 	plan := &Plan{Members: members, Backup: digest}
 	require.NoError(t, d.Save(Record{Replica: 1, Name: "a", Plan: plan}))
-	require.ErrorIs(t, d.WriteFirstState(nil), storage.ErrFormat, "an earlier version has begun the restore")
+	require.ErrorIs(t, d.WriteFirstState(nil, nil), storage.ErrFormat, "an earlier version has begun the restore")
 	plan.Admin = "admin"
 	require.NoError(t, d.Save(Record{Replica: 1, Name: "a", Plan: plan}))
-	require.ErrorIs(t, d.WriteFirstState(&countingWriter{limit: 2}), errPlanted)
+	require.ErrorIs(t, d.WriteFirstState(&countingWriter{limit: 2}, func(string) {}), errPlanted)
 	w := &countingWriter{limit: 3}
-	require.NoError(t, d.WriteFirstState(w))
-	require.NoError(t, d.WriteFirstState(w), "a later start must not overwrite the state")
+	require.NoError(t, d.WriteFirstState(w, func(string) {}))
+	require.NoError(t, d.WriteFirstState(w, func(string) {}), "a later start must not overwrite the state")
 	require.Equal(t, 3, w.count)
 	require.NoDirExists(t, filepath.Join(path, backupsDirName))
 }

@@ -64,9 +64,9 @@ func TestBackupsHaveOneDigest(t *testing.T) {
 		require.NoError(t, err)
 		seen := map[string]bool{}
 		for _, in := range []io.Reader{nil, stream} {
-			prepared, err := backup.Prepare(t.Context(), backupFile(t, f), in, nil)
+			prepared, err := backup.Prepare(t.Context(), backupFile(t, f), in, func(string) {}, nil)
 			require.NoError(t, err)
-			info, err := backup.Read(prepared.Path, nil)
+			info, err := backup.Read(prepared.Path, func(string) {}, nil)
 			require.NoError(t, errors.Join(err, prepared.Close()))
 			require.False(t, prepared.OtherMachine)
 			seen[prepared.Digest], seen[info.Digest] = true, true

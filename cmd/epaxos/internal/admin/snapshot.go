@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/backup"
+	"github.com/epaxos/epaxos/internal/progress"
 )
 
 func snapshotCommand(env *cli.Env) *cobra.Command {
@@ -86,7 +87,7 @@ backup, because the shell empties that file even if this command fails.` +
 					return fmt.Errorf("replica %d does not respond: %w", replica, err)
 				}
 			}
-			info, err := saveSnapshot(ctx, client, epaxos.ReplicaID(replica), args[0], stream)
+			info, err := saveSnapshot(ctx, c.Env, client, epaxos.ReplicaID(replica), args[0], stream)
 			if err != nil || stream != nil {
 				return err
 			}
@@ -119,7 +120,7 @@ func openPipe(path string) (*os.File, error) {
 
 // saveSnapshot writes a backup to out, or to a new file if that is nil.
 func saveSnapshot(
-	ctx context.Context, client *clients.Client, replica epaxos.ReplicaID, path string, out io.Writer,
+	ctx context.Context, env *cli.Env, client *clients.Client, replica epaxos.ReplicaID, path string, out io.Writer,
 ) (info backup.Info, err error) {
 	var file *backup.File
 	if out == nil {
@@ -132,7 +133,11 @@ func saveSnapshot(
 	defer cancel()
 	snapshot, err := client.CreateSnapshot(createCtx, time.Minute) // Save extends it
 	if err == nil {
-		err = snapshot.Save(ctx, out, clients.AtReplica(replica))
+		saved := progress.Bytes("saving the backup", progress.Lines(env.Stderr))
+		if status, err := client.Admin().Status(createCtx, replica); err == nil {
+			saved.SetTotal(int64(status.StateBytes))
+		}
+		err = snapshot.Save(ctx, io.MultiWriter(out, saved), clients.AtReplica(replica))
 		_ = snapshot.Release(context.WithoutCancel(ctx)) // if this fails, the snapshot expires
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -147,7 +152,7 @@ func saveSnapshot(
 	if err := file.Commit(); err != nil {
 		return info, err
 	}
-	return backup.Read(path, nil) // not Check: the replicas may be newer than this program
+	return backup.Read(path, progress.Lines(env.Stderr), nil) // not Check: the replicas may be newer than this program
 }
 
 func snapshotVerifyCommand(env *cli.Env) *cobra.Command {
@@ -167,7 +172,7 @@ if it cannot be restored. FILE can also be a pipe, or - for standard input.`,
 			return fmt.Errorf("read the snapshot: %w", err)
 		}
 		defer in.Close() // read only
-		info, err := backup.Check(in, nil)
+		info, err := backup.Check(progress.Reader(in, "checking the backup", progress.Lines(env.Stderr)), nil)
 		if err != nil {
 			return fmt.Errorf("read the snapshot %s: %w", args[0], err)
 		}

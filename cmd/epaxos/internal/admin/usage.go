@@ -97,7 +97,7 @@ func usageCommand(env *cli.Env) *cobra.Command {
 
 // showUsage prints the sizes even if the changes cannot be read.
 func showUsage(ctx context.Context, c *cli.ClientFlags, client *clients.Client, u *usageCounter) error {
-	if err := u.countKeys(ctx, client); err != nil {
+	if err := u.countKeys(ctx, c.Env, client); err != nil {
 		return err
 	}
 	isComplete, err := u.countChanges(ctx, client)
@@ -147,17 +147,27 @@ func (u *usageCounter) forPrefixes(key string, count func(*prefixUsage)) {
 	}
 }
 
-func (u *usageCounter) countKeys(ctx context.Context, client *clients.Client) error {
-	for pair, err := range client.Scan(ctx, clients.Prefix(u.prefix), clients.Stale) {
+func (u *usageCounter) countKeys(ctx context.Context, env *cli.Env, client *clients.Client) error {
+	span := clients.Prefix(u.prefix)
+	done := env.NewSpanProgress(ctx, client, span)
+	defer done.Stop()
+	for {
+		page, err := client.Range(ctx, span, clients.Stale)
 		if err != nil {
 			return err
 		}
-		u.forPrefixes(pair.Key, func(row *prefixUsage) {
-			row.Keys++
-			row.Bytes += uint64(len(pair.Key) + len(pair.Value))
-		})
+		for _, pair := range page.Pairs {
+			u.forPrefixes(pair.Key, func(row *prefixUsage) {
+				row.Keys++
+				row.Bytes += uint64(len(pair.Key) + len(pair.Value))
+			})
+		}
+		if !page.More() {
+			return nil
+		}
+		done.AddPage(page)
+		span.From = page.Next
 	}
-	return nil
 }
 
 // countChanges reports whether it has seen all changes of the time.

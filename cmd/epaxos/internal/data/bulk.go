@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -87,23 +86,3 @@ func commitInParts(
 }
 
 func addGet(txn *clients.Txn, r *record) { txn.Then(clients.OpGet(r.key)) }
-
-// progress prints from time to time how many keys are done.
-type progress struct {
-	out              io.Writer
-	began, printedAt time.Time
-	keys             int
-}
-
-func newProgress(out io.Writer) *progress {
-	now := time.Now()
-	return &progress{out: out, began: now, printedAt: now}
-}
-
-func (p *progress) add(keys int) {
-	p.keys += keys
-	if now := time.Now(); now.Sub(p.printedAt) >= progressInterval {
-		fmt.Fprintf(p.out, "%s so far, %.0f per second\n", formatKeyCount(p.keys), float64(p.keys)/now.Sub(p.began).Seconds())
-		p.printedAt = now
-	}
-}

@@ -21,6 +21,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/kvjson"
+	"github.com/epaxos/epaxos/internal/progress"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -80,13 +81,14 @@ func (e *exporter) print(ctx context.Context, read source) error {
 	if err := printMark(e.Env.Stdout, exportBegin); err != nil {
 		return err
 	}
-	out, done, leased := bufio.NewWriterSize(e.Env.Stdout, 64<<10), newProgress(e.Env.Stderr), 0
+	out := bufio.NewWriterSize(e.Env.Stdout, 64<<10)
+	exported, leased := 0, 0
 	err := read(ctx, func(r record) error {
 		if r.leftOut != "" {
 			leased++
 			return nil
 		}
-		done.add(1)
+		exported++
 		value := kvjson.NewValue(r.value)
 		if string(r.value) == exportBegin || string(r.value) == exportEnd {
 			value = kvjson.Value{Bytes: r.value} // in base64, it is no mark
@@ -97,9 +99,9 @@ func (e *exporter) print(ctx context.Context, read source) error {
 		err = printMark(out, exportEnd)
 	}
 	if err = cmp.Or(err, out.Flush()); err != nil {
-		return fmt.Errorf("the export is incomplete, and ends after %s: %w", formatKeyCount(done.keys), err)
+		return fmt.Errorf("the export is incomplete, and ends after %s: %w", formatKeyCount(exported), err)
 	}
-	fmt.Fprintf(e.Env.Stderr, "%s exported\n", formatKeyCount(done.keys))
+	fmt.Fprintf(e.Env.Stderr, "%s exported\n", formatKeyCount(exported))
 	if leased > 0 {
 		fmt.Fprintf(e.Env.Stderr, "%s left out: %s\n", formatKeyCount(leased), reasonLeased)
 	}
@@ -116,7 +118,10 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 		return err
 	}
 	defer keepSnapshot(ctx, snapshot)()
-	for span := clients.Prefix(e.prefix); ; {
+	span := clients.Prefix(e.prefix)
+	done := e.Env.NewSpanProgress(ctx, client, span)
+	defer done.Stop()
+	for {
 		page, err := snapshot.Range(ctx, span, clients.Limit(pageKeysMax))
 		if err != nil {
 			return err
@@ -139,6 +144,7 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 		if err != nil || !page.More() {
 			return err
 		}
+		done.AddPage(page)
 	}
 }
 
@@ -167,7 +173,8 @@ func (e *exporter) readBackup(_ context.Context, emit func(record) error) error 
 		return err
 	}
 	defer in.Close() // read only
-	_, err = backup.Check(in, func(part *wire.SnapshotPart) error {
+	followed := progress.Reader(in, "reading the backup", progress.Lines(e.Env.Stderr))
+	_, err = backup.Check(followed, func(part *wire.SnapshotPart) error {
 		for _, entry := range part.Entries {
 			key := string(entry.Key[1:])
 			if epaxos.Space(entry.Key[0]) != epaxos.SpaceState || !strings.HasPrefix(key, e.prefix) {

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/kvjson"
+	"github.com/epaxos/epaxos/internal/progress"
 )
 
 const importHelp = `Writes the keys of FILE, or of standard input for -. --format says what has written it:
@@ -58,6 +59,7 @@ func importCommand(env *cli.Env) *cobra.Command {
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		c.WarnAboutPrefix(options.prefix)
 		var read source
+		done := progress.Keys(progress.Lines(env.Stderr))
 		name, isURL := args[0], strings.Contains(args[0], "://")
 		misplaced := cli.RefuseFlags(flags, "requires the URL of a Redis", redisFlagNames...)
 		switch {
@@ -83,12 +85,12 @@ func importCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			defer in.Close() // read only
-			read = jsonSource(cli.Choose(name == cli.Stdio, "<stdin>", name), in, importFormats[format])
+			read = jsonSource(cli.Choose(name == cli.Stdio, "<stdin>", name), done.Follow(in), importFormats[format])
 		}
 		ctx, stop := cli.CancelOnSignal(ctx)
 		defer stop()
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-			summary, err := importRecords(ctx, client, options, read, newProgress(env.Stderr))
+			summary, err := importRecords(ctx, client, options, read, done)
 			return cmp.Or(summary.print(c), summary.exitError(err))
 		})
 	})

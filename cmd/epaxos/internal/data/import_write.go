@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/kvjson"
+	"github.com/epaxos/epaxos/internal/progress"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -41,7 +42,7 @@ const reasonConflict = "the cluster has another value, TTL or lease, which --ove
 // importRecords writes the records of a source. After an error of the source, all earlier records are written. If ctx
 // ends, it awaits the open requests, so that the summary is exact.
 func importRecords(
-	ctx context.Context, client *clients.Client, o importOptions, read source, done *progress,
+	ctx context.Context, client *clients.Client, o importOptions, read source, done *progress.Meter,
 ) (*importSummary, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -62,7 +63,7 @@ func importRecords(
 		if g.err != nil {
 			cancel(g.err)
 		}
-		done.add(len(g.records) + len(g.skipped))
+		done.Add(len(g.records) + len(g.skipped))
 	}
 	isOpen := func(r record) bool { return openKeys[r.key] }
 	for ctx.Err() == nil {

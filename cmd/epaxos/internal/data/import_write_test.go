@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/internal/progress"
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
@@ -32,7 +33,7 @@ func TestInterruptedImportIsExact(t *testing.T) {
 		<-t.Context().Done()
 		return nil
 	}
-	summary, err := importRecords(ctx, client, importOptions{}, read, newProgress(io.Discard))
+	summary, err := importRecords(ctx, client, importOptions{}, read, progress.Keys(progress.Lines(io.Discard)))
 	require.ErrorIs(t, err, context.Canceled)
 	page, err := client.Range(t.Context(), clients.Span{}, clients.CountOnly())
 	require.NoError(t, err)
@@ -85,7 +86,7 @@ func BenchmarkImport(b *testing.B) {
 		}
 		b.ResetTimer()
 		summary, err := importRecords(b.Context(), client, importOptions{},
-			jsonSource("f", &file, readEpaxos), newProgress(io.Discard))
+			jsonSource("f", &file, readEpaxos), progress.Keys(progress.Lines(io.Discard)))
 		require.NoError(b, err)
 		require.Equal(b, b.N, summary.Written)
 	}

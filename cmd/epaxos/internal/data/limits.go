@@ -34,8 +34,6 @@ const (
 	ttlSlackDivisor = 10
 	// exportSnapshotTTL is how long replicas keep the snapshot of an export that was killed.
 	exportSnapshotTTL = time.Minute
-	// progressInterval is the time between two lines about the progress.
-	progressInterval = 2 * time.Second
 )
 
 // The limits of "epaxos job".

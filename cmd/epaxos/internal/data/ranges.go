@@ -108,8 +108,17 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 		case count:
 			options = append(options, clients.CountOnly())
 		}
+		done := c.Env.NewSpanProgress(ctx, client, span)
+		defer done.Stop()
+		if count {
+			done.SkipCount()
+		}
 		page, err := readPages(span, all, func(span clients.Span) (clients.Page, error) {
-			return client.Range(ctx, span, options...)
+			page, err := client.Range(ctx, span, options...)
+			if all {
+				done.AddPage(page)
+			}
+			return page, err
 		})
 		return errors.Join(c.printPage(page, !count, &opts), err)
 	}
@@ -227,11 +236,14 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 			allSteps := !c.cmd.Flags().Changed("request") // a request ID is for one write
 			began, deleted := time.Now(), 0
 			var requests []clients.RequestID
+			done := c.Env.NewSpanProgress(ctx, client, clients.Prefix(flags.prefix))
+			defer done.Stop()
 			err := c.deletePrefix(flags.prefix, allSteps, func(span clients.Span) (clients.Page, error) {
 				step := client.Begin(ctx, clients.OpDeleteRange(span))
 				result, err := step.Wait()
 				deleted += result.Page.Count
 				requests = append(requests, step.RequestID())
+				done.AddPage(result.Page)
 				return result.Page, err
 			})
 			if deleted > 0 && c.Output == cli.FormatTable {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/progress"
 )
 
 const undoHelp = `Takes back the requests that have made a selected change: all changes of each one, also outside
@@ -84,11 +85,11 @@ func (u *undoFlags) run(ctx context.Context, f *selectionFlags, client *clients.
 }
 
 func applyUndo(ctx context.Context, c *cli.ClientFlags, undo *clients.Undo) error {
-	done := newProgress(c.Env.Stderr)
-	err := undo.Apply(ctx, done.add)
-	left, printErr := printUndo(c, undo, done.keys)
+	done := progress.Keys(progress.Lines(c.Env.Stderr))
+	err := undo.Apply(ctx, done.Add)
+	left, printErr := printUndo(c, undo, int(done.Done()))
 	switch conflicts := left[clients.UndoConflict]; {
-	case err != nil && done.keys > 0: // err may say "not applied"
+	case err != nil && done.Done() > 0: // err may say "not applied"
 		err = &cli.ExitError{
 			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were written, so repeat the command: %w", err),
 		}

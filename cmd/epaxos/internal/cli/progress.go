@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/progress"
+)
+
+// This file shows the progress of commands that go through all keys of a span.
+
+// SpanProgress reports on standard error how many keys of a span are done. Nobody knows how many it has, so once a
+// command has run for some seconds, the rest is counted in the background. That is several times as fast as any command.
+type SpanProgress struct {
+	meter   *progress.Meter
+	ctx     context.Context
+	cancel  context.CancelFunc
+	client  *clients.Client
+	end     string
+	countAt time.Time // zero if the count has begun, or is skipped
+	counter sync.WaitGroup
+}
+
+// NewSpanProgress returns the progress of a command that begins now. The caller must call Stop.
+func (env *Env) NewSpanProgress(ctx context.Context, client *clients.Client, span clients.Span) *SpanProgress {
+	p := &SpanProgress{
+		meter:   progress.Keys(progress.Lines(env.Stderr)),
+		client:  client,
+		end:     span.End,
+		countAt: time.Now().Add(progress.Interval),
+	}
+	p.ctx, p.cancel = context.WithCancel(ctx)
+	return p
+}
+
+// SkipCount is for a command that only counts itself. A second count would end no sooner.
+func (p *SpanProgress) SkipCount() { p.countAt = time.Time{} }
+
+// AddPage counts the keys of a page that is done. The last one causes no report.
+func (p *SpanProgress) AddPage(page clients.Page) {
+	if !page.More() {
+		return
+	}
+	p.meter.Add(page.Count)
+	if p.countAt.IsZero() || time.Now().Before(p.countAt) {
+		return
+	}
+	p.countAt = time.Time{}
+	done := p.meter.Done()
+	p.counter.Go(func() { p.countRest(done, page.Next) })
+}
+
+// countRest uses stale reads, which delay no write. After an error, the lines just lack the time that is left.
+func (p *SpanProgress) countRest(total int64, from string) {
+	for from != "" {
+		page, err := p.client.Range(p.ctx, clients.Span{From: from, End: p.end}, clients.CountOnly(), clients.Stale)
+		if err != nil {
+			return
+		}
+		total += int64(page.Count)
+		from = page.Next
+	}
+	p.meter.SetTotal(total)
+}
+
+// Stop ends the count.
+func (p *SpanProgress) Stop() {
+	p.cancel()
+	p.counter.Wait()
+}

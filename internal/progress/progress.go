@@ -1,0 +1,125 @@
+// Package progress tells people how far a long task has come, and how long it still needs. A task that ends within the
+// first interval reports nothing.
+package progress
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"sync/atomic"
+	"time"
+)
+
+// Interval is the time between two reports.
+const Interval = 2 * time.Second
+
+// Meter counts the work of one task. Only one goroutine may call Add and Done.
+type Meter struct {
+	report   func(line string)
+	describe func(done int64, perSecond float64) string
+
+	done              int64
+	began, reportedAt time.Time
+
+	total atomic.Int64 // 0 while it is unknown
+	input atomic.Pointer[input]
+}
+
+// Keys returns a meter that counts keys.
+func Keys(report func(line string)) *Meter {
+	return newMeter(report, func(done int64, perSecond float64) string {
+		return fmt.Sprintf("%d keys so far, %.0f per second", done, perSecond)
+	})
+}
+
+// Bytes returns a meter that counts bytes. Its lines begin with a task, such as "checking the backup".
+func Bytes(task string, report func(line string)) *Meter {
+	return newMeter(report, func(done int64, perSecond float64) string {
+		return fmt.Sprintf("%s: %d MiB so far, %.1f MiB per second", task, done>>20, perSecond/(1<<20))
+	})
+}
+
+func newMeter(report func(string), describe func(int64, float64) string) *Meter {
+	now := time.Now()
+	return &Meter{report: report, describe: describe, began: now, reportedAt: now}
+}
+
+// Lines returns a function that reports to a writer.
+func Lines(out io.Writer) func(line string) {
+	return func(line string) { fmt.Fprintln(out, line) }
+}
+
+// SetTotal sets an estimate of Done at the end. Any goroutine may call it.
+func (m *Meter) SetTotal(total int64) { m.total.Store(total) }
+
+// Done returns the sum of all calls of Add.
+func (m *Meter) Done() int64 { return m.done }
+
+// Add counts work, and reports if that is due.
+func (m *Meter) Add(work int) {
+	m.done += int64(work)
+	now := time.Now()
+	if now.Sub(m.reportedAt) < Interval {
+		return
+	}
+	m.reportedAt = now
+	took := now.Sub(m.began)
+	line := m.describe(m.done, float64(m.done)/took.Seconds())
+	if part := m.finishedPart(); part > 0 && part < 1 {
+		left := time.Duration(float64(took) * (1 - part) / part)
+		line += fmt.Sprintf(", about %v left", max(left.Round(time.Second), time.Second))
+	}
+	m.report(line)
+}
+
+// finishedPart returns 0 if it is unknown.
+func (m *Meter) finishedPart() float64 {
+	if in := m.input.Load(); in != nil {
+		return float64(in.readBytes.Load()) / float64(in.fileBytes)
+	}
+	if total := m.total.Load(); total > 0 {
+		return float64(m.done) / float64(total)
+	}
+	return 0
+}
+
+// input is a file that a task reads from its beginning to its end.
+type input struct {
+	io.Reader
+	fileBytes int64
+	readBytes atomic.Int64
+}
+
+func (in *input) Read(p []byte) (int, error) {
+	n, err := in.Reader.Read(p)
+	in.readBytes.Add(int64(n))
+	return n, err
+}
+
+// Follow returns a reader that replaces in. If that is a regular file, the part that has been read tells the meter how
+// much is left. Any goroutine may read.
+func (m *Meter) Follow(in io.Reader) io.Reader {
+	file, ok := in.(*os.File)
+	if !ok {
+		return in
+	}
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
+		return in
+	}
+	followed := &input{Reader: in, fileBytes: info.Size()}
+	m.input.Store(followed)
+	return followed
+}
+
+// Write counts bytes, so that a meter can be a part of io.MultiWriter.
+func (m *Meter) Write(p []byte) (int, error) {
+	m.Add(len(p))
+	return len(p), nil
+}
+
+// Reader returns a reader that reports the progress of a task which reads all of in.
+func Reader(in io.Reader, task string, report func(line string)) io.Reader {
+	m := Bytes(task, report)
+	return io.TeeReader(m.Follow(in), m)
+}
