@@ -23,7 +23,7 @@ func (l *loop) dispatchCalls(now time.Duration, arrived []*call) {
 	if l.queue.Len() == 0 {
 		return
 	}
-	began := l.now()
+	began := l.stopwatch()
 	for until := began + dispatchTimeMax; began < until; {
 		c, ok := l.queue.Pop()
 		if !ok {
@@ -31,8 +31,8 @@ func (l *loop) dispatchCalls(now time.Duration, arrived []*call) {
 		}
 		user := c.ticket.User
 		l.start(now, c)
-		ended := l.now()
-		l.allowance.Charge(user, ended-began)
+		ended := l.stopwatch()
+		l.charge(user, ended-began)
 		began = ended
 	}
 	l.inbox.wake()

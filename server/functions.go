@@ -28,6 +28,8 @@ type functionRunner struct {
 	// Only the event loop uses these.
 	worker *functionWorker // nil until it is needed, and after the loop has left it behind
 	wait   *time.Timer
+	// afterWait is called when the loop has waited for a function, whose caller must pay for that. It may be nil.
+	afterWait func()
 
 	mu       sync.Mutex
 	troubles map[string]*functionTroubles // by the ID of the command
@@ -81,6 +83,9 @@ func (r *functionRunner) Run(command string, function func()) calls.Running {
 	w := r.worker
 	r.wait.Reset(calls.WaitMax)
 	defer r.wait.Stop()
+	if r.afterWait != nil {
+		defer r.afterWait()
+	}
 	w.functions <- function
 	select {
 	case _, isAlive := <-w.ended:

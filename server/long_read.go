@@ -146,7 +146,9 @@ func (q *queryPool) takeSpent() map[string]time.Duration {
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
 // refuses the call if the user has no room in the pool.
 func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse) {
-	began, snapshot, savedBefore := l.now(), a.Snapshot, l.queries.savedBytes.Load()
+	began := l.stopwatch()
+	snapshot, savedBefore := a.Snapshot, l.queries.savedBytes.Load()
+	findsPauses := !l.allowance.IsIdle() && c.Command == "" // the function of a command reads in another goroutine
 	one := &query{call: c, admin: l.published.isAdmin(c.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
@@ -158,6 +160,9 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse)
 			}
 			return nil
 		})
+		if findsPauses {
+			reader.findPauses()
+		}
 		result, err := l.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		reply.Result = result
@@ -168,13 +173,13 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse)
 		} else {
 			c.done(reply, nil)
 		}
-		return reader.runningTime()
+		return reader.finish()
 	}
 	if !l.queries.add(one, a.Unsaved) {
 		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)
 	}
-	l.allowance.Charge(c.ticket.User, l.now()-began)
+	l.charge(c.ticket.User, l.stopwatch()-began)
 }
 
 func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {

@@ -16,6 +16,9 @@ type yieldingReader struct {
 	resumedAt time.Time     // the end of the last yield
 	timeSlice time.Duration // how long it continues after that
 	ranBefore time.Duration // how long it has run until then
+
+	findsPauses bool
+	pauses      pauseMeter // its times count from resumedAt
 }
 
 func newYieldingReader(snapshot storage.Snapshot, check func() error) *yieldingReader {
@@ -26,18 +29,41 @@ func newYieldingReader(snapshot storage.Snapshot, check func() error) *yieldingR
 	return r
 }
 
-// runningTime returns how long the read has taken, without its yields.
-func (r *yieldingReader) runningTime() time.Duration { return r.ranBefore + time.Since(r.resumedAt) }
+// findPauses makes the time of the read exclude its pauses. The same goroutine must read, and call finish.
+func (r *yieldingReader) findPauses() {
+	r.findsPauses = true
+	r.resume()
+}
+
+// finish returns how long the read has taken, without its yields.
+func (r *yieldingReader) finish() time.Duration {
+	r.suspend()
+	return r.ranBefore
+}
+
+func (r *yieldingReader) resume() {
+	r.resumedAt = time.Now()
+	if r.findsPauses {
+		r.pauses.begin(0)
+	}
+}
+
+func (r *yieldingReader) suspend() {
+	ran := time.Since(r.resumedAt)
+	r.pauses.note(ran)
+	r.ranBefore += r.pauses.discount(ran)
+	r.pauses.end()
+}
 
 // yield lets other goroutines run if the time slice has ended. It fails if the read must end.
 func (r *yieldingReader) yield() error {
 	if err := r.check(); err != nil || time.Since(r.resumedAt) < r.timeSlice {
 		return err
 	}
+	r.suspend()
 	began := time.Now()
-	r.ranBefore += began.Sub(r.resumedAt)
 	r.gosched()
-	r.resumedAt = time.Now()
+	r.resume()
 	r.timeSlice = min(r.resumedAt.Sub(began)/timeSliceDivisor, timeSliceMax)
 	return nil
 }

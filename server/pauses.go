@@ -1,0 +1,86 @@
+package server
+
+import (
+	"runtime"
+	"time"
+)
+
+// This file keeps users from paying for time in which their request did not run (rule U8). If the machine is starved,
+// the system stops a goroutine in the middle of a request, for a thousand times as long as the request takes. With one
+// such pause, a light user would be in debt for seconds.
+
+// pauseMin is the shortest pause that a pauseMeter looks for. A shorter one costs a light user little, and each look
+// takes two system calls.
+const pauseMin = 500 * time.Microsecond
+
+// threadUsage is what the thread of a goroutine has used.
+type threadUsage struct {
+	processorTime time.Duration
+	diskWaits     int64 // reads of mapped files that were not in memory
+}
+
+// pauseMeter finds the pauses of one goroutine, by comparing the time that passes with that of its thread. Its zero value
+// finds none.
+type pauseMeter struct {
+	readUsage func() threadUsage // nil unless it is measuring
+
+	sampledAt time.Duration
+	usage     threadUsage   // at sampledAt
+	pause     time.Duration // what discount may still subtract
+}
+
+// begin keeps the goroutine on its thread until end, which must come before it waits for more work.
+func (m *pauseMeter) begin(now time.Duration) {
+	if hasThreadUsage {
+		runtime.LockOSThread()
+		m.readUsage = readThreadUsage
+		m.restart(now)
+	}
+}
+
+func (m *pauseMeter) end() {
+	if m.readUsage != nil {
+		runtime.UnlockOSThread()
+		*m = pauseMeter{}
+	}
+}
+
+// restart makes all time until now count as work, even if the goroutine has waited.
+func (m *pauseMeter) restart(now time.Duration) {
+	if m.readUsage != nil {
+		m.sampledAt, m.usage = now, m.readUsage()
+		m.pause = 0
+	}
+}
+
+// note must be called at both ends of each measured time.
+func (m *pauseMeter) note(now time.Duration) {
+	m.pause = 0
+	if m.readUsage == nil || now-m.sampledAt < pauseMin {
+		return
+	}
+	passed, before := now-m.sampledAt, m.usage
+	m.restart(now)
+	if m.usage.diskWaits == before.diskWaits { // otherwise, the request itself may have caused the wait
+		m.pause = max(passed-(m.usage.processorTime-before.processorTime), 0)
+	}
+}
+
+// discount returns a time that has ended at the last note, without its pause. The time may be passed in several parts.
+func (m *pauseMeter) discount(took time.Duration) time.Duration {
+	part := min(m.pause, took)
+	m.pause -= part
+	return took - part
+}
+
+// stopwatch returns the time for measuring the work of a user on the event loop.
+func (l *loop) stopwatch() time.Duration {
+	now := l.now()
+	l.pauses.note(now)
+	return now
+}
+
+// charge makes a user pay for a time that has just been measured with stopwatch.
+func (l *loop) charge(user string, took time.Duration) {
+	l.allowance.Charge(user, l.pauses.discount(took))
+}

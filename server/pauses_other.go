@@ -1,0 +1,7 @@
+//go:build !linux
+
+package server
+
+const hasThreadUsage = false
+
+func readThreadUsage() threadUsage { return threadUsage{} }
