@@ -75,7 +75,11 @@ soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz
 	$(MAKE) fuzz INPUTS=10000000
 
 drill: ## let regions fail for a long time under load, with 2 GiB of data: 25 minutes; needs root or "unshare -r"
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestDrill ./verification/process -args -drill=2048 $(test_flags)
+drill: ## with KEYS=, time each operation with this many small keys instead; DIR= keeps them, and STEPS= selects steps
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v ./verification/process $(if $(KEYS),$(size_drill),$(region_drill)) $(test_flags)
+
+region_drill = -run TestDrill -args -drill=2048
+size_drill = -run 'TestSize/($(STEPS))' -args -size-keys=$(KEYS) $(if $(DIR),-size-dir=$(abspath $(DIR)))
 
 journey: ## form, heal, grow, upgrade and restore a cluster under load: 2 minutes; needs openssl, and root or "unshare -r"
 	.ci/must-test $(GO) test -count=1 -v -run TestJourney ./verification/process -args -journey $(test_flags)

@@ -70,9 +70,9 @@ func (n network) do(site int, f func() error) error {
 // A store is a connection to one member.
 type store interface {
 	Put(ctx context.Context, key string, value []byte) error
-	// Txn puts small values atomically. Batch does so in the fastest way.
-	Txn(ctx context.Context, keys []string) error
-	Batch(ctx context.Context, keys []string) error
+	// Txn puts values of some size atomically. Batch does so in the fastest way.
+	Txn(ctx context.Context, keys []string, valueBytes int) error
+	Batch(ctx context.Context, keys []string, valueBytes int) error
 	DeletePrefix(ctx context.Context, prefix string) error
 	// NewLock opens a session that lasts until ctx ends, and returns a function that takes and releases a lock in it.
 	NewLock(ctx context.Context, name string) (func(context.Context) error, error)

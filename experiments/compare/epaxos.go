@@ -118,21 +118,21 @@ func (s epaxosStore) Put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-func epaxosPuts(keys []string) []clients.Op {
+func epaxosPuts(keys []string, valueBytes int) []clients.Op {
 	ops := make([]clients.Op, len(keys))
 	for i, key := range keys {
-		ops[i] = clients.OpPut(key, randomValue(smallBytes))
+		ops[i] = clients.OpPut(key, randomValue(valueBytes))
 	}
 	return ops
 }
 
-func (s epaxosStore) Txn(ctx context.Context, keys []string) error {
-	_, err := s.Client.Txn(ctx).Then(epaxosPuts(keys)...).Commit()
+func (s epaxosStore) Txn(ctx context.Context, keys []string, valueBytes int) error {
+	_, err := s.Client.Txn(ctx).Then(epaxosPuts(keys, valueBytes)...).Commit()
 	return err
 }
 
-func (s epaxosStore) Batch(ctx context.Context, keys []string) error {
-	results, err := s.Client.Batch(ctx).Add(epaxosPuts(keys)...).Do()
+func (s epaxosStore) Batch(ctx context.Context, keys []string, valueBytes int) error {
+	results, err := s.Client.Batch(ctx).Add(epaxosPuts(keys, valueBytes)...).Do()
 	for _, r := range results {
 		err = cmp.Or(err, r.Err)
 	}

@@ -109,17 +109,17 @@ func (s etcdStore) Put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-func (s etcdStore) Txn(ctx context.Context, keys []string) error {
+func (s etcdStore) Txn(ctx context.Context, keys []string, valueBytes int) error {
 	ops := make([]clientv3.Op, len(keys))
 	for i, key := range keys {
-		ops[i] = clientv3.OpPut(key, string(randomValue(smallBytes)))
+		ops[i] = clientv3.OpPut(key, string(randomValue(valueBytes)))
 	}
 	_, err := s.Client.Txn(ctx).Then(ops...).Commit()
 	return err
 }
 
-func (s etcdStore) Batch(ctx context.Context, keys []string) error {
-	return s.Txn(ctx, keys)
+func (s etcdStore) Batch(ctx context.Context, keys []string, valueBytes int) error {
+	return s.Txn(ctx, keys, valueBytes)
 }
 
 func (s etcdStore) DeletePrefix(ctx context.Context, prefix string) error {

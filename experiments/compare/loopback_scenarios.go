@@ -24,7 +24,7 @@ func randomKey(int) string { return seedKey(rand.IntN(seedKeyCount)) }
 var seedWithTxns = loopbackScenario{load: load{
 	clientCount: 6, count: seedKeyCount / 100,
 	operation: func(ctx context.Context, s store, n int) error {
-		return s.Txn(ctx, keys(100, func(i int) string { return seedKey((100*n + i) % seedKeyCount) }))
+		return s.Txn(ctx, keys(100, func(i int) string { return seedKey((100*n + i) % seedKeyCount) }), smallBytes)
 	},
 }}
 
@@ -103,16 +103,16 @@ func scan(ctx context.Context, s store, _ int) error {
 }
 
 // puts returns an operation that overwrites keys from all over the store. They differ, as etcd requires.
-func puts(send func(store, context.Context, []string) error, count int) operation {
+func puts(send func(store, context.Context, []string, int) error, count int) operation {
 	return func(ctx context.Context, s store, _ int) error {
 		first, step := rand.IntN(seedKeyCount), seedKeyCount/count
-		return send(s, ctx, keys(count, func(i int) string { return seedKey((first + i*step) % seedKeyCount) }))
+		return send(s, ctx, keys(count, func(i int) string { return seedKey((first + i*step) % seedKeyCount) }), smallBytes)
 	}
 }
 
 func putAndDelete(ctx context.Context, s store, _ int) error {
 	prefix := fmt.Sprintf("d%016x/", rand.Uint64())
-	if err := s.Txn(ctx, keys(10, func(i int) string { return fmt.Sprint(prefix, i) })); err != nil {
+	if err := s.Txn(ctx, keys(10, func(i int) string { return fmt.Sprint(prefix, i) }), smallBytes); err != nil {
 		return err
 	}
 	return s.DeletePrefix(ctx, prefix)

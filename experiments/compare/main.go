@@ -4,7 +4,8 @@
 // regions, with a new cluster for each measurement. The second one is for loopback. There, all clusters run at the
 // same time, but only one of them has load at any moment. They take turns at being the first. The third table
 // compares puts on loopback with the key-value store of NATS, which we set to sync each write. The last one compares
-// our job queue with a work queue of NATS, in three regions.
+// our job queue with a work queue of NATS, in three regions. A further one, which takes long and must be asked
+// for, compares single members with millions of keys.
 package main
 
 import (
@@ -33,6 +34,7 @@ type options struct {
 	basePort             int
 	duration             time.Duration
 	roundCount           int
+	keyCount             int
 	filter               regexp.Regexp
 	network              string
 	plotPath             string // if set, only the failure of a region is measured
@@ -49,7 +51,8 @@ func main() {
 	flag.DurationVar(&o.duration, "time", 1500*time.Millisecond, "length of one measurement on loopback")
 	flag.IntVar(&o.roundCount, "rounds", 5, "measurements of each load and side")
 	flag.TextVar(&o.filter, "run", regexp.MustCompile(""), "only loads that match this regular expression")
-	flag.StringVar(&o.network, "network", "", "only one table: regions, loopback, nats or jobs")
+	flag.StringVar(&o.network, "network", "", "only one table: regions, loopback, nats, jobs or size")
+	flag.IntVar(&o.keyCount, "keys", 10_000_000, "keys in the table size, which is only measured if -network names it")
 	flag.StringVar(&o.plotPath, "plot", "", "only let a region fail, and plot the puts of the others in this SVG file")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -65,8 +68,8 @@ func compare(ctx context.Context, o *options) error {
 	if o.dir == "" || o.roundCount < 1 {
 		return errors.New("need -dir, and at least one round")
 	}
-	if !slices.Contains([]string{"", "regions", "loopback", "nats", "jobs"}, o.network) {
-		return errors.New("-network must be regions, loopback, nats or jobs")
+	if !slices.Contains([]string{"", "regions", "loopback", "nats", "jobs", "size"}, o.network) {
+		return errors.New("-network must be regions, loopback, nats, jobs or size")
 	}
 	if err := os.MkdirAll(filepath.Dir(o.dir), 0o755); err != nil {
 		return err
@@ -89,6 +92,9 @@ func compare(ctx context.Context, o *options) error {
 func compareChosen(ctx context.Context, o *options) (err error) {
 	if o.plotPath != "" {
 		return plotFailure(ctx, o)
+	}
+	if o.network == "size" {
+		return compareSize(ctx, o)
 	}
 	if o.network == "" || o.network == "regions" {
 		err = compareRegions(ctx, o)

@@ -57,7 +57,7 @@ func TestDrill(t *testing.T) {
 		d.writeLarge(d.ctx, *drillFlag, 0)
 		// Wait for all: the farthest replica may lag, because a quorum is faster than its link.
 		for _, r := range d.cluster.Replicas {
-			d.awaitWrite(r.ID)
+			d.awaitCaughtUp(r.ID)
 		}
 	})
 	load, err := traffic.Start(d.ctx, d.cluster, traffic.RoamingOnly, *seedFlag)
@@ -193,24 +193,34 @@ func (d *drill) writeLarge(ctx context.Context, mib int, interval time.Duration)
 	writers.Wait()
 }
 
-// restart starts a replica, and waits until it leads a write.
+// restart starts a replica, and waits until it has caught up.
 func (d *drill) restart(id epaxos.ReplicaID) {
 	require.NoError(d, d.cluster.Replica(id).Start(d.ctx))
-	d.awaitWrite(id)
+	d.awaitCaughtUp(id)
 }
 
-// awaitWrite waits until a replica leads a write.
-func (d *drill) awaitWrite(id epaxos.ReplicaID) {
+// awaitCaughtUp waits until a replica has executed all earlier writes of large values, and leads a write. The write alone
+// would prove little, because it interferes with none of them. A range waits for all writes of its span.
+func (d *drill) awaitCaughtUp(id epaxos.ReplicaID) {
+	client := d.clients[1]
 	for {
-		ctx, cancel := context.WithTimeout(d.ctx, time.Second)
-		write := clients.Request{Payload: d.clients[1].Txn(ctx).Then(clients.OpPut("back", nil)).Payload(), Replica: id}
-		_, err := d.clients[1].Raw().Start(ctx, write).Wait()
+		ctx, cancel := context.WithTimeout(d.ctx, 3*time.Second)
+		_, err := client.Range(ctx, clients.Prefix("large/"), clients.Limit(1), clients.KeysOnly(), clients.AtReplica(id))
+		if err == nil {
+			err = putAt(ctx, client, id, "back")
+		}
 		cancel()
 		if err == nil {
 			return
 		}
 		require.True(d, cluster.Sleep(d.ctx), "replica %d does not return: %v", id, err)
 	}
+}
+
+// putAt lets a certain replica lead a put.
+func putAt(ctx context.Context, client *clients.Client, id epaxos.ReplicaID, key string) error {
+	write := clients.Request{Payload: client.Txn(ctx).Then(clients.OpPut(key, nil)).Payload(), Replica: id}
+	return errOf(client.Raw().Start(ctx, write).Wait())
 }
 
 // checkWatch writes a counter in region 1, and expects each value in region 2.
@@ -296,7 +306,7 @@ func (d *drill) measureOperations() {
 	})
 	d.step("save a backup", func() { d.command("snapshot", "save", backup) })
 	d.step("restore it for one replica", func() {
-		require.NoError(d, d.cluster.Restore(d.ctx, backup))
+		require.NoError(d, d.cluster.Restore(d.ctx, backup, nil))
 	})
 	d.step("a learner joins", func() {
 		_, err := d.cluster.Join(d.ctx, "add", "learner", "--learner")

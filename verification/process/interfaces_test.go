@@ -46,7 +46,8 @@ func BenchmarkInterfaces(b *testing.B) {
 		require.NoError(b, runAs(c.Profile, nil, "snapshot", "save", file))
 	})
 
-	for _, a := range slices.Concat(accessesInGo(b, c, client), accessesOfAgent(b, c), []access{commandLine(c)}) {
+	agent := connectAgent(b, c.Profile)
+	for _, a := range slices.Concat(accessesInGo(b, c, client), accessesOfAgent(agent), []access{commandLine(c.Profile)}) {
 		for _, size := range []int{64, 100 << 10} {
 			value := randomText(size)
 			keys := make([]string, a.count)
@@ -123,55 +124,71 @@ func accessesInGo(b *testing.B, c *servertest.Cluster, client *clients.Client) [
 	}}
 }
 
-func accessesOfAgent(b *testing.B, c *servertest.Cluster) []access {
-	redisAddr, httpAddr := servertest.FreeAddr(b), servertest.FreeAddr(b)
-	agent := exec.CommandContext(b.Context(), binary, "agent", "--profile", c.Profile, "--redis", redisAddr, "--http", httpAddr)
-	require.NoError(b, agent.Start())
-	b.Cleanup(func() { agent.Wait() })
-	send := func(method, path string, body []byte) error {
-		request := orExit(http.NewRequest(method, "http://"+httpAddr+path, bytes.NewReader(body)))
-		response, err := http.DefaultClient.Do(request)
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		if text, err := io.ReadAll(response.Body); err != nil || response.StatusCode != http.StatusOK {
-			return fmt.Errorf("%s: %s %s (%v)", path, response.Status, text, err)
-		}
-		return nil
-	}
-	post := func(operation string, fields map[string]string) error {
-		return send("POST", "/epaxos/v1/"+operation, orExit(json.Marshal(fields)))
-	}
-	poll.Until(b, "the agent", func() (any, bool) {
-		err := post("get", map[string]string{"key": "k"})
+// agentClient talks to an agent in its three protocols.
+type agentClient struct {
+	httpAddr string
+	redis    redis.Conn
+}
+
+// connectAgent starts an agent that runs until the end of the test, and connects to it.
+func connectAgent(t testing.TB, profile string) agentClient {
+	redisAddr, a := servertest.FreeAddr(t), agentClient{httpAddr: servertest.FreeAddr(t)}
+	agent := exec.CommandContext(t.Context(), binary, "agent", "--profile", profile, "--redis", redisAddr, "--http", a.httpAddr)
+	require.NoError(t, agent.Start())
+	t.Cleanup(func() { agent.Wait() })
+	poll.Until(t, "the agent", func() (any, bool) {
+		err := a.post("get", fields{"key": "k"})
 		return err, err == nil
 	})
-	conn := orExit(redis.Dial("tcp", redisAddr))
-	b.Cleanup(func() { conn.Close() })
-	inRedis := func(key string) string { return strings.TrimPrefix(key, "redis/0/") }
+	a.redis = orExit(redis.Dial("tcp", redisAddr))
+	t.Cleanup(func() { a.redis.Close() })
+	return a
+}
+
+func (a agentClient) send(method, path string, body []byte) error {
+	request := orExit(http.NewRequest(method, "http://"+a.httpAddr+path, bytes.NewReader(body)))
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if text, err := io.ReadAll(response.Body); err != nil || response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s %s (%v)", path, response.Status, text, err)
+	}
+	return nil
+}
+
+// fields is the body of a request to our HTTP API.
+type fields = map[string]any
+
+func (a agentClient) post(operation string, body fields) error {
+	return a.send("POST", "/epaxos/v1/"+operation, orExit(json.Marshal(body)))
+}
+
+// inRedis returns the name that a key has for Redis clients.
+func inRedis(key string) string { return strings.TrimPrefix(key, "redis/0/") }
+
+func accessesOfAgent(a agentClient) []access {
 	return []access{{
 		name: "agent, HTTP", count: 200,
-		put: func(key string, value []byte) error {
-			return post("put", map[string]string{"key": key, "value": string(value)})
-		},
-		get: func(key string) error { return post("get", map[string]string{"key": key}) },
+		put: func(key string, value []byte) error { return a.post("put", fields{"key": key, "value": string(value)}) },
+		get: func(key string) error { return a.post("get", fields{"key": key}) },
 	}, {
 		name: "agent, Redis", count: 200,
-		put: func(key string, value []byte) error { return errOf(conn.Do("SET", inRedis(key), value)) },
-		get: func(key string) error { return errOf(conn.Do("GET", inRedis(key))) },
+		put: func(key string, value []byte) error { return errOf(a.redis.Do("SET", inRedis(key), value)) },
+		get: func(key string) error { return errOf(a.redis.Do("GET", inRedis(key))) },
 	}, {
 		name: "agent, Consul", count: 200,
-		put: func(key string, value []byte) error { return send("PUT", "/v1/kv/"+key, value) },
-		get: func(key string) error { return send("GET", "/v1/kv/"+key, nil) },
+		put: func(key string, value []byte) error { return a.send("PUT", "/v1/kv/"+key, value) },
+		get: func(key string) error { return a.send("GET", "/v1/kv/"+key, nil) },
 	}}
 }
 
-func commandLine(c *servertest.Cluster) access {
+func commandLine(profile string) access {
 	return access{
 		name: "command line", count: 30,
-		put: func(key string, value []byte) error { return runAs(c.Profile, value, "put", key) },
-		get: func(key string) error { return runAs(c.Profile, nil, "get", key) },
+		put: func(key string, value []byte) error { return runAs(profile, value, "put", key) },
+		get: func(key string) error { return runAs(profile, nil, "get", key) },
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -76,6 +77,26 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
+}
+
+// Reopen returns the cluster that New has created in a directory, with the replicas that have joined since. It must be
+// on loopback, without emulation. Like New, it does not start the replicas.
+func Reopen(o Options) (c *Cluster, err error) {
+	c = &Cluster{options: o, profilePath: filepath.Join(o.Dir, "cluster", "client.yaml")}
+	if c.ClientProfile, err = profile.Load(c.profilePath); err != nil {
+		return nil, err
+	}
+	for id := epaxos.ReplicaID(1); ; id++ {
+		r, err := c.newReplica(id)
+		if errors.Is(err, fs.ErrNotExist) {
+			c.crashes = make(chan error, len(c.Replicas))
+			return c, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		c.Replicas = append(c.Replicas, r)
+	}
 }
 
 func (c *Cluster) create(ctx context.Context) error {
@@ -242,8 +263,14 @@ func (c *Cluster) Join(ctx context.Context, command, name string, flags ...strin
 	return r, r.startEmpty(ctx, append([]string{"member", command, name}, flags...))
 }
 
-// Restore restores a backup on one more replica, which forms a cluster of its own at the first site, and kills it.
-func (c *Cluster) Restore(ctx context.Context, backup string) error {
+// Restore restores a backup on one more replica, which forms a cluster of its own at the first site. When that serves
+// requests, Restore calls check with its address, unless check is nil. It then kills the replica, and deletes its files.
+func (c *Cluster) Restore(ctx context.Context, backup string, check func(addr string)) error {
+	dir := filepath.Join(c.Dir(), "restored")
+	if err := os.RemoveAll(dir); err != nil { // an interrupted run may have left it
+		return err
+	}
+	defer os.RemoveAll(dir)
 	addr, err := freeport.Addr()
 	if err != nil {
 		return err
@@ -254,7 +281,11 @@ func (c *Cluster) Restore(ctx context.Context, backup string) error {
 	}
 	r.flags = append(slices.Clone(c.options.Flags), "--join", addr)
 	defer r.closeOutput()
-	if err = r.startEmpty(ctx, []string{"form", "--restore", backup, "--endpoint", addr}); r.Running() {
+	err = r.startEmpty(ctx, []string{"form", "--restore", backup, "--endpoint", addr})
+	if err == nil && check != nil {
+		check(addr)
+	}
+	if r.Running() {
 		err = errors.Join(err, r.Kill())
 	}
 	return err
@@ -292,3 +323,6 @@ func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Cli
 
 // Dir returns the directory that `epaxos init` has created.
 func (c *Cluster) Dir() string { return filepath.Dir(c.profilePath) }
+
+// ProfilePath returns the path of the clients' profile.
+func (c *Cluster) ProfilePath() string { return c.profilePath }

@@ -1,0 +1,320 @@
+package process
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/verification/process/cluster"
+	"github.com/epaxos/epaxos/verification/process/validate"
+)
+
+var (
+	sizeKeysFlag     = flag.Int("size-keys", 0, "TestSize stores this many small keys")
+	sizeReplicasFlag = flag.Int("size-replicas", 3, "the voters of TestSize")
+	sizeDirFlag      = flag.String("size-dir", "", "TestSize keeps its clusters in this directory, and uses those that are there")
+)
+
+const (
+	// referenceKeys is the size of the cluster with which TestSize compares.
+	referenceKeys = 100_000
+	// sizeRounds is how often a comparison is repeated. The clusters take turns.
+	sizeRounds = 5
+	// partPrefix is that of a sixteenth of the keys.
+	partPrefix = sizePrefix + "0"
+)
+
+// sizeDrill has a large cluster, and a small one with the same settings.
+type sizeDrill struct {
+	t            *testing.T
+	dir          string
+	large, small *sizedCluster
+}
+
+// TestSize fills a cluster with small keys in random order, and times what applications and operators do with it. It
+// checks the results, and that the replicas stay within their memory. Each step leaves the same keys behind, so with
+// -size-dir, later runs can choose steps with -run.
+func TestSize(t *testing.T) {
+	if *sizeKeysFlag == 0 {
+		t.Skip("takes an hour for 50 million keys: run it with make drill KEYS=50000000")
+	}
+	require.NotEqual(t, referenceKeys, *sizeKeysFlag, "that is the size of the other cluster")
+	d := &sizeDrill{t: t, dir: *sizeDirFlag}
+	if d.dir == "" {
+		d.dir = t.TempDir()
+	}
+	require.NoError(t, os.MkdirAll(d.dir, 0o700))
+	d.large = startSizedCluster(t, d.dir, *sizeKeysFlag)
+	d.small = startSizedCluster(t, d.dir, referenceKeys)
+	d.step("fill", d.fill)
+	d.step("join", d.join)
+	d.step("scrub", d.scrub)
+	d.step("rates", d.compareRates)
+	d.step("interfaces", d.compareInterfaces)
+	d.step("restart", d.compareRestarts)
+	d.step("expiry", d.expire)
+	d.step("count", d.count)
+	d.step("export", d.export)
+	d.step("delete and import", d.deleteAndImport)
+	d.step("backup and restore", d.backUpAndRestore)
+	assert.NoError(t, validate.Logs(d.large.Cluster))
+}
+
+// step runs a subtest, and then checks the memory of the large cluster. The drill ends if a step fails.
+func (d *sizeDrill) step(name string, run func(t *testing.T)) {
+	passed := d.t.Run(name, func(t *testing.T) {
+		run(t)
+		diskBytes := d.large.status(t, 1).DiskBytes
+		memory := &d.large.memory
+		memory.mu.Lock()
+		defer memory.mu.Unlock()
+		t.Logf("memory %d MiB, disk %d MiB", memory.anonymousMiB, diskBytes>>20)
+		assert.LessOrEqual(t, memory.anonymousMiB, sizeMemoryMiB)
+		memory.anonymousMiB = 0
+	})
+	if !passed {
+		d.t.FailNow()
+	}
+}
+
+// timeKeys reports how long run takes, which returns the number of keys that it has processed.
+func timeKeys(t *testing.T, what string, run func() (keys int)) time.Duration {
+	t.Helper()
+	began := time.Now()
+	keys := run()
+	took := time.Since(began)
+	t.Logf("%s: %d keys in %.1f s, %.0f per second", what, keys, took.Seconds(), float64(keys)/took.Seconds())
+	return took
+}
+
+// fill writes the keys while a cluster has one replica, because all replicas share the processors of this machine.
+func (d *sizeDrill) fill(t *testing.T) {
+	d.small.fill(t)
+	timeKeys(t, "write", func() int { return d.large.fill(t) })
+}
+
+func (d *sizeDrill) join(t *testing.T) {
+	for len(d.small.Replicas) < *sizeReplicasFlag {
+		d.small.addVoter(d.t, t)
+	}
+	for len(d.large.Replicas) < *sizeReplicasFlag {
+		timeKeys(t, "a new voter", func() int {
+			d.large.addVoter(d.t, t)
+			return d.large.keyCount
+		})
+	}
+}
+
+// scrub waits for the scrub that follows a start, and lets the voters compare their checksums.
+func (d *sizeDrill) scrub(t *testing.T) {
+	c := d.large
+	if c.status(t, 1).DiskBytes > 1<<30 { // a small directory is verified at the start
+		c.restartFirst(t, (*cluster.Replica).Kill)
+		timeKeys(t, "the first scrub", func() int {
+			for c.status(t, 1).Scrubs == 0 {
+				time.Sleep(time.Second)
+			}
+			return c.keyCount
+		})
+	}
+	timeKeys(t, "check", func() int {
+		c.command(t, "check")
+		return c.keyCount
+	})
+}
+
+// compare measures both clusters in turns, and reports the medians and the ratios.
+func (d *sizeDrill) compare(t *testing.T, what string, measure func(*sizedCluster) float64) {
+	t.Helper()
+	var large, small, ratios []float64
+	for round := range sizeRounds {
+		large = append(large, measure(d.large))
+		small = append(small, measure(d.small))
+		ratios = append(ratios, large[round]/small[round])
+	}
+	t.Logf("%s: %.0f, and %.0f with %d keys; ratio %.2f (%.2f-%.2f)", what, medianOf(large), medianOf(small),
+		referenceKeys, medianOf(ratios), slices.Min(ratios), slices.Max(ratios))
+}
+
+func medianOf[T cmp.Ordered](values []T) T {
+	return slices.Sorted(slices.Values(values))[len(values)/2]
+}
+
+func (d *sizeDrill) compareRates(t *testing.T) {
+	d.compare(t, "gets per second", func(c *sizedCluster) float64 {
+		return c.rate(t, 192, 2*time.Second, func(client *clients.Client) error {
+			result, err := client.Get(t.Context(), c.randomKey())
+			if err == nil && len(result.Value) != sizeValueBytes {
+				return fmt.Errorf("a get returns %d bytes", len(result.Value))
+			}
+			return err
+		})
+	})
+	d.compare(t, "ranges of 100 keys per second", func(c *sizedCluster) float64 {
+		return c.rate(t, 15, 2*time.Second, func(client *clients.Client) error {
+			span := clients.Span{From: c.randomKey(), End: clients.Prefix(sizePrefix).End}
+			return errOf(client.Range(t.Context(), span, clients.Limit(100)))
+		})
+	})
+	// Together, the rounds are long enough to include compactions.
+	d.compare(t, "puts per second", func(c *sizedCluster) float64 {
+		return c.rate(t, 999, 10*time.Second, func(client *clients.Client) error {
+			return errOf(client.Put(t.Context(), c.randomKey(), sizedValue()))
+		})
+	})
+}
+
+// rate returns how often some callers complete an operation in a second. They are spread over the replicas.
+func (c *sizedCluster) rate(t *testing.T, callerCount int, length time.Duration, run func(*clients.Client) error) float64 {
+	var completed atomic.Int64
+	var callers sync.WaitGroup
+	errs, began := make([]error, callerCount), time.Now()
+	for i := range callerCount {
+		callers.Go(func() {
+			for errs[i] == nil && time.Since(began) < length {
+				errs[i] = run(c.clients[i%len(c.clients)])
+				completed.Add(1)
+			}
+		})
+	}
+	callers.Wait()
+	require.NoError(t, cmp.Or(errs...))
+	return float64(completed.Load()) / time.Since(began).Seconds()
+}
+
+func (d *sizeDrill) compareInterfaces(t *testing.T) {
+	large, small := timedOperations(t, d.large), timedOperations(t, d.small)
+	for i, o := range large {
+		t.Logf("%-9s through %-7s %8.2f ms, and %6.2f with %d keys", o.operation, o.through,
+			o.medianTime(t, d.large).Seconds()*1000, small[i].medianTime(t, d.small).Seconds()*1000, referenceKeys)
+	}
+}
+
+func (d *sizeDrill) compareRestarts(t *testing.T) {
+	terminate := func(r *cluster.Replica) error { return errOf(r.Terminate(t.Context())) }
+	d.compare(t, "ms from a start to the first write", func(c *sizedCluster) float64 {
+		return c.restartFirst(t, terminate).Seconds() * 1000
+	})
+	d.compare(t, "the same after a crash", func(c *sizedCluster) float64 {
+		return c.restartFirst(t, (*cluster.Replica).Kill).Seconds() * 1000
+	})
+}
+
+// restartFirst stops the first replica after some writes, and returns the time from its start until it has led a write.
+// That replica has received the keys in random order.
+func (c *sizedCluster) restartFirst(t *testing.T, stop func(*cluster.Replica) error) time.Duration {
+	c.putAll(t, 10_000, func(int) clients.Op { return clients.OpPut(c.randomKey(), sizedValue()) })
+	r := c.Replica(1)
+	require.NoError(t, stop(r))
+	began := time.Now()
+	require.NoError(t, r.Start(t.Context()))
+	client, err := c.Dial(t.Context(), r.ID) // the old one pauses between its attempts to connect
+	require.NoError(t, err)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for putAt(ctx, client, r.ID, "back") != nil {
+		require.True(t, cluster.Sleep(ctx), "the replica does not return")
+	}
+	return time.Since(began)
+}
+
+// expire lets keys expire that lie between all others, and have the same deadline.
+func (d *sizeDrill) expire(t *testing.T) {
+	const count = 100_000
+	c, deadline := d.large, time.Now().Add(30*time.Second)
+	keyOf := func(i int) string { return sizedKey(c.keyCount + i) }
+	before := c.status(t, 1).ExpiringKeys
+	c.putAll(t, count, func(i int) clients.Op { return clients.OpPut(keyOf(i), sizedValue(), clients.WithExpiry(deadline)) })
+	time.Sleep(time.Until(deadline))
+	timeKeys(t, "expire", func() int {
+		for c.status(t, 1).ExpiringKeys > before {
+			require.True(t, cluster.Sleep(t.Context()))
+		}
+		return count
+	})
+	result, err := c.clients[0].Get(t.Context(), keyOf(rand.IntN(count)))
+	require.NoError(t, err)
+	require.False(t, result.Found)
+}
+
+func (d *sizeDrill) count(t *testing.T) {
+	timeKeys(t, "count", func() int {
+		require.Equal(t, d.large.keyCount, d.large.count(t, sizePrefix))
+		return d.large.keyCount
+	})
+}
+
+func (d *sizeDrill) export(t *testing.T) {
+	export := exec.CommandContext(t.Context(), binary, "export", "--prefix", sizePrefix, "--profile", d.large.ProfilePath())
+	output, err := export.StdoutPipe()
+	require.NoError(t, err)
+	timeKeys(t, "export", func() (keys int) {
+		require.NoError(t, export.Start())
+		for lines := bufio.NewScanner(output); lines.Scan(); {
+			keys++
+		}
+		require.NoError(t, export.Wait())
+		keys -= 2 // its first and its last line
+		require.Equal(t, d.large.keyCount, keys)
+		return keys
+	})
+}
+
+// deleteAndImport deletes a part of the keys, and imports them again.
+func (d *sizeDrill) deleteAndImport(t *testing.T) {
+	c, path := d.large, filepath.Join(d.dir, "part.jsonl")
+	file, err := os.Create(path)
+	require.NoError(t, err)
+	export := exec.CommandContext(t.Context(), binary, "export", "--prefix", partPrefix, "--profile", c.ProfilePath())
+	export.Stdout = file
+	require.NoError(t, errors.Join(export.Run(), file.Close()))
+	keys := c.count(t, partPrefix)
+	timeKeys(t, "del --prefix", func() int {
+		c.command(t, "del", "--prefix", partPrefix)
+		return keys
+	})
+	timeKeys(t, "count where they were", func() int {
+		require.Zero(t, c.count(t, partPrefix))
+		return keys
+	})
+	timeKeys(t, "import", func() int {
+		c.command(t, "import", path)
+		return keys
+	})
+	require.Equal(t, keys, c.count(t, partPrefix))
+	require.NoError(t, os.Remove(path))
+}
+
+func (d *sizeDrill) backUpAndRestore(t *testing.T) {
+	c, path := d.large, filepath.Join(d.dir, "backup")
+	require.NoError(t, os.RemoveAll(path))
+	defer os.Remove(path)
+	partKeys := c.count(t, partPrefix)
+	backupTime := timeKeys(t, "backup", func() int {
+		c.command(t, "snapshot", "save", path)
+		return c.keyCount
+	})
+	began := time.Now()
+	require.NoError(t, c.Restore(t.Context(), path, func(addr string) {
+		took := time.Since(began)
+		t.Logf("restore on one replica: %.1f s, %.2f times as long", took.Seconds(), took.Seconds()/backupTime.Seconds())
+		require.Equal(t, partKeys, c.count(t, partPrefix, "--endpoint", addr))
+	}))
+}
