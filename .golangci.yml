@@ -40,7 +40,7 @@ linters:
             - ${base-path}/execution/**
             - ${base-path}/internal/admission/**
             - ${base-path}/internal/steps/**
-            - ${base-path}/replica/watch/**
+            - ${base-path}/internal/replica/watch/**
             - ${base-path}/internal/wire/**
             - ${base-path}/experiments/paxos/**
             - "!$test"
@@ -68,7 +68,7 @@ linters:
         simulated: # the node and its simulator use no socket and no disk
           list-mode: lax
           files:
-            - ${base-path}/replica/**
+            - ${base-path}/internal/replica/**
             - ${base-path}/verification/sim/**
             - "!$test"
           deny: *ours
@@ -82,7 +82,7 @@ linters:
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/steps
             - github.com/epaxos/epaxos/internal/wire
-            - github.com/epaxos/epaxos/replica
+            - github.com/epaxos/epaxos/internal/replica
             - github.com/epaxos/epaxos/storage$
             - github.com/epaxos/epaxos/storage/memstore
             - github.com/epaxos/epaxos/verification/history
@@ -110,7 +110,7 @@ linters:
         commands:
           files: ["${base-path}/cmd/**", "!$test"]
           deny:
-            - {pkg: github.com/epaxos/epaxos/replica, desc: "commands parse and delegate: use package server"}
+            - {pkg: github.com/epaxos/epaxos/internal/replica, desc: "commands parse and delegate: use package server"}
             - {pkg: github.com/epaxos/epaxos/storage, desc: "commands parse and delegate: use package server"}
         # Each library stays behind the packages that wrap it.
         quic:

@@ -17,9 +17,9 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/replica/watch"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica/watch"
 )
 
 // watchCluster is a cluster with one state machine. Each replica has its own journal, and usually executes commands

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/commands"
-	"github.com/epaxos/epaxos/replica/calls"
+	"github.com/epaxos/epaxos/internal/replica/calls"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"

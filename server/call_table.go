@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // callTable contains the calls that the event loop has taken, until they are answered.

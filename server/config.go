@@ -12,11 +12,11 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/sessions"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
+	"github.com/epaxos/epaxos/internal/replica/ttl"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/replica/sessions"
-	"github.com/epaxos/epaxos/replica/snapshots"
-	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 

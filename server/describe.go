@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // What "epaxos slow" and "epaxos explain" show of a command.

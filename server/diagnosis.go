@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/epaxos/epaxos/api"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 

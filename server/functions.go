@@ -13,8 +13,8 @@ import (
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica/calls"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica/calls"
 )
 
 // The goroutines in which the functions of commands run (rule Y8 of docs/internals/protocol).

@@ -6,8 +6,8 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // History, and the reads of the journal's files (rules H10 and H13 of docs/internals/protocol).

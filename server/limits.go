@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/internal/gateway"
-	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/replica/sessions"
-	"github.com/epaxos/epaxos/replica/snapshots"
-	"github.com/epaxos/epaxos/replica/ttl"
+	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/sessions"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
+	"github.com/epaxos/epaxos/internal/replica/ttl"
 	"github.com/epaxos/epaxos/transport"
 )
 

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 

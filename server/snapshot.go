@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // Snapshots and the parts of backups (rules Q5 and Q6).

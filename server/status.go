@@ -8,9 +8,9 @@ import (
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // Status describes a replica and its peers. It is at most half a second old.

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // These errors reject a client's connection (rules U11 and U12 of docs/internals/protocol).

@@ -8,8 +8,8 @@ import (
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // The problems that a replica reports to its operator, in its status and its log. What keeps writes from working is not

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // Watches (docs/internals/protocol, section H). A client polls: its request stays open until something changes or

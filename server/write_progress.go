@@ -5,7 +5,7 @@ import (
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/internal/replica"
 )
 
 // writeProgress says how far a write has come, in the time of Server.now.

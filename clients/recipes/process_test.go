@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // process is a client process in a simulation. Like clients.Client, it sends copies of a request until there is a

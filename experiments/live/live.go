@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/hooks"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/server"
 )
 

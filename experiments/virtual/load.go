@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/workload"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // load contains the clients of a run. There is no delay between a client and the replica in its region.

@@ -117,5 +117,5 @@ func (a *apiWalker) visit(t types.Type) {
 func isUnstable(path string) bool {
 	dir, ours := strings.CutPrefix(path, Module+"/")
 	return ours && (strings.Contains(dir, "internal/") || strings.HasPrefix(dir, "storage/") || slices.Contains(
-		[]string{"deps", "execution/graph", "execution/state", "replica", "storage", "transport"}, dir))
+		[]string{"deps", "execution/graph", "execution/state", "storage", "transport"}, dir))
 }

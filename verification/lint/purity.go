@@ -14,9 +14,9 @@ import (
 // apply.
 var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
-	"internal/wire", "internal/share", "internal/admission", "internal/steps", "replica",
-	"experiments/paxos", "replica/journal", "replica/watch",
-	"replica/epochs", "replica/peers", "replica/sessions", "replica/snapshots", "replica/transfer", "replica/ttl",
+	"internal/wire", "internal/share", "internal/admission", "internal/steps", "internal/replica",
+	"experiments/paxos", "internal/replica/journal", "internal/replica/watch",
+	"internal/replica/epochs", "internal/replica/peers", "internal/replica/sessions", "internal/replica/snapshots", "internal/replica/transfer", "internal/replica/ttl",
 }
 
 // impureImports lists packages that perform I/O or whose results depend on the environment. If a path ends in "/", it

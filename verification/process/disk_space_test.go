@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )

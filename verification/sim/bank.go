@@ -11,9 +11,9 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica/calls"
 	"github.com/epaxos/epaxos/internal/steps"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica/calls"
 )
 
 // In some runs, the program has a command that moves money between accounts (rules Y4 to Y9). Each replica has another

@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // baselineProtocol runs another protocol instead of EPaxos*. The network, disks, faults and clients are the same, and

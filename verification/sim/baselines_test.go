@@ -11,7 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/paxos"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 

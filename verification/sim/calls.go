@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // The calls of the command in bank.go, and a model of its accounts. A call interferes with all requests for them, so

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/replica/ttl"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 // In some runs, the keys that begin with deletableKey also expire (docs/internals/protocol, section E). For the

@@ -10,9 +10,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/sessions"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/replica/sessions"
 )
 
 // In some runs, two users send requests with a few idempotency keys, again and again, to any replica (rules O11 to

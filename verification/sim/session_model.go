@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // sessionModel is a model of exactly-once sessions (rules O). We use it to decide whether a request takes effect, and

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // In some runs, two users, the tenants, read and write keys with leases while an administrator changes their rights.

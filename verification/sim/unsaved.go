@@ -7,8 +7,8 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // Faults that aim at what replicas do before a sync: answers that rely on votes alone (rules S2 and P7), and PreAccepts

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // Watchers are clients that watch keys (docs/internals/protocol, H). They send their token to any replica, lose some

@@ -13,7 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/hooks"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/poll"

@@ -1,0 +1,115 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica/calls"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// What connects the node to package calls. That decides when a call of an application's command runs, and which writes
+// must wait for it. The node keeps these requests meanwhile, and proposes them again.
+
+func (n *Node) initCalls() {
+	n.calls = calls.NewTracker(calls.Config{
+		Self:      n.config.ID,
+		Machine:   n.config.Machine,
+		Budgets:   n.config.Budgets,
+		Runner:    n.config.Runner,
+		PinSaved:  func() (storage.Snapshot, error) { return n.config.Store.At(n.savedGroup()) },
+		Stopwatch: n.readStopwatch,
+		Charge:    n.charge,
+	})
+}
+
+// forCalls returns a request as package calls sees it.
+func (r *waitingRequest) forCalls() calls.Request {
+	return calls.Request{
+		Proposal:   r.Proposal,
+		Command:    r.Command,
+		Footprint:  r.Footprint,
+		IsInternal: r.Proposal&internalProposal != 0,
+		Progress:   &r.progress,
+	}
+}
+
+// addEffects returns the command of a new instance, with the effects of its calls. Each call stays among the waiting
+// requests until its attempt is executed.
+func (n *Node) addEffects(d epaxos.Draft) *epaxos.Command {
+	command, err := n.calls.AddEffects(n.now, d, func(i int, command string) calls.Request {
+		r := n.waiting.byProposal[d.Proposals[i]]
+		if r == nil {
+			r = &waitingRequest{proposed: true, progress: n.calls.Arrive()}
+			r.Proposal = d.Proposals[i]
+			r.Footprint = d.Footprints[i]
+			r.Command = command
+			r.Grows = true
+			n.waiting.byProposal[r.Proposal] = r
+		}
+		return r.forCalls()
+	})
+	n.fatalErr = cmp.Or(n.fatalErr, err)
+	return command
+}
+
+// waitsForPlace reports whether a new request must wait for a call. Only writes can make a call stale.
+func (n *Node) waitsForPlace(r *waitingRequest) bool {
+	if !n.calls.HasPlaces() || !r.isForMachine() || r.Footprint.ReadsOnly() {
+		return false
+	}
+	return n.calls.MustWait(calls.Request{Footprint: r.Footprint, Progress: new(r.progress)}) // r stays on the stack
+}
+
+// retryCall lets a call wait for its next attempt, after one with these effects has not decided it.
+func (n *Node) retryCall(r *waitingRequest, effects []byte) {
+	if n.calls.PrepareRetry(r.forCalls(), effects) {
+		n.waiting.add(&n.waiting.forCalls, r)
+	} else {
+		n.waiting.deferred.release(r)
+	}
+}
+
+// proposeAfterCalls proposes the requests that need not wait for other calls any more.
+func (n *Node) proposeAfterCalls() {
+	if !n.calls.TakeNews() {
+		return
+	}
+	w := &n.waiting
+	w.forCalls = slices.DeleteFunc(w.forCalls, func(r *waitingRequest) bool {
+		switch {
+		case !w.has(r):
+		case n.calls.MustWait(r.forCalls()):
+			return false
+		case !r.progress.IsRetry():
+			w.add(&w.forExpiry, r)
+		case r.BudgetBytes > 0:
+			w.add(&w.forBudget, r)
+			w.deferred.needsCheck = true
+		default:
+			n.proposeRetry(r)
+		}
+		return true
+	})
+}
+
+// proposeRetry passes a call to the core again. After a first conflict, its keys are contended, so it goes to their
+// home. But a call stays here if it has a place or effects, or has been forwarded before (rule N2).
+func (n *Node) proposeRetry(r *waitingRequest) {
+	r.proposed = true
+	call := r.forCalls()
+	stays := call.IsInternal || n.calls.MustStay(call)
+	if stays || n.core.Propose(n.now, r.Proposal, *r.replicated(), r.Footprint) != nil {
+		command := &epaxos.Command{Requests: []epaxos.Request{*r.replicated()}, Footprint: r.Footprint}
+		n.epaxos.ProposeUnfinished(n.now, epaxos.Unfinished{Command: command, Proposals: []epaxos.ProposalID{r.Proposal}})
+	}
+}
+
+// expirePlaces ends the places of leaders that have failed.
+func (n *Node) expirePlaces() {
+	n.calls.ExpirePlaces(n.now, func(leader epaxos.ReplicaID) bool {
+		peer := n.peers.Find(leader)
+		return peer == nil || peer.Suspected
+	})
+}

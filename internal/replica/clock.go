@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica/peers"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// The agreed time, and how far this replica may be behind (rules E6 and E7 of docs/internals/protocol).
+
+// lagCheck finds out until when this replica has executed all instances that another voter knows (rule E7).
+type lagCheck struct {
+	slots      epaxos.Dependencies // what we must execute next; nil if the check waits for a reply
+	queriedAt  time.Duration       // when we sent the query that has returned slots
+	upToDateAt time.Duration       // queriedAt of the last slots that we have executed
+}
+
+// upToDateAt returns a time before which all committed instances have been executed here, or 0 if there is none. Each
+// such instance is known to a voter of any quorum, as in rule Q1.
+func (n *Node) upToDateAt() time.Duration {
+	times := make([]time.Duration, 0, epaxos.VotersMax)
+	for i := range n.lagChecks {
+		c := &n.lagChecks[i]
+		if c.slots != nil && n.graph.Executed().CoversAll(c.slots) {
+			c.slots, c.upToDateAt = nil, c.queriedAt
+		}
+		if n.membership.Voters[i] == n.config.ID {
+			c.upToDateAt = n.now // the other checks include our own slots
+		}
+		times = append(times, c.upToDateAt)
+	}
+	slices.Sort(times)
+	return times[len(times)-n.membership.SlowQuorum()]
+}
+
+// stepClock handles the messages of rule E6, and reports whether m is one of them.
+func (n *Node) stepClock(p *peers.Peer, m epaxos.Message) bool {
+	switch m := m.(type) {
+	case epaxos.ClockQuery:
+		if reply, ok := n.clock.Answer(n.now, m); ok && !n.onProbation() && p.IsMember() && n.isVoter() {
+			reply.Epoch, reply.HighestSlots = n.members.Epoch, n.core.HighestSlots()
+			n.send(p.Replica, reply)
+		}
+	case epaxos.ClockReply:
+		if n.clock.NoteReply(n.now, p.Replica, m, n.membership.Voters) {
+			n.startLagCheck(p.Replica, &m)
+			n.timers.NoteReading()
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// startLagCheck starts the check for a voter with its reply, unless one is running.
+func (n *Node) startLagCheck(from epaxos.ReplicaID, m *epaxos.ClockReply) {
+	column, votes := n.membership.Column(from)
+	if !n.isVoter() || !votes || m.Epoch != n.members.Epoch || len(m.HighestSlots) != n.membership.N() {
+		return
+	}
+	if c := &n.lagChecks[column]; c.slots == nil {
+		c.slots, c.queriedAt = n.core.HighestSlots(), m.Query.SentAt
+		c.slots.Raise(m.HighestSlots)
+	}
+}
+
+// AgreedTime returns the time since 1970 by the clocks of a majority of the voters (rule E6), if they have recently
+// replied. An older agreement may be wrong, and must not keep this replica from accepting their certificates.
+func (n *Node) AgreedTime(now time.Duration) (t time.Duration, ok bool) {
+	n.advanceClock(now)
+	if !n.clock.IsFresh(n.now) {
+		return 0, false
+	}
+	return n.clock.Now(n.now)
+}
+
+// sentAt returns the time on the client's clock, which a request contains until it is dated.
+func (r *Request) sentAt() time.Duration {
+	return time.Duration(min(r.UnixMillis, uint64(epaxos.ClockTimeMax.Milliseconds()))) * time.Millisecond
+}
+
+// dated returns a request with its times. The start of its TTLs is an upper bound, so that none begins early. If the
+// clock of the client is wrong, so are its deadlines, and they are corrected.
+func (n *Node) dated(r *waitingRequest) epaxos.Request {
+	request, sentAt := *r.replicated(), r.sentAt()
+	request.UnixMillis = 0
+	if n.members.Format >= wire.FormatOfUndo {
+		request.UnixMicros = uint64(n.timeOfDay().Microseconds())
+	}
+	start, _ := n.clock.Start(n.now, r.expiry.arrivedAt, sentAt)
+	if start == 0 {
+		return request
+	}
+	request.UnixMillis = uint64(start.Milliseconds()) + 1
+	if d := n.clock.Correction(n.now, r.expiry.arrivedAt, sentAt); d != 0 && r.isForMachine() {
+		request.Payload = n.config.Machine.ShiftDeadlines(request.Payload, d)
+	}
+	return request
+}
+
+// timeOfDay returns the agreed time, or else that of this replica's clock. It is 0 if the replica has no clock.
+func (n *Node) timeOfDay() time.Duration {
+	t, isAgreed := n.clock.Now(n.now)
+	if wallClock := n.config.Expiry.WallClock; !isAgreed && wallClock != nil {
+		t = wallClock(n.now)
+	}
+	return max(t, 0)
+}

@@ -1,0 +1,178 @@
+package replica
+
+import (
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/replica/peers"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// Quotas and nearly full disks (rules U9 and U10 of docs/internals/protocol).
+
+var (
+	// ErrDiskLow means that the remaining disk space of this replica, or of a voter without which it has no quorum, is
+	// kept for requests that delete data.
+	ErrDiskLow = wire.RefuseForNow(wire.CodeUnavailable,
+		"the disk of the replica or of a voter that it needs is nearly full, so it accepts no new "+
+			"data: delete keys as an administrator, or free disk space")
+)
+
+// diskLevel says how close the free disk space is to Config.ReserveBytes. A higher level means less space. The
+// values are sent in gossip.
+type diskLevel uint8
+
+const (
+	spaceAmple    diskLevel = iota
+	spaceLow                // nobody may add data
+	spaceScarce             // users who are not administrators may only keep and close their sessions
+	spaceCritical           // only administrators may propose, because every command needs space in the log
+)
+
+// measureStorage continues to measure the data of each user, and updates diskLevel. While space is short, it drops the
+// snapshots of users who are not administrators, and triggers garbage collection.
+func (n *Node) measureStorage() {
+	complete, err := n.state.MeasureUsage(n.config.TurnWork/4 + 1)
+	if err != nil {
+		n.fatalErr = fmt.Errorf("measure the data of users: %w", err)
+	}
+	n.measuringUsage = !complete
+	reserve := n.config.ReserveBytes
+	if reserve == 0 {
+		return
+	}
+	u := n.config.Store.Usage()
+	needed := max(n.FreeBytesMin(u), n.stateReceiver.NeededFreeBytes())
+	if files := n.config.Journal.Files; files != nil {
+		files.KeepFree(needed + reserve) // it gives way first (rule H12)
+	}
+	switch {
+	case u.FreeBytes >= needed:
+		n.diskLevel = spaceAmple
+		return
+	case u.FreeBytes >= reserve+reserve/2+u.CompactionBytes:
+		n.diskLevel = spaceLow
+	case u.FreeBytes >= reserve+reserve/4:
+		n.diskLevel = spaceScarce
+	default:
+		n.diskLevel = spaceCritical
+	}
+	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
+	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
+}
+
+// isReclaimUrgent reports whether freeing space matters more than the states that we keep for other members. At the
+// first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
+func (n *Node) isReclaimUrgent() bool {
+	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now) ||
+		n.isVoter() && n.peers.EpochSuperseded()
+}
+
+// FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
+func (n *Node) FreeBytesMin(u storage.Usage) uint64 { return 2*n.config.ReserveBytes + u.HeadroomBytes }
+
+// quorumDiskLevel returns the level that applies to our proposals: that of the fullest disk in the best quorum of
+// working voters that includes itself. Without such a quorum, all voters count with their last reports.
+func (n *Node) quorumDiskLevel() diskLevel {
+	if !n.isVoter() {
+		return n.diskLevel
+	}
+	var working [spaceCritical + 1]int
+	fullest := n.diskLevel
+	for _, p := range n.peers.All {
+		if !p.IsVoter || p.Replica == n.config.ID {
+			continue
+		}
+		fullest = max(fullest, diskLevel(p.DiskLevel))
+		if !p.Suspected && !p.IsBehind && !n.isQuiet(p) {
+			working[p.DiskLevel]++
+		}
+	}
+	missing := n.peers.QuorumSize - 1
+	for level := range fullest {
+		missing -= working[level]
+		if missing <= 0 {
+			return max(level, n.diskLevel)
+		}
+	}
+	return fullest
+}
+
+// noteDiskReport records the gossip of a voter about its disk. Even a replica with a full disk, which ignores all else,
+// does this, so that it can tell its operator whether the others still work.
+func (n *Node) noteDiskReport(p *peers.Peer, m epaxos.Message) {
+	if gossip, ok := m.(epaxos.Gossip); ok {
+		p.DiskLevel = min(gossip.DiskLevel, uint8(spaceCritical))
+		p.GossipReceivedAt = n.now
+	}
+}
+
+// isQuiet reports whether the gossip of a voter is overdue. One with a full disk is not suspected, but sends none. We
+// tolerate the loss of one message.
+func (n *Node) isQuiet(p *peers.Peer) bool {
+	return p.GossipReceivedAt == 0 || n.now-p.GossipReceivedAt > n.epaxos.IdleGossipInterval()*5/2
+}
+
+// quietVoters returns the other voters whose gossip is overdue. Only a voter receives gossip.
+func (n *Node) quietVoters() (quiet []epaxos.ReplicaID) {
+	for _, p := range n.peers.All {
+		if n.isVoter() && p.IsVoter && p.Replica != n.config.ID && n.isQuiet(p) {
+			quiet = append(quiet, p.Replica)
+		}
+	}
+	return quiet
+}
+
+// lowDisks returns the voters whose disks have no room for new data, by their last reports.
+func (n *Node) lowDisks() (low []epaxos.ReplicaID) {
+	if n.isVoter() && n.diskLevel != spaceAmple {
+		low = append(low, n.config.ID)
+	}
+	for _, p := range n.peers.All {
+		if p.IsVoter && p.Replica != n.config.ID && diskLevel(p.DiskLevel) != spaceAmple {
+			low = append(low, p.Replica)
+		}
+	}
+	return low
+}
+
+// allowsUser reports whether a user who is not an administrator may propose a request that adds no data.
+func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
+	switch {
+	case s == spaceLow:
+		return !f.IsControl()
+	case s == spaceScarce && isSessionOp(request):
+		op, _ := wire.DecodeSessionOp(request.Payload) // a malformed one has no kind
+		return op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint || op.Kind == wire.SessionClose
+	default:
+		return s == spaceAmple
+	}
+}
+
+// checkStorage returns an error if a request could add data for which there is no space.
+func (n *Node) checkStorage(u *wire.User, level diskLevel, d *execution.Description) error {
+	switch {
+	case !d.Grows || d.Footprint.ReadsOnly():
+		return nil
+	case u.Admin && !n.config.Machine.KnowsGrowth(): // somebody must be able to free space
+		return nil
+	case n.sessions.ListsExceedQuota(u, d.Footprint):
+		return fmt.Errorf("the leases of user %q list too many keys (inspecting a lease drops its deleted ones): %w",
+			u.Name, ErrQuotaExceeded)
+	case n.hasTooManyTombstones(u):
+		return ErrTooManyTombstones
+	}
+	if err := n.checkQuota(u, d); err != nil {
+		return err
+	}
+	if level != spaceAmple {
+		return ErrDiskLow
+	}
+	return nil
+}
+
+// Usage returns the bytes that count towards the quota of a user, as far as they are measured yet.
+func (n *Node) Usage(user string) uint64 { return n.state.Usage(user) }

@@ -1,0 +1,119 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica/ttl"
+)
+
+// The deletes of expired keys, and the requests that wait for them (rules E4 and E8 of docs/internals/protocol).
+
+// expiryWait is the state of a request that must not see overdue keys.
+type expiryWait struct {
+	arrivedAt  time.Duration
+	waits      bool   // the result of the last check
+	progress   uint64 // ttl.Timers.Progress at that time
+	hasQueried bool   // whether it has had the clocks read again
+}
+
+// tickExpiry reads the clocks of the other voters, and proposes to delete the keys whose time is up.
+func (n *Node) tickExpiry() error {
+	if query, due := n.clock.Tick(n.now, n.membership.Voters); due {
+		for _, id := range n.membership.Voters {
+			n.send(id, query)
+		}
+	}
+	upToDateAt := n.upToDateAt()
+	n.hasCaughtUp = n.hasCaughtUp || upToDateAt > 0
+	n.timers.NoteUpToDate(upToDateAt)
+	return n.timers.Tick(n.now, n.peers.OwnRank(), n.proposeControl)
+}
+
+// stillWaits reports whether the last check has made a request wait, and another one would have the same result.
+func (n *Node) stillWaits(w *expiryWait) bool { return w.waits && w.progress == n.timers.Progress() }
+
+// awaitsExpiry reports whether a request must wait for keys that were overdue when it arrived, and has them deleted.
+func (n *Node) awaitsExpiry(f epaxos.Footprint, w *expiryWait) bool {
+	if n.stillWaits(w) {
+		return true
+	}
+	waits, err := n.timers.ExpireOverdue(n.now, w.arrivedAt, f)
+	w.waits, w.progress, n.fatalErr = waits, n.timers.Progress(), cmp.Or(n.fatalErr, err)
+	return waits
+}
+
+// mustWaitForExpiry reports whether a command must not be proposed yet.
+func (n *Node) mustWaitForExpiry(r *waitingRequest) bool {
+	if !r.isForMachine() {
+		return false
+	}
+	if w := &r.expiry; n.awaitsTime(r) {
+		w.waits, w.progress = true, n.timers.Progress() // until the next tick or reading
+		return true
+	}
+	return n.awaitsExpiry(r.Footprint, &r.expiry)
+}
+
+// awaitsTime reports whether a command must wait for the agreed time. Each write waits until the clocks of a majority
+// have been read, and a little if the time is in doubt, because an undo selects changes by their times (rule H13). One
+// that stores the time also waits a little if the clocks disagree right after a start.
+func (n *Node) awaitsTime(r *waitingRequest) bool {
+	w := &r.expiry
+	_, inDoubt := n.clock.Start(n.now, w.arrivedAt, r.sentAt())
+	needsReadings := n.clock.IsUnread(n.now) || inDoubt && n.now-w.arrivedAt < ttl.ClockTolerance
+	if !needsReadings || r.Footprint.ReadsOnly() {
+		return !n.timers.Settled(n.now) && r.needsTime()
+	}
+	if !w.hasQueried {
+		w.hasQueried = true
+		n.clock.QuerySoon()
+	}
+	return true
+}
+
+// needsTime reports whether a request stores the agreed time. Without it, a restart could not continue a TTL, an
+// idempotency key would be refused (rule O12), and a job without a due time would have no place in its queue (rule F9).
+func (r *Request) needsTime() bool {
+	writesUndatedJob := func(a epaxos.Access) bool {
+		job, isJob := writtenJob(a)
+		return isJob && job.Time.IsZero()
+	}
+	return r.SetsTTL || state.IsKeyed(r.replicated()) || slices.ContainsFunc(r.Footprint, writesUndatedJob)
+}
+
+// proposeAfterExpiry proposes the commands that need not wait any more, within the budget of a turn.
+func (n *Node) proposeAfterExpiry(budget turnBudget, answers []Answer) []Answer {
+	w := &n.waiting
+	left, firstUnchecked := w.forExpiry[:0], -1
+	for _, r := range w.forExpiry {
+		switch {
+		case !w.has(r):
+		case n.stillWaits(&r.expiry):
+			left = append(left, r)
+		case budget.exhausted():
+			if firstUnchecked < 0 {
+				firstUnchecked = len(left)
+			}
+			n.workLeft, left = true, append(left, r)
+		case n.mustWaitForExpiry(r):
+			left = append(left, r)
+			n.charge(r.User, budget.lap())
+		default:
+			w.remove(r.Proposal)
+			if err := n.proposeNow(r); err != nil {
+				answers = n.refuse(&r.Request, err, answers)
+			}
+			n.charge(r.User, budget.lap())
+		}
+	}
+	clear(w.forExpiry[len(left):])
+	w.forExpiry = left
+	if firstUnchecked > 0 { // as in serveReads
+		rotate(left, firstUnchecked)
+	}
+	return answers
+}

@@ -1,0 +1,152 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica/journal"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// History must include all acknowledged writes, but only reads the files of the journal. So a request names the
+// instances that its client knows of, and waits here until they are saved. The caller then reads the files in another
+// goroutine. The last step of a purge of all keys waits in the same way, and then deletes the files (rules H13 and H18
+// of docs/internals/protocol).
+
+// HistoryRequest is a request for a page of history, or to delete the journal.
+type HistoryRequest struct {
+	Proposal epaxos.ProposalID
+	Request  wire.HistoryRequest
+	User     string
+	Purges   bool
+}
+
+// historyQueue contains the requests whose instances are not saved yet.
+type historyQueue struct {
+	waiting    []*waitingHistory // oldest first
+	needsCheck bool              // whether one of them may be ready
+}
+
+type waitingHistory struct {
+	HistoryRequest
+	through wire.InstanceSet // what must be saved
+	token   *wire.WatchToken // where the previous page has ended; nil for the first one
+}
+
+// History requests a page of history, or deletes the whole journal. Execute returns the answer, perhaps many turns
+// later. It has a Read, whose result is a wire.HistoryResult or empty. Like a poll, the request ends with EndWatch or
+// AbortWatches.
+func (n *Node) History(now time.Duration, request HistoryRequest) error {
+	n.advanceClock(now)
+	r := &request.Request
+	if err := n.checkMayWatch(request.User, r.From, r.End); err != nil {
+		return err
+	}
+	if request.Purges {
+		if err := n.CheckAdmin(request.User); err != nil {
+			return err
+		}
+	}
+	token, err := n.decodeWatchToken(r.Token, r.From, r.End)
+	if err != nil {
+		return err
+	}
+	if token != nil && token.HistoryID != n.members.HistoryID {
+		return ErrOtherHistory
+	}
+	through, err := n.instancesOf(&r.Through)
+	if err != nil {
+		return err
+	}
+	q := &n.histories
+	if len(q.waiting) >= historiesMax {
+		return ErrTooManyPolls
+	}
+	q.waiting = append(q.waiting, &waitingHistory{HistoryRequest: request, through: through, token: token})
+	q.needsCheck = true
+	return nil
+}
+
+// instancesOf returns the instances that a token covers, or more.
+func (n *Node) instancesOf(t *wire.ReadToken) (wire.InstanceSet, error) {
+	switch {
+	case n.fromOtherHistory(t):
+		return wire.InstanceSet{}, ErrOtherHistory
+	case n.fromEarlierEpoch(*t):
+		return wire.InstanceSet{Epoch: t.Epoch + 1}, nil
+	case t.Epoch > n.members.Epoch || len(t.Deps) != n.membership.N():
+		return wire.InstanceSet{}, ErrBehind
+	}
+	return n.instancesUpTo(t.Deps), nil
+}
+
+// instancesUpTo returns the instances of this epoch up to a slot in each column.
+func (n *Node) instancesUpTo(slots epaxos.Dependencies) wire.InstanceSet {
+	set := wire.InstanceSet{Epoch: n.members.Epoch}
+	for column, slot := range slots {
+		if slot > 0 {
+			set.AddRange(n.membership.Voters[column], 1, slot)
+		}
+	}
+	return set
+}
+
+// serveHistories answers the requests whose instances are saved.
+func (n *Node) serveHistories(answers []Answer) []Answer {
+	q := &n.histories
+	if !q.needsCheck || !n.knowsEarlierCutoffs() {
+		return answers
+	}
+	q.needsCheck = false
+	q.waiting = slices.DeleteFunc(q.waiting, func(h *waitingHistory) bool {
+		files := n.journalReader(h.User)
+		if files == nil || !h.isSavedIn(files) {
+			return false
+		}
+		answer := Answer{Proposal: h.Proposal}
+		if h.Purges {
+			n.watches.Forget()
+			answer.Read = n.config.Journal.deleteFiles
+		} else {
+			answer.Read = func() ([]byte, error) { return h.readPage(files), nil }
+		}
+		answers = append(answers, answer)
+		return true
+	})
+	return answers
+}
+
+func (h *waitingHistory) isSavedIn(files *journal.Reader) bool {
+	return files.End.Executed.Covers(&h.through) && (h.token == nil || files.Has(h.token))
+}
+
+func (h *waitingHistory) readPage(files *journal.Reader) []byte {
+	page := files.History(&h.Request, h.token, &h.through)
+	return wire.AppendHistoryResult(nil, &page)
+}
+
+// deleteFiles is the Answer.Read of a purge.
+func (c JournalConfig) deleteFiles() ([]byte, error) {
+	if c.Files == nil {
+		return nil, nil
+	}
+	if err := c.Files.Clear(); err != nil {
+		return nil, fmt.Errorf("delete the journal: %w", err)
+	}
+	return nil, nil
+}
+
+func (q *historyQueue) remove(id epaxos.ProposalID) {
+	q.waiting = slices.DeleteFunc(q.waiting, func(h *waitingHistory) bool { return h.Proposal == id })
+}
+
+// abortAll appends an aborted answer for each request.
+func (q *historyQueue) abortAll(answers []Answer) []Answer {
+	for _, h := range q.waiting {
+		answers = append(answers, Answer{Proposal: h.Proposal, Aborted: true})
+	}
+	q.waiting = nil
+	return answers
+}

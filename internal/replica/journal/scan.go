@@ -1,0 +1,232 @@
+package journal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica/watch"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// Reader reads the files up to a mark. It is immutable, so any goroutine may use it.
+type Reader struct {
+	Files      storage.Journal // nil if the replica keeps none
+	Machine    *state.Machine
+	HistoryID  epaxos.HistoryID
+	End        wire.JournalMark  // see Writer.Saved
+	Visibility *state.Visibility // of the user who reads
+	IsRestored bool              // whether the history has begun with a backup
+	OnDamage   func(error)       // is told why a read has found a gap, if a file is the reason; may be nil
+}
+
+// Has reports whether the files have been written as far as the instance that a token ends in, if there is one.
+func (r *Reader) Has(token *wire.WatchToken) bool {
+	return token.Partial == nil || r.End.Executed.Has(partialID(token))
+}
+
+func partialID(t *wire.WatchToken) epaxos.InstanceID {
+	return epaxos.InstanceID{Epoch: t.Delivered.Epoch, Replica: t.Partial.Replica, Slot: t.Partial.Slot}
+}
+
+// A visitor returns these to end a scan before a change.
+var (
+	errFull    = errors.New("the page is full")
+	errNotKept = errors.New("the change is not kept")
+)
+
+// scan advances a token through the files (rule H10).
+type scan struct {
+	*Reader
+	token      wire.WatchToken
+	from, end  string
+	allKeys    bool // whether it also visits the keys outside [from, end)
+	goal       *wire.InstanceSet
+	visit      func(e *entry) error
+	onHidden   func(e *entry) error // instead of visit, for a change in [from, end) that the user must not see
+	onExcluded func(prefix string) error
+
+	hasMoved     bool // whether token has changed
+	bytes        int
+	passedMillis uint64            // the time of the last mark that the token covers
+	gap          *wire.JournalMark // the first mark behind the changes that are missing, if there are any
+	damage       error
+}
+
+// run scans until the token covers the goal, the page is full, or the next change is missing. In the last case, it sets
+// gap, unless the token has moved.
+func (s *scan) run() {
+	before := s.token
+	s.token.Delivered = before.Delivered.Clone()
+	if s.token.Partial != nil { // the rest of that instance comes first (rule H3)
+		s.scanFiles()
+	}
+	if s.token.Partial == nil {
+		s.scanFiles()
+	}
+	switch {
+	case s.token.Delivered.EncodedBytes() > watch.TokenBytesMax:
+		s.token, s.hasMoved, s.gap = before, false, &s.End
+	case s.hasMoved:
+		s.gap = nil
+	case s.gap != nil && s.damage != nil && s.OnDamage != nil:
+		s.OnDamage(s.damage)
+	}
+}
+
+func (s *scan) isComplete() bool { return s.token.Partial == nil && s.token.Delivered.Covers(s.goal) }
+
+// isPast reports whether the scan needs nothing from before a mark.
+func (s *scan) isPast(m *wire.JournalMark, partial *epaxos.InstanceID) bool {
+	if partial != nil {
+		return !m.Executed.Has(*partial)
+	}
+	return s.token.Delivered.Covers(&m.Executed)
+}
+
+// filesFrom returns the last file whose first block meets a condition, and all later ones. If none does, it returns
+// all.
+func (r *Reader) filesFrom(meets func(*block) bool) []uint64 {
+	if r.Files == nil {
+		return nil
+	}
+	files := r.Files.Files()
+	n := sort.Search(len(files), func(i int) bool {
+		for _, file := range files[i:] { // the next readable file stands in for a damaged one
+			for b, err := range blocksOf(r.Files, file) {
+				if err == nil {
+					return b.HistoryID == r.HistoryID && !meets(b)
+				}
+			}
+		}
+		return true
+	})
+	return files[max(n-1, 0):]
+}
+
+// scanFiles scans for the rest of the partial instance if the token has one, and otherwise for all instances.
+func (s *scan) scanFiles() {
+	var partial *epaxos.InstanceID
+	if s.token.Partial != nil {
+		partial = new(partialID(&s.token))
+	}
+	if s.isComplete() {
+		return
+	}
+	for _, file := range s.filesFrom(func(b *block) bool { return s.isPast(&b.Before, partial) }) {
+		if !s.scanFile(file, partial) {
+			return
+		}
+	}
+	s.gap = cmp.Or(s.gap, &s.End)
+}
+
+// scanFile reports whether the scan continues with the next file. It does so even after a gap, because that file may
+// repeat the blocks of a save that a crash has interrupted (rule H9).
+func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
+	for b, err := range blocksOf(s.Files, file) {
+		switch {
+		case errors.Is(err, storage.ErrGone): // the journal is full
+			return true
+		case err != nil:
+			s.damage = fmt.Errorf("file %d: %w", file, err)
+			return true
+		case b.HistoryID != s.HistoryID:
+			return true
+		case s.isPast(&b.After, partial):
+			s.passedMillis = b.After.UnixMillis
+			continue
+		case !s.isPast(&b.Before, partial):
+			s.gap = cmp.Or(s.gap, new(b.Before))
+			return b.head.offset > headerBytes // later files begin no earlier than this one
+		}
+		s.passedMillis = b.Before.UnixMillis
+		if err := s.scanBlock(b, partial); err != nil {
+			s.gap = cmp.Or(s.gap, new(b.After))
+			if !errors.Is(err, errFull) && !errors.Is(err, errNotKept) {
+				s.damage = fmt.Errorf("file %d: %w", file, err)
+			}
+			return !s.hasMoved
+		}
+		s.gap = nil
+		if partial != nil || s.isComplete() || s.bytes >= scanBytesMax {
+			return false
+		}
+	}
+	return true
+}
+
+// scanBlock visits the changes of a block that the token lacks, and adds them to it.
+func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
+	for _, prefix := range b.Excluded {
+		if end := wire.PrefixEnd(prefix); (end == "" || s.from < end) && (s.end == "" || prefix < s.end) {
+			if err := s.onExcluded(prefix); err != nil {
+				return err
+			}
+		}
+	}
+	entries, err := b.entries(func(key []byte) bool { return s.allKeys || s.inRange(key) })
+	if err != nil {
+		return err
+	}
+	s.bytes += blockCostBytes + int(b.head.length)
+	if len(entries) > 0 {
+		s.bytes += int(b.body.length)
+	}
+	t := &s.token
+	entries = slices.DeleteFunc(entries, func(e entry) bool {
+		return t.Delivered.Has(e.instance) || partial != nil && (e.instance != *partial || e.Index < t.Partial.NextChange)
+	})
+	for i := range entries {
+		e := &entries[i]
+		if err := s.pass(e, b); err != nil {
+			return err
+		}
+		s.hasMoved, t.Partial = true, nil
+		if i+1 < len(entries) && entries[i+1].instance == e.instance {
+			t.Partial = &wire.PartialInstance{Replica: e.instance.Replica, Slot: e.instance.Slot, NextChange: e.Index + 1}
+		} else {
+			t.Delivered.Add(e.instance.Replica, e.instance.Slot)
+		}
+	}
+	s.hasMoved, t.Partial = true, nil
+	if partial != nil {
+		t.Delivered.Add(partial.Replica, partial.Slot)
+	} else {
+		t.Delivered.Merge(&b.After.Executed)
+	}
+	return nil
+}
+
+func (s *scan) inRange(key []byte) bool {
+	return string(key) >= s.from && (s.end == "" || string(key) < s.end)
+}
+
+// pass visits a change of a block, unless the user must not see it (rule H17).
+func (s *scan) pass(e *entry, b *block) error {
+	switch {
+	case !s.Visibility.Hides(string(e.key), &b.Before.Executed):
+		return s.visit(e)
+	case s.inRange(e.key):
+		return s.onHidden(e)
+	default:
+		return nil
+	}
+}
+
+// load returns a value, and whether it is all of it.
+func (r *Reader) load(key []byte, v *wire.JournalValue) (value []byte, isWhole bool) {
+	if !v.IsHead {
+		return v.Data, true
+	}
+	value, err := r.Files.Value(storeKey(string(key)), v.Reference)
+	if err != nil {
+		return v.Data, false
+	}
+	return value, true
+}

@@ -1,0 +1,240 @@
+package replica
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica/peers"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// LogPosition returns the end of this replica's log. All peers remember it. States that were installed one after
+// another on probation count as one group, so that they cannot hide a lost vote (rule M10).
+func (n *Node) LogPosition() wire.LogPosition {
+	last := n.config.Store.LastGroup()
+	if last == n.probationGroups.last {
+		last = n.probationGroups.first
+	}
+	if n.logPosition.Group != last {
+		n.logPosition = wire.LogPosition{Group: last, Signature: n.signPosition(last)}
+	}
+	return n.logPosition
+}
+
+// groupRange is a range of consecutive groups of the log, including both ends. The zero value is empty.
+type groupRange struct{ first, last uint64 }
+
+// add extends the range by a group, or begins a new range if there is a gap.
+func (r *groupRange) add(group uint64) {
+	if r.first == 0 || group != r.last+1 {
+		r.first = group
+	}
+	r.last = group
+}
+
+// signPosition signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
+// cannot make us stop.
+func (n *Node) signPosition(group uint64) uint64 {
+	if n.positionMAC == nil {
+		n.positionMAC = hmac.New(sha256.New, n.config.SigningKey[:])
+	}
+	buffer := binary.BigEndian.AppendUint64(make([]byte, 0, sha256.Size), n.config.Incarnation)
+	n.positionMAC.Reset()
+	n.positionMAC.Write(binary.BigEndian.AppendUint64(buffer, group))
+	return binary.BigEndian.Uint64(n.positionMAC.Sum(buffer[:0]))
+}
+
+// Hello returns the first message to be sent on a connection to a member.
+func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
+	hello := wire.Hello{
+		Cluster: n.config.Cluster, HistoryID: n.members.HistoryID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
+		FormatMin: wire.FormatFirst, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(),
+		Program: n.programs.own,
+	}
+	if n.role != Joining {
+		members := n.members // another goroutine encodes the hello
+		hello.Members = &members
+	}
+	if p := n.peers.Find(to); p != nil {
+		hello.PeerIncarnation, hello.PeerLogPosition = p.Incarnation, p.LogPosition
+	}
+	return hello
+}
+
+// HandleHello processes the hello of a peer. If it returns an error, the connection must be closed. If the hello
+// contains a position that this replica signed and that is beyond the end of its log, records have been lost. The
+// replica must stop, and Save returns ErrDataLost. Positions without a valid signature are ignored.
+func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
+	n.advanceClock(now)
+	n.addNewcomer(&h)
+	if err := n.validateHello(&h); err != nil {
+		return err
+	}
+	last := n.LogPosition().Group
+	if h.PeerLogPosition.Group > last && h.PeerLogPosition.Signature == n.signPosition(h.PeerLogPosition.Group) {
+		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
+			h.Replica, h.PeerLogPosition.Group, last, ErrDataLost)
+	}
+	if n.fatalErr != nil {
+		return n.fatalErr
+	}
+	n.peers.NotePosition(h.Replica, h.Incarnation, h.LogPosition)
+	p := n.peers.Find(h.Replica)
+	p.HelloAccepted, p.ReportsUsRemoved, p.Program = true, false, h.Program
+	n.peers.NoteEpoch(p, h.Epoch())
+	if h.Epoch() > n.newestMembers.Epoch {
+		n.newestMembers = *h.Members
+	}
+	n.maybeEndProbation()
+	if n.votes() {
+		n.epaxos.NoteConnected(h.Replica)
+	}
+	return nil
+}
+
+// addNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
+// while this replica was down (rule M13). As long as there is a quorum of known members, newcomers are not accepted. So
+// while the cluster works, an attacker cannot pose as a newcomer with a stolen certificate.
+func (n *Node) addNewcomer(h *wire.Hello) {
+	m := h.Members
+	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.Find(h.Replica) != nil ||
+		h.Cluster != n.config.Cluster || h.HistoryID != n.members.HistoryID || m.Validate() != nil ||
+		n.now-n.peers.QuorumSeenAt < newcomerTimeout {
+		return
+	}
+	if len(n.peers.All) >= peersMax {
+		return
+	}
+	self, _, _ := m.Find(n.config.ID)
+	sender, _, belongs := m.Find(h.Replica)
+	if self.Incarnation != n.config.Incarnation || !belongs {
+		return
+	}
+	n.peers.Add(&peers.Peer{Member: sender, Kind: peers.Newcomer})
+}
+
+// dropNewcomers drops the newcomers once a quorum of known members has been back for newcomerTimeout, because nothing
+// has confirmed their claims. A joining replica keeps them: a single member counts as its quorum, and the transport
+// would take the dropped ones for removed.
+func (n *Node) dropNewcomers() {
+	if n.role != Joining && n.now-n.peers.QuorumMissedAt >= newcomerTimeout {
+		n.peers.DropNewcomers()
+	}
+}
+
+func (n *Node) validateHello(h *wire.Hello) error {
+	p := n.peers.Find(h.Replica)
+	switch {
+	case h.Cluster != n.config.Cluster:
+		return fmt.Errorf("replica %d belongs to cluster %x, this one to %x", h.Replica, h.Cluster, n.config.Cluster)
+	case h.HistoryID != n.members.HistoryID:
+		return fmt.Errorf("replica %d is in history %v of the cluster, this one in %v: the later one was restored from a "+
+			"snapshot or continued by one replica, so empty the others", h.Replica, h.HistoryID, n.members.HistoryID)
+	case p == nil || h.Replica == n.config.ID:
+		return fmt.Errorf("replica %d is not another member of this cluster", h.Replica)
+	case h.Incarnation != p.Incarnation:
+		return fmt.Errorf("replica %d has incarnation %x, but must have %x: restore its own "+
+			"directory, or replace it", h.Replica, h.Incarnation, p.Incarnation)
+	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
+		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+
+			"directory, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
+	case h.Program.Machine != "" && h.Program.Machine != n.programs.own.Machine:
+		return fmt.Errorf("replica %d has the state machine %q, and this one %q: run the cluster's program on both",
+			h.Replica, h.Program.Machine, n.programs.own.Machine)
+	case h.FormatMax < wire.FormatMin:
+		return fmt.Errorf("replica %d only supports format level %d: stop all replicas, and start them with this version",
+			h.Replica, h.FormatMax)
+	case h.FormatMin > n.config.FormatMax:
+		return fmt.Errorf("replica %d supports formats %d to %d, this one %d to %d: upgrade the older of the two",
+			h.Replica, h.FormatMin, h.FormatMax, wire.FormatMin, n.config.FormatMax)
+	case n.role != Joining && (h.FormatMin > n.members.Format || h.FormatMax < n.members.Format):
+		return fmt.Errorf("replica %d supports format levels %d to %d, and the cluster is at level %d: run a version there "+
+			"that supports it", h.Replica, h.FormatMin, h.FormatMax, n.members.Format)
+	case n.role != Joining && h.Epoch() == n.members.Epoch:
+		return n.checkSameMembers(h)
+	}
+	return nil
+}
+
+// checkSameMembers returns an error if a peer has different voters or quorums in the same epoch (rule M4). By rule J4,
+// this requires a bug or an edited directory.
+func (e *epoch) checkSameMembers(h *wire.Hello) error {
+	own, theirs := e.members.Membership(), h.Members.Membership()
+	if !slices.Equal(own.Voters, theirs.Voters) || own.F != theirs.F || own.E != theirs.E ||
+		h.Members.Format != e.members.Format {
+		return fmt.Errorf("replica %d has the voters %v, f=%d, e=%d and format level %d, but this one %v, %d, %d and %d: "+
+			"replace one of the two, and report a bug", h.Replica, theirs.Voters, theirs.F, theirs.E, h.Members.Format,
+			own.Voters, own.F, own.E, e.members.Format)
+	}
+	return nil
+}
+
+// maybeEndProbation ends probation as soon as a quorum has sent its hellos, provided that none of them remembers more
+// of this replica's log than the replica itself. A copy needs the hellos of all voters.
+func (n *Node) maybeEndProbation() {
+	hellos := 0
+	for _, p := range n.peers.All {
+		if p.IsVoter && (p.HelloAccepted || p.Replica == n.config.ID) {
+			hellos++
+		}
+	}
+	needed := n.membership.SlowQuorum()
+	if n.awaitsHistories {
+		needed = n.membership.N()
+	}
+	switch {
+	case n.probationOver || n.role == Joining || n.fatalErr != nil:
+		return
+	case n.role != Removed && hellos < needed:
+		return // a removed replica never votes, and may need to contact members that it does not know yet
+	case n.role != Removed && len(n.AwaitedVoters()) > 0:
+		return
+	case n.config.ConfirmCopy != nil:
+		if err := n.config.ConfirmCopy(); err != nil {
+			n.fatalErr = err
+			return
+		}
+	}
+	n.probationOver = true
+	n.forwardSuspicions()
+}
+
+// AwaitedVoters returns the voters that have yet to confirm the log of a copy. Any of them may be the only one that
+// knows a vote of the original, and that may have voted in a later epoch than the copy has reached.
+func (n *Node) AwaitedVoters() (awaited []wire.Member) {
+	if n.config.ConfirmCopy == nil || n.probationOver {
+		return nil
+	}
+	voters := n.members.Voters
+	if n.newestMembers.Epoch > n.members.Epoch {
+		voters = slices.Concat(voters, n.newestMembers.Voters)
+	}
+	for _, m := range voters {
+		p := n.peers.Find(m.Replica)
+		isListed := slices.ContainsFunc(awaited, func(a wire.Member) bool { return a.Replica == m.Replica })
+		if m.Replica != n.config.ID && (p == nil || !p.HelloAccepted) && !isListed {
+			awaited = append(awaited, m)
+		}
+	}
+	return awaited
+}
+
+// forwardSuspicions tells a new core which voters are suspected.
+func (n *Node) forwardSuspicions() {
+	if !n.promises() {
+		return
+	}
+	for _, p := range n.peers.All {
+		if p.Suspected && p.IsVoter {
+			n.core.Suspect(n.now, p.Replica, true)
+		}
+	}
+}
+
+// ProbationOver reports whether enough voters have sent hellos since the start, none of which showed a loss of data.
+func (n *Node) ProbationOver() bool { return n.probationOver }

@@ -1,0 +1,75 @@
+package replica
+
+import (
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica/peers"
+)
+
+// How a message gets from Node.Deliver to the part that handles it.
+
+// step routes a message by its type and epoch: to the state transfer, the buffer for the next epoch, the previous
+// epoch, or the core.
+func (n *Node) step(p *peers.Peer, m epaxos.Message) {
+	e := epaxos.EpochOf(m)
+	switch m := m.(type) {
+	case epaxos.Checksum:
+		p.Checksum = m
+		return
+	case epaxos.Ended:
+		n.peers.NoteEpoch(p, m.Epoch)
+		p.HasDecisions = m.ServesFetch
+		if p.IsRemoved() && !n.onProbation() {
+			n.previousEpoch.AnswerRemoved(n.now, p)
+		}
+		return
+	case epaxos.StateRequest, epaxos.StateChunk:
+		if n.Saving() { // a transfer needs the store for itself
+			n.saving.postponed = append(n.saving.postponed, epaxos.Envelope{From: p.Replica, Message: m})
+			return
+		}
+	default:
+	}
+	if n.stepTransfer(p, m) || n.stepClock(p, m) {
+		return
+	}
+	switch {
+	case n.onProbation():
+	case e > n.members.Epoch && p.Kind == peers.Newcomer:
+		// Dropped: we ignore the log positions of newcomers, and must not vote for a message without one (rule S8).
+	case e > n.members.Epoch:
+		// We do not respond: the peer reports its epoch when it receives our next message.
+		n.nextEpochBuffer.Add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
+	case n.isEnding():
+	case e > 0 && e < n.members.Epoch:
+		n.previousEpoch.Answer(n.now, p, m)
+	case !n.isVoter():
+	default: // we vote even if the epoch has ended elsewhere (rule M8)
+		if e == n.members.Epoch {
+			n.peers.NoteEpoch(p, e)
+			n.noteReply(p, m)
+			if p.LacksState && p.Epoch == e && isOfRunningEpoch(m) { // its claim of a later epoch was wrong
+				p.LacksState = false
+			}
+		}
+		n.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
+	}
+}
+
+// isOfRunningEpoch reports whether m is one of the usual messages that no replica sends in an epoch that it has left.
+func isOfRunningEpoch(m epaxos.Message) bool {
+	switch m.(type) {
+	case epaxos.PreAccept, epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.ReadReply:
+		return true
+	default:
+		return false
+	}
+}
+
+// deliverBuffered processes the messages that were received before this replica began the epoch.
+func (n *Node) deliverBuffered() {
+	for _, e := range n.nextEpochBuffer.Take(n.members.Epoch) {
+		if p := n.peers.Find(e.From); p != nil && p.IsMember() {
+			n.step(p, e.Message)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// createsSnapshot reports whether a control request creates a snapshot.
+func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
+	if !f.IsControl() || f.EndsEpoch() {
+		return false
+	}
+	c, err := wire.DecodeControl(request.Payload)
+	return err == nil && c.Kind == wire.ControlSnapshot
+}
+
+// snapshotFootprint returns the footprint of a restricted user's snapshot: a read of the user's prefixes. If it
+// interfered with everything, all other users would wait for the commands of this one (rule Q5).
+func snapshotFootprint(u *wire.User) epaxos.Footprint {
+	f := epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceControl}}
+	for _, prefix := range slices.Concat(u.Read, u.Write) {
+		f = append(f, epaxos.Access{Mode: epaxos.Read, Range: true, Key: prefix, End: wire.PrefixEnd(prefix)})
+	}
+	return f
+}
+
+// ExtendSnapshot keeps a snapshot for at least ttl from now, or drops it if ttl is 0. It returns an error if this
+// replica does not have the snapshot.
+func (n *Node) ExtendSnapshot(now time.Duration, id epaxos.InstanceID, ttl time.Duration) error {
+	n.advanceClock(now)
+	return n.snapshots.Extend(n.now, id, ttl)
+}
+
+// SavedBytes returns how much this node has saved since its start. The store cannot free what is saved while an
+// Answer.Snapshot is open.
+func (n *Node) SavedBytes() uint64 { return n.snapshots.SavedBytes() }
+
+// globalFootprint is a footprint that interferes with all commands.
+var globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything}}
+
+// awaitSnapshot lets a read wait until this replica has executed the snapshot.
+func (e *epoch) awaitSnapshot(now time.Duration, r *pendingRead) error {
+	r.hasReadPoint, r.startedAt = true, now
+	if r.Snapshot.Epoch > e.members.Epoch {
+		return ErrBehind
+	}
+	column, votes := e.membership.Column(r.Snapshot.Replica)
+	if !e.isVoter() || !votes || r.Snapshot.Epoch < e.members.Epoch {
+		return nil // there is nothing to wait for
+	}
+	r.Token = wire.ReadToken{Epoch: r.Snapshot.Epoch, Deps: make(epaxos.Dependencies, e.membership.N())}
+	r.Token.Deps[column] = r.Snapshot.Slot
+	return nil
+}
+
+// prepareSnapshotRead returns the answer to a read of a snapshot. If ready is false, the read has to wait.
+func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
+	answer = Answer{Proposal: r.Proposal, readsSnapshot: true}
+	group, _, pinned := n.snapshots.Lookup(r.Snapshot)
+	switch {
+	case pinned:
+		answer.SnapshotErr = n.snapshots.CheckContains(r.Snapshot, r.User, r.Footprint)
+		if answer.SnapshotErr != nil {
+			break
+		}
+		answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group)
+		if answer.SnapshotErr != nil {
+			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {
+				n.fatalErr = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)
+			}
+			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", snapshots.ErrGone, answer.SnapshotErr)
+		}
+	case n.fromEarlierEpoch(r.Token) || n.graph.IsExecuted(r.Snapshot) ||
+		n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps):
+		answer.SnapshotErr = n.snapshots.DropReason(r.Snapshot)
+	case n.now-r.startedAt >= snapshotReadTimeout, n.CatchingUp():
+		answer.SnapshotErr = snapshots.ErrNotExecuted
+	default:
+		return answer, false
+	}
+	return answer, true
+}
+
+// pinSnapshot saves and pins the state if the last command was a snapshot (rule Q6).
+func (n *Node) pinSnapshot() error {
+	switch {
+	case !n.snapshots.HasPending(), n.isEnding():
+	case !n.saves():
+		n.snapshots.DropPending(snapshots.ErrProbation)
+	default:
+		n.takeReady()
+		if err := n.flush(true); err != nil {
+			return n.handleSaveError(err)
+		}
+		n.snapshots.PinPending(n.now)
+	}
+	return nil
+}

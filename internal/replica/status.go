@@ -1,0 +1,191 @@
+package replica
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Status is the state of a replica for operators.
+type Status struct {
+	Role             Role
+	Members          wire.Members
+	Anchoring        epaxos.Anchoring // empty if there is no anchor, or this replica does not vote
+	ProbationOver    bool
+	HasGrants        bool   // whether this replica is a local reader with enough read grants
+	DiskFullReason   string // why the replica accepts no work, or empty
+	DiskLow          bool   // whether the replica refuses new data with ErrDiskLow
+	LowDisks         []epaxos.ReplicaID
+	QuietVoters      []epaxos.ReplicaID
+	Executed         epaxos.Dependencies
+	HighestSlots     epaxos.Dependencies
+	PendingInstances int // committed instances that wait for others
+	Stats            epaxos.Stats
+	LastGroup        uint64
+
+	Watermarks     epaxos.Watermarks
+	FirstGroup     uint64 // the oldest group in the log
+	LogBytes       int    // size of the log
+	RetainedBytes  int    // memory for commands that some voter has not executed
+	OldStateBytes  uint64 // disk space for the states that members need who are behind
+	ObsoleteGroups int    // groups that we can delete now
+	Comparison     Comparison
+	Transfer       TransferStatus
+	Snapshots      []snapshots.Status
+	OpenPolls      int // polls that wait for a change
+	JournalBytes   int // bytes of recent changes kept for watches
+	Sessions       int // open sessions, not including leases
+	Leases         int
+	ExpiringKeys   int        // keys with a TTL
+	ClocksDisagree bool       // whether a voter finds no majority of wall clocks that agree (rule E6)
+	LargestLag     epaxos.Lag // the replica that keeps all others from deleting history; zero if there is none
+}
+
+// Status returns the current status.
+func (n *Node) Status() Status {
+	s := Status{
+		Role: n.role, Members: n.members, ProbationOver: n.probationOver, LastGroup: n.config.Store.LastGroup(),
+		Executed: n.executedPrefix(), Transfer: n.stateReceiver.Status(n.now),
+		DiskLow: n.quorumDiskLevel() != spaceAmple, LowDisks: n.lowDisks(), QuietVoters: n.quietVoters(),
+		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
+		OpenPolls: n.watches.OpenPolls() + len(n.histories.waiting), JournalBytes: n.watches.Bytes(),
+		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.KeptBytes(),
+	}
+	s.Transfer.SentBytes, s.ClocksDisagree = n.stateSender.SentBytes(), n.isVoter() && n.clock.Disagree()
+	s.Sessions, s.Leases = n.sessions.Counts()
+	if n.isVoter() {
+		s.Anchoring = n.epaxos.Membership().Anchoring
+		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()
+		s.PendingInstances, s.HasGrants = n.graph.Pending(), n.HasGrants()
+	}
+	c := &n.compactor
+	s.FirstGroup, s.LogBytes = s.LastGroup+1, c.logBytes
+	for i := range c.segments {
+		s.FirstGroup -= uint64(c.segments[i].groupCount)
+	}
+	s.ObsoleteGroups, _ = c.obsoletePrefix(n.truncatedPrefix())
+	for i := range s.Watermarks.Lags {
+		lag := &s.Watermarks.Lags[i]
+		// A voter in an earlier epoch still lags, although the watermarks start again in each epoch.
+		if p := n.peers.Find(lag.Replica); p.Epoch < n.members.Epoch && p.InEpochAt > 0 {
+			lag.Instances, lag.Duration = max(lag.Instances, 1), max(lag.Duration, n.now-p.InEpochAt)
+		}
+		if lag.Instances > s.LargestLag.Instances {
+			s.LargestLag = *lag
+		}
+	}
+	if n.isDiskFull() {
+		s.DiskFullReason = n.diskFullErr.Error()
+	}
+	return s
+}
+
+// State returns the applied state, including writes that have not been saved yet.
+func (n *Node) State() *state.State { return n.state }
+
+// NoteStall records how long the replica could not process inputs. The caller must call it after each sync. See
+// epaxos.Replica.ReportStall.
+func (n *Node) NoteStall(now, d time.Duration) {
+	n.advanceClock(now)
+	if n.isVoter() {
+		n.epaxos.ReportStall(n.now, d)
+	}
+}
+
+// Slowness estimates how much longer a write takes at a voter that is much slower than the others. It is 0 for all
+// other replicas.
+func (n *Node) Slowness(id epaxos.ReplicaID) time.Duration {
+	if !n.isVoter() {
+		return 0
+	}
+	return n.epaxos.Slowness(id)
+}
+
+// Progress is what this replica knows about a command, for operators.
+type Progress struct {
+	epaxos.Progress
+	Delay *graph.Delay // why a committed command has not been executed yet
+}
+
+// Progress returns what this replica knows about a command. It returns false if it knows nothing, or has deleted it.
+func (n *Node) Progress(id epaxos.InstanceID) (Progress, bool) {
+	if !n.isVoter() {
+		return Progress{}, false
+	}
+	p, known := n.epaxos.Progress(id)
+	return Progress{p, n.graph.Delay(id)}, known
+}
+
+// Unexecuted returns the known commands that interfere with a footprint and that this replica has not executed.
+func (n *Node) Unexecuted(f epaxos.Footprint) []epaxos.InstanceID {
+	if !n.isVoter() {
+		return nil
+	}
+	return n.epaxos.Unexecuted(f)
+}
+
+// DelayedBy returns the limit that delays a request which was not proposed yet, or 0.
+func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
+	if !n.isVoter() {
+		return 0
+	}
+	return n.epaxos.DelayedBy(id)
+}
+
+// Proposed returns the commands that this replica has proposed in this turn. Their first records are on disk. It is
+// valid until Execute is called.
+func (n *Node) Proposed() []epaxos.Proposed { return n.proposedInstances }
+
+// Contended reports whether a request would wait for others on the same keys. The arguments are those of Propose.
+func (n *Node) Contended(r *Request) bool {
+	return n.isVoter() && n.epaxos.Contended(&r.Request, r.Footprint) ||
+		n.calls.HasPlaces() && n.waitsForPlace(&waitingRequest{Request: *r, progress: n.calls.Arrive()})
+}
+
+// Queued returns the number of requests that wait because a limit has been reached.
+func (n *Node) Queued() int {
+	if !n.isVoter() {
+		return 0
+	}
+	return n.core.Stats().Queued + len(n.waiting.forBudget) + len(n.waiting.forExpiry) + len(n.waiting.forCalls)
+}
+
+// Sessions returns one page of the sessions or leases that are known to this replica.
+func (n *Node) Sessions(r *wire.SessionsRequest) (wire.SessionsPage, error) {
+	return n.sessions.Page(n.now, r)
+}
+
+// LeaseSize returns the number of keys in the list of a lease, and the bytes of their names.
+func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
+	session, _, err := n.state.Session(id)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
+	return int(session.KeyCount), int(session.KeyBytes)
+}
+
+// RecordsDeletedBy returns how many records and packs an operation on a session would delete now.
+func (n *Node) RecordsDeletedBy(request *epaxos.Request) int {
+	op, _ := wire.DecodeSessionOp(request.Payload) // Propose refuses a malformed one
+	records, packs, err := n.state.RecordsDeletedBy(request.Session, &op)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
+	return records + packs
+}
+
+// Peers returns the replicas that this one communicates with.
+func (n *Node) Peers() []wire.Member {
+	known := make([]wire.Member, len(n.peers.All))
+	for i, p := range n.peers.All {
+		known[i] = p.Member
+	}
+	return known
+}
+
+// PeersVersion returns how often the result of Peers has changed.
+func (n *Node) PeersVersion() int { return n.peers.Version }
+
+// HasGrants reports whether this replica is a local reader with enough read grants (rule B5).
+func (n *Node) HasGrants() bool { return n.isVoter() && n.epaxos.HasGrants(n.now) }
