@@ -85,7 +85,7 @@ linters:
             - github.com/epaxos/epaxos/internal/replica
             - github.com/epaxos/epaxos/storage$
             - github.com/epaxos/epaxos/storage/memstore
-            - github.com/epaxos/epaxos/verification/history
+            - github.com/epaxos/epaxos/internal/lincheck
         network: # applications link the client, but not the replica
           list-mode: lax
           files:

@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/experiments/workload"
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/server"
-	"github.com/epaxos/epaxos/verification/history"
 )
 
 const (
@@ -40,8 +40,8 @@ type run struct {
 	startedAt  time.Time
 	tracer     *tracer // nil without a trace
 	cluster    *loopback.Cluster
-	clients    []*clients.Client // one client per region
-	recorder   *history.Recorder // nil without verification
+	clients    []*clients.Client  // one client per region
+	recorder   *lincheck.Recorder // nil without verification
 	page       *page
 	pageServer *http.Server
 	pageURL    string
@@ -58,7 +58,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	}
 	r := &run{options: o, startedAt: time.Now()}
 	if o.Verify {
-		r.recorder = &history.Recorder{}
+		r.recorder = &lincheck.Recorder{}
 	}
 	report, err := r.runPhases(ctx)
 	if err != nil {

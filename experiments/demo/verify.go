@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
-	"github.com/epaxos/epaxos/verification/history"
 )
 
 // recordingTarget is a target that adds all operations to the history.
@@ -21,7 +21,7 @@ type recordingTarget struct {
 }
 
 func (t *recordingTarget) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
-	o := history.Operation{Client: t.region, Op: *op, Call: t.run.elapsed()}
+	o := lincheck.Operation{Client: t.region, Op: *op, Call: t.run.elapsed()}
 	t.target.Start(ctx, op, func(a bench.Answer) {
 		o.Return, o.Outcome, o.Result = t.run.elapsed(), wire.Outcome(a.Outcome), a.Result
 		if a.FailureCause != "" && a.Outcome == clients.Applied {
@@ -41,7 +41,7 @@ func (r *run) verify(ctx context.Context, report *Report) {
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { report.StateEqual = equalStates(ctx, r.cluster.Alive()) })
-	found, err := history.Check(r.recorder.Operations(), verifyTimeout)
+	found, err := lincheck.Check(r.recorder.Operations(), verifyTimeout)
 	wg.Wait()
 	if err != nil {
 		report.addProblem("the history cannot be checked: %v", err)
@@ -49,12 +49,12 @@ func (r *run) verify(ctx context.Context, report *Report) {
 	}
 	report.HistoryOps, report.HistoryKeys = found.OperationCount, found.KeyCount
 	switch found.Verdict {
-	case history.Linearizable:
+	case lincheck.Linearizable:
 		report.Linearizable = new(true)
-	case history.Illegal:
+	case lincheck.Illegal:
 		report.Linearizable = new(false)
 		report.addProblem("the history of key %q is not linearizable: %s", found.FailedKey, found.Detail)
-	case history.Undecided:
+	case lincheck.Undecided:
 		report.addProblem("the history of key %q could not be checked in %v", found.FailedKey, verifyTimeout)
 	}
 }

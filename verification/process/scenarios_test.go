@@ -18,7 +18,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/wan"
-	"github.com/epaxos/epaxos/verification/history"
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 	"github.com/epaxos/epaxos/verification/process/failure"
@@ -236,8 +236,8 @@ type scenarioRun struct {
 	faults        failure.FaultCounts
 	opCountBefore int // operations completed before and during the failure
 	opCountDuring int
-	history       []history.Operation
-	verdict       history.Report
+	history       []lincheck.Operation
+	verdict       lincheck.Report
 	state         cluster.State
 	status        []cluster.ReplicaStatus
 }

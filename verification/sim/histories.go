@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/verification/history"
 )
 
 // These limit the search for a linearization. If a history is longer, we only check the order that can be derived from
@@ -21,7 +21,7 @@ const (
 
 // checkHistories checks that the results of all clients are linearizable.
 func (sim *simulator) checkHistories() {
-	var operations []history.Operation
+	var operations []lincheck.Operation
 	var sums, all []*operation
 	for _, c := range sim.clients {
 		for _, o := range c.history {
@@ -38,9 +38,9 @@ func (sim *simulator) checkHistories() {
 	for _, o := range sim.expiryDeletes {
 		all, operations = append(all, o), append(operations, o.toHistory())
 	}
-	check := history.CheckOrder
+	check := lincheck.CheckOrder
 	if sim.setup.tombstonesMax > 0 {
-		check = history.CheckOrderWithVersionGaps
+		check = lincheck.CheckOrderWithVersionGaps
 	} else {
 		sim.failOn(checkCounterReads(sums))
 	}
@@ -52,8 +52,8 @@ func (sim *simulator) checkHistories() {
 	}
 }
 
-func (o *operation) toHistory() history.Operation {
-	recorded := history.Operation{
+func (o *operation) toHistory() lincheck.Operation {
+	recorded := lincheck.Operation{
 		Client: o.client.number, Op: o.op, Outcome: wire.OutcomeUnknown, Call: o.startedAt, Return: o.endedAt,
 	}
 	if o.hasResult {
@@ -63,20 +63,20 @@ func (o *operation) toHistory() history.Operation {
 }
 
 // checkOrder searches for a cycle in the order of all operations on all keys.
-func checkOrder(operations []history.Operation, check func([]history.Operation) (history.Report, error)) *Violation {
+func checkOrder(operations []lincheck.Operation, check func([]lincheck.Operation) (lincheck.Report, error)) *Violation {
 	report, err := check(operations)
 	switch {
 	case err != nil:
 		return violationf("integrity", "invalid history: %v", err)
-	case report.Verdict == history.Illegal:
+	case report.Verdict == lincheck.Illegal:
 		return violationf("linearizability", "%s", report.Detail)
 	}
 	return nil
 }
 
 // checkLinearizablePerKey searches for a linearization of each key with a short history.
-func checkLinearizablePerKey(operations []history.Operation) *Violation {
-	keys := history.SplitByKey(operations)
+func checkLinearizablePerKey(operations []lincheck.Operation) *Violation {
+	keys := lincheck.SplitByKey(operations)
 	for _, key := range keys {
 		unknown := 0
 		for i := range key {
@@ -87,11 +87,11 @@ func checkLinearizablePerKey(operations []history.Operation) *Violation {
 		if len(key) > searchOperationsMax || unknown > searchUnknownMax {
 			continue
 		}
-		report, err := history.Check(key, searchTimeout)
+		report, err := lincheck.Check(key, searchTimeout)
 		switch {
 		case err != nil:
 			return violationf("integrity", "invalid history of a key: %v", err)
-		case report.Verdict == history.Illegal:
+		case report.Verdict == lincheck.Illegal:
 			return violationf("linearizability", "key %q: %s", report.FailedKey, report.Detail)
 		}
 	}

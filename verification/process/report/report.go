@@ -13,8 +13,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/verification/history"
 )
 
 // Report describes one run. Only Dir and Problem are required.
@@ -23,8 +23,8 @@ type Report struct {
 	Command string // command that runs the scenario again
 	Summary string
 	Problem error
-	History []history.Operation
-	Verdict history.Report
+	History []lincheck.Operation
+	Verdict lincheck.Report
 }
 
 const (
@@ -69,7 +69,7 @@ func (r Report) writeHistory() error {
 	out := bufio.NewWriter(file)
 	encoder := json.NewEncoder(out)
 	ordered := slices.Clone(r.History)
-	slices.SortStableFunc(ordered, func(a, b history.Operation) int { return cmp.Compare(a.Call, b.Call) })
+	slices.SortStableFunc(ordered, func(a, b lincheck.Operation) int { return cmp.Compare(a.Call, b.Call) })
 	for i := range ordered {
 		o := &ordered[i]
 		l := operationJSON{

@@ -14,9 +14,9 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
-	"github.com/epaxos/epaxos/verification/history"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
@@ -28,7 +28,7 @@ const operationTimeout = 5 * time.Second
 type Load struct {
 	profile         Profile
 	startedAt       time.Time
-	recorder        history.Recorder
+	recorder        lincheck.Recorder
 	clients         []*clients.Client // one for each site
 	servedByReplica []atomic.Int64    // successful operations, by the replica that led them
 	roamingServed   []atomic.Int64    // successful operations of the roaming workers, by site
@@ -157,7 +157,7 @@ func (l *Load) LongestOperation(since time.Duration) (pause, at time.Duration) {
 func (l *Load) Elapsed() time.Duration { return time.Since(l.startedAt) }
 
 // Operations returns the history so far.
-func (l *Load) Operations() []history.Operation { return l.recorder.Operations() }
+func (l *Load) Operations() []lincheck.Operation { return l.recorder.Operations() }
 
 // ReadAtEachReplica reads all keys at each replica. The reads are added to the history.
 func (l *Load) ReadAtEachReplica(ctx context.Context) error {
@@ -331,7 +331,7 @@ func (w *worker) uniqueValue() []byte {
 // execute executes an operation. Unless it was not applied, it is added to the history.
 func (w *worker) execute(ctx context.Context, op *wire.Op) error {
 	l := w.load
-	o := history.Operation{Client: w.number, Op: *op, Call: time.Since(l.startedAt)}
+	o := lincheck.Operation{Client: w.number, Op: *op, Call: time.Since(l.startedAt)}
 	result, reply, err := w.send(ctx, op)
 	o.Return, o.Outcome, o.Result = time.Since(l.startedAt), wire.OutcomeUnknown, result
 	switch {

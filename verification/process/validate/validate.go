@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/epaxos/epaxos/verification/history"
+	"github.com/epaxos/epaxos/internal/lincheck"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
@@ -24,21 +24,21 @@ const visualizeTimeout = 5 * time.Second
 // We start with CheckOrder, because it is fast. The search that follows may take too long if there are hundreds of
 // transactions with an unknown outcome. In that case, we search each key separately. If this is still not sufficient,
 // the check fails.
-func History(operations []history.Operation) (history.Report, error) {
-	report, err := history.CheckOrder(operations)
+func History(operations []lincheck.Operation) (lincheck.Report, error) {
+	report, err := lincheck.CheckOrder(operations)
 	if err := verdictError(report, err); err != nil {
 		// If the search finds the same violation in time, its report contains a picture.
-		if searched, err := history.Check(operations, visualizeTimeout); err == nil && searched.Verdict == history.Illegal {
+		if searched, err := lincheck.Check(operations, visualizeTimeout); err == nil && searched.Verdict == lincheck.Illegal {
 			report = searched
 		}
 		return report, err
 	}
-	report, err = history.Check(operations, searchTimeout)
-	if err != nil || report.Verdict != history.Undecided {
+	report, err = lincheck.Check(operations, searchTimeout)
+	if err != nil || report.Verdict != lincheck.Undecided {
 		return report, verdictError(report, err)
 	}
-	for _, part := range history.SplitByKey(operations) {
-		one, err := history.Check(part, searchTimeout)
+	for _, part := range lincheck.SplitByKey(operations) {
+		one, err := lincheck.Check(part, searchTimeout)
 		if err := verdictError(one, err); err != nil {
 			return one, err
 		}
@@ -46,13 +46,13 @@ func History(operations []history.Operation) (history.Report, error) {
 	return report, nil
 }
 
-func verdictError(report history.Report, err error) error {
+func verdictError(report lincheck.Report, err error) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("the history cannot be checked: %w", err)
-	case report.Verdict == history.Undecided:
+	case report.Verdict == lincheck.Undecided:
 		return fmt.Errorf("the history of %q could not be decided in %v: %s", report.FailedKey, searchTimeout, report.Detail)
-	case report.Verdict == history.Illegal:
+	case report.Verdict == lincheck.Illegal:
 		return fmt.Errorf("violation of linearizability: %q: %s", report.FailedKey, report.Detail)
 	}
 	return nil

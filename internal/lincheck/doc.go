@@ -1,4 +1,4 @@
-// Package history records what clients of the key-value store have observed, and checks that the history is
+// Package lincheck records what clients of the key-value store have observed, and checks that the history is
 // linearizable. This means that it could have been produced by a single copy of the store that executes one operation
 // at a time.
 //
@@ -27,4 +27,4 @@
 // over all keys and transactions at once, and reports a cycle. Since this takes linear time, it can be used for
 // histories that are too large for Check. If a violation is reported, this is a proof. If not, this proves less than
 // Check would; see CheckOrder.
-package history
+package lincheck
