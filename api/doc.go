@@ -7,5 +7,5 @@ import "github.com/epaxos/epaxos/epaxos"
 // ReplicaID identifies a replica. IDs are never reused.
 type ReplicaID = epaxos.ReplicaID
 
-// HistoryID identifies the data of a cluster. Each restore creates a new history.
-type HistoryID = epaxos.HistoryID
+// LineageID identifies the data of a cluster. Each restore creates a new lineage.
+type LineageID = epaxos.LineageID

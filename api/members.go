@@ -16,7 +16,7 @@ type Members struct {
 	E           int           `json:"e"` // tolerated crashes without leaving the fast path
 	Format      uint32        `json:"format"`
 	NextReplica ReplicaID     `json:"next_replica"` // smaller IDs are already used
-	HistoryID   HistoryID     `json:"history"`      // changes with each restore
+	LineageID   LineageID     `json:"history"`      // changes with each restore
 	Voters      []Member      `json:"voters"`
 	Learners    []Member      `json:"learners"`
 	LocalReads  []LocalPrefix `json:"local_reads,omitempty"`
@@ -52,7 +52,7 @@ func (m *Members) Clone() Members {
 // SameAs reports whether m and other differ at most in their epochs. Both must come from the cluster, which sorts them.
 func (m *Members) SameAs(other *Members) bool {
 	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
-		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners) &&
+		m.LineageID == other.LineageID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners) &&
 		slices.EqualFunc(m.LocalReads, other.LocalReads, LocalPrefix.equal) &&
 		slices.EqualFunc(m.Revocations, other.Revocations, Revocation.equal)
 }

@@ -8,7 +8,7 @@ import (
 // Position says how far a replica has come. After the loss of a quorum, the survivor with the highest position lacks
 // the fewest writes.
 type Position struct {
-	HistoryID HistoryID `json:"history"`
+	LineageID LineageID `json:"history"`
 	Epoch     uint64    `json:"epoch"`
 	// Commands is the number of commands that it has executed in this epoch. It is 0 for a learner, which only copies
 	// their effects.
@@ -17,7 +17,7 @@ type Position struct {
 
 // Position returns the position of the replica.
 func (s *Status) Position() Position {
-	p := Position{HistoryID: s.Members.HistoryID, Epoch: s.Members.Epoch}
+	p := Position{LineageID: s.Members.LineageID, Epoch: s.Members.Epoch}
 	for _, executed := range s.Executed {
 		p.Commands += executed
 	}
@@ -28,7 +28,7 @@ func (s *Status) Position() Position {
 // are counted from 0 in each epoch, and a later epoch begins with all commands of the earlier ones.
 func (p Position) Compare(other Position) int {
 	return cmp.Or(
-		cmp.Compare(p.HistoryID, other.HistoryID),
+		cmp.Compare(p.LineageID, other.LineageID),
 		cmp.Compare(p.Epoch, other.Epoch),
 		cmp.Compare(p.Commands, other.Commands),
 	)

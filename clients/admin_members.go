@@ -17,7 +17,7 @@ import (
 // toWire converts members to their encoding.
 func toWire(m *Members) (wire.Members, error) {
 	r := wire.Members{
-		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, HistoryID: m.HistoryID,
+		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, LineageID: m.LineageID,
 	}
 	for _, l := range m.Clone().LocalReads { // sorted
 		r.LocalReads = append(r.LocalReads, wire.LocalPrefix(l))

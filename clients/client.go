@@ -46,7 +46,7 @@ type Client struct {
 }
 
 // Dial connects to the cluster at the given endpoints ("host:port"), and in the background to the other replicas that
-// they announce. The client uses the latest history that any replica reports, except for replicas whose certificates
+// they announce. The client uses the latest lineage that any replica reports, except for replicas whose certificates
 // the others have revoked.
 //
 // So that the first answer does not decide, Dial waits for the other endpoints: for at most 50 ms once it is connected

@@ -143,7 +143,7 @@ func (cn *conn) writeLoop() {
 			if len(batch) == 0 {
 				break
 			}
-			buf = appendRequests(buf[:0], batch, cn.hello.HistoryID)
+			buf = appendRequests(buf[:0], batch, cn.hello.LineageID)
 			clear(batch)
 			_, err := cn.stream.Write(buf)
 			if err != nil {
@@ -215,7 +215,7 @@ var padding [probePaddingBytes]byte
 
 // appendRequests appends the frames of a batch. The remaining time is sent instead of the deadline, because the
 // replica's clock may be different.
-func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.HistoryID) []byte {
+func appendRequests(buf []byte, batch []outgoingRequest, lineage epaxos.LineageID) []byte {
 	now := time.Now()
 	for _, b := range batch {
 		request := wire.ClientRequest{ID: b.id, Kind: wire.RequestPing, Payload: padding[:]}
@@ -224,7 +224,7 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.HistoryI
 			request.Kind = b.future.kind
 			request.TimeoutMicros = uint64(left.Microseconds())
 			request.Payload = b.future.request.Payload
-			b.future.fillHeader(&request, history)
+			b.future.fillHeader(&request, lineage)
 			if request.Kind == wire.RequestCommand {
 				request.UnixMillis = uint64(max(now.UnixMilli(), 0))
 			}
@@ -234,9 +234,9 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.HistoryI
 	return buf
 }
 
-// fillHeader sets the session and number of a request, and for reads, the consistency and the token. history is that of
+// fillHeader sets the session and number of a request, and for reads, the consistency and the token. lineage is that of
 // the receiving replica.
-func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.HistoryID) {
+func (f *Future) fillHeader(request *wire.ClientRequest, lineage epaxos.LineageID) {
 	if id := f.id.Load(); id != nil {
 		request.Session, request.Number = id.Session, id.Number
 	}
@@ -250,10 +250,10 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.HistoryI
 	request.Consistency = wire.Consistency(cmp.Or(f.request.Consistency, Linearizable))
 	if f.request.Consistency == SessionConsistent {
 		token := f.request.Token.clone()
-		// Add the client's own read token only if it and the caller's token belong to the replica's history, because tokens
-		// of different histories cannot be merged. The replica rejects a caller's token of another history.
+		// Add the client's own read token only if it and the caller's token belong to the replica's lineage, because tokens
+		// of different lineages cannot be merged. The replica rejects a caller's token of another lineage.
 		seen := f.client.ReadToken()
-		if seen.token.HistoryID == history && (token.isZero() || token.token.HistoryID == history) {
+		if seen.token.LineageID == lineage && (token.isZero() || token.token.LineageID == lineage) {
 			token.merge(seen.token)
 		}
 		request.Token = wire.AppendReadToken(nil, &token.token)

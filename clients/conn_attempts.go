@@ -17,7 +17,7 @@ import (
 
 // The results of the dialers' attempts, for which Dial waits.
 
-// A removed replica or one of an old history may answer first, so Dial gives the other endpoints time to contradict it.
+// A removed replica or one of an old lineage may answer first, so Dial gives the other endpoints time to contradict it.
 const (
 	// majorityPatience begins when a majority agrees. It suffices within a site, and is all that a replica costs that is
 	// far away or down.

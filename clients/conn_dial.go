@@ -276,7 +276,7 @@ func explainHelloError(err error) error {
 
 // isPermanent reports whether the next attempt is going to fail for the same reason.
 func isPermanent(err error) bool {
-	for _, cause := range []error{errWrongCluster, errOldHistory, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrClock} {
+	for _, cause := range []error{errWrongCluster, errOldLineage, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrClock} {
 		if errors.Is(err, cause) {
 			return true
 		}

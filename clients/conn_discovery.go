@@ -12,7 +12,7 @@ import (
 // The reasons for not using a replica.
 var (
 	errNotMember  = errors.New("the replica is not a member of the cluster")
-	errOldHistory = errors.New("the cluster was restored or continued without this replica")
+	errOldLineage = errors.New("the cluster was restored or continued without this replica")
 	errRevoked    = errors.New("the replica was removed, and its certificate is revoked")
 )
 
@@ -115,20 +115,20 @@ func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
 	}
 }
 
-// updateMembers records the hello of a replica, and follows the newest history and members that any replica has
+// updateMembers records the hello of a replica, and follows the newest lineage and members that any replica has
 // announced whose certificate is not revoked. It connects to new members, forgets the endpoints of removed ones and
 // returns the connections that get no new operations. mu must be held. After unlocking it, the caller must pass the
 // result to rerouteAll.
 func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed []*conn) {
 	p.reports = p.reports.with(report{from.certificate, hello})
 	newest := p.reports.newest()
-	history := max(newest.HistoryID, p.options.historyID)
-	if p.historyID != 0 && history > p.historyID {
-		p.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
-			"history", history, "before", p.historyID)
+	lineage := max(newest.LineageID, p.options.lineageID)
+	if p.lineageID != 0 && lineage > p.lineageID {
+		p.log.Warn("the cluster has a new lineage: it was restored from a snapshot or continued by one replica",
+			"history", lineage, "before", p.lineageID)
 	}
-	p.historyID, p.epoch, p.members = history, 0, nil
-	if newest.HistoryID == history && len(newest.Members) > 0 {
+	p.lineageID, p.epoch, p.members = lineage, 0, nil
+	if newest.LineageID == lineage && len(newest.Members) > 0 {
 		p.epoch, p.members = newest.Epoch, newest.Members
 	}
 	for _, m := range p.members {
@@ -150,9 +150,9 @@ func (p *connPool) checkMember(cn *conn) error {
 	switch revoker := p.reports.revoker(cn.certificate); {
 	case revoker != "":
 		return fmt.Errorf("%w: %s says so of %s: delete the removed replica from the endpoints", errRevoked, revoker, name)
-	case cn.hello.HistoryID != p.historyID:
-		return fmt.Errorf("%w: stop replica %d, which is in history %v, and the cluster in %v", errOldHistory, id,
-			cn.hello.HistoryID, p.historyID)
+	case cn.hello.LineageID != p.lineageID:
+		return fmt.Errorf("%w: stop replica %d, which is in lineage %v, and the cluster in %v", errOldLineage, id,
+			cn.hello.LineageID, p.lineageID)
 	case !p.isMember(id):
 		return errNotMember
 	case name != "" && i >= 0 && p.members[i].Name != name:

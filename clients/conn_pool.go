@@ -41,7 +41,7 @@ type connPool struct {
 	reports       reports // what the replicas have announced; the next three fields follow from it
 	members       []wire.MemberInfo
 	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
-	historyID     epaxos.HistoryID // the newest known history; we do not use replicas of earlier ones
+	lineageID     epaxos.LineageID // the newest known lineage; we do not use replicas of earlier ones
 	selector      selector
 	quorum        quorumTracker
 	forbiddenErr  *Error // why a replica has rejected the user; nil once any replica has accepted the user
@@ -49,7 +49,7 @@ type connPool struct {
 
 func newConnPool(ctx context.Context, o *options, onChange func()) *connPool {
 	return &connPool{
-		options: o, ctx: ctx, onChange: onChange, cluster: o.cluster, historyID: o.historyID,
+		options: o, ctx: ctx, onChange: onChange, cluster: o.cluster, lineageID: o.lineageID,
 		selector: newSelector(o.policy), quorum: quorumTracker{lost: newLatch()}, dialProgress: make(chan struct{}, 1),
 	}
 }
@@ -183,17 +183,17 @@ func (p *connPool) untriedVoters(tried []ReplicaID) (connected, exist bool) {
 	return p.selector.bestUntried(tried, 0, time.Now()) != 0, p.epoch == 0 || slices.ContainsFunc(p.members, isUntried)
 }
 
-// history returns the newest known history of the cluster.
-func (p *connPool) history() HistoryID {
+// lineage returns the newest known lineage of the cluster.
+func (p *connPool) lineage() LineageID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.historyID
+	return p.lineageID
 }
 
-// currentIsIn reports whether there is a current replica, and it belongs to a history. It does not lock mu.
-func (p *connPool) currentIsIn(history HistoryID) bool {
+// currentIsIn reports whether there is a current replica, and it belongs to a lineage. It does not lock mu.
+func (p *connPool) currentIsIn(lineage LineageID) bool {
 	cn := p.current.Load()
-	return cn != nil && cn.hello.HistoryID == history
+	return cn != nil && cn.hello.LineageID == lineage
 }
 
 // replicas returns the connected replicas in the order of their IDs.

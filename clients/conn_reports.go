@@ -33,7 +33,7 @@ type report struct {
 // compareAge orders reports from old to new.
 func (r report) compareAge(other report) int {
 	a, b := r.hello, other.hello
-	return cmp.Or(cmp.Compare(a.HistoryID, b.HistoryID), cmp.Compare(min(len(a.Members), 1), min(len(b.Members), 1)),
+	return cmp.Or(cmp.Compare(a.LineageID, b.LineageID), cmp.Compare(min(len(a.Members), 1), min(len(b.Members), 1)),
 		cmp.Compare(a.Epoch, b.Epoch))
 }
 
@@ -51,7 +51,7 @@ func (rs reports) with(next report) reports {
 	}), next)
 }
 
-// newest returns the hello with the latest history and epoch among those whose certificate is not revoked.
+// newest returns the hello with the latest lineage and epoch among those whose certificate is not revoked.
 func (rs reports) newest() *wire.ServerHello {
 	newest := report{hello: &wire.ServerHello{}}
 	for _, r := range rs {

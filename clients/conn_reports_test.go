@@ -15,15 +15,15 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// splitCluster has the members 1 and 2 in history 1, and a replica 3 that calls itself the only member. All three have
+// splitCluster has the members 1 and 2 in lineage 1, and a replica 3 that calls itself the only member. All three have
 // the certificates of real replicas, and are among the endpoints of clients.
 type splitCluster struct {
 	*fakeCluster
 	trust clients.Option
 }
 
-func newSplitCluster(t *testing.T, thirdHistory epaxos.HistoryID, rtts ...time.Duration) splitCluster {
-	w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.HistoryID{1: 1, 2: 1, 3: thirdHistory}, rtts...)
+func newSplitCluster(t *testing.T, thirdLineage epaxos.LineageID, rtts ...time.Duration) splitCluster {
+	w := newFakeClusterWithLineages(t, map[epaxos.ReplicaID]epaxos.LineageID{1: 1, 2: 1, 3: thirdLineage}, rtts...)
 	authority, err := identity.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	for id, r := range w.replicas {
@@ -64,10 +64,10 @@ func TestRemovedReplicaCapturesNoClient(t *testing.T) {
 			w.endpoints = []string{"all:7000"}
 		},
 	} {
-		for _, history := range []epaxos.HistoryID{1, 2} {
-			t.Run(fmt.Sprintf("%s, history %d", name, history), func(t *testing.T) {
+		for _, lineage := range []epaxos.LineageID{1, 2} {
+			t.Run(fmt.Sprintf("%s, lineage %d", name, lineage), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := newSplitCluster(t, history, 100*ms, 300*ms, ms)
+					w := newSplitCluster(t, lineage, 100*ms, 300*ms, ms)
 					w.removeThird()
 					arrange(w)
 					c := w.dial(w.trust)
@@ -99,8 +99,8 @@ func TestClientLeavesARemovedReplicaWhenTheMembersAppear(t *testing.T) {
 		w := newSplitCluster(t, 2, 10*ms, 10*ms, ms)
 		w.removeThird()
 		w.revoke(3, 1, 2)
-		for id, history := range map[epaxos.ReplicaID]epaxos.HistoryID{1: 1, 2: 1, 3: 2} {
-			w.replicas[id].proposer.setHandler(newMachineInHistory(history).Propose)
+		for id, lineage := range map[epaxos.ReplicaID]epaxos.LineageID{1: 1, 2: 1, 3: 2} {
+			w.replicas[id].proposer.setHandler(newMachineInLineage(lineage).Propose)
 			w.replicas[id].socket.setPlugged(id == 3)
 		}
 		c := w.dial(w.trust)
@@ -117,7 +117,7 @@ func TestClientLeavesARemovedReplicaWhenTheMembersAppear(t *testing.T) {
 	})
 }
 
-func TestNewClientUsesTheLaterHistory(t *testing.T) {
+func TestNewClientUsesTheLaterLineage(t *testing.T) {
 	for _, rtts := range [][]time.Duration{{ms, ms, 20 * ms}, {ms, 300 * ms, 200 * ms}, {100 * ms, 100 * ms, ms}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newSplitCluster(t, 2, rtts...)

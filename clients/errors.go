@@ -30,7 +30,7 @@ const (
 	CodeSettled         = Code(wire.CodeSettled)         // Client.Outcome has ruled out that the request takes effect
 	CodeRequestIDReused = Code(wire.CodeRequestIDReused) // the request ID already belongs to another request
 
-	CodeHistory = Code(wire.CodeOtherHistory) // a token or snapshot belongs to another history of the cluster
+	CodeLineage = Code(wire.CodeOtherLineage) // a token or snapshot belongs to another lineage of the cluster
 
 	CodeSnapshotGone = Code(wire.CodeSnapshotGone) // no replica has the snapshot any more
 
@@ -141,9 +141,9 @@ var (
 	ErrSessionFull = errors.New("session full")
 	// ErrSnapshotGone means that the snapshot is no longer available at any replica that can be reached.
 	ErrSnapshotGone = errors.New("snapshot gone")
-	// ErrHistory means that a token or snapshot belongs to an earlier history: the cluster was restored from a snapshot,
+	// ErrLineage means that a token or snapshot belongs to an earlier lineage: the cluster was restored from a snapshot,
 	// or was continued by a single replica. Writes that the token or snapshot covers may be lost.
-	ErrHistory = errors.New("of another history of the cluster")
+	ErrLineage = errors.New("of another lineage of the cluster")
 	// ErrWrongType means that an Increment, an Add or a transaction with CompareNumber didn't write anything, because the
 	// value is not a whole number of 64 bits, in decimal digits.
 	ErrWrongType = errors.New("the value is not a whole number")
@@ -199,8 +199,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == CodeResultPurged
 	case ErrSessionFull:
 		return e.Code == CodeSessionWindow
-	case ErrHistory:
-		return e.Code == CodeHistory
+	case ErrLineage:
+		return e.Code == CodeLineage
 	case ErrSnapshotGone:
 		return e.Code == CodeSnapshotGone
 	case ErrQuota:

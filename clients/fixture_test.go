@@ -111,7 +111,7 @@ type fakeCluster struct {
 	clientSockets []net.PacketConn         // sockets for further clients; all must exist before the network starts
 	replicas      map[epaxos.ReplicaID]*fakeReplica
 
-	histories map[epaxos.ReplicaID]epaxos.HistoryID
+	lineages  map[epaxos.ReplicaID]epaxos.LineageID
 	endpoints []string // what clients dial; nil for the address of replica 1
 }
 
@@ -130,15 +130,15 @@ type fakeReplica struct {
 
 func newFakeCluster(t *testing.T, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
-	return newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.HistoryID{}, rtts...)
+	return newFakeClusterWithLineages(t, map[epaxos.ReplicaID]epaxos.LineageID{}, rtts...)
 }
 
-// newFakeClusterWithHistories creates a fake cluster with replicas that may be in different histories of the cluster.
-func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]epaxos.HistoryID, rtts ...time.Duration) *fakeCluster {
+// newFakeClusterWithLineages creates a fake cluster with replicas that may be in different lineages of the cluster.
+func newFakeClusterWithLineages(t *testing.T, lineages map[epaxos.ReplicaID]epaxos.LineageID, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
 	w := &fakeCluster{
-		histories: histories,
-		t:         t, net: &simnet.Simnet{Router: &simnet.PerfectRouter{}},
+		lineages: lineages,
+		t:        t, net: &simnet.Simnet{Router: &simnet.PerfectRouter{}},
 		rtt: make(map[string]time.Duration), replicas: make(map[epaxos.ReplicaID]*fakeReplica),
 	}
 	for i, rtt := range rtts {
@@ -223,7 +223,7 @@ func (fc *fakeCluster) tryDial(opts ...clients.Option) (*clients.Client, error) 
 // start runs the replica's gateway until stop is called.
 func (r *fakeReplica) start() {
 	r.gateway = gateway.New(gateway.Config{
-		Proposer: r.proposer, Cluster: clusterID, HistoryID: r.cluster.histories[r.id], Replica: r.id,
+		Proposer: r.proposer, Cluster: clusterID, LineageID: r.cluster.lineages[r.id], Replica: r.id,
 		Members: r.cluster.members(),
 		Status: func(string) []byte {
 			if status := r.status.Load(); status != nil {

@@ -171,7 +171,7 @@ func (h *history) next(ctx context.Context) (changes []Change, more bool, err er
 	if !result.More {
 		h.request.Through = wire.ReadToken{}
 	}
-	return h.convert(&result, &reply, token.HistoryID), result.More, nil
+	return h.convert(&result, &reply, token.LineageID), result.More, nil
 }
 
 // isLacking reports whether a page has a gap that another voter may be able to fill.
@@ -191,7 +191,7 @@ func (h *history) send(ctx context.Context, at ReplicaID) (result wire.HistoryRe
 	return result, reply, err
 }
 
-func (h *history) convert(result *wire.HistoryResult, reply *Reply, id HistoryID) (changes []Change) {
+func (h *history) convert(result *wire.HistoryResult, reply *Reply, id LineageID) (changes []Change) {
 	if g := result.Gap; g != nil {
 		gap := Change{Type: EventGap, Time: timeOf(g.FromMillis), Until: timeOf(g.ToMillis), isHidden: g.IsHidden}
 		changes = append(changes, gap)
@@ -208,7 +208,7 @@ func (h *history) convert(result *wire.HistoryResult, reply *Reply, id HistoryID
 	return changes
 }
 
-func newChange(e *wire.HistoryChange, reply *Reply, id HistoryID) Change {
+func newChange(e *wire.HistoryChange, reply *Reply, id LineageID) Change {
 	c := Change{
 		Type: EventType(e.Kind), Key: string(e.Key), ID: ChangeID{id, e.Instance, e.Index},
 		Time: time.UnixMicro(int64(e.UnixMicros)), Undated: e.IsUndated,

@@ -19,14 +19,14 @@ type machine struct {
 	state *state.State
 	slot  epaxos.Slot
 
-	historyID epaxos.HistoryID
+	lineageID epaxos.LineageID
 }
 
-func newMachine() *machine { return newMachineInHistory(0) }
+func newMachine() *machine { return newMachineInLineage(0) }
 
-func newMachineInHistory(history epaxos.HistoryID) *machine {
-	m := &machine{state: state.New(emptyStore{}), historyID: history}
-	m.state.SetHistory(history)
+func newMachineInLineage(lineage epaxos.LineageID) *machine {
+	m := &machine{state: state.New(emptyStore{}), lineageID: lineage}
+	m.state.SetLineage(lineage)
 	return m
 }
 
@@ -45,7 +45,7 @@ func (m *machine) execute(request *gateway.Request) wire.ClientResponse {
 		if r.Session.IsZero() {
 			var random [12]byte
 			binary.BigEndian.PutUint64(random[:], uint64(m.slot+1))
-			r.Session = epaxos.NewSessionID(m.historyID, random)
+			r.Session = epaxos.NewSessionID(m.lineageID, random)
 		}
 		footprint, err = m.state.OperationFootprint(&r)
 	} else if footprint, err = (kv.Machine{}).Footprint(r.Payload); err == nil && !r.Session.IsZero() {
@@ -64,7 +64,7 @@ func (m *machine) execute(request *gateway.Request) wire.ClientResponse {
 	}
 	answer := wire.ClientResponse{
 		Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: results[0].Value,
-		Token: wire.AppendReadToken(nil, &wire.ReadToken{HistoryID: m.historyID, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
+		Token: wire.AppendReadToken(nil, &wire.ReadToken{LineageID: m.lineageID, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
 	}
 	switch results[0].Status {
 	case state.Executed:

@@ -31,7 +31,7 @@ type options struct {
 	probeInterval  time.Duration
 	name           string
 	cluster        [16]byte
-	historyID      HistoryID
+	lineageID      LineageID
 	policy         Policy
 	inFlightLimit  int
 	timeout        time.Duration
@@ -65,9 +65,9 @@ func WithName(name string) Option { return func(o *options) { o.name = name } }
 // it reaches is accepted.
 func WithCluster(id [16]byte) Option { return func(o *options) { o.cluster = id } }
 
-// WithHistory makes the client reject replicas of earlier histories, which may still be running beside a restored
+// WithLineage makes the client reject replicas of earlier lineages, which may still be running beside a restored
 // cluster. By default, they are only rejected after a replica of a later one has been found.
-func WithHistory(history HistoryID) Option { return func(o *options) { o.historyID = history } }
+func WithLineage(lineage LineageID) Option { return func(o *options) { o.lineageID = lineage } }
 
 // WithPolicy sets when the client moves to another replica.
 func WithPolicy(policy Policy) Option { return func(o *options) { o.policy = policy } }

@@ -74,8 +74,8 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 
 // sessionGoneReason explains why a session does not exist on the cluster.
 func (c *Client) sessionGoneReason(id SessionID) string {
-	if !id.InHistory(c.pool.history()) {
-		return "it never existed, or belongs to an earlier history of the cluster, which has since been restored from a " +
+	if !id.InLineage(c.pool.lineage()) {
+		return "it never existed, or belongs to an earlier lineage of the cluster, which has since been restored from a " +
 			"snapshot or continued by one replica"
 	}
 	return "it expired, was closed, or never existed"
@@ -151,8 +151,8 @@ func (c *Client) mergeResponseToken(token []byte) {
 		return
 	}
 	c.readTokenMu.Lock()
-	if c.pool.currentIsIn(t.HistoryID) && t.HistoryID < c.readToken.token.HistoryID {
-		c.readToken = ReadToken{} // the later history has turned out to be that of a removed replica
+	if c.pool.currentIsIn(t.LineageID) && t.LineageID < c.readToken.token.LineageID {
+		c.readToken = ReadToken{} // the later lineage has turned out to be that of a removed replica
 	}
 	c.readToken.token.Merge(t)
 	c.readTokenMu.Unlock()

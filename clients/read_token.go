@@ -17,7 +17,7 @@ type ReadToken struct{ token wire.ReadToken }
 // String returns a text that ParseReadToken can parse.
 func (t ReadToken) String() string {
 	var text strings.Builder
-	text.WriteString(t.token.HistoryID.String() + "." + strconv.FormatUint(uint64(t.token.Epoch), 10))
+	text.WriteString(t.token.LineageID.String() + "." + strconv.FormatUint(uint64(t.token.Epoch), 10))
 	for _, slot := range t.token.Deps {
 		text.WriteString("." + strconv.FormatUint(uint64(slot), 10))
 	}
@@ -28,7 +28,7 @@ func (t ReadToken) String() string {
 func ParseReadToken(text string) (ReadToken, error) {
 	parts := strings.Split(text, ".")
 	var t ReadToken
-	err := t.token.HistoryID.UnmarshalText([]byte(parts[0]))
+	err := t.token.LineageID.UnmarshalText([]byte(parts[0]))
 	if err != nil || len(parts) < 2 || len(parts)-2 > epaxos.VotersMax {
 		return ReadToken{}, fmt.Errorf("token %q: want the output of ReadToken.String", text)
 	}

@@ -112,8 +112,8 @@ func (t ReadToken) applyRange(_ *wire.Op, request *Request) { t.applyRead(reques
 // ReplicaID identifies a replica. IDs are never reused.
 type ReplicaID = epaxos.ReplicaID
 
-// HistoryID identifies the data of a cluster. Each restore creates a new history.
-type HistoryID = epaxos.HistoryID
+// LineageID identifies the data of a cluster. Each restore creates a new lineage.
+type LineageID = epaxos.LineageID
 
 // AtReplica selects the replica that serves the read. It can be a learner.
 func AtReplica(replica ReplicaID) ReadOption { return atReplica(replica) }

@@ -93,7 +93,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 			c.session.forceCheckpoint() // the request that we settle may be what keeps the records
 		}
 		err.Outcome = NotApplied
-		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
+		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeLineage && err.Code != CodeForbidden
 	case f.isIdempotent():
 		c.classifyError(f, err)
 	}

@@ -26,9 +26,9 @@ func (id SnapshotID) String() string { return id.id.String() }
 
 // ParseSnapshotID parses the result of SnapshotID.String.
 func ParseSnapshotID(text string) (SnapshotID, error) {
-	history, instance, _ := strings.Cut(text, "/")
+	lineage, instance, _ := strings.Cut(text, "/")
 	var id wire.SnapshotID
-	err := id.HistoryID.UnmarshalText([]byte(history))
+	err := id.LineageID.UnmarshalText([]byte(lineage))
 	if err == nil {
 		id.Instance, err = epaxos.ParseInstanceID(instance)
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 var testSnapshotID, _ = clients.ParseSnapshotID(wire.SnapshotID{
-	HistoryID: 7, Instance: epaxos.InstanceID{Epoch: 2, Replica: 3, Slot: 400},
+	LineageID: 7, Instance: epaxos.InstanceID{Epoch: 2, Replica: 3, Slot: 400},
 }.String())
 
 func serveSnapshotRead(request gateway.Request, done func(wire.ClientResponse)) {

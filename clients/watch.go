@@ -60,7 +60,7 @@ func (t EventType) String() string {
 
 // ChangeID identifies one change of one key. It is the same on every replica.
 type ChangeID struct {
-	HistoryID epaxos.HistoryID  // the cluster's history in which the change was made
+	LineageID epaxos.LineageID  // the cluster's lineage in which the change was made
 	Instance  epaxos.InstanceID // the command that made the change
 	Index     uint32            // position among the changes of the command
 }
@@ -227,7 +227,7 @@ func (w *Watch) popEvent() (Event, bool) {
 		rest := w.token.token.Partial
 		return Event{
 			Type: EventType(e.Kind), Key: string(e.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
-			Change: ChangeID{HistoryID: w.endToken.token.HistoryID, Instance: e.Instance, Index: e.Index},
+			Change: ChangeID{LineageID: w.endToken.token.LineageID, Instance: e.Instance, Index: e.Index},
 			More:   rest != nil && rest.Replica == e.Instance.Replica && rest.Slot == e.Instance.Slot,
 		}, true
 	case w.pendingMarker != 0:
@@ -388,7 +388,7 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 		w.token = w.endToken
 	case !w.started: // the watch begins with the state, of which no event has been returned yet
 		w.token = WatchToken{wire.WatchToken{
-			HistoryID: token.HistoryID, RangeHash: token.RangeHash, Cursor: []byte(w.span.From),
+			LineageID: token.LineageID, RangeHash: token.RangeHash, Cursor: []byte(w.span.From),
 		}}
 	}
 	w.started = true

@@ -9,62 +9,62 @@ import (
 	"time"
 )
 
-// HistoryID identifies a history of a cluster. A new one begins when a cluster is formed or restored, or when a single
+// LineageID identifies a lineage of a cluster. A new one begins when a cluster is formed or restored, or when a single
 // replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs that
-// clients store must include the history.
+// clients store must include the lineage.
 //
-// A history cannot know its predecessors, so the time of its beginning orders them: the upper 53 bits count ticks of
+// A lineage cannot know its predecessors, so the time of its beginning orders them: the upper 53 bits count ticks of
 // 2^-21 seconds since 1970, and the lower 11 are random.
-type HistoryID uint64
+type LineageID uint64
 
-const historyRandomBits = 11
+const lineageRandomBits = 11
 
-// NewHistoryID returns the ID of a history that begins at a time since 1970. It is greater than after.
-func NewHistoryID(now time.Duration, after HistoryID, random uint64) HistoryID {
+// NewLineageID returns the ID of a lineage that begins at a time since 1970. It is greater than after.
+func NewLineageID(now time.Duration, after LineageID, random uint64) LineageID {
 	ticks := uint64(now/time.Second)<<21 | uint64(now%time.Second)<<21/uint64(time.Second)
 	if after.Began() > now+time.Minute { // a wrong clock has dated it, so the time does not cover its changes
 		ticks = after.VersionFloor() + uint64(time.Hour/time.Second)<<21
 	}
-	return HistoryID(max(ticks, after.VersionFloor()+1)<<historyRandomBits | random&(1<<historyRandomBits-1))
+	return LineageID(max(ticks, after.VersionFloor()+1)<<lineageRandomBits | random&(1<<lineageRandomBits-1))
 }
 
-// Began returns the second in which the history has begun, as a time since 1970.
-func (h HistoryID) Began() time.Duration { return time.Duration(h>>32) * time.Second }
+// Began returns the second in which the lineage has begun, as a time since 1970.
+func (h LineageID) Began() time.Duration { return time.Duration(h>>32) * time.Second }
 
-// VersionFloor returns the lowest version of a key in this history (rule J9). It is above all versions of earlier
-// histories, because no cluster sustains two million changes of a key per second. It is below 2^53, so that JSON can
+// VersionFloor returns the lowest version of a key in this lineage (rule J9). It is above all versions of earlier
+// lineages, because no cluster sustains two million changes of a key per second. It is below 2^53, so that JSON can
 // carry it.
-func (h HistoryID) VersionFloor() uint64 { return uint64(h) >> historyRandomBits }
+func (h LineageID) VersionFloor() uint64 { return uint64(h) >> lineageRandomBits }
 
 // String returns 16 hexadecimal digits.
-func (h HistoryID) String() string { return fmt.Sprintf("%016x", uint64(h)) }
+func (h LineageID) String() string { return fmt.Sprintf("%016x", uint64(h)) }
 
-func (h HistoryID) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+func (h LineageID) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-func (h *HistoryID) UnmarshalText(text []byte) error {
+func (h *LineageID) UnmarshalText(text []byte) error {
 	number, err := strconv.ParseUint(string(text), 16, 64)
 	if err != nil || len(text) != 16 {
 		return fmt.Errorf("%q: need 16 hexadecimal digits", text)
 	}
-	*h = HistoryID(number)
+	*h = LineageID(number)
 	return nil
 }
 
-// SessionID identifies a client's session. It consists of the lower half of its history and 96 random bits, so it
+// SessionID identifies a client's session. It consists of the lower half of its lineage and 96 random bits, so it
 // cannot be guessed.
 type SessionID [16]byte
 
 // NewSessionID returns the ID of a new session.
-func NewSessionID(history HistoryID, random [12]byte) SessionID {
+func NewSessionID(lineage LineageID, random [12]byte) SessionID {
 	var id SessionID
-	binary.BigEndian.PutUint32(id[:], uint32(history))
+	binary.BigEndian.PutUint32(id[:], uint32(lineage))
 	copy(id[4:], random[:])
 	return id
 }
 
-// InHistory reports whether the session was opened in this history.
-func (id SessionID) InHistory(history HistoryID) bool {
-	return binary.BigEndian.Uint32(id[:]) == uint32(history)
+// InLineage reports whether the session was opened in this lineage.
+func (id SessionID) InLineage(lineage LineageID) bool {
+	return binary.BigEndian.Uint32(id[:]) == uint32(lineage)
 }
 
 // String returns 32 hexadecimal digits.

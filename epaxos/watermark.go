@@ -7,7 +7,7 @@ import (
 )
 
 // Watermarks (docs/internals/protocol, K) let a replica delete the instances that every replica has executed. Thus,
-// the required memory and disk space depend on what is in flight, and not on the whole history.
+// the required memory and disk space depend on what is in flight, and not on all that came before.
 
 // watermarks contains the progress of all replicas in each column.
 //

@@ -140,7 +140,7 @@ type Checksummer interface {
 type Versioner interface {
 	StateMachine
 	// RaiseVersion returns a value or a tombstone with a version of at least floor. For nil, it returns the tombstone that
-	// stands for all keys without a value. It is called for each key when a history begins, and must be pure.
+	// stands for all keys without a value. It is called for each key when a lineage begins, and must be pure.
 	RaiseVersion(saved []byte, floor uint64) (raised []byte, err error)
 }
 

@@ -112,7 +112,7 @@ func (c *call) outcome(a *replica.Answer) (wire.Outcome, error) {
 	case state.Failed:
 		return wire.OutcomeNotApplied, a.Failure
 	case state.SessionGone:
-		if !c.Session.InHistory(a.Token.HistoryID) {
+		if !c.Session.InLineage(a.Token.LineageID) {
 			return wire.OutcomeUnknown, errForeignSession
 		}
 	}

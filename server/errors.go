@@ -64,10 +64,10 @@ var (
 	// errAborted is the error for replica.Answer.Aborted.
 	errAborted = wire.RefuseForNow(wire.CodeUnavailable,
 		"the epoch ended before the request was executed, and this replica cannot repeat it")
-	// errForeignSession is the error for a request whose session does not belong to this history. Nothing tells an ID of
-	// an earlier history from a random number, so the text has to cover both. The code makes a client open a new session.
+	// errForeignSession is the error for a request whose session does not belong to this lineage. Nothing tells an ID of
+	// an earlier lineage from a random number, so the text has to cover both. The code makes a client open a new session.
 	errForeignSession = wire.Refuse(wire.CodeSessionGone, "its ID names a session that was never opened in this "+
-		"history of the cluster. If the session is from an earlier history, the write may have taken effect there. If you "+
+		"lineage of the cluster. If the session is from an earlier lineage, the write may have taken effect there. If you "+
 		"meant an idempotency key, it has had no effect: 32 hexadecimal digits, a slash and a number always name a "+
 		"session, so use another separator")
 	// errMissedEpochEnd is the error for replica.Answer.Unknown.

@@ -76,7 +76,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		reserveBytes: cmp.Or(config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
 	result.caller = forming.NewCaller(s.credential.ClientConfig())
-	result.Position = api.Position{HistoryID: result.Members.HistoryID, Epoch: result.Members.Epoch}
+	result.Position = api.Position{LineageID: result.Members.LineageID, Epoch: result.Members.Epoch}
 	result.Position.Commands = survivor.ExecutedCommands
 	for _, u := range users {
 		result.Users = append(result.Users, publicUser(&u))
@@ -111,7 +111,7 @@ func (s *Survivor) CheckOthers(ctx context.Context) (silent []string, err error)
 		if _, isVoter, _ := d.Members.Find(d.Replica); isVoter && d.Ready {
 			return nil, fmt.Errorf("%w: %s works, and has a quorum without %s", ErrBetterSurvivor, d.Name, s.Name)
 		}
-		position := api.Position{HistoryID: d.History, Epoch: uint64(d.Members.Epoch), Commands: d.Commands}
+		position := api.Position{LineageID: d.Lineage, Epoch: uint64(d.Members.Epoch), Commands: d.Commands}
 		if position.Compare(best) > 0 {
 			best = position
 			err = fmt.Errorf("%w: %s is at %v, and %s only at %v", ErrBetterSurvivor, d.Name, best, s.Name, s.Position)
@@ -120,9 +120,9 @@ func (s *Survivor) CheckOthers(ctx context.Context) (silent []string, err error)
 	return silent, err
 }
 
-// Force makes the replica the only voter of a new history. This is durable when it returns. The commands in Losses are
+// Force makes the replica the only voter of a new lineage. This is durable when it returns. The commands in Losses are
 // lost. It writes every key again, and must be repeated if it is interrupted. The other members stop with ErrSuperseded
-// when they reach this one. Until then, a quorum of them continues the old history. Call CheckOthers first.
+// when they reach this one. Until then, a quorum of them continues the old lineage. Call CheckOthers first.
 func (s *Survivor) Force() (api.Members, error) {
 	if last := time.Unix(0, int64(s.node.LastTime)); time.Until(last) > forming.ClockTolerance {
 		return api.Members{}, fmt.Errorf("nothing was changed: the clock of this machine is behind %s, at which the "+
@@ -133,11 +133,11 @@ func (s *Survivor) Force() (api.Members, error) {
 		return api.Members{}, fmt.Errorf("nothing was changed: writing every key again needs %d MiB of free space for "+
 			"%s, which has %d: make room, or move the directory", needed>>20, s.dir, usage.FreeBytes>>20)
 	}
-	history, err := identity.NewHistory(time.Now(), s.Members.HistoryID)
+	lineage, err := identity.NewLineage(time.Now(), s.Members.LineageID)
 	if err != nil {
 		return api.Members{}, err
 	}
-	members, err := s.node.ForceNewEpoch(history)
+	members, err := s.node.ForceNewEpoch(lineage)
 	if err == nil {
 		err = clearSuperseded(s.dir)
 	}

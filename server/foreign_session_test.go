@@ -10,7 +10,7 @@ import (
 )
 
 // Rule O8. A client that has outlived a restore only opens a new session if it is told that its session is gone.
-func TestSessionOfAnotherHistoryIsGone(t *testing.T) {
+func TestSessionOfAnotherLineageIsGone(t *testing.T) {
 	t.Parallel()
 	ctx, client := testContext(t), servertest.Start(t)
 	foreign := clients.RequestID{Session: clients.SessionID{1, 2, 3, 4, 5}, Number: 1}

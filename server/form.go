@@ -41,7 +41,7 @@ type FormOptions struct {
 type FormResult struct {
 	Existed bool     // whether it had been formed before
 	Names   []string // the replicas that have responded, sorted
-	History api.HistoryID
+	Lineage api.LineageID
 	Users   []api.User // the users of the backup and the administrator, sorted by name
 }
 
@@ -53,7 +53,7 @@ var ErrIncomplete = forming.ErrIncomplete
 // cluster from these replicas. If they are all members of one cluster already, it succeeds without a change. If only
 // some are, and the others are empty, it returns an error that says what to do.
 //
-// With a backup, the cluster begins a new history with its keys, users and revocations. Each replica receives the whole
+// With a backup, the cluster begins a new lineage with its keys, users and revocations. Each replica receives the whole
 // file, and needs the disk space to keep it until it has started. A backup that is not a regular file, or has an
 // earlier format, is first copied to os.TempDir.
 func Form(ctx context.Context, o FormOptions) (FormResult, error) {
@@ -70,9 +70,9 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 		Goal: forming.Goal{
 			F: *cmp.Or(o.F, &auto), E: *cmp.Or(o.E, &auto), Now: time.Now,
 			Origin: forming.Origin{Admin: admin, AdminIssuedAt: issuedAt, ConfirmUsers: o.ConfirmUsers},
-			NewHistory: func(now time.Time, after epaxos.HistoryID) epaxos.HistoryID {
-				history, _ := identity.NewHistory(now, after) // crypto/rand never fails
-				return history
+			NewLineage: func(now time.Time, after epaxos.LineageID) epaxos.LineageID {
+				lineage, _ := identity.NewLineage(now, after) // crypto/rand never fails
+				return lineage
 			},
 		},
 		Endpoints: o.Endpoints, Progress: o.Progress,
@@ -97,7 +97,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	}
 	for _, d := range survey {
 		if d.Replica != 0 {
-			result.Names, result.History = append(result.Names, d.Name), d.History
+			result.Names, result.Lineage = append(result.Names, d.Name), d.Lineage
 		}
 	}
 	slices.Sort(result.Names)

@@ -35,7 +35,7 @@ func (s *Server) handleCall(call *transport.IncomingCall) []byte {
 // serveCall serves a call, and adds to the description what the caller may know.
 func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description) error {
 	view := s.published.members.Load()
-	d.Forced, d.History, d.Started = view.members.HistoryID != d.History, view.members.HistoryID, true
+	d.Forced, d.Lineage, d.Started = view.members.LineageID != d.Lineage, view.members.LineageID, true
 	if caller := call.Caller; caller.IsReplica() {
 		if err := identity.CheckNotRevoked(call.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
 			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", call.Addr)

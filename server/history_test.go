@@ -45,7 +45,7 @@ func TestOldQuorumStopsAfterForce(t *testing.T) {
 	require.ErrorIs(t, err, server.ErrSuperseded, "it must remember, if the survivor is out of reach")
 }
 
-// Without a backup, nothing is left of the earlier history, whose tokens a resource may still remember.
+// Without a backup, nothing is left of the earlier lineage, whose tokens a resource may still remember.
 func TestClusterThatIsFormedAgainBeginsAboveTheOldOne(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 1, false)

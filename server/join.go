@@ -181,7 +181,7 @@ func (w *waitingReplica) update(change func(forming.Record) (forming.Record, err
 		w.finish(w.saveErr)
 	}
 	if w.saveErr == nil && next.Replica != 0 {
-		w.log.Info("the replica has become a member", "replica", next.Replica, "history", next.Plan.Members.HistoryID)
+		w.log.Info("the replica has become a member", "replica", next.Replica, "history", next.Plan.Members.LineageID)
 	}
 	return w.saveErr
 }

@@ -122,14 +122,14 @@ func TestFormNeedsAllReplicasAndIsSafeToRepeat(t *testing.T) {
 		})
 	}
 	commands.Wait()
-	require.Equal(t, results[0].History, results[1].History)
+	require.Equal(t, results[0].Lineage, results[1].Lineage)
 	for _, r := range empty {
-		require.Equal(t, results[0].History, r.Await().Status().Members.HistoryID)
+		require.Equal(t, results[0].Lineage, r.Await().Status().Members.LineageID)
 	}
 	must(c.Dial(ctx).Put(ctx, "colour", []byte("blue")))(t)
 	c.Restart(0)
 	again := must(server.Form(ctx, c.formOptions()))(t)
-	require.Equal(t, server.FormResult{Existed: true, Names: []string{"n1", "n2", "n3"}, History: results[0].History}, again)
+	require.Equal(t, server.FormResult{Existed: true, Names: []string{"n1", "n2", "n3"}, Lineage: results[0].Lineage}, again)
 	requireValue(ctx, t, c.Dial(ctx), 0, "blue")
 }
 

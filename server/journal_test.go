@@ -153,7 +153,7 @@ func TestHistoryIsPrivate(t *testing.T) {
 		historyOf(ctx, t, shop, clients.Prefix("shop/")))
 	require.ErrorIs(t, firstError(shop.History(ctx, clients.Span{}, time.Time{})), clients.ErrForbidden)
 	laterPage := base64.RawURLEncoding.EncodeToString(wire.AppendHistoryRequest(nil, &wire.HistoryRequest{
-		Through: wire.ReadToken{HistoryID: c.Servers[0].Status().Members.HistoryID, Epoch: 1, Deps: make(epaxos.Dependencies, 3)},
+		Through: wire.ReadToken{LineageID: c.Servers[0].Status().Members.LineageID, Epoch: 1, Deps: make(epaxos.Dependencies, 3)},
 	}))
 	_, err = shop.HistoryPage(ctx, clients.Span{}, time.Time{}, laterPage) // it needs no read, so the replica must refuse it
 	require.ErrorIs(t, err, clients.ErrForbidden, "violation of watch: history shows too much or too little")

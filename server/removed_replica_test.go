@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-func TestRemovedReplicaWithALaterHistoryGetsNoClients(t *testing.T) {
+func TestRemovedReplicaWithALaterLineageGetsNoClients(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), newHastyCluster(t, 3, false)
 	c.StartAll()

@@ -21,7 +21,7 @@ var errBusyLease = wire.RefuseForNow(wire.CodeOverloaded,
 func (s *Server) newSessionID() epaxos.SessionID {
 	var random [12]byte
 	_, _ = rand.Read(random[:]) // never fails
-	return epaxos.NewSessionID(s.published.status.Load().Members.HistoryID, random)
+	return epaxos.NewSessionID(s.published.status.Load().Members.LineageID, random)
 }
 
 // submitSession passes an operation on a session to the event loop.

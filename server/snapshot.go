@@ -17,18 +17,18 @@ import (
 // Snapshots and the parts of backups (rules Q5 and Q6).
 
 // parseSnapshotID decodes a snapshot ID and returns the instance that created the snapshot. It fails if the snapshot
-// belongs to another history.
+// belongs to another lineage.
 func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
 	snapshot, err := wire.DecodeSnapshotID(name)
 	if err != nil {
 		return epaxos.InstanceID{}, fmt.Errorf("invalid snapshot ID: %w", err)
 	}
-	return snapshot.Instance, s.checkHistory(snapshot)
+	return snapshot.Instance, s.checkLineage(snapshot)
 }
 
-func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
-	if snapshot.HistoryID != s.published.status.Load().Members.HistoryID {
-		return fmt.Errorf("the snapshot: %w", replica.ErrOtherHistory)
+func (s *Server) checkLineage(snapshot wire.SnapshotID) error {
+	if snapshot.LineageID != s.published.status.Load().Members.LineageID {
+		return fmt.Errorf("the snapshot: %w", replica.ErrOtherLineage)
 	}
 	return nil
 }
@@ -37,7 +37,7 @@ func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
 func (s *Server) extendSnapshot(c *call) error {
 	x, err := wire.DecodeSnapshotExtension(c.Payload)
 	if err == nil {
-		err = s.checkHistory(x.Snapshot)
+		err = s.checkLineage(x.Snapshot)
 	}
 	if err != nil {
 		return wrapInvalid(err)

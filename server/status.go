@@ -112,7 +112,7 @@ func (l *loop) publishStatus() {
 	}
 	for _, snapshot := range n.Snapshots {
 		status.Snapshots = append(status.Snapshots, api.SnapshotStatus{
-			ID:     wire.SnapshotID{HistoryID: n.Members.HistoryID, Instance: snapshot.ID}.String(),
+			ID:     wire.SnapshotID{LineageID: n.Members.LineageID, Instance: snapshot.ID}.String(),
 			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
 	}
@@ -170,7 +170,7 @@ func (s *Server) StatusNow() Status {
 func membersStatus(m *wire.Members) api.Members {
 	status := api.Members{
 		Epoch: uint64(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica,
-		HistoryID: m.HistoryID, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
+		LineageID: m.LineageID, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
 	}
 	for _, l := range m.LocalReads {
 		status.LocalReads = append(status.LocalReads, api.LocalPrefix{Prefix: l.Prefix, Readers: slices.Clone(l.Readers)})

@@ -319,9 +319,9 @@ func TestTwoMembersWithOneNameAndAddress(t *testing.T) {
 	})
 }
 
-// A replica of an old history may run at the address of a restored one, with a valid certificate. It must not tell the
+// A replica of an old lineage may run at the address of a restored one, with a valid certificate. It must not tell the
 // restored replicas that their IDs were removed (rule M19).
-func TestAnotherHistoryReportsNoRemoval(t *testing.T) {
+func TestAnotherLineageReportsNoRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		old := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(5, 1).InEpoch(5, 3), nil))
@@ -329,7 +329,7 @@ func TestAnotherHistoryReportsNoRemoval(t *testing.T) {
 		notMemberErrs := make(chan string, 100)
 		restored := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(1, 1, 2), notMemberErrs))
 		time.Sleep(5 * time.Second)
-		require.Contains(t, restored.status(t, 1).LastError, "different histories")
+		require.Contains(t, restored.status(t, 1).LastError, "different lineages")
 		require.Empty(t, notMemberErrs)
 		require.Empty(t, old.peerUps)
 	})

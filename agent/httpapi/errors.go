@@ -43,7 +43,7 @@ var reasons = []struct {
 	{clients.ErrOutcomeForgotten, http.StatusGone, "forgotten"},
 	{clients.ErrResultPurged, http.StatusGone, "result_purged"},
 	{clients.ErrSnapshotGone, http.StatusGone, "snapshot_gone"},
-	{clients.ErrHistory, http.StatusGone, "other_history"},
+	{clients.ErrLineage, http.StatusGone, "other_history"},
 	{clients.ErrInvalid, http.StatusBadRequest, "invalid"},
 	{clients.ErrLimit, http.StatusBadRequest, "invalid"},
 	{recipes.ErrName, http.StatusBadRequest, "invalid"},

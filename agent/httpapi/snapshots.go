@@ -34,7 +34,7 @@ func releaseSnapshot(ctx context.Context, r *request, in snapshot) (released, er
 		return released{}, err
 	}
 	err = r.user.Client.OpenSnapshot(id).Release(ctx)
-	if errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid) || errors.Is(err, clients.ErrHistory) {
+	if errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid) || errors.Is(err, clients.ErrLineage) {
 		return released{}, err
 	}
 	return released{Succeeded: err == nil}, nil // no error, because the other replicas may have dropped it

@@ -87,7 +87,7 @@ func (s Source) Load() (Profile, error) {
 			identity.Name{Cluster: name.Cluster, Client: "USER"})
 	}
 	return Profile{
-		Cluster: name.ClusterID(), HistoryID: file.HistoryID, Endpoints: s.Endpoints, TLS: credential.ClientConfig(),
+		Cluster: name.ClusterID(), LineageID: file.LineageID, Endpoints: s.Endpoints, TLS: credential.ClientConfig(),
 		ClusterName: name.Cluster, User: name.Client, Warnings: credential.Warnings(time.Now()), credential: credential,
 	}, nil
 }

@@ -85,7 +85,7 @@ func (s *State) datedRights(u *wire.User) (rights []wire.DatedRight, err error) 
 	if err != nil {
 		return nil, fmt.Errorf("dates of the rights of user %q: %w", u.Name, err)
 	}
-	if found && record.HistoryID == s.historyID {
+	if found && record.LineageID == s.lineageID {
 		return record.List, nil
 	}
 	for _, prefix := range readablePrefixes(u) {
@@ -110,7 +110,7 @@ func (s *State) dateRights(id epaxos.InstanceID, before, after *wire.User) error
 		s.Delete(epaxos.SpaceControl, key)
 		return nil
 	}
-	record := wire.DatedRights{HistoryID: s.historyID, List: redate(old, readablePrefixes(after), id)}
+	record := wire.DatedRights{LineageID: s.lineageID, List: redate(old, readablePrefixes(after), id)}
 	s.Put(epaxos.SpaceControl, key, wire.AppendDatedRights(nil, &record))
 	return nil
 }
@@ -143,7 +143,7 @@ func GainsKeys(before, after *wire.User) bool {
 	return !after.Admin && !before.Admin && !permitsAll(before, epaxos.Read, readablePrefixes(after))
 }
 
-// purges returns the purges of the current history.
+// purges returns the purges of the current lineage.
 func (s *State) purges() (purges wire.Purges, err error) {
 	body, found, err := s.Get(epaxos.SpaceControl, wire.PurgesKey)
 	if err == nil && found {
@@ -152,8 +152,8 @@ func (s *State) purges() (purges wire.Purges, err error) {
 	if err != nil {
 		return purges, fmt.Errorf("list of purges: %w", err)
 	}
-	if purges.HistoryID != s.historyID {
-		return wire.Purges{HistoryID: s.historyID}, nil
+	if purges.LineageID != s.lineageID {
+		return wire.Purges{LineageID: s.lineageID}, nil
 	}
 	return purges, nil
 }
@@ -165,7 +165,7 @@ func (s *State) addPurge(id epaxos.InstanceID, p *wire.Purge) error {
 	if err != nil {
 		return err
 	}
-	keys, allKeys := wire.NewPurgedKeys(s.historyID, p.Name, p.IsKey), wire.NewPurgedKeys(s.historyID, "", false)
+	keys, allKeys := wire.NewPurgedKeys(s.lineageID, p.Name, p.IsKey), wire.NewPurgedKeys(s.lineageID, "", false)
 	isReplaced := func(earlier wire.Purged) bool { return keys == allKeys || earlier.PurgedKeys == keys }
 	purges.List = slices.DeleteFunc(purges.List, isReplaced)
 	if len(purges.List) == wire.PurgesMax {
@@ -180,13 +180,13 @@ func (s *State) addPurge(id epaxos.InstanceID, p *wire.Purge) error {
 
 // purgeIndex finds the purges of a key with one hash for each length of a purged name.
 type purgeIndex struct {
-	historyID epaxos.HistoryID
+	lineageID epaxos.LineageID
 	newest    []wire.Purged // one for each length and kind, newest first
 	instances map[wire.PurgedKeys]epaxos.InstanceID
 }
 
 func newPurgeIndex(purges *wire.Purges) *purgeIndex {
-	index := &purgeIndex{historyID: purges.HistoryID, instances: map[wire.PurgedKeys]epaxos.InstanceID{}}
+	index := &purgeIndex{lineageID: purges.LineageID, instances: map[wire.PurgedKeys]epaxos.InstanceID{}}
 	for _, p := range slices.Backward(purges.List) {
 		index.instances[p.PurgedKeys] = p.Instance
 		isAlike := func(newer wire.Purged) bool { return newer.Length == p.Length && newer.IsKey == p.IsKey }
@@ -206,7 +206,7 @@ func (index *purgeIndex) hides(key string, before *wire.InstanceSet) bool {
 		if len(key) < length || p.IsKey && len(key) > length {
 			continue
 		}
-		id, isPurged := index.instances[wire.NewPurgedKeys(index.historyID, key[:length], p.IsKey)]
+		id, isPurged := index.instances[wire.NewPurgedKeys(index.lineageID, key[:length], p.IsKey)]
 		if isPurged && !before.Has(id) {
 			return true
 		}

@@ -51,11 +51,11 @@ func (s *sessionTest) nextInstance() epaxos.InstanceID {
 	return epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: s.lastSlot}
 }
 
-// sessionOf returns a session ID of a history.
-func sessionOf(history epaxos.HistoryID, number uint64) epaxos.SessionID {
+// sessionOf returns a session ID of a lineage.
+func sessionOf(lineage epaxos.LineageID, number uint64) epaxos.SessionID {
 	var random [12]byte
 	binary.BigEndian.PutUint64(random[:], number)
-	return epaxos.NewSessionID(history, random)
+	return epaxos.NewSessionID(lineage, random)
 }
 
 func requestCommand(t *testing.T, session epaxos.SessionID, number uint64, op wire.Op) *epaxos.Command {
@@ -272,13 +272,13 @@ func TestReusedRequestIDIsRejected(t *testing.T) {
 
 // Clients of the old cluster may still use the sessions in a restored state. They must not be able to execute requests,
 // but it must be possible to end these sessions (rule O8).
-func TestSessionOfAnotherHistory(t *testing.T) {
+func TestSessionOfAnotherLineage(t *testing.T) {
 	s := newSessionTest(t)
 	id, lease := s.open(), s.grantLease()
 	s.put("leased", lease)
 	s.increment(id, 1)
 	before := s.counterValue()
-	s.state.SetHistory(1)
+	s.state.SetLineage(1)
 	if r := s.increment(id, 1); r.Status != state.SessionGone {
 		t.Errorf("a copy of a request: %+v", r)
 	}
@@ -293,7 +293,7 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 		}
 	}
 	if r := s.leaseOp(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 1}, nil); !r.NotFound {
-		t.Errorf("a session of the history before can be opened: %+v", r)
+		t.Errorf("a session of the lineage before can be opened: %+v", r)
 	}
 	if r := s.do(putWithLease("late", lease)); r.Status != wire.OpLeaseGone || s.get("late").Found {
 		t.Errorf("a put under the lease: %+v", r)

@@ -80,7 +80,7 @@ func (c *cluster) dialEpaxos(
 	ctx context.Context, access profile.Profile, member int, options ...clients.Option,
 ) (epaxosStore, error) {
 	options = append(options,
-		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.HistoryID))
+		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithLineage(access.LineageID))
 	if router := c.network.router; router != nil {
 		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {
 			return router.ListenPacket(member)

@@ -115,9 +115,9 @@ func FuzzConvertPart(f *testing.F) {
 	const cluster, members = "\xc4\x10cluster-of-16-by", "\x01\x00\x00\x01\x91\x95\x01\x01\xc4\x01f\xa1a\xa1n\x90\x02"
 	f.Add(false, []byte("\x94\x01\x93"+cluster+"\x01\x97"+members+"\x91\x92\xc4\x02\x00a\xc4\x08"+version1+"\xc3"))
 	f.Add(true, []byte("\x93\x92"+cluster+"\x98"+members+"\x07\x91\x92\xc4\x02\x00a\xc4\x0b"+withExpiry+"\x01\x02\x03\xc3"))
-	f.Fuzz(func(t *testing.T, hasHistory bool, body []byte) {
+	f.Fuzz(func(t *testing.T, hasLineage bool, body []byte) {
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(body)+1<<20, func() {
-			c := converter{earlierFormat: earlierFormat{hasHistory}, keyValue: true, starts: map[string]int64{}}
+			c := converter{earlierFormat: earlierFormat{hasLineage}, keyValue: true, starts: map[string]int64{}}
 			c.convertPart(body)
 		})
 	})

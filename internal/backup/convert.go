@@ -21,13 +21,13 @@ import (
 // This file has all that we know about the backups of commits c6335161 and b62f05fd. Only commands use it, so replicas
 // only see today's format. Both have today's first line and frames, and differ in their parts:
 //
-//	c6335161  [id, [cluster, replica, members] or nil, entries, last]. It has no histories, users or TTLs. Deleted keys
+//	c6335161  [id, [cluster, replica, members] or nil, entries, last]. It has no lineages, users or TTLs. Deleted keys
 //	          are among the others, sessions have other IDs, and the counts at the end cover all entries.
 //	b62f05fd  [[cluster, members] or nil, entries, last]. Values do not have the start of their TTL, timers have the time
 //	          that is left instead, and the first user is called "client".
 
 // earlierFormat is one of the two.
-type earlierFormat struct{ hasHistory bool }
+type earlierFormat struct{ hasLineage bool }
 
 // earlierFormatOf looks at the beginning of a backup. It returns nil unless that has an earlier format.
 func earlierFormatOf(in *bufio.Reader) *earlierFormat {
@@ -41,7 +41,7 @@ func earlierFormatOf(in *bufio.Reader) *earlierFormat {
 	case part[0] == arrayOf|4:
 		return &earlierFormat{}
 	case part[membersAt] == arrayOf|8:
-		return &earlierFormat{hasHistory: true}
+		return &earlierFormat{hasLineage: true}
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (c *converter) convertPart(body []byte) (wire.SnapshotPart, error) {
 		switch {
 		case len(e.Key) == 0:
 			return part, errors.New("an empty key")
-		case !c.hasHistory:
+		case !c.hasLineage:
 			c.counts.KeyCount, c.counts.Bytes = c.counts.KeyCount+1, c.counts.Bytes+uint64(len(e.Key)+len(e.Value))
 			part.Entries = c.appendOfC6335161(part.Entries, e)
 			continue
@@ -115,7 +115,7 @@ func (c *converter) convertPart(body []byte) (wire.SnapshotPart, error) {
 		part.Entries = append(c.appendFirstUser(part.Entries, string(e.Key)), c.convertOfB62f05fd(e))
 	}
 	switch {
-	case old.Last && c.hasHistory:
+	case old.Last && c.hasLineage:
 		part.Entries = c.appendFirstUser(part.Entries, "\xff")
 	case old.Last && c.floor > 0:
 		part.Entries = append(part.Entries, wire.SnapshotEntry{
@@ -149,13 +149,13 @@ func (f earlierFormat) cutHeader(body []byte) (h *wire.SnapshotHeader, rest []by
 		return all
 	}
 	array()
-	if !f.hasHistory {
+	if !f.hasLineage {
 		number()
 	}
 	if array() > 0 {
 		h = &wire.SnapshotHeader{}
 		copy(h.Cluster[:], blob())
-		if !f.hasHistory {
+		if !f.hasLineage {
 			number()
 		}
 		array()
@@ -163,8 +163,8 @@ func (f earlierFormat) cutHeader(body []byte) (h *wire.SnapshotHeader, rest []by
 		m.Epoch, m.F, m.E = epaxos.Epoch(number()), int(number()), int(number())
 		number() // today's first format level includes all of theirs
 		m.Format, m.Voters, m.Learners, m.NextReplica = 1, members(), members(), epaxos.ReplicaID(number())
-		if f.hasHistory {
-			m.HistoryID = epaxos.HistoryID(number())
+		if f.hasLineage {
+			m.LineageID = epaxos.LineageID(number())
 		}
 	}
 	return h, body[len(body)-in.Len():], err

@@ -176,7 +176,7 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 		voters = append(voters, wire.Member{Replica: m.Replica, Incarnation: m.Incarnation, Addr: m.Addr, Name: m.Name})
 	}
 	auto := forming.Auto
-	members := forming.FirstMembers(voters, *cmp.Or(o.F, &auto), *cmp.Or(o.E, &auto), wire.Format, cluster.HistoryID)
+	members := forming.FirstMembers(voters, *cmp.Or(o.F, &auto), *cmp.Or(o.E, &auto), wire.Format, cluster.LineageID)
 	if err := cmp.Or(members.Validate(), config.Write(filepath.Join(nodeDir, configFile), c)); err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ var codeTexts = map[wire.Code]string{
 	wire.CodeAboveWindow:     "beyond the window of the session",
 	wire.CodeSettled:         "settled as not applied",
 	wire.CodeRequestIDReused: "name used by another request",
-	wire.CodeOtherHistory:    "of another history",
+	wire.CodeOtherLineage:    "of another lineage",
 	wire.CodeSnapshotGone:    "snapshot gone",
 	wire.CodeForbidden:       "forbidden",
 	wire.CodeOverBudget:      "over budget",

@@ -204,7 +204,7 @@ func TestWrite(t *testing.T) {
 func TestProfile(t *testing.T) {
 	dir := t.TempDir()
 	want := Profile{
-		HistoryID: 17, Endpoints: []string{"a:1", "[::1]:2"},
+		LineageID: 17, Endpoints: []string{"a:1", "[::1]:2"},
 		CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "client.pem"), Key: "/elsewhere/client.key",
 	}
 	path := filepath.Join(dir, "client.yaml")

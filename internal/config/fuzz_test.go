@@ -91,7 +91,7 @@ func FuzzProfile(f *testing.F) {
 		path := filepath.Join(t.TempDir(), "again.yaml")
 		require.NoError(t, WriteProfile(path, p))
 		read, err := LoadProfile(path)
-		if err != nil || len(read.Endpoints) != len(p.Endpoints) || read.HistoryID != p.HistoryID {
+		if err != nil || len(read.Endpoints) != len(p.Endpoints) || read.LineageID != p.LineageID {
 			t.Fatalf("violation of integrity: wrote %+v, read %+v, %v", p, read, err)
 		}
 	})

@@ -152,7 +152,7 @@ var keys = []Key{
 }
 
 var profileKeys = []Key{
-	{Name: "history", kind: kindHistory, Default: "0000000000000000",
+	{Name: "history", kind: kindLineage, Default: "0000000000000000",
 		Help: "epaxos member sets it, so that clients reject replicas from before a restore"},
 	{Name: "endpoints", kind: kindAddresses, Required: true, Help: "addresses of replicas"},
 	{Name: "ca", kind: kindPath, Required: true,

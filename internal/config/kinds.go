@@ -19,7 +19,7 @@ import (
 type kind string
 
 const (
-	kindHistory   kind = "16 hex digits"
+	kindLineage   kind = "16 hex digits"
 	kindCount     kind = "count"
 	kindName      kind = "text"
 	kindPath      kind = "path" // in a file, it is relative to that file's directory

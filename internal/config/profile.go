@@ -11,7 +11,7 @@ import (
 // Profile contains what a client requires to connect to a cluster. Paths are absolute, or relative to the working
 // directory.
 type Profile struct {
-	HistoryID epaxos.HistoryID `mapstructure:"history"`   // earliest history that the client accepts; 0 accepts all
+	LineageID epaxos.LineageID `mapstructure:"history"`   // earliest lineage that the client accepts; 0 accepts all
 	Endpoints []string         `mapstructure:"endpoints"` // host:port of replicas, nearest first
 	CA        string           `mapstructure:"ca"`
 	Cert      string           `mapstructure:"cert"`

@@ -86,10 +86,10 @@ func TestTextsCountAsTheyAreWritten(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{filepath.Join(filepath.Dir(path), text), text, text}, append([]string{c.Dir, c.Name}, c.Admin.OSUsers...))
 	}
-	for _, history := range []string{"1234e00000000002", "0000000000000017", "1234567890123456"} {
-		p, err := LoadProfile(writeTempFile(t, "history: "+history+"\nendpoints: a:1\nca: a\ncert: b\nkey: /010\n"))
+	for _, lineage := range []string{"1234e00000000002", "0000000000000017", "1234567890123456"} {
+		p, err := LoadProfile(writeTempFile(t, "history: "+lineage+"\nendpoints: a:1\nca: a\ncert: b\nkey: /010\n"))
 		require.NoError(t, err)
-		require.Equal(t, history, p.HistoryID.String())
+		require.Equal(t, lineage, p.LineageID.String())
 	}
 }
 

@@ -109,7 +109,7 @@ func (w *writer) formatScalar(k kind, value reflect.Value) string {
 		text = relativePath(w.dir, text)
 	}
 	switch k {
-	case kindName, kindNames, kindPath, kindAddress, kindAddresses, kindHistory:
+	case kindName, kindNames, kindPath, kindAddress, kindAddresses, kindLineage:
 		return strconv.Quote(text) // Go and YAML quote printable text in the same way
 	}
 	return text

@@ -63,9 +63,9 @@ type Description struct {
 
 	// The remaining fields are zero while the replica waits.
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
-	History epaxos.HistoryID `json:"history,omitempty"`
+	Lineage epaxos.LineageID `json:"history,omitempty"`
 	Origin                   // that of the plan, if it is one of the first members
-	Forced  bool             `json:"forced,omitempty"`  // whether it has begun this history as a survivor
+	Forced  bool             `json:"forced,omitempty"`  // whether it has begun this lineage as a survivor
 	Started bool             `json:"started,omitempty"` // whether it has opened its store
 	// Members are its current members. They are nil until it has a state, and if the caller has no access.
 	Members *Members `json:"members,omitempty"`
@@ -82,7 +82,7 @@ func (d *Description) SetRecord(r Record) {
 	if r.Replica == 0 {
 		d.Prepared, d.Superseded = r.Plan, r.Superseded
 	} else {
-		d.Replica, d.History, d.Origin = r.Replica, r.Plan.history(), r.Plan.Origin
+		d.Replica, d.Lineage, d.Origin = r.Replica, r.Plan.lineage(), r.Plan.Origin
 	}
 }
 

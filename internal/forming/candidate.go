@@ -48,7 +48,7 @@ func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s 
 		}
 	}
 	self.CallTime = time.Since(began)
-	if err := first.Survey.CheckSameHistory(); err != nil {
+	if err := first.Survey.CheckSameLineage(); err != nil {
 		return nil, err.Error()
 	}
 	members := first.Survey.newestMembers()

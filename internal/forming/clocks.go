@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// ClockTolerance is how far the clocks that date a new history may differ. It includes the delay of a response.
+// ClockTolerance is how far the clocks that date a new lineage may differ. It includes the delay of a response.
 const ClockTolerance = 5 * time.Second
 
-// agreedTime returns the time of a new history (rule J9): the median of the clocks of the listed replicas and the
+// agreedTime returns the time of a new lineage (rule J9): the median of the clocks of the listed replicas and the
 // command, if a majority is near it.
 func (g *Goal) agreedTime(s Survey, listed []string) (time.Time, error) {
 	offsets, texts := []time.Duration{0}, []string(nil)
@@ -28,7 +28,7 @@ func (g *Goal) agreedTime(s Survey, listed []string) (time.Time, error) {
 	}
 	if near <= len(offsets)/2 {
 		return time.Time{}, fmt.Errorf("the clocks differ from the one of this machine (%s), and the versions of a new "+
-			"history follow from the time: synchronize them", strings.Join(texts, ", "))
+			"lineage follow from the time: synchronize them", strings.Join(texts, ", "))
 	}
 	return g.Now().Add(median), nil
 }

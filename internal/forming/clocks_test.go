@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func TestOneWrongClockDoesNotDateAHistory(t *testing.T) {
+func TestOneWrongClockDoesNotDateALineage(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	for name, test := range map[string]struct {
 		offsets []time.Duration // of the replicas
@@ -36,19 +36,19 @@ func TestOneWrongClockDoesNotDateAHistory(t *testing.T) {
 	}
 }
 
-func TestBackupOfAHistoryFromTheFutureCanBeRestored(t *testing.T) {
+func TestBackupOfALineageFromTheFutureCanBeRestored(t *testing.T) {
 	m := newModel(t, 1, 3)
 	g := m.goal("backup")
-	g.BackupMembers.HistoryID = epaxos.NewHistoryID(time.Duration(time.Now().AddDate(0, 1, 0).UnixNano()), 0, 0)
-	g.NewHistory = func(now time.Time, after epaxos.HistoryID) epaxos.HistoryID {
-		return epaxos.NewHistoryID(time.Duration(now.UnixNano()), after, 0)
+	g.BackupMembers.LineageID = epaxos.NewLineageID(time.Duration(time.Now().AddDate(0, 1, 0).UnixNano()), 0, 0)
+	g.NewLineage = func(now time.Time, after epaxos.LineageID) epaxos.LineageID {
+		return epaxos.NewLineageID(time.Duration(now.UnixNano()), after, 0)
 	}
 	require.NoError(t, m.finish(g))
-	require.Greater(t, m.activated[0].history().VersionFloor(), g.BackupMembers.HistoryID.VersionFloor()+1<<32)
+	require.Greater(t, m.activated[0].lineage().VersionFloor(), g.BackupMembers.LineageID.VersionFloor()+1<<32)
 }
 
-// Another history may have used higher versions between the two commands.
-func TestRepeatedRestoreDrawsANewHistory(t *testing.T) {
+// Another lineage may have used higher versions between the two commands.
+func TestRepeatedRestoreDrawsANewLineage(t *testing.T) {
 	m := newModel(t, 1, 3)
 	interrupted, err := m.goal("backup").next(m.survey())
 	require.NoError(t, err)
@@ -56,5 +56,5 @@ func TestRepeatedRestoreDrawsANewHistory(t *testing.T) {
 		m.deliver(r, interrupted)
 	}
 	require.NoError(t, m.finish(m.goal("backup")))
-	require.Greater(t, m.activated[0].history(), interrupted.plan.history())
+	require.Greater(t, m.activated[0].lineage(), interrupted.plan.lineage())
 }

@@ -86,7 +86,7 @@ func (f *fakeReplicas) form(t *testing.T) (Survey, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	c := Command{
-		Goal:      Goal{F: Auto, E: Auto, Now: time.Now, NewHistory: func(_ time.Time, after epaxos.HistoryID) epaxos.HistoryID { return after + 1 }},
+		Goal:      Goal{F: Auto, E: Auto, Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID { return after + 1 }},
 		Endpoints: f.join, Call: f.call, Progress: func(string) {},
 	}
 	s, _, err := c.Form(ctx)

@@ -73,8 +73,8 @@ func (m *model) wipe(r *machine) {
 }
 
 func (m *model) goal(backup string) *Goal {
-	return &Goal{F: Auto, E: Auto, Backup: backup, Admin: "admin", Now: time.Now, NewHistory: func(_ time.Time, after epaxos.HistoryID) epaxos.HistoryID {
-		return after + 1 + epaxos.HistoryID(m.rand.IntN(2)) // commands often choose the same one
+	return &Goal{F: Auto, E: Auto, Backup: backup, Admin: "admin", Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID {
+		return after + 1 + epaxos.LineageID(m.rand.IntN(2)) // commands often choose the same one
 	}}
 }
 
@@ -275,9 +275,9 @@ func TestReturningDiskGivesNoQuorumToAnEarlierPlan(t *testing.T) {
 	_, err := b.record.Adopt(b.incarnation, oldDisk)
 	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: both plans have a quorum")
 
-	late, err := m.goal("").next(early) // a command from before the first plan, with the greatest history
+	late, err := m.goal("").next(early) // a command from before the first plan, with the greatest lineage
 	require.NoError(t, err)
-	late.plan.Members.HistoryID = 100
+	late.plan.Members.LineageID = 100
 	m.deliver(b, late)
 	_, err = b.record.Adopt(b.incarnation, oldDisk)
 	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: b has forgotten the second plan")
@@ -323,7 +323,7 @@ func TestFormRefuses(t *testing.T) {
 		{"members of two clusters", "", "belong to different clusters", func(m *model) {
 			formed(m)
 			other := *m.machines[1].record.Plan
-			other.Members.HistoryID++
+			other.Members.LineageID++
 			m.machines[1].record.Plan = &other
 		}},
 	} {
@@ -349,11 +349,11 @@ func TestFormNeedsEveryListedReplica(t *testing.T) {
 	require.ErrorContains(t, err, "both named name-a:1")
 }
 
-func TestRestoreBeginsALaterHistory(t *testing.T) {
+func TestRestoreBeginsALaterLineage(t *testing.T) {
 	m := newModel(t, 0, 1)
 	g := m.goal("x")
-	g.BackupMembers.HistoryID = 1000
+	g.BackupMembers.LineageID = 1000
 	next, err := g.next(m.survey())
 	require.NoError(t, err)
-	require.Greater(t, next.plan.history(), g.BackupMembers.HistoryID)
+	require.Greater(t, next.plan.lineage(), g.BackupMembers.LineageID)
 }

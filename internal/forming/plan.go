@@ -13,14 +13,14 @@ import (
 // Auto, as the value of f or e, means the largest possible value.
 const Auto = -1
 
-// Plan describes the beginning of a history.
+// Plan describes the beginning of a lineage.
 type Plan struct {
 	Members Members `json:"members"` // the first epoch
 	Origin
 }
 
-// Origin determines the first state of a history that was formed. It is zero for a replica that joins later, and for a
-// cluster of "epaxos init", which has a new authority and thus no earlier history.
+// Origin determines the first state of a lineage that was formed. It is zero for a replica that joins later, and for a
+// cluster of "epaxos init", which has a new authority and thus no earlier lineage.
 type Origin struct {
 	Backup        string `json:"backup,omitempty"`          // digest of the backup; empty for a state without keys
 	Admin         string `json:"admin,omitempty"`           // the user who has formed it
@@ -33,20 +33,20 @@ func (p *Plan) Equal(other *Plan) bool {
 	return p != nil && other != nil && p.Origin == other.Origin && bytes.Equal(p.Members.encode(), other.Members.encode())
 }
 
-// history returns the history that the plan begins, or 0 for a nil plan.
-func (p *Plan) history() epaxos.HistoryID {
+// lineage returns the lineage that the plan begins, or 0 for a nil plan.
+func (p *Plan) lineage() epaxos.LineageID {
 	if p == nil {
 		return 0
 	}
-	return p.Members.HistoryID
+	return p.Members.LineageID
 }
 
 // Members is a membership whose JSON form contains the encoding of package wire.
 type Members struct{ wire.Members }
 
-// FirstMembers returns the first epoch of a history. The voters must be sorted by ID. f and e may be Auto.
-func FirstMembers(voters []wire.Member, f, e int, format uint32, history epaxos.HistoryID) Members {
-	m := wire.Members{Epoch: 1, F: f, E: e, Format: format, Voters: voters, HistoryID: history}
+// FirstMembers returns the first epoch of a lineage. The voters must be sorted by ID. f and e may be Auto.
+func FirstMembers(voters []wire.Member, f, e int, format uint32, lineage epaxos.LineageID) Members {
+	m := wire.Members{Epoch: 1, F: f, E: e, Format: format, Voters: voters, LineageID: lineage}
 	if f == Auto {
 		m.F = (len(voters) - 1) / 2
 	}

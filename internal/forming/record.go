@@ -38,7 +38,7 @@ func (r Record) Prepare(incarnation uint64, p *Plan) (Record, error) {
 		return r, ErrFormed
 	case !included:
 		return r, errNotIncluded
-	case p.history() <= r.Plan.history() && !p.Equal(r.Plan):
+	case p.lineage() <= r.Plan.lineage() && !p.Equal(r.Plan):
 		return r, errOtherPlan
 	}
 	if r.Plan != nil && !slices.Equal(r.Plan.Members.Voters, p.Members.Voters) {
@@ -76,7 +76,7 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 		return r, nil
 	}
 	for _, p := range append(slices.Clip(r.Superseded), r.Plan) {
-		if p.history() <= d.Members.HistoryID {
+		if p.lineage() <= d.Members.LineageID {
 			continue
 		}
 		// Only a replica of the later plan that is a member elsewhere shows that this plan is never activated.
@@ -90,7 +90,7 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 		if len(contacts) == 0 {
 			return r, nil // nobody could send it the state
 		}
-		plan = &Plan{Members: FirstMembers(contacts, Auto, Auto, d.Members.Format, d.Members.HistoryID)}
+		plan = &Plan{Members: FirstMembers(contacts, Auto, Auto, d.Members.Format, d.Members.LineageID)}
 		plan.Members.Revocations = d.Members.Revocations
 	}
 	return Record{Replica: self.Replica, Name: self.Name, Plan: plan}, nil

@@ -61,7 +61,7 @@ func (d *Directory) RemovePartialBackups() error {
 	return backup.RemovePartial(filepath.Join(d.Path, backupsDirName))
 }
 
-// StateWriter writes the state with which a history begins.
+// StateWriter writes the state with which a lineage begins.
 type StateWriter interface {
 	Add(key, value []byte) error // takes an entry of the backup
 	Finish() error

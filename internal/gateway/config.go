@@ -15,7 +15,7 @@ import (
 type Config struct {
 	Proposer  Proposer
 	Cluster   [16]byte
-	HistoryID epaxos.HistoryID // the cluster's history, which changes with each restore
+	LineageID epaxos.LineageID // the cluster's lineage, which changes with each restore
 	Replica   epaxos.ReplicaID
 	Members   []wire.MemberInfo
 	Epoch     epaxos.Epoch // the epoch of Members; if 0, clients never forget a replica

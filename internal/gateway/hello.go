@@ -102,7 +102,7 @@ func (g *Gateway) hello(format uint32) wire.ServerHello {
 	return wire.ServerHello{
 		Cluster: g.config.Cluster, Format: format, Replica: g.config.Replica,
 		Draining: g.draining.Load(), Members: g.members, Epoch: g.epoch,
-		HistoryID: g.config.HistoryID, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
+		LineageID: g.config.LineageID, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
 		CatchingUp: g.catchingUp.Load(), Revocations: g.revocations, ClusterFormat: g.clusterFormat.Load(),
 		UnixMillis: g.agreedMillis(),
 	}

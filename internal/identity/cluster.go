@@ -12,7 +12,7 @@ import (
 // and used directly by "epaxos demo".
 type Cluster struct {
 	ID        ClusterID
-	HistoryID epaxos.HistoryID // the first history
+	LineageID epaxos.LineageID // the first lineage
 	Authority *Authority
 	Replicas  []*Credential // sorted by replica ID, starting with 1
 	Members   []Member      // the first members, in the same order
@@ -34,11 +34,11 @@ func (a *Authority) NewCluster(addrs, names []string, now time.Time) (*Cluster, 
 		return nil, fmt.Errorf("create a cluster: %d addresses: must be between 1 and %d",
 			len(addrs), epaxos.VotersMax)
 	}
-	history, err := NewHistory(now, 0)
+	lineage, err := NewLineage(now, 0)
 	if err != nil {
 		return nil, err
 	}
-	cluster := &Cluster{ID: ClusterIDOf(a.Cluster), HistoryID: history, Authority: a}
+	cluster := &Cluster{ID: ClusterIDOf(a.Cluster), LineageID: lineage, Authority: a}
 	for i, addr := range addrs {
 		name := fmt.Sprintf("n%d", i+1)
 		if len(names) > 0 {

@@ -45,13 +45,13 @@ func NewClusterName() string { return strings.ToLower(rand.Text()[:12]) }
 // String returns 32 lower-case hex digits.
 func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
-// NewHistory returns the ID of a history that begins now, and is greater than after.
-func NewHistory(now time.Time, after epaxos.HistoryID) (epaxos.HistoryID, error) {
+// NewLineage returns the ID of a lineage that begins now, and is greater than after.
+func NewLineage(now time.Time, after epaxos.LineageID) (epaxos.LineageID, error) {
 	var random [8]byte
 	if _, err := rand.Read(random[:]); err != nil {
-		return 0, fmt.Errorf("draw a history id: %w", err)
+		return 0, fmt.Errorf("draw a lineage id: %w", err)
 	}
-	return epaxos.NewHistoryID(time.Duration(now.UnixNano()), after, binary.BigEndian.Uint64(random[:])), nil
+	return epaxos.NewLineageID(time.Duration(now.UnixNano()), after, binary.BigEndian.Uint64(random[:])), nil
 }
 
 // NewIncarnation returns a random number to identify a data directory. It is never zero.

@@ -55,9 +55,9 @@ type Config struct {
 	// IsolationTimeout is the time without replies from a quorum after which a voter refuses requests (rule L16). Zero
 	// disables this, and also the refusals of a voter that is catching up (rule L18).
 	IsolationTimeout time.Duration
-	// AsksForHistories promises a call of NoteHistories soon after the start. Until then, probation only ends if all
-	// voters have sent hellos, so that a quorum of a superseded history serves nothing when its machines boot.
-	AsksForHistories bool
+	// AsksForLineages promises a call of NoteLineages soon after the start. Until then, probation only ends if all
+	// voters have sent hellos, so that a quorum of a superseded lineage serves nothing when its machines boot.
+	AsksForLineages bool
 	// ConfirmCopy is set if Store may be a copy, and otherwise nil. Probation then lasts until all voters have sent hellos
 	// (rule S8), and ends with a call of ConfirmCopy. The replica stops if that fails.
 	ConfirmCopy func() error

@@ -27,7 +27,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.R
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.AddPending(v.ID, user, v.Command.Footprint, c.TTLMillis)
 		return state.Result{
-			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{HistoryID: n.members.HistoryID, Instance: v.ID}),
+			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{LineageID: n.members.LineageID, Instance: v.ID}),
 		}, nil
 	case c.Kind == wire.ControlUser:
 		return state.Result{Value: n.changeUser(v.ID, c.User)}, nil

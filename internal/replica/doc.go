@@ -103,7 +103,7 @@
 //	install.go      installation of a received state
 //	retire.go       when a removed replica may stop
 //	force.go        continuing alone after the quorum was lost for good
-//	superseded.go   detection of a later history
+//	superseded.go   detection of a later lineage
 //
 // # Packages
 //

@@ -150,12 +150,12 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	}
 	n.epoch = e
 	n.calls.BeginEpoch(n.now, n.epaxos)
-	// All replicas change the history and the level at the same command, because a Reconfigure is totally ordered.
-	n.state.SetHistory(members.HistoryID)
+	// All replicas change the lineage and the level at the same command, because a Reconfigure is totally ordered.
+	n.state.SetLineage(members.LineageID)
 	n.state.SetFormat(members.Format)
 	n.compactor.beginEpoch(e.membership)
 	n.timers.AbortProposals()
-	n.sessions.BeginEpoch(members.HistoryID, e.membership.N())
+	n.sessions.BeginEpoch(members.LineageID, e.membership.N())
 	n.peers.BeginEpoch(&n.members, &n.membership)
 	n.forwardSuspicions()
 	return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// The state with which a history begins (rules J9 and J10). It is written while no node uses the store. Writing it
+// The state with which a lineage begins (rules J9 and J10). It is written while no node uses the store. Writing it
 // again gives the same result, so an interrupted attempt is simply repeated.
 
 // FirstState writes the state of a cluster that is formed, with or without a backup.
@@ -33,11 +33,11 @@ type FirstAccess struct {
 	ConfirmUsers  bool   // whether the users of the backup have access at once
 }
 
-// NewFirstState returns a writer for the first state of a history.
-func NewFirstState(store storage.Store, m *state.Machine, history epaxos.HistoryID, a FirstAccess) *FirstState {
+// NewFirstState returns a writer for the first state of a lineage.
+func NewFirstState(store storage.Store, m *state.Machine, lineage epaxos.LineageID, a FirstAccess) *FirstState {
 	own, _ := m.Program()
 	return &FirstState{
-		raiser: newVersionRaiser(store, m, history), access: a, admin: wire.User{Name: a.Admin},
+		raiser: newVersionRaiser(store, m, lineage), access: a, admin: wire.User{Name: a.Admin},
 		program: wire.Program{Machine: own.Machine},
 	}
 }
@@ -104,7 +104,7 @@ func (f *FirstState) Finish() error {
 
 func controlKey(name string) []byte { return append([]byte{byte(epaxos.SpaceControl)}, name...) }
 
-// versionRaiser saves entries in batches, with versions above those of all earlier histories.
+// versionRaiser saves entries in batches, with versions above those of all earlier lineages.
 type versionRaiser struct {
 	store    storage.Store
 	loader   storage.Loader // takes the batches instead of the store, unless it is nil
@@ -116,8 +116,8 @@ type versionRaiser struct {
 	bytes  int
 }
 
-func newVersionRaiser(store storage.Store, m *state.Machine, history epaxos.HistoryID) versionRaiser {
-	return versionRaiser{store: store, machine: m, floor: history.VersionFloor()}
+func newVersionRaiser(store storage.Store, m *state.Machine, lineage epaxos.LineageID) versionRaiser {
+	return versionRaiser{store: store, machine: m, floor: lineage.VersionFloor()}
 }
 
 // beginLoad uses the faster way of a new store, if there is one. Until endLoad, the keys must ascend.

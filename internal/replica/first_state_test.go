@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-func TestWhoHasAccessToANewHistory(t *testing.T) {
+func TestWhoHasAccessToANewLineage(t *testing.T) {
 	type certificate struct {
 		user     string
 		issuedAt uint64

@@ -39,7 +39,7 @@ type ColumnLoss struct {
 // ErrNoSurvivor means that this directory cannot be used to continue a cluster.
 var ErrNoSurvivor = errors.New("the cluster cannot continue from this directory")
 
-// ErrForceInterrupted means that the state is neither that of the old history nor that of a new one.
+// ErrForceInterrupted means that the state is neither that of the old lineage nor that of a new one.
 var ErrForceInterrupted = errors.New("force-new-cluster was interrupted: run it again")
 
 // forcingKey is in the state while ForceNewEpoch raises the versions.
@@ -106,9 +106,9 @@ func lastAgreedTime(store storage.Store) (time.Duration, error) {
 func (s *Survivor) Users() ([]wire.User, error) { return s.node.state.Users() }
 
 // ForceNewEpoch ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that
-// have not been executed are lost. The new epoch has a new history, because clients may have seen results that no
+// have not been executed are lost. The new epoch has a new lineage, because clients may have seen results that no
 // longer exist. It writes every key again (rule J9). If it is interrupted, New returns ErrForceInterrupted.
-func (s *Survivor) ForceNewEpoch(history epaxos.HistoryID) (wire.Members, error) {
+func (s *Survivor) ForceNewEpoch(lineage epaxos.LineageID) (wire.Members, error) {
 	n := s.node
 	self, _, found := s.Members.Find(n.config.ID)
 	if !found {
@@ -117,7 +117,7 @@ func (s *Survivor) ForceNewEpoch(history epaxos.HistoryID) (wire.Members, error)
 	}
 	next := wire.Members{
 		Epoch: s.NewestEpoch + 1, Format: s.Members.Format, Voters: []wire.Member{self}, NextReplica: s.Members.NextReplica,
-		HistoryID: history, Revocations: s.Members.Revocations,
+		LineageID: lineage, Revocations: s.Members.Revocations,
 	}
 	if err := next.Validate(); err != nil {
 		return next, err
@@ -136,7 +136,7 @@ func (s *Survivor) save(next *wire.Members) error {
 	if err := n.flush(true); err != nil {
 		return err
 	}
-	r := newVersionRaiser(n.config.Store, n.config.Machine, next.HistoryID)
+	r := newVersionRaiser(n.config.Store, n.config.Machine, next.LineageID)
 	if err := r.raiseStored(); err != nil {
 		return err
 	}

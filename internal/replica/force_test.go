@@ -43,10 +43,10 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	if again, err := replica.OpenSurvivor(config); err != nil || c.stores[1].LastGroup() != before {
 		t.Errorf("to look has changed something: %+v, %v", again, err)
 	}
-	const history = 7 << 11 // its versions begin at 7
-	members, err := s.ForceNewEpoch(history)
+	const lineage = 7 << 11 // its versions begin at 7
+	members, err := s.ForceNewEpoch(lineage)
 	if err != nil || members.Epoch != 2 || len(members.Voters) != 1 || members.F != 0 || members.NextReplica != 4 ||
-		members.HistoryID != history {
+		members.LineageID != lineage {
 		t.Fatalf("%+v, %v", members, err)
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}
@@ -90,9 +90,9 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	}
 }
 
-// Tokens that clients stored refer to the old history, whose last writes may be lost. So they must be rejected (rules
+// Tokens that clients stored refer to the old lineage, whose last writes may be lost. So they must be rejected (rules
 // H7, O8 and Q8).
-func TestForceBeginsAHistory(t *testing.T) {
+func TestForceBeginsALineage(t *testing.T) {
 	c := newTestCluster(t, 3).withoutHomes()
 	session, lease := c.openSession(0, time.Hour), c.grantLease(0, time.Hour)
 	c.execute(0, putWithLease("leased", lease))
@@ -118,15 +118,15 @@ func TestForceBeginsAHistory(t *testing.T) {
 	read := replica.Request{
 		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "a"}}, Consistency: wire.SessionConsistency, Token: token,
 	}
-	if err := c.nodes[1].Read(c.now, read); !errors.Is(err, replica.ErrOtherHistory) {
-		t.Errorf("violation of linearizability: a read by a token of the history before: %v", err)
+	if err := c.nodes[1].Read(c.now, read); !errors.Is(err, replica.ErrOtherLineage) {
+		t.Errorf("violation of linearizability: a read by a token of the lineage before: %v", err)
 	}
 	lost, err := wire.DecodeWatchToken(watched.Token)
 	require.NoError(t, err)
 	// More commands may have been executed in the lost cluster, so the token may contain instance IDs that are used again.
 	lost.Delivered = wire.InstanceSet{Epoch: 2, Columns: []wire.InstanceColumn{{Replica: 2, Prefix: 1000}}}
 	if r := c.poll(1, wire.AppendWatchToken(nil, &lost)); !r.Resync {
-		t.Errorf("violation of linearizability: a watch by a token of the history before: %+v", r)
+		t.Errorf("violation of linearizability: a watch by a token of the lineage before: %+v", r)
 	}
 	c.put(1, "a", "2")
 	if again := c.poll(1, c.poll(1, watched.Token).Token); len(again.Events) != 2 || !again.StateComplete {
@@ -135,14 +135,14 @@ func TestForceBeginsAHistory(t *testing.T) {
 	late := c.increment(1, session, 1)
 	c.runFor(0)
 	if a := c.mustAnswer(late); a.Status != state.SessionGone {
-		t.Errorf("a request of a session of the history before: %+v", a)
+		t.Errorf("a request of a session of the lineage before: %+v", a)
 	}
 	if !c.exists(1, "leased") {
 		t.Error("the key is gone before its lease")
 	}
 	c.runFor(5 * time.Second)
 	if c.exists(1, "leased") {
-		t.Error("violation of progress: a lease of the history before does not end, and nobody can keep it alive")
+		t.Error("violation of progress: a lease of the lineage before does not end, and nobody can keep it alive")
 	}
 }
 

@@ -53,8 +53,8 @@ func (n *Node) History(now time.Duration, request HistoryRequest) error {
 	if err != nil {
 		return err
 	}
-	if token != nil && token.HistoryID != n.members.HistoryID {
-		return ErrOtherHistory
+	if token != nil && token.LineageID != n.members.LineageID {
+		return ErrOtherLineage
 	}
 	through, err := n.instancesOf(&r.Through)
 	if err != nil {
@@ -72,8 +72,8 @@ func (n *Node) History(now time.Duration, request HistoryRequest) error {
 // instancesOf returns the instances that a token covers, or more.
 func (n *Node) instancesOf(t *wire.ReadToken) (wire.InstanceSet, error) {
 	switch {
-	case n.fromOtherHistory(t):
-		return wire.InstanceSet{}, ErrOtherHistory
+	case n.fromOtherLineage(t):
+		return wire.InstanceSet{}, ErrOtherLineage
 	case n.fromEarlierEpoch(*t):
 		return wire.InstanceSet{Epoch: t.Epoch + 1}, nil
 	case t.Epoch > n.members.Epoch || len(t.Deps) != n.membership.N():

@@ -17,7 +17,7 @@ import (
 type JournalConfig struct {
 	Files      storage.Journal // those of Config.Store; if it is nil, the replica keeps no changes on disk
 	Exclude    []string        // prefixes of keys whose changes are not kept
-	IsRestored bool            // whether the history has begun with a backup, and so with a gap
+	IsRestored bool            // whether the lineage has begun with a backup, and so with a gap
 	BlockBytes int             // for tests; 0 is the default
 	OnDamage   func(error)     // is told, in any goroutine, when a read cannot use a file; may be nil
 }
@@ -46,7 +46,7 @@ func (n *Node) journalReader(user string) *journal.Reader {
 	}
 	config := &n.config.Journal
 	return &journal.Reader{
-		Files: config.Files, Machine: n.config.Machine, HistoryID: n.members.HistoryID, End: n.journal.Saved(),
+		Files: config.Files, Machine: n.config.Machine, LineageID: n.members.LineageID, End: n.journal.Saved(),
 		Visibility: visibility, IsRestored: config.IsRestored, OnDamage: config.OnDamage,
 	}
 }

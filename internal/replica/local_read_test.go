@@ -138,8 +138,8 @@ func TestLocalReadObeysConfirmedRights(t *testing.T) {
 	require.Equal(t, state.Forbidden, c.mustAnswer(list).Status, "violation of rights: the list is allowed")
 }
 
-// Rule B8: the local reader is not a member of the new history.
-func TestForcedHistoryHasNoLocalReaders(t *testing.T) {
+// Rule B8: the local reader is not a member of the new lineage.
+func TestForcedLineageHasNoLocalReaders(t *testing.T) {
 	c := newLocalReadCluster(t)
 	config := c.configs[1]
 	config.Store = c.stores[1].Crash(false)

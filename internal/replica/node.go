@@ -48,14 +48,14 @@ type Node struct {
 	measuringUsage    bool              // whether state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
-	probationOver   bool  // whether a quorum has sent hellos that show no loss of data
-	hasCaughtUp     bool  // whether it has executed all that was committed before its start (rule H17)
-	awaitsHistories bool  // see Config.AsksForHistories
-	fatalErr        error // why this replica must stop
-	diskFullErr     error // the error of the last save while the disk is full; otherwise nil
-	diskLevel       diskLevel
-	isolation       isolation
-	rejoin          rejoinTracker
+	probationOver  bool  // whether a quorum has sent hellos that show no loss of data
+	hasCaughtUp    bool  // whether it has executed all that was committed before its start (rule H17)
+	awaitsLineages bool  // see Config.AsksForLineages
+	fatalErr       error // why this replica must stop
+	diskFullErr    error // the error of the last save while the disk is full; otherwise nil
+	diskLevel      diskLevel
+	isolation      isolation
+	rejoin         rejoinTracker
 
 	// The parts that the node coordinates.
 	peers              peers.Set

@@ -52,7 +52,7 @@ func (n *Node) signPosition(group uint64) uint64 {
 // Hello returns the first message to be sent on a connection to a member.
 func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	hello := wire.Hello{
-		Cluster: n.config.Cluster, HistoryID: n.members.HistoryID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
+		Cluster: n.config.Cluster, LineageID: n.members.LineageID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
 		FormatMin: wire.FormatFirst, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(),
 		Program: n.programs.own,
 	}
@@ -103,7 +103,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
 	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.Find(h.Replica) != nil ||
-		h.Cluster != n.config.Cluster || h.HistoryID != n.members.HistoryID || m.Validate() != nil ||
+		h.Cluster != n.config.Cluster || h.LineageID != n.members.LineageID || m.Validate() != nil ||
 		n.now-n.peers.QuorumSeenAt < newcomerTimeout {
 		return
 	}
@@ -132,9 +132,9 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	switch {
 	case h.Cluster != n.config.Cluster:
 		return fmt.Errorf("replica %d belongs to cluster %x, this one to %x", h.Replica, h.Cluster, n.config.Cluster)
-	case h.HistoryID != n.members.HistoryID:
-		return fmt.Errorf("replica %d is in history %v of the cluster, this one in %v: the later one was restored from a "+
-			"snapshot or continued by one replica, so empty the others", h.Replica, h.HistoryID, n.members.HistoryID)
+	case h.LineageID != n.members.LineageID:
+		return fmt.Errorf("replica %d is in lineage %v of the cluster, this one in %v: the later one was restored from a "+
+			"snapshot or continued by one replica, so empty the others", h.Replica, h.LineageID, n.members.LineageID)
 	case p == nil || h.Replica == n.config.ID:
 		return fmt.Errorf("replica %d is not another member of this cluster", h.Replica)
 	case h.Incarnation != p.Incarnation:
@@ -184,7 +184,7 @@ func (n *Node) maybeEndProbation() {
 		}
 	}
 	needed := n.membership.SlowQuorum()
-	if n.awaitsHistories {
+	if n.awaitsLineages {
 		needed = n.membership.N()
 	}
 	switch {

@@ -24,8 +24,8 @@ func (n *Node) Read(now time.Duration, r Request) error {
 	if r.Consistency != wire.SnapshotConsistency && !r.Footprint.ReadsOnly() {
 		return errors.New("a read must not write, and can only read keys of the state machine")
 	}
-	if r.Consistency == wire.SessionConsistency && n.fromOtherHistory(&r.Token) {
-		return fmt.Errorf("the token of the read: %w", ErrOtherHistory)
+	if r.Consistency == wire.SessionConsistency && n.fromOtherLineage(&r.Token) {
+		return fmt.Errorf("the token of the read: %w", ErrOtherLineage)
 	}
 	if err := n.checkServes(&r); err != nil {
 		return err

@@ -85,7 +85,7 @@ func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 		r := &n.reads.waiting[i]
 		if p := byProposal[r.Proposal]; p != nil {
 			r.hasReadPoint, r.local = true, p.Local
-			r.Token = wire.ReadToken{HistoryID: n.members.HistoryID, Epoch: n.members.Epoch, Deps: p.Deps}
+			r.Token = wire.ReadToken{LineageID: n.members.LineageID, Epoch: n.members.Epoch, Deps: p.Deps}
 			r.invalidated = r.invalidated || !r.local && !r.denied && n.hasNewConflicts(r)
 		}
 	}

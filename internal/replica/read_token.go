@@ -6,15 +6,15 @@ import (
 
 // A token names the commands that a later read must include (rules Q4 and Q8 in docs/internals/protocol).
 
-// ErrOtherHistory means that a token or a snapshot belongs to a different history of the cluster, in which the same
+// ErrOtherLineage means that a token or a snapshot belongs to a different lineage of the cluster, in which the same
 // instance IDs refer to other commands.
-var ErrOtherHistory = wire.Refuse(wire.CodeOtherHistory,
-	"it belongs to another history: the cluster was restored from a "+
+var ErrOtherLineage = wire.Refuse(wire.CodeOtherLineage,
+	"it belongs to another lineage: the cluster was restored from a "+
 		"snapshot, or continued by a single replica")
 
-// fromOtherHistory reports whether a token belongs to a different history (rule Q8).
-func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {
-	return t.Epoch != 0 && t.HistoryID != e.members.HistoryID
+// fromOtherLineage reports whether a token belongs to a different lineage (rule Q8).
+func (e *epoch) fromOtherLineage(t *wire.ReadToken) bool {
+	return t.Epoch != 0 && t.LineageID != e.members.LineageID
 }
 
 // fromEarlierEpoch reports whether a token belongs to an earlier epoch. If so, this replica has executed all instances
@@ -27,7 +27,7 @@ func (e *epoch) setTokens(answers []Answer) {
 	if len(answers) == 0 || e.graph == nil {
 		return
 	}
-	token := wire.ReadToken{HistoryID: e.members.HistoryID, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
+	token := wire.ReadToken{LineageID: e.members.LineageID, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
 	for i := range answers {
 		if !answers[i].readsSnapshot {
 			answers[i].Token = token

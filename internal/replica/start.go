@@ -24,7 +24,7 @@ func New(config Config) (*Node, error) {
 }
 
 func open(config Config) (*Node, error) {
-	n := &Node{config: config, awaitsHistories: config.AsksForHistories}
+	n := &Node{config: config, awaitsLineages: config.AsksForLineages}
 	n.reads.cancelled, n.reads.proposed = map[epaxos.ProposalID]struct{}{}, map[epaxos.ProposalID]execution.Description{}
 	n.peers.Self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
@@ -182,7 +182,7 @@ func (n *Node) openState() {
 	n.state = state.New(n.config.Store)
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, state.CacheBytesDefault))
 	n.state.SetBudgets(n.config.Budgets)
-	n.state.SetHistory(n.members.HistoryID)
+	n.state.SetLineage(n.members.LineageID)
 	n.state.SetFormat(n.members.Format)
 	n.sessions.SetState(n.state)
 	n.calls.SetState(n.state)

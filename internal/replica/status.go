@@ -43,7 +43,7 @@ type Status struct {
 	Leases         int
 	ExpiringKeys   int        // keys with a TTL
 	ClocksDisagree bool       // whether a voter finds no majority of wall clocks that agree (rule E6)
-	LargestLag     epaxos.Lag // the replica that keeps all others from deleting history; zero if there is none
+	LargestLag     epaxos.Lag // the replica that keeps all others from deleting instances; zero if there is none
 }
 
 // Status returns the current status.

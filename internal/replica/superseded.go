@@ -10,43 +10,43 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// ErrSuperseded means that a member has gone on to a later history of the cluster (rule J11).
-var ErrSuperseded = errors.New("the cluster has a later history")
+// ErrSuperseded means that a member has gone on to a later lineage of the cluster (rule J11).
+var ErrSuperseded = errors.New("the cluster has a later lineage")
 
-// HistoryReport is what the replica at the address of a member says about itself.
-type HistoryReport struct {
+// LineageReport is what the replica at the address of a member says about itself.
+type LineageReport struct {
 	Name     string // from its certificate
 	IssuedAt uint64 // when that became valid, in seconds since 1970
 
 	Incarnation uint64
-	History     epaxos.HistoryID
-	Forced      bool          // whether it has begun this history with the directory of an earlier one
+	Lineage     epaxos.LineageID
+	Forced      bool          // whether it has begun this lineage with the directory of an earlier one
 	Members     *wire.Members // nil if it has not told them
 }
 
-// NoteHistories takes the responses to one round of questions. If a member is in a later history, the node stops with
+// NoteLineages takes the responses to one round of questions. If a member is in a later lineage, the node stops with
 // ErrSuperseded.
-func (n *Node) NoteHistories(now time.Duration, reports []HistoryReport) {
+func (n *Node) NoteLineages(now time.Duration, reports []LineageReport) {
 	n.advanceClock(now)
 	members := &n.members // another member may know of a removal that we have missed
 	for _, r := range reports {
-		if r.History == members.HistoryID && r.Members != nil && r.Members.Epoch > members.Epoch && r.isOf(&n.members) {
+		if r.Lineage == members.LineageID && r.Members != nil && r.Members.Epoch > members.Epoch && r.isOf(&n.members) {
 			members = r.Members
 		}
 	}
 	for _, r := range reports {
-		if r.History > n.members.HistoryID && r.isOf(members) && n.fatalErr == nil {
-			n.fatalErr = fmt.Errorf("%w: the member %s is in history %v, and this replica in %v", ErrSuperseded, r.Name,
-				r.History, n.members.HistoryID)
+		if r.Lineage > n.members.LineageID && r.isOf(members) && n.fatalErr == nil {
+			n.fatalErr = fmt.Errorf("%w: the member %s is in lineage %v, and this replica in %v", ErrSuperseded, r.Name,
+				r.Lineage, n.members.LineageID)
 		}
 	}
-	n.awaitsHistories = false
+	n.awaitsLineages = false
 	n.maybeEndProbation()
 }
 
 // isOf reports whether the report comes from one of the members. After a restore, a member only keeps its name. But a
 // survivor also keeps its incarnation, which tells it from a disk that was replaced.
-func (r *HistoryReport) isOf(members *wire.Members) bool {
+func (r *LineageReport) isOf(members *wire.Members) bool {
 	return r.IssuedAt >= members.NotBefore(r.Name) && slices.ContainsFunc(members.All(), func(m wire.Member) bool {
 		return m.Name == r.Name && (!r.Forced || m.Incarnation == r.Incarnation)
 	})

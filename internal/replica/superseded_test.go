@@ -14,34 +14,34 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-func TestOnlyAMemberEndsAHistory(t *testing.T) {
+func TestOnlyAMemberEndsALineage(t *testing.T) {
 	config := configOf(1, nil, 3)
 	members := &config.Members
-	members.HistoryID, members.Revocations = 5, []wire.Revocation{{Name: "c", NotBefore: 100}}
+	members.LineageID, members.Revocations = 5, []wire.Revocation{{Name: "c", NotBefore: 100}}
 	for i, name := range []string{"a", "b", "c"} {
 		members.Voters[i].Name, members.Voters[i].Incarnation = name, uint64(1+i)
 	}
 	withoutC := members.Clone()
 	withoutC.Epoch, withoutC.Voters = 2, withoutC.Voters[:2]
-	survivor := replica.HistoryReport{Name: "c", IssuedAt: 100, Incarnation: 3, History: 6, Forced: true}
+	survivor := replica.LineageReport{Name: "c", IssuedAt: 100, Incarnation: 3, Lineage: 6, Forced: true}
 	for name, test := range map[string]struct {
-		reports []replica.HistoryReport
+		reports []replica.LineageReport
 		stops   bool
 	}{
-		"a survivor":          {[]replica.HistoryReport{survivor}, true},
-		"a restore":           {[]replica.HistoryReport{{Name: "b", Incarnation: 9, History: 6}}, true},
-		"an earlier history":  {[]replica.HistoryReport{{Name: "b", Incarnation: 9, History: 4}}, false},
-		"an empty replica":    {[]replica.HistoryReport{{Name: "b", Incarnation: 9}}, false},
-		"no member":           {[]replica.HistoryReport{{Name: "d", Incarnation: 9, History: 6}}, false},
-		"a revoked key":       {[]replica.HistoryReport{{Name: "c", IssuedAt: 99, Incarnation: 3, History: 6}}, false},
-		"a replaced disk":     {[]replica.HistoryReport{{Name: "b", Incarnation: 9, History: 6, Forced: true}}, false},
-		"a missed removal":    {[]replica.HistoryReport{survivor, {Name: "b", History: 5, Members: &withoutC}}, false},
-		"a stranger's claims": {[]replica.HistoryReport{survivor, {Name: "d", History: 5, Members: &withoutC}}, true},
+		"a survivor":          {[]replica.LineageReport{survivor}, true},
+		"a restore":           {[]replica.LineageReport{{Name: "b", Incarnation: 9, Lineage: 6}}, true},
+		"an earlier lineage":  {[]replica.LineageReport{{Name: "b", Incarnation: 9, Lineage: 4}}, false},
+		"an empty replica":    {[]replica.LineageReport{{Name: "b", Incarnation: 9}}, false},
+		"no member":           {[]replica.LineageReport{{Name: "d", Incarnation: 9, Lineage: 6}}, false},
+		"a revoked key":       {[]replica.LineageReport{{Name: "c", IssuedAt: 99, Incarnation: 3, Lineage: 6}}, false},
+		"a replaced disk":     {[]replica.LineageReport{{Name: "b", Incarnation: 9, Lineage: 6, Forced: true}}, false},
+		"a missed removal":    {[]replica.LineageReport{survivor, {Name: "b", Lineage: 5, Members: &withoutC}}, false},
+		"a stranger's claims": {[]replica.LineageReport{survivor, {Name: "d", Lineage: 5, Members: &withoutC}}, true},
 	} {
 		config.Store = memstore.New(memstore.Options{})
 		n, err := replica.New(config)
 		require.NoError(t, err)
-		n.NoteHistories(0, test.reports)
+		n.NoteLineages(0, test.reports)
 		_, err = n.Save(0)
 		require.Equal(t, test.stops, errors.Is(err, replica.ErrSuperseded), name)
 	}
@@ -51,13 +51,13 @@ func TestOnlyAMemberEndsAHistory(t *testing.T) {
 func TestQuorumAsksAnAbsentMemberBeforeItServes(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.configs[i].AsksForHistories = true
+		c.configs[i].AsksForLineages = true
 		c.crash(i)
 	}
 	c.nodes[2] = nil
 	c.exchangeHellos()
 	require.False(t, c.nodes[0].ProbationOver())
-	c.nodes[0].NoteHistories(c.now, nil)
+	c.nodes[0].NoteLineages(c.now, nil)
 	require.True(t, c.nodes[0].ProbationOver())
 
 	c.start(2)

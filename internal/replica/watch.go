@@ -94,7 +94,7 @@ func (n *Node) decodeWatchToken(encoded, from, end []byte) (*wire.WatchToken, er
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%w: its token: %w", ErrInvalidWatch, err)
-	case token.HistoryID == n.members.HistoryID && token.Delivered.Epoch > n.members.Epoch:
+	case token.LineageID == n.members.LineageID && token.Delivered.Epoch > n.members.Epoch:
 		return nil, ErrBehind
 	case !token.IsFor(from, end):
 		return nil, fmt.Errorf("%w: the token belongs to a watch of other keys", ErrInvalidWatch)
@@ -111,7 +111,7 @@ func (n *Node) newPoll(p *Poll) (poll watch.Poll, err error) {
 	r := &p.Request
 	poll = watch.Poll{
 		ID: p.Proposal, User: p.User, From: string(r.From), End: string(r.End), WithState: r.WithState,
-		BytesMax: r.PageBytes(), HistoryID: n.members.HistoryID, FromFiles: n.watchFromFiles(p.User, *r),
+		BytesMax: r.PageBytes(), LineageID: n.members.LineageID, FromFiles: n.watchFromFiles(p.User, *r),
 	}
 	if poll.Token, err = n.decodeWatchToken(r.Token, r.From, r.End); err != nil {
 		return poll, err
@@ -123,8 +123,8 @@ func (n *Node) newPoll(p *Poll) (poll watch.Poll, err error) {
 	case poll.Token != nil:
 		poll.HasExecutedWrites = func(s *wire.InstanceSet) bool { return n.conflictsExecuted(footprint, s) }
 		return poll, nil
-	case n.fromOtherHistory(&p.ReadToken):
-		return poll, fmt.Errorf("the token of the request before the watch: %w", ErrOtherHistory)
+	case n.fromOtherLineage(&p.ReadToken):
+		return poll, fmt.Errorf("the token of the request before the watch: %w", ErrOtherLineage)
 	case p.ReadToken.Epoch > n.members.Epoch,
 		p.ReadToken.Epoch == n.members.Epoch && len(p.ReadToken.Deps) != n.membership.N():
 		return poll, ErrBehind
@@ -216,7 +216,7 @@ func (n *Node) restartWatches(answers []Answer) []Answer {
 			executed.Add(id.Replica, id.Slot)
 		}
 	}
-	n.journal.Restart(n.members.HistoryID, wire.JournalMark{Executed: executed.Clone(), UnixMillis: n.unixMillis()})
+	n.journal.Restart(n.members.LineageID, wire.JournalMark{Executed: executed.Clone(), UnixMillis: n.unixMillis()})
 	return n.histories.abortAll(appendAborted(n.watches.Restart(executed), answers))
 }
 

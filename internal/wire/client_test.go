@@ -40,7 +40,7 @@ var serverHelloCodec = codec[ServerHello]{
 			{Replica: 300, Endpoint: "[::1]:7100"},
 		}}},
 		{"a learner in a later epoch", ServerHello{
-			Cluster: clusterID, Format: 1, Replica: 1, Epoch: 300, HistoryID: 0x694427c1a1b2c3d4, Members: []MemberInfo{
+			Cluster: clusterID, Format: 1, Replica: 1, Epoch: 300, LineageID: 0x694427c1a1b2c3d4, Members: []MemberInfo{
 				{Replica: 1, Endpoint: "10.0.0.1:7100"},
 				{Replica: 4, Endpoint: "10.0.0.4:7100", Name: "virginia", Role: RoleLearner},
 			},
@@ -63,7 +63,7 @@ var serverHelloCodec = codec[ServerHello]{
 					Role: MemberRole(drawNumber(t, 0, math.MaxUint8)),
 				}
 			}),
-			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), HistoryID: drawHistory(t),
+			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), LineageID: drawLineage(t),
 			ClusterFormat: uint32(drawNumber(t, 0, math.MaxUint32)), UnixMillis: drawUint64(t),
 		}
 	},
@@ -200,11 +200,11 @@ var readTokenCodec = codec[ReadToken]{
 	name: "token", rejectsUnknownFields: true,
 	samples: []sample[ReadToken]{
 		{"nothing", ReadToken{}},
-		{"some", ReadToken{HistoryID: 0x694427c1a1b2c3d4, Epoch: 3, Deps: epaxos.Dependencies{0, 300, 70000}}},
+		{"some", ReadToken{LineageID: 0x694427c1a1b2c3d4, Epoch: 3, Deps: epaxos.Dependencies{0, 300, 70000}}},
 	},
 	generate: func(t *rapid.T) ReadToken {
 		return ReadToken{
-			HistoryID: drawHistory(t), Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), Deps: drawDependencies(t),
+			LineageID: drawLineage(t), Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), Deps: drawDependencies(t),
 		}
 	},
 	encode: func(dst []byte, token ReadToken) []byte { return AppendReadToken(dst, &token) }, decode: DecodeReadToken,
@@ -215,9 +215,9 @@ func FuzzDecodeToken(f *testing.F) { readTokenCodec.fuzz(f) }
 
 var snapshotIDCodec = codec[SnapshotID]{
 	name: "snapshot_id", rejectsUnknownFields: true,
-	samples: []sample[SnapshotID]{{"some", SnapshotID{HistoryID: 0x694427c1a1b2c3d4, Instance: instanceID(2, 300)}}},
+	samples: []sample[SnapshotID]{{"some", SnapshotID{LineageID: 0x694427c1a1b2c3d4, Instance: instanceID(2, 300)}}},
 	generate: func(t *rapid.T) SnapshotID {
-		return SnapshotID{HistoryID: drawHistory(t), Instance: drawInstance(t)}
+		return SnapshotID{LineageID: drawLineage(t), Instance: drawInstance(t)}
 	},
 	encode: AppendSnapshotID, decode: DecodeSnapshotID,
 }
@@ -226,7 +226,7 @@ func TestSnapshotID(t *testing.T)       { snapshotIDCodec.test(t) }
 func FuzzDecodeSnapshotID(f *testing.F) { snapshotIDCodec.fuzz(f) }
 
 func TestTheLargestTokenFits(t *testing.T) {
-	token := ReadToken{HistoryID: math.MaxUint64, Epoch: math.MaxUint32, Deps: make(epaxos.Dependencies, epaxos.VotersMax)}
+	token := ReadToken{LineageID: math.MaxUint64, Epoch: math.MaxUint32, Deps: make(epaxos.Dependencies, epaxos.VotersMax)}
 	for i := range token.Deps {
 		token.Deps[i] = math.MaxUint64
 	}
@@ -243,8 +243,8 @@ func TestMergeReadTokens(t *testing.T) {
 		{token(1, 5, 3), token(1, 2, 7), token(1, 5, 7)},
 		{token(1, 5, 3), token(2, 1, 1, 1), token(2, 1, 1, 1)},
 		{token(2, 1, 1, 1), token(1, 5, 3), token(2, 1, 1, 1)},
-		{token(9, 5, 3), ReadToken{HistoryID: 1, Epoch: 1}, ReadToken{HistoryID: 1, Epoch: 1}},
-		{ReadToken{HistoryID: 1, Epoch: 1}, token(9, 5, 3), ReadToken{HistoryID: 1, Epoch: 1}},
+		{token(9, 5, 3), ReadToken{LineageID: 1, Epoch: 1}, ReadToken{LineageID: 1, Epoch: 1}},
+		{ReadToken{LineageID: 1, Epoch: 1}, token(9, 5, 3), ReadToken{LineageID: 1, Epoch: 1}},
 		{token(1, 5, 3), token(1, 9), token(1, 5, 3)}, // an invalid token from a replica is ignored
 	} {
 		c.a.Merge(c.b)

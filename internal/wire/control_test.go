@@ -11,7 +11,7 @@ import (
 )
 
 var sampleMembers = Members{
-	Epoch: 4, F: 1, E: 1, Format: 1, NextReplica: 7, HistoryID: 0x694427c1a1b2c3d4,
+	Epoch: 4, F: 1, E: 1, Format: 1, NextReplica: 7, LineageID: 0x694427c1a1b2c3d4,
 	Voters: []Member{
 		{Replica: 1, Incarnation: 1 << 40, Addr: "10.0.0.1:7000", Name: "fra"},
 		{Replica: 2, Incarnation: 2, Addr: "10.0.0.2:7000"},
@@ -31,7 +31,7 @@ func drawMembers(t *rapid.T) Members {
 	return Members{
 		Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), F: int(drawNumber(t, 0, 31)), E: int(drawNumber(t, 0, 31)),
 		Format: uint32(drawNumber(t, 0, math.MaxUint32)), Voters: drawList(t, 4, draw), Learners: drawList(t, 3, draw),
-		NextReplica: drawReplica(t), HistoryID: drawHistory(t),
+		NextReplica: drawReplica(t), LineageID: drawLineage(t),
 		Revocations: drawList(t, 2, func(t *rapid.T) Revocation {
 			return Revocation{Name: drawString(t), NotBefore: drawNumber(t, 0, math.MaxUint64)}
 		}),

@@ -24,7 +24,7 @@ const (
 
 // Purges lists what administrators have purged, oldest first.
 type Purges struct {
-	HistoryID epaxos.HistoryID // in any other history, the list is empty
+	LineageID epaxos.LineageID // in any other lineage, the list is empty
 	List      []Purged
 }
 
@@ -41,15 +41,15 @@ type PurgedKeys struct {
 	Hash   [16]byte
 }
 
-// NewPurgedKeys returns what stands for a key or a prefix. The history salts the hash.
-func NewPurgedKeys(history epaxos.HistoryID, name string, isKey bool) PurgedKeys {
-	hash := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, uint64(history)), name...))
+// NewPurgedKeys returns what stands for a key or a prefix. The lineage salts the hash.
+func NewPurgedKeys(lineage epaxos.LineageID, name string, isKey bool) PurgedKeys {
+	hash := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, uint64(lineage)), name...))
 	return PurgedKeys{Length: uint32(len(name)), IsKey: isKey, Hash: [16]byte(hash[:])}
 }
 
 // DatedRights says since when a user may read its prefixes.
 type DatedRights struct {
-	HistoryID epaxos.HistoryID // in any other history, the user has always had its rights
+	LineageID epaxos.LineageID // in any other lineage, the user has always had its rights
 	List      []DatedRight
 }
 
@@ -92,7 +92,7 @@ func DecodePurges(body []byte) (Purges, error) { return read("Purges", body, (*c
 
 func (c *coder) purges(p *Purges) {
 	defer c.end(c.begin("purges"))
-	c.uint("history", &p.HistoryID)
+	c.uint("history", &p.LineageID)
 	c.list("list", &p.List, PurgesMax, (*coder).purged)
 }
 
@@ -114,7 +114,7 @@ func DecodeDatedRights(body []byte) (DatedRights, error) {
 
 func (c *coder) datedRights(r *DatedRights) {
 	defer c.end(c.begin("rights"))
-	c.uint("history", &r.HistoryID)
+	c.uint("history", &r.LineageID)
 	c.list("list", &r.List, DatedRightsMax, (*coder).datedRight)
 }
 

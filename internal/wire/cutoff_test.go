@@ -12,7 +12,7 @@ var purgesCodec = codec[Purges]{
 	name: "purges", rejectsUnknownFields: true,
 	samples: []sample[Purges]{{"one key", Purges{7, []Purged{{sampleChangeID.Instance, NewPurgedKeys(7, "k", true)}}}}},
 	generate: func(t *rapid.T) Purges {
-		return Purges{drawHistory(t), drawList(t, 3, func(t *rapid.T) Purged {
+		return Purges{drawLineage(t), drawList(t, 3, func(t *rapid.T) Purged {
 			return Purged{drawInstance(t), NewPurgedKeys(7, drawString(t), drawFlag(t))}
 		})}
 	},
@@ -25,7 +25,7 @@ var datedRightsCodec = codec[DatedRights]{
 		{"an old and a new one", DatedRights{7, []DatedRight{{"a/", epaxos.InstanceID{}}, {"b/", sampleChangeID.Instance}}}},
 	},
 	generate: func(t *rapid.T) DatedRights {
-		return DatedRights{drawHistory(t), drawList(t, 3, func(t *rapid.T) DatedRight {
+		return DatedRights{drawLineage(t), drawList(t, 3, func(t *rapid.T) DatedRight {
 			return DatedRight{drawString(t), drawChangeID(t).Instance}
 		})}
 	},

@@ -42,8 +42,8 @@ func drawSession(t *rapid.T) epaxos.SessionID {
 	return sampleSessionID(rapid.Byte().Draw(t, "session"))
 }
 
-func drawHistory(t *rapid.T) epaxos.HistoryID {
-	return epaxos.HistoryID(drawNumber(t, 0, math.MaxUint64))
+func drawLineage(t *rapid.T) epaxos.LineageID {
+	return epaxos.LineageID(drawNumber(t, 0, math.MaxUint64))
 }
 
 // sampleSessionID returns a fixed session ID that ends with the given byte.

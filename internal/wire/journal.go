@@ -18,7 +18,7 @@ type JournalMark struct {
 
 // JournalHead describes a block. The block has all changes of the instances that are in After, but not in Before.
 type JournalHead struct {
-	HistoryID     epaxos.HistoryID
+	LineageID     epaxos.LineageID
 	Before, After JournalMark
 	Excluded      []string // prefixes of keys that have changed, but have no entries
 	// Keys lists the records of the body. For a JournalEntry, it has the length of its key plus one, the key, and the
@@ -99,7 +99,7 @@ func DecodeJournalHead(body []byte) (JournalHead, error) {
 
 func (c *coder) journalHead(h *JournalHead) {
 	defer c.end(c.begin("head"))
-	c.uint("history", &h.HistoryID)
+	c.uint("history", &h.LineageID)
 	c.journalMark(&h.Before)
 	c.journalMark(&h.After)
 	c.prefixes(&h.Excluded)

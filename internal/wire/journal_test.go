@@ -15,13 +15,13 @@ func drawIndex(t *rapid.T) uint32 { return uint32(drawNumber(t, 0, math.MaxUint3
 var journalHeadCodec = codec[JournalHead]{
 	name: "journal_head", rejectsUnknownFields: true,
 	samples: []sample[JournalHead]{{"two keys", JournalHead{
-		HistoryID: 7, Before: JournalMark{InstanceSet{Epoch: 1}, 1_700_000_000_000},
+		LineageID: 7, Before: JournalMark{InstanceSet{Epoch: 1}, 1_700_000_000_000},
 		After:    JournalMark{InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 2, Prefix: 3}}}, 1_700_000_000_100},
 		Excluded: []string{"cache/"}, Keys: []byte("\x01a\x20\x01b\x21"),
 	}}},
 	generate: func(t *rapid.T) JournalHead {
 		return JournalHead{
-			drawHistory(t), JournalMark{drawSet(t), drawUint64(t)}, JournalMark{drawSet(t), drawUint64(t)},
+			drawLineage(t), JournalMark{drawSet(t), drawUint64(t)}, JournalMark{drawSet(t), drawUint64(t)},
 			drawList(t, 3, drawString), drawBytes(t),
 		}
 	},
@@ -75,7 +75,7 @@ var historyRequestCodec = codec[HistoryRequest]{
 	name: "history_request",
 	samples: []sample[HistoryRequest]{{"first page", HistoryRequest{
 		From: []byte("a"), End: []byte("b"), SinceMillis: 1_700_000_000_000,
-		Through: ReadToken{HistoryID: 7, Epoch: 1, Deps: epaxos.Dependencies{1, 0, 3}},
+		Through: ReadToken{LineageID: 7, Epoch: 1, Deps: epaxos.Dependencies{1, 0, 3}},
 	}}},
 	generate: func(t *rapid.T) HistoryRequest {
 		return HistoryRequest{drawBytes(t), drawBytes(t), drawBytes(t), drawUint64(t), readTokenCodec.generate(t), drawFlag(t)}

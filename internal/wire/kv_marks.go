@@ -16,13 +16,13 @@ type Mark struct {
 	Undoes     ChangeID // the change that the operation takes back; zero unless an undo has sent it
 }
 
-// What history shows as the commands of the requests that an undo must recognize.
+// What lineage shows as the commands of the requests that an undo must recognize.
 const (
 	CommandUndo        = "undo"
 	CommandDeleteRange = "del-range"
 )
 
-// ChangeID identifies a change of a key within one history of the cluster.
+// ChangeID identifies a change of a key within one lineage of the cluster.
 type ChangeID struct {
 	Instance epaxos.InstanceID
 	Index    uint32 // among the changes of the instance

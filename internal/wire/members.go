@@ -25,7 +25,7 @@ type Members struct {
 	Voters      []Member         // sorted by replica ID
 	Learners    []Member         // sorted by replica ID
 	NextReplica epaxos.ReplicaID // all lower IDs have been used
-	HistoryID   epaxos.HistoryID // the history of the cluster
+	LineageID   epaxos.LineageID // the lineage of the cluster
 	LocalReads  []LocalPrefix    // sorted by prefix
 	Revocations []Revocation     // sorted by name
 }
@@ -117,8 +117,8 @@ func (m *Members) ValidateNext(next *Members) error {
 	if err := next.Validate(); err != nil {
 		return err
 	}
-	if next.HistoryID != m.HistoryID {
-		return fmt.Errorf("membership: it belongs to history %v, but the current one is %v", next.HistoryID, m.HistoryID)
+	if next.LineageID != m.LineageID {
+		return fmt.Errorf("membership: it belongs to lineage %v, but the current one is %v", next.LineageID, m.LineageID)
 	}
 	if next.NextReplica < m.NextReplica || next.Format < m.Format {
 		return fmt.Errorf("membership: the next ID %d and the format level %d must not decrease",

@@ -21,7 +21,7 @@ func (c *coder) members(m *Members) {
 	c.list("voters", &m.Voters, epaxos.VotersMax, (*coder).member)
 	c.list("learners", &m.Learners, LearnersMax, (*coder).member)
 	c.positive("next replica", &m.NextReplica)
-	c.uint("history", &m.HistoryID)
+	c.uint("history", &m.LineageID)
 	c.list("revocations", &m.Revocations, RevocationsMax, (*coder).revocation)
 	if c.has(1, len(m.LocalReads) > 0) {
 		c.list("local reads", &m.LocalReads, LocalPrefixesMax, (*coder).localPrefix)

@@ -80,7 +80,7 @@ func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
 
 func (c *coder) snapshotExtension(x *SnapshotExtension) {
 	defer c.end(c.begin("extension"))
-	c.uint("history", &x.Snapshot.HistoryID)
+	c.uint("history", &x.Snapshot.LineageID)
 	c.instance("instance", &x.Snapshot.Instance)
 	c.between("ttl", &x.TTLMillis, 0, SnapshotTTLMillisMax)
 }

@@ -104,12 +104,12 @@ func FuzzDecodeStagingProgress(f *testing.F) { stagingProgressCodec.fuzz(f) }
 var snapshotExtensionCodec = codec[SnapshotExtension]{
 	name: "extension", rejectsUnknownFields: true,
 	samples: []sample[SnapshotExtension]{
-		{"keep", SnapshotExtension{Snapshot: SnapshotID{HistoryID: 7, Instance: instanceID(2, 300)}, TTLMillis: SnapshotTTLMillisMax}},
-		{"drop", SnapshotExtension{Snapshot: SnapshotID{HistoryID: 7, Instance: instanceID(2, 300)}}},
+		{"keep", SnapshotExtension{Snapshot: SnapshotID{LineageID: 7, Instance: instanceID(2, 300)}, TTLMillis: SnapshotTTLMillisMax}},
+		{"drop", SnapshotExtension{Snapshot: SnapshotID{LineageID: 7, Instance: instanceID(2, 300)}}},
 	},
 	generate: func(t *rapid.T) SnapshotExtension {
 		return SnapshotExtension{
-			Snapshot: SnapshotID{HistoryID: drawHistory(t), Instance: drawInstance(t)}, TTLMillis: drawNumber(t, 0, SnapshotTTLMillisMax),
+			Snapshot: SnapshotID{LineageID: drawLineage(t), Instance: drawInstance(t)}, TTLMillis: drawNumber(t, 0, SnapshotTTLMillisMax),
 		}
 	},
 	encode: AppendSnapshotExtension, decode: DecodeSnapshotExtension,

@@ -85,7 +85,7 @@ var watchTokenCodec = codec[WatchToken]{
 	samples: []sample[WatchToken]{
 		{"nothing", WatchToken{}},
 		{"some", WatchToken{
-			HistoryID: 0x694427c1a1b2c3d4, RangeHash: 0xfedcba9876543210,
+			LineageID: 0x694427c1a1b2c3d4, RangeHash: 0xfedcba9876543210,
 			Delivered: InstanceSet{Epoch: 3, Columns: []InstanceColumn{
 				{Replica: 1, Prefix: 300, Above: []InstanceRun{{302, 302}, {400, 70000}}},
 				{Replica: 5, Above: []InstanceRun{{2, 9}}},
@@ -100,7 +100,7 @@ var watchTokenCodec = codec[WatchToken]{
 	},
 	generate: func(t *rapid.T) WatchToken {
 		token := WatchToken{
-			HistoryID: drawHistory(t), RangeHash: drawNumber(t, 0, math.MaxUint64), Delivered: drawSet(t), Cursor: drawBytes(t),
+			LineageID: drawLineage(t), RangeHash: drawNumber(t, 0, math.MaxUint64), Delivered: drawSet(t), Cursor: drawBytes(t),
 		}
 		if rapid.Bool().Draw(t, "part") {
 			token.Partial = &PartialInstance{

@@ -170,7 +170,7 @@ func (o *operator) backUp() (file string) {
 }
 
 // backUpAndRestore goes back to one moment of the backup. A write that is repeated with its idempotency key takes effect
-// if the backup lacks it, and only then. See also beginHistory.
+// if the backup lacks it, and only then. See also beginLineage.
 func backUpAndRestore(o *operator, _ *tenant) {
 	var backup string
 	goBack := o.copyMeanwhile(func() { backup = o.backUp() })
@@ -191,10 +191,10 @@ func backUpAndRestore(o *operator, _ *tenant) {
 		t.round.restored = true
 		goBack(t)
 	}
-	o.beginHistory()
+	o.beginLineage()
 }
 
-// forceNewCluster continues from a replica that has all writes, so none is lost. See also beginHistory.
+// forceNewCluster continues from a replica that has all writes, so none is lost. See also beginLineage.
 func forceNewCluster(o *operator, _ *tenant) {
 	o.work(o.tenants...)
 	survivor := o.rand.IntN(replicaCount)
@@ -215,14 +215,14 @@ func forceNewCluster(o *operator, _ *tenant) {
 			empty.Await()
 		}
 	}
-	o.beginHistory()
+	o.beginLineage()
 }
 
 func (o *operator) nameOf(replica int) string { return o.cluster.Config(replica).Name }
 
-// beginHistory notes what a new history means: all leases and attempts of jobs end, and watches start again. Fencing
+// beginLineage notes what a new lineage means: all leases and attempts of jobs end, and watches start again. Fencing
 // tokens still grow, and clients and agents continue by themselves.
-func (o *operator) beginHistory() {
+func (o *operator) beginLineage() {
 	for _, t := range o.tenants {
 		t.round.keysReplaced = true
 		t.round.historyCut = true

@@ -127,7 +127,7 @@ func (f *locks) review() {
 	if f.round.leasesEnded {
 		poll.Until(f, "the lease to end", func() (error, bool) {
 			_, err := f.client.KeepAliveOnce(f.ctx, f.lease.ID())
-			return err, errors.Is(err, clients.ErrLeaseGone) || errors.Is(err, clients.ErrHistory)
+			return err, errors.Is(err, clients.ErrLeaseGone) || errors.Is(err, clients.ErrLineage)
 		})
 		f.openSession()
 	}

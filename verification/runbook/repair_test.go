@@ -99,7 +99,7 @@ func writesAreBlocked(o *operator) {
 	o.expect("epaxos member add tokyo")
 	o.expect("epaxos get colour", "blue")
 	lima.start()
-	lima.awaitExit(6, "later history")
+	lima.awaitExit(6, "later lineage")
 }
 
 func writeIsSlow(o *operator) {

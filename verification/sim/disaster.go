@@ -17,7 +17,7 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// After a run, an operator begins new histories from a disk that has missed the rest of it: by force, and twice as from
+// After a run, an operator begins new lineages from a disk that has missed the rest of it: by force, and twice as from
 // a backup. No version may occur again, and the old replicas must stop when they hear of it (rules J9 and J11).
 
 // survivor is a copy of a host's disk from the middle of a run.
@@ -49,28 +49,28 @@ func (sim *simulator) checkDisaster() {
 		_, most := versionRange(h.disk.Store)
 		highest = max(highest, most)
 	}
-	var history epaxos.HistoryID
+	var lineage epaxos.LineageID
 	backup := s.store.Clone()
-	for i, begin := range []func(*memstore.Store, epaxos.HistoryID) (*memstore.Store, error){sim.force, restore, restore} {
-		history = epaxos.NewHistoryID(startOfRun+sim.now+time.Duration(i)*time.Second, 0, s.rand.Uint64())
-		store, err := begin(backup.Clone(), history)
+	for i, begin := range []func(*memstore.Store, epaxos.LineageID) (*memstore.Store, error){sim.force, restore, restore} {
+		lineage = epaxos.NewLineageID(startOfRun+sim.now+time.Duration(i)*time.Second, 0, s.rand.Uint64())
+		store, err := begin(backup.Clone(), lineage)
 		if errors.Is(err, replica.ErrNoSurvivor) {
 			return
 		} else if err != nil {
-			sim.failf("integrity", "begin a history with the disk of r%d: %v", replicaOf(s.host), err)
+			sim.failf("integrity", "begin a lineage with the disk of r%d: %v", replicaOf(s.host), err)
 			return
 		}
 		least, most := versionRange(store)
 		if least <= highest || most >= 1<<53 {
-			sim.failf("linearizability", "history %d has the versions %d to %d, after %d", i+2, least, most, highest)
+			sim.failf("linearizability", "lineage %d has the versions %d to %d, after %d", i+2, least, most, highest)
 		}
 		highest = most
 	}
-	sim.checkSuperseded(history)
+	sim.checkSuperseded(lineage)
 }
 
 // force continues with the survivor alone. The first attempt may crash in any of its saves.
-func (sim *simulator) force(store *memstore.Store, history epaxos.HistoryID) (*memstore.Store, error) {
+func (sim *simulator) force(store *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
 	s := sim.survivor
 	config := replica.Config{
 		ID: replicaOf(s.host), Incarnation: incarnation(s.host), Members: sim.hosts[s.host].initialMembers,
@@ -86,7 +86,7 @@ func (sim *simulator) force(store *memstore.Store, history epaxos.HistoryID) (*m
 		config.Store = &crashingStore{store, savesLeft}
 		survivor, err := replica.OpenSurvivor(config)
 		if err == nil {
-			_, err = survivor.ForceNewEpoch(history)
+			_, err = survivor.ForceNewEpoch(lineage)
 		}
 		if err != nil && !errors.Is(err, errCrash) {
 			return nil, err
@@ -98,7 +98,7 @@ func (sim *simulator) force(store *memstore.Store, history epaxos.HistoryID) (*m
 			return store, startErr
 		}
 		if savesLeft > 0 && !errors.Is(startErr, replica.ErrForceInterrupted) {
-			sim.failf("order", "r%d starts with the versions of two histories: %v", config.ID, startErr)
+			sim.failf("order", "r%d starts with the versions of two lineages: %v", config.ID, startErr)
 		}
 	}
 }
@@ -118,9 +118,9 @@ func (s *crashingStore) Save(b storage.Batch) error {
 }
 
 // restore writes the state of a store to a new one.
-func restore(backup *memstore.Store, history epaxos.HistoryID) (*memstore.Store, error) {
+func restore(backup *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
 	store := memstore.New(memstore.Options{})
-	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), history,
+	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), lineage,
 		replica.FirstAccess{Admin: wire.FirstUser})
 	err := backup.Scan(nil, nil, func(key, value []byte) error { return first.Add(bytes.Clone(key), bytes.Clone(value)) })
 	return store, errors.Join(err, first.Finish())
@@ -141,9 +141,9 @@ func versionRange(store *memstore.Store) (least, most uint64) {
 	return least, most
 }
 
-// checkSuperseded tells each running voter of the survivor's history. It must stop if and only if the survivor is still
+// checkSuperseded tells each running voter of the survivor's lineage. It must stop if and only if the survivor is still
 // a member.
-func (sim *simulator) checkSuperseded(history epaxos.HistoryID) {
+func (sim *simulator) checkSuperseded(lineage epaxos.LineageID) {
 	from := sim.survivor.host
 	_, _, isMember := sim.checker.newestEpoch().wireMembers.Find(replicaOf(from))
 	for i, h := range sim.hosts {
@@ -151,9 +151,9 @@ func (sim *simulator) checkSuperseded(history epaxos.HistoryID) {
 			continue
 		}
 		now := sim.localTime(i)
-		h.node.NoteHistories(now, []replica.HistoryReport{{Incarnation: incarnation(from), History: history, Forced: true}})
+		h.node.NoteLineages(now, []replica.LineageReport{{Incarnation: incarnation(from), Lineage: lineage, Forced: true}})
 		if _, err := h.node.Save(now); errors.Is(err, replica.ErrSuperseded) != isMember {
-			sim.failf("linearizability", "r%d hears of a later history from r%d (member: %v): %v", replicaOf(i),
+			sim.failf("linearizability", "r%d hears of a later lineage from r%d (member: %v): %v", replicaOf(i),
 				replicaOf(from), isMember, err)
 		}
 	}

@@ -36,7 +36,7 @@
 //
 // In one of six, clients call a command for which each replica has another function, with random results (bank.go).
 //
-// At most f voters of an epoch can be lost for good. After a run, a disk from its middle begins new histories
+// At most f voters of an epoch can be lost for good. After a run, a disk from its middle begins new lineages
 // (disaster.go).
 //
 // # Invariants

@@ -203,7 +203,7 @@ func (sim *simulator) checkKeptHistory(i int) {
 	}
 	members, _ := h.node.Members()
 	request := wire.HistoryRequest{
-		Through: wire.ReadToken{HistoryID: members.HistoryID, Epoch: members.Epoch, Deps: h.node.Status().Executed},
+		Through: wire.ReadToken{LineageID: members.LineageID, Epoch: members.Epoch, Deps: h.node.Status().Executed},
 	}
 	positions := map[string]*historyPosition{}
 	for more := true; more && sim.err == nil; {

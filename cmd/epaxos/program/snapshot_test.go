@@ -102,7 +102,7 @@ func TestBackupAndRestore(t *testing.T) {
 		require.NoDirExists(t, filepath.Join(c.Config(i).Dir, "restore"))
 	}
 	c.Restart(0)
-	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
+	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different lineage.
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
 	do(cli.ExitOutcomeForgotten, "history", "put", "named", "2", "--request", session+"/1")
 	do(0, "ok 1 ", "incr", "keyed", "--request", "before the backup")
@@ -116,7 +116,7 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, "41", "get", "n", "-o", "raw")
 	do(0, large, "get", "k7", "-o", "raw")
 	do(1, "does not exist", "get", "late", "-o", "raw")
-	next := c.Servers[0].Status().Members.HistoryID.VersionFloor() + 1
+	next := c.Servers[0].Status().Members.LineageID.VersionFloor() + 1
 	do(0, fmt.Sprint("ok 42 ", next), "incr", "n")
 	do(0, fmt.Sprint("ok - ", next), "put", "never seen", "1")
 

@@ -22,7 +22,7 @@ func (r *Reader) History(
 		s.token = *token
 	} else {
 		s.token = wire.WatchToken{
-			HistoryID: r.HistoryID, RangeHash: wire.RangeHash(request.From, request.End),
+			LineageID: r.LineageID, RangeHash: wire.RangeHash(request.From, request.End),
 			Delivered: r.executedBefore(request.SinceMillis),
 		}
 		if restoredAt, ok := r.restoredAt(); ok && restoredAt >= request.SinceMillis {
@@ -93,7 +93,7 @@ func (h *historyPage) addExcluded(prefix string) error {
 	return nil
 }
 
-// restoredAt returns when the history began, if it began with a backup and the files reach back so far. The changes
+// restoredAt returns when the lineage began, if it began with a backup and the files reach back so far. The changes
 // that have led to the backup are missing, although no instance is.
 func (r *Reader) restoredAt() (unixMillis uint64, ok bool) {
 	if !r.IsRestored {
@@ -104,17 +104,17 @@ func (r *Reader) restoredAt() (unixMillis uint64, ok bool) {
 	return first.UnixMillis, nothing.Covers(&first.Executed)
 }
 
-// firstMark returns where the oldest readable block of this history begins.
+// firstMark returns where the oldest readable block of this lineage begins.
 func (r *Reader) firstMark() wire.JournalMark {
 	if r.Files == nil {
 		return r.End
 	}
 	for _, file := range r.Files.Files() {
 		for b, err := range blocksOf(r.Files, file) {
-			if err == nil && b.HistoryID == r.HistoryID {
+			if err == nil && b.LineageID == r.LineageID {
 				return b.Before
 			}
-			break // a file has the blocks of one history
+			break // a file has the blocks of one lineage
 		}
 	}
 	return r.End
@@ -131,7 +131,7 @@ func (r *Reader) executedBefore(unixMillis uint64) wire.InstanceSet {
 	}
 	for _, file := range r.filesFrom(func(b *block) bool { return b.After.UnixMillis < unixMillis }) {
 		for b, err := range blocksOf(r.Files, file) {
-			if err == nil && b.HistoryID == r.HistoryID && (!pass(&b.Before) || !pass(&b.After)) {
+			if err == nil && b.LineageID == r.LineageID && (!pass(&b.Before) || !pass(&b.After)) {
 				return executed
 			}
 		}

@@ -113,7 +113,7 @@ func (f *fixture) Open(file uint64) (*io.SectionReader, func(), error) {
 }
 
 func (f *fixture) reader() *Reader {
-	return &Reader{Files: f, Machine: state.NewMachine(kv.Machine{}), HistoryID: 7, End: f.writer.Saved()}
+	return &Reader{Files: f, Machine: state.NewMachine(kv.Machine{}), LineageID: 7, End: f.writer.Saved()}
 }
 
 func formatPair(key, value []byte) string { return fmt.Sprintf("%s=%.8s", key, value) }
@@ -269,15 +269,15 @@ func TestExcludedKeys(t *testing.T) {
 }
 
 // Rule H7.
-func TestFilesOfAnotherHistoryAreIgnored(t *testing.T) {
+func TestFilesOfAnotherLineageAreIgnored(t *testing.T) {
 	f := newFixture()
 	f.save("a=old")
 	f.slot = 0
 	f.restart()
-	f.writer.history = 8
+	f.writer.lineage = 8
 	f.save("a=new")
 	r := f.reader()
-	r.HistoryID = 8
+	r.LineageID = 8
 	result := r.Watch(&wire.WatchRequest{}, wire.WatchToken{Delivered: wire.InstanceSet{Epoch: 1}})
 	require.Equal(t, "new", string(result.Events[0].Value), "violation of watch: other changes than were made")
 }
@@ -319,7 +319,7 @@ func FuzzBlock(f *testing.F) {
 	f.Add(listEntry(listRequest(nil, len(request)), "a", len(entry)), append(request, entry...))
 	f.Fuzz(func(t *testing.T, keys, body []byte) {
 		files := newFixture()
-		head := wire.JournalHead{HistoryID: 7, Before: files.writer.Saved(), Keys: keys}
+		head := wire.JournalHead{LineageID: 7, Before: files.writer.Saved(), Keys: keys}
 		files.save()
 		head.After = files.writer.Saved()
 		files.files[0] = appendBlock(nil, &head, body)

@@ -18,10 +18,10 @@ import (
 type Reader struct {
 	Files      storage.Journal // nil if the replica keeps none
 	Machine    *state.Machine
-	HistoryID  epaxos.HistoryID
+	LineageID  epaxos.LineageID
 	End        wire.JournalMark  // see Writer.Saved
 	Visibility *state.Visibility // of the user who reads
-	IsRestored bool              // whether the history has begun with a backup
+	IsRestored bool              // whether the lineage has begun with a backup
 	OnDamage   func(error)       // is told why a read has found a gap, if a file is the reason; may be nil
 }
 
@@ -100,7 +100,7 @@ func (r *Reader) filesFrom(meets func(*block) bool) []uint64 {
 		for _, file := range files[i:] { // the next readable file stands in for a damaged one
 			for b, err := range blocksOf(r.Files, file) {
 				if err == nil {
-					return b.HistoryID == r.HistoryID && !meets(b)
+					return b.LineageID == r.LineageID && !meets(b)
 				}
 			}
 		}
@@ -136,7 +136,7 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 		case err != nil:
 			s.damage = fmt.Errorf("file %d: %w", file, err)
 			return true
-		case b.HistoryID != s.HistoryID:
+		case b.LineageID != s.LineageID:
 			return true
 		case s.isPast(&b.After, partial):
 			s.passedMillis = b.After.UnixMillis

@@ -20,7 +20,7 @@ type Options struct {
 type Writer struct {
 	Options
 
-	history      epaxos.HistoryID
+	lineage      epaxos.LineageID
 	saved        wire.JournalMark // the end of the last save; it is replaced, and never modified
 	taken        wire.JournalMark // the same for the last call of Take
 	latestMillis uint64           // of all requests so far, which may be ahead of this replica's time
@@ -41,8 +41,8 @@ type instance struct {
 }
 
 // Restart continues after the instances of a saved state. If the files end elsewhere, that leaves a gap.
-func (w *Writer) Restart(history epaxos.HistoryID, at wire.JournalMark) {
-	*w = Writer{Options: w.Options, history: history, saved: at, taken: at}
+func (w *Writer) Restart(lineage epaxos.LineageID, at wire.JournalMark) {
+	*w = Writer{Options: w.Options, lineage: lineage, saved: at, taken: at}
 }
 
 // Add adds an instance. It keeps the slices.
@@ -76,7 +76,7 @@ func (w *Writer) Take(nowMillis uint64, nextEpoch epaxos.Epoch) func(storage.Ref
 	}
 	b := batch{
 		Options: w.Options, instances: w.pending, buffers: &w.buffers, nowMillis: nowMillis,
-		head: wire.JournalHead{HistoryID: w.history, Before: w.taken},
+		head: wire.JournalHead{LineageID: w.lineage, Before: w.taken},
 		end:  wire.JournalMark{Executed: w.taken.Executed.Clone(), UnixMillis: max(nowMillis, w.latestMillis)},
 	}
 	for i := range w.pending {

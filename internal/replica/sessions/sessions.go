@@ -38,9 +38,9 @@ const (
 	// scanIntervalMin.
 	scanInterval    = time.Second
 	scanIntervalMin = 100 * time.Millisecond
-	// otherHistoryTTL is how long a session of an earlier history exists after a start. It cannot be kept alive by a
+	// otherLineageTTL is how long a session of an earlier lineage exists after a start. It cannot be kept alive by a
 	// client (rule O8).
-	otherHistoryTTL = time.Second
+	otherLineageTTL = time.Second
 	// revokedTTLMax limits the TTL of a session whose user has lost a right (rule U13). It equals the default TTL of
 	// locks. So the holder of such a lock, which can no longer renew its lease, has stopped by the time the lease ends and
 	// somebody else can take the lock (rule T6).
@@ -59,7 +59,7 @@ const (
 type Tracker struct {
 	state      *state.State
 	machine    *state.Machine
-	historyID  epaxos.HistoryID // the history of the current epoch
+	lineageID  epaxos.LineageID // the lineage of the current epoch
 	voterCount int              // number of voters in the current epoch
 
 	countMax       int            // limit for the number of sessions, and for that of leases
@@ -119,9 +119,9 @@ func NewTracker(machine *state.Machine, count, recordBytes int, keyLifetime time
 // SetState sets the applied state that contains the sessions.
 func (t *Tracker) SetState(applied *state.State) { t.state = applied }
 
-// BeginEpoch sets the history and the number of voters of a new epoch.
-func (t *Tracker) BeginEpoch(history epaxos.HistoryID, voters int) {
-	t.historyID, t.voterCount = history, voters
+// BeginEpoch sets the lineage and the number of voters of a new epoch.
+func (t *Tracker) BeginEpoch(lineage epaxos.LineageID, voters int) {
+	t.lineageID, t.voterCount = lineage, voters
 }
 
 // Counts returns the number of open sessions, not including leases, and the number of leases.
@@ -231,8 +231,8 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		t.open[id] = timer
 	}
 	timer.ttl = time.Duration(min(session.TTLMillis, wire.LeaseTTLMillisMax)) * time.Millisecond
-	if !id.InHistory(t.historyID) {
-		timer.ttl = min(timer.ttl, otherHistoryTTL)
+	if !id.InLineage(t.lineageID) {
+		timer.ttl = min(timer.ttl, otherLineageTTL)
 	}
 	usable, err := t.state.SessionUsable(id, &session)
 	if err != nil {

@@ -60,7 +60,7 @@ func (r *Receiver) received(current *wire.Members) (*Received, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.checkInstallable(&members, current.HistoryID); err != nil {
+	if err := r.checkInstallable(&members, current.LineageID); err != nil {
 		return nil, err
 	}
 	_, votes, _ := members.Find(r.Peers.Self)
@@ -109,13 +109,13 @@ func (r *Receiver) receivedMembers(current *wire.Members) (wire.Members, error) 
 
 // checkInstallable returns an error if this replica does not need the received state, or if the replica isn't the
 // member that the state describes.
-func (r *Receiver) checkInstallable(members *wire.Members, history epaxos.HistoryID) error {
+func (r *Receiver) checkInstallable(members *wire.Members, lineage epaxos.LineageID) error {
 	self, votes, found := members.Find(r.Peers.Self)
 	learns := r.Replica.Role() == epochs.Learner && r.Replica.ProbationOver() && !votes
 	switch {
-	case members.HistoryID != history: // the state was staged before ForceNewEpoch began a new history
-		return fmt.Errorf("%w: it belongs to history %v, and this replica to history %v",
-			errNotInstallable, members.HistoryID, history)
+	case members.LineageID != lineage: // the state was staged before ForceNewEpoch began a new lineage
+		return fmt.Errorf("%w: it belongs to lineage %v, and this replica to lineage %v",
+			errNotInstallable, members.LineageID, lineage)
 	case members.Epoch != r.progress.Epoch:
 		return fmt.Errorf("%w: it must belong to epoch %d, but belongs to epoch %d",
 			errNotInstallable, r.progress.Epoch, members.Epoch)

@@ -54,13 +54,13 @@ func (b *responseBuilder) build() pollOutcome {
 	}
 	p.CanBegin = nil
 	if p.Token == nil {
-		p.Token = &wire.WatchToken{HistoryID: p.HistoryID, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
+		p.Token = &wire.WatchToken{LineageID: p.LineageID, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
 		p.Token.Cursor = []byte(p.From)
 		if !p.WithState {
 			return b.startFromNow()
 		}
 	}
-	if p.wrongHistory { // the instances in the token are those of another history (rule H7)
+	if p.wrongLineage { // the instances in the token are those of another lineage (rule H7)
 		return b.resync()
 	}
 	token := p.Token
@@ -379,7 +379,7 @@ func (b *responseBuilder) addCurrentValue(key string, saved []byte) bool {
 
 // finish completes the response with a token.
 func (b *responseBuilder) finish(token wire.WatchToken) pollOutcome {
-	token.HistoryID, token.RangeHash = b.poll.Token.HistoryID, b.poll.Token.RangeHash
+	token.LineageID, token.RangeHash = b.poll.Token.LineageID, b.poll.Token.RangeHash
 	b.result.Token = wire.AppendWatchToken(nil, &token)
 	return outcomeRespond
 }

@@ -20,7 +20,7 @@ type Poll struct {
 	User      string
 	From      string
 	End       string           // if empty, there is no upper bound
-	HistoryID epaxos.HistoryID // the history of the cluster
+	LineageID epaxos.LineageID // the lineage of the cluster
 	Token     *wire.WatchToken // nil for a new watch
 	WithState bool             // a new watch first returns the current values
 	BytesMax  int
@@ -75,7 +75,7 @@ type Watches struct {
 type poll struct {
 	Poll
 	journalPosition uint64
-	wrongHistory    bool // whether the token belongs to another history
+	wrongLineage    bool // whether the token belongs to another lineage
 	awaitsWrites    bool // whether it has last stalled for Poll.HasExecutedWrites
 	state           pollState
 	stalledAt       uint64 // Watches.progress when it last stalled, or 0; see Serve
@@ -173,8 +173,8 @@ func (w *Watches) Open(p Poll) error {
 		p.BytesMax = wire.WatchBytesMax
 	}
 	opened := &poll{Poll: p}
-	if p.Token != nil && p.Token.HistoryID != p.HistoryID {
-		opened.wrongHistory, opened.Token = true, &wire.WatchToken{HistoryID: p.HistoryID, RangeHash: p.Token.RangeHash}
+	if p.Token != nil && p.Token.LineageID != p.LineageID {
+		opened.wrongLineage, opened.Token = true, &wire.WatchToken{LineageID: p.LineageID, RangeHash: p.Token.RangeHash}
 	}
 	w.open[p.ID] = opened
 	w.stalledPolls = append(w.stalledPolls, opened)

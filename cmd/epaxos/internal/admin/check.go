@@ -63,8 +63,8 @@ The exit code is 1 if there is something to fix, or if a member cannot be examin
 	return cmd
 }
 
-// checkRunningCluster asks the members for their statuses. Meanwhile, it asks all endpoints for their histories,
-// because a client only uses one history, and would not notice that others use a second one.
+// checkRunningCluster asks the members for their statuses. Meanwhile, it asks all endpoints for their lineages,
+// because a client only uses one lineage, and would not notice that others use a second one.
 func checkRunningCluster(ctx context.Context, c *cli.ClientFlags, r *report) error {
 	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 		access, err := c.Source().Load()
@@ -74,7 +74,7 @@ func checkRunningCluster(ctx context.Context, c *cli.ClientFlags, r *report) err
 		conflict := make(chan error, 1)
 		go func() {
 			describe := &forming.Request{Kind: forming.KindDescribe}
-			conflict <- forming.NewCaller(access.TLS).CallAll(ctx, access.Endpoints, describe).Survey.CheckSameHistory()
+			conflict <- forming.NewCaller(access.TLS).CallAll(ctx, access.Endpoints, describe).Survey.CheckSameLineage()
 		}()
 		replicas, err := cli.FetchAllStatuses(ctx, client)
 		r.diagnosis = new(cli.Diagnose(replicas))
@@ -83,8 +83,8 @@ func checkRunningCluster(ctx context.Context, c *cli.ClientFlags, r *report) err
 			data := &found[slices.IndexFunc(found, func(f finding) bool { return f.subject == "data" })]
 			data.advice = describeDifferentKeys(ctx, client, c.Equal[0], c.Different[0]) + "; " + data.advice
 		}
-		if twoHistories := <-conflict; twoHistories != nil {
-			found = append(found, finding{"history", "the endpoints serve different data", cli.Sanitize(twoHistories.Error())})
+		if twoLineages := <-conflict; twoLineages != nil {
+			found = append(found, finding{"history", "the endpoints serve different data", cli.Sanitize(twoLineages.Error())})
 		} else if err != nil { // otherwise, the finding also explains why the client has failed
 			return err
 		}

@@ -24,7 +24,7 @@ It is safe to interrupt, to repeat and to run twice at once. If the cluster is f
 complete already, it succeeds without a change. If some replicas are members and others are
 empty, it fails and says what to do.
 
-With --restore, the replicas receive a backup and begin a new history with its keys and
+With --restore, the replicas receive a backup and begin a new lineage with its keys and
 users. The users only get access with --confirm-users, or with "epaxos access confirm".
 Stop all replicas of the old cluster first. The new cluster rejects everything that
 clients remember of the old one: sessions, request IDs, leases, snapshots and tokens.
@@ -103,7 +103,7 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 	case o.Backup == "":
 		fmt.Fprintf(out, "formed the cluster of %s\n", names)
 	default:
-		fmt.Fprintf(out, "restored %s on %s, as history %v\n", o.Backup, names, result.History)
+		fmt.Fprintf(out, "restored %s on %s, as lineage %v\n", o.Backup, names, result.Lineage)
 		if !o.ConfirmUsers {
 			defer fmt.Fprint(out, confirmAdvice)
 		}

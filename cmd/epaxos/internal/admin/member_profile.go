@@ -23,7 +23,7 @@ func (c *memberChange) updateProfile() error {
 		return fmt.Errorf("load the client profile: %w", err)
 	}
 	if !c.isClusterOf(&file) {
-		c.progressf("%s stays as it is, because it names another cluster or history, at other addresses", c.Profile)
+		c.progressf("%s stays as it is, because it names another cluster or lineage, at other addresses", c.Profile)
 		return nil
 	}
 	var endpoints []string
@@ -36,7 +36,7 @@ func (c *memberChange) updateProfile() error {
 			endpoints = append(endpoints, r.Via)
 		}
 	}
-	changed, err := profile.Update(c.Profile, c.members.HistoryID, endpoints)
+	changed, err := profile.Update(c.Profile, c.members.LineageID, endpoints)
 	if changed {
 		c.progressf("updated the addresses in %s for epoch %d; update its copies, too", c.Profile, c.members.Epoch)
 	}
@@ -47,10 +47,10 @@ func (c *memberChange) updateProfile() error {
 }
 
 // isClusterOf reports whether a profile names the cluster that this command has changed. --endpoint may have led to
-// another one with the same certificates, such as the test of a restore. After a real restore, the history differs as
+// another one with the same certificates, such as the test of a restore. After a real restore, the lineage differs as
 // well, but the replicas are at the addresses of the profile.
 func (c *memberChange) isClusterOf(file *config.Profile) bool {
-	return file.HistoryID == c.members.HistoryID ||
+	return file.LineageID == c.members.LineageID ||
 		slices.ContainsFunc(c.client.Replicas(), func(r clients.ReplicaInfo) bool {
 			return slices.Contains(file.Endpoints, r.Via) || slices.Contains(file.Endpoints, r.Endpoint)
 		})

@@ -186,7 +186,7 @@ type backupJSON struct {
 	File      string           `json:"file"`
 	Created   time.Time        `json:"created,omitzero"`
 	Cluster   string           `json:"cluster"`
-	HistoryID epaxos.HistoryID `json:"history"`
+	LineageID epaxos.LineageID `json:"history"`
 	Epoch     uint64           `json:"epoch"`
 	Voters    int              `json:"voters"`
 	Format    uint32           `json:"format"`
@@ -200,7 +200,7 @@ type backupJSON struct {
 func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	s := backupJSON{
 		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
-		HistoryID: info.Members.HistoryID, Epoch: uint64(info.Members.Epoch),
+		LineageID: info.Members.LineageID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
 		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherMachine: info.OtherMachine,
 	}
@@ -211,8 +211,8 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	if !s.Created.IsZero() {
 		created = s.Created.Format(time.DateTime) + " UTC"
 	}
-	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, history %v, epoch %d\n", file, s.Keys,
-		formatBytes(s.Bytes), created, s.Cluster, s.HistoryID, s.Epoch)
+	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, lineage %v, epoch %d\n", file, s.Keys,
+		formatBytes(s.Bytes), created, s.Cluster, s.LineageID, s.Epoch)
 	if s.OtherMachine {
 		fmt.Fprintln(env.Stdout, "its values are of another state machine: only replicas with that one can restore it")
 	}

@@ -132,7 +132,7 @@ func adviceFor(e *clients.Error) string {
 // IsOutcomeForgotten reports whether it is no longer possible to determine the outcome of a write.
 func IsOutcomeForgotten(e *clients.Error) bool {
 	switch e.Code {
-	case clients.CodeSessionGone, clients.CodeSessionCovered, clients.CodeHistory:
+	case clients.CodeSessionGone, clients.CodeSessionCovered, clients.CodeLineage:
 		return e.Outcome == clients.Unknown
 	}
 	return false

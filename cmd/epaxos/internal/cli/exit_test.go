@@ -57,7 +57,7 @@ func TestErrorsSuggestACommand(t *testing.T) {
 		{clients.CodeInvalid, clients.NotApplied, ExitFailed, nil},
 		{clients.CodeSessionGone, clients.Unknown, ExitOutcomeForgotten, []string{session}},
 		{clients.CodeSessionCovered, clients.Unknown, ExitOutcomeForgotten, []string{session}},
-		{clients.CodeHistory, clients.Unknown, ExitOutcomeForgotten, []string{session}},
+		{clients.CodeLineage, clients.Unknown, ExitOutcomeForgotten, []string{session}},
 		{clients.CodeSessionGone, clients.NotApplied, ExitFailed, nil},
 		{clients.CodeForbidden, clients.Unknown, ExitOutcomeForgotten, []string{settle}},
 	} {

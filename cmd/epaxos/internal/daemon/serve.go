@@ -201,7 +201,7 @@ var adviceByError = []struct {
 		"start it with an empty directory (after a removal, also with a new certificate), and run the command that " +
 		"\"epaxos check\" shows.", true},
 	{server.ErrSuperseded, "What to do: the cluster was restored or forced to continue without this replica. Start it " +
-		"with an empty directory, and run \"epaxos member add NAME\". If the later history is the mistake, see " +
+		"with an empty directory, and run \"epaxos member add NAME\". If the later lineage is the mistake, see " +
 		"\"Writes are blocked\" in docs/operations.md.", true},
 	{server.ErrEmpty, "What to do: mount the disk that contains it, or correct dir. If this is a new replica, or its " +
 		"disk is lost, start it with --join.", false},
