@@ -78,7 +78,7 @@ func BenchmarkPoll(b *testing.B) {
 		executes("other")
 	}
 	delivered := wire.WatchToken{
-		RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.journal.executed.Clone(),
+		RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.recent.executed.Clone(),
 	}
 	id := epaxos.ProposalID(0)
 	for b.Loop() {

@@ -3,8 +3,8 @@
 //
 // To watch a range of keys, a client polls again and again, using any replica. Its token is the set of instances whose
 // changes it has received. Interfering commands are executed in the same order by all replicas, other commands in any
-// order. Thus, if a replica returns the changes that are missing in the set, in the order of its journal, the client
-// sees the changes of each key in the correct order, even if it switches between replicas.
+// order. Thus, if a replica returns the changes that are missing in the set, in the order of its recent changes, the
+// client sees the changes of each key in the correct order, even if it switches between replicas.
 //
 //	watches.Executed(replica, slot, changes)    // for each instance, in execution order
 //	watches.Open(watch.Poll{...})               // for each request of a client

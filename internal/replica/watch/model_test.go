@@ -119,7 +119,7 @@ func newModel(t *testing.T, seed uint64) *model {
 			model: w, index: i, epoch: 1, isExecuted: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{},
 		}
 		r.watches = New(bytesMax, 1000)
-		r.watches.journal.tokenBytesMax = tokens
+		r.watches.recent.tokenBytesMax = tokens
 		r.watches.Restart(wire.InstanceSet{Epoch: 1})
 		w.replicas = append(w.replicas, r)
 	}
@@ -251,7 +251,7 @@ func (r *modelReplica) executeRandom() bool {
 func (r *modelReplica) execute(at int) {
 	item := &r.model.instances[at]
 	r.watches.Executed(item.id.Replica, item.id.Slot, r.model.execute(r.state, item))
-	checkSizes(r.model.t, &r.watches.journal)
+	checkSizes(r.model.t, &r.watches.recent)
 	r.isExecuted[at] = true
 	r.executed = append(r.executed, at)
 	r.model.tracef("replica %d executes %v", r.index, item.id)
@@ -282,11 +282,11 @@ func (r *modelReplica) restart() {
 		r.executed, r.isExecuted[at] = append(r.executed, at), true
 	}
 	r.model.tracef("replica %d restarts with %d", r.index, len(kept))
-	r.restartJournal()
+	r.restartRecent()
 }
 
-// restartJournal starts a new journal. The open polls are aborted.
-func (r *modelReplica) restartJournal() {
+// restartRecent starts a new journal. The open polls are aborted.
+func (r *modelReplica) restartRecent() {
 	for _, id := range r.watches.Restart(r.executedSet()) {
 		r.polls[id].handleResponse(nil)
 		delete(r.polls, id)
@@ -311,7 +311,7 @@ func (r *modelReplica) install(from *modelReplica) {
 	}
 	r.savedCount = len(r.executed)
 	r.model.tracef("replica %d takes over the state of epoch %d", r.index, r.epoch)
-	r.restartJournal()
+	r.restartRecent()
 }
 
 func (r *modelReplica) serve() {

@@ -16,7 +16,7 @@ const (
 )
 
 // fitsInToken reports whether a set is small enough for a token.
-func (j *Journal) fitsInToken(delivered *wire.InstanceSet) bool {
+func (j *Recent) fitsInToken(delivered *wire.InstanceSet) bool {
 	return delivered.EncodedBytes() <= j.tokenBytesMax
 }
 
@@ -32,12 +32,12 @@ const (
 
 // responseBuilder computes the response to one poll.
 type responseBuilder struct {
-	journal *Journal
-	state   StateReader
-	poll    *poll
-	result  wire.WatchResult
-	read    FileRead
-	err     error // set if reading the state has failed; Serve returns it
+	recent *Recent
+	state  StateReader
+	poll   *poll
+	result wire.WatchResult
+	read   FileRead
+	err    error // set if reading the state has failed; Serve returns it
 
 	metHiddenChange   bool   // whether the token lacks a change that its user must not see
 	rangeEnd          string // end of the range whose changes we return
@@ -48,7 +48,7 @@ type responseBuilder struct {
 
 // build computes the result. The token in the result must cover exactly the changes that the client has received.
 func (b *responseBuilder) build() pollOutcome {
-	p, j := b.poll, b.journal
+	p, j := b.poll, b.recent
 	if p.CanBegin != nil && !p.CanBegin() {
 		return outcomeStall
 	}
@@ -77,14 +77,14 @@ func (b *responseBuilder) build() pollOutcome {
 			return b.addCurrentValues(&token.Delivered)
 		}
 	}
-	if p.journalPosition == 0 {
+	if p.position == 0 {
 		position, ok := j.locate(&token.Delivered)
 		if !ok {
 			return b.readFiles()
 		}
-		p.journalPosition = position
+		p.position = position
 	}
-	if p.journalPosition < j.segments[0].firstPosition {
+	if p.position < j.segments[0].firstPosition {
 		return b.readFiles()
 	}
 	outcome := b.addChanges(j.nextPosition)
@@ -108,13 +108,13 @@ func (b *responseBuilder) readFiles() pollOutcome {
 
 // stateIncludes reports whether the current values of the watched keys include all changes of some instances.
 func (b *responseBuilder) stateIncludes(s *wire.InstanceSet) bool {
-	return b.journal.executed.Covers(s) || b.poll.HasExecutedWrites != nil && b.poll.HasExecutedWrites(s)
+	return b.recent.executed.Covers(s) || b.poll.HasExecutedWrites != nil && b.poll.HasExecutedWrites(s)
 }
 
 // startFromNow begins a watch with the next executed command.
 func (b *responseBuilder) startFromNow() pollOutcome {
-	executed := &b.journal.executed
-	if !b.journal.fitsInToken(executed) {
+	executed := &b.recent.executed
+	if !b.recent.fitsInToken(executed) {
 		b.poll.Token = nil
 		return outcomeStall
 	}
@@ -140,7 +140,7 @@ func Resync(token wire.WatchToken, from string) wire.WatchResult {
 
 // addChanges adds the changes of the entries before a position.
 func (b *responseBuilder) addChanges(to uint64) pollOutcome {
-	p, j := b.poll, b.journal
+	p, j := b.poll, b.recent
 	delivered := p.Token.Delivered.Clone()
 	if part := p.Token.Partial; part != nil {
 		// If the client has received only a part of an instance, we must return the rest of it first. This may overtake
@@ -155,7 +155,7 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	from := j.skipDelivered(p.journalPosition, to, &delivered)
+	from := j.skipDelivered(p.position, to, &delivered)
 	j.visitKeys(from, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []execution.Change) bool {
 		if delivered.Has(id) {
 			return true
@@ -182,17 +182,17 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 }
 
 // resumePartial adds the remaining changes of a partly delivered instance. v is outcomeRespond if they fill the
-// response, and otherwise outcomeWait. If the instance is not in the journal, found is false and v is the outcome of
-// the poll.
+// response, and otherwise outcomeWait. If the instance is not in the recent changes, found is false and v is the
+// outcome of the poll.
 func (b *responseBuilder) resumePartial(
 	delivered *wire.InstanceSet, part *wire.PartialInstance,
 ) (v pollOutcome, found bool) {
 	id := epaxos.InstanceID{Epoch: delivered.Epoch, Replica: part.Replica, Slot: part.Slot}
-	if !b.journal.executed.Has(id) {
+	if !b.recent.executed.Has(id) {
 		return outcomeStall, false
 	}
 	next, full := 0, false
-	b.journal.visit(b.poll.journalPosition, b.journal.nextPosition,
+	b.recent.visit(b.poll.position, b.recent.nextPosition,
 		func(position uint64, at epaxos.InstanceID, changes []execution.Change) bool {
 			found = at == id
 			if found {
@@ -216,17 +216,17 @@ func (b *responseBuilder) resumePartial(
 
 // endBefore ends the response before a change. Its index and the position of its entry identify the change.
 func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64, index int) pollOutcome {
-	b.result.More = position < b.journal.nextPosition
+	b.result.More = position < b.recent.nextPosition
 	token := wire.WatchToken{Delivered: delivered.Clone(), Cursor: b.poll.Token.Cursor}
-	executed := b.journal.executedBefore(position)
+	executed := b.recent.executedBefore(position)
 	token.Delivered.Merge(&executed)
 	if index > 0 {
-		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
+		b.recent.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, NextChange: uint32(index)}
 			return false
 		})
 	}
-	if b.journal.fitsInToken(&token.Delivered) {
+	if b.recent.fitsInToken(&token.Delivered) {
 		return b.finish(token)
 	}
 	return b.shrinkToken(delivered, token, position)
@@ -237,7 +237,7 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 // returns fewer changes. If that does not help either, the poll stalls until this replica has executed the instances in
 // the gaps.
 func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.WatchToken, position uint64) pollOutcome {
-	executed := b.journal.executedBefore(position)
+	executed := b.recent.executedBefore(position)
 	prefixes := executed.Prefixes()
 	if delivered.Epoch == executed.Epoch { // with different epochs, leaving out instances does not help
 		token.Delivered = delivered.Clone()
@@ -245,24 +245,24 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		for _, id := range b.completeInstances {
 			token.Delivered.Add(id.Replica, id.Slot)
 		}
-		if b.journal.fitsInToken(&token.Delivered) {
+		if b.recent.fitsInToken(&token.Delivered) {
 			return b.finish(token)
 		}
 	}
 	// Each attempt takes time in proportion to the client's token, and there may be thousands of segments. So the steps
 	// grow with the distance from both ends.
-	newest, oldest := b.journal.segmentOf(position), b.journal.segmentOf(b.poll.journalPosition)
+	newest, oldest := b.recent.segmentOf(position), b.recent.segmentOf(b.poll.position)
 	for i := newest; i > oldest; i -= 1 + min(newest-i, i-oldest)/8 {
-		s := &b.journal.segments[i]
+		s := &b.recent.segments[i]
 		if s.firstPosition >= position {
 			continue
 		}
 		shorter := delivered.Clone()
 		shorter.Merge(&s.executedBefore)
-		if !b.journal.fitsInToken(&shorter) {
+		if !b.recent.fitsInToken(&shorter) {
 			continue
 		}
-		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
+		retry := responseBuilder{recent: b.recent, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
 		b.result, b.bytes, b.err = retry.result, retry.bytes, retry.err
 		if len(b.result.Events) == 0 {
@@ -283,7 +283,7 @@ func (b *responseBuilder) addInstance(
 		b.err = err
 		return from, true
 	}
-	before := &b.journal.segments[b.journal.segmentOf(position)].executedBefore
+	before := &b.recent.segments[b.recent.segmentOf(position)].executedBefore
 	added := false
 	for i := from; i < len(changes); i++ {
 		c := &changes[i]
@@ -338,13 +338,13 @@ func (b *responseBuilder) addEvent(e wire.WatchEvent) bool {
 // addCurrentValues adds the current values of the next keys. The client has already received all changes of the keys
 // before them.
 func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutcome {
-	p, covered := b.poll, b.journal.executed.Clone()
+	p, covered := b.poll, b.recent.executed.Clone()
 	covered.Merge(delivered) // it may have further instances, which do not change the watched keys
-	if !b.journal.fitsInToken(&covered) {
+	if !b.recent.fitsInToken(&covered) {
 		if len(b.result.Events) == 0 {
 			return outcomeStall
 		}
-		return b.endBefore(delivered, b.journal.nextPosition, 0)
+		return b.endBefore(delivered, b.recent.nextPosition, 0)
 	}
 	var cursor []byte
 	rest, err := b.state.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Most changes in the journal can be those of another user. If each poll had to read them, a user with many watches
-// would use up its time, fall further behind, and read even more. So a search that has read changes in vain adds them
-// to segment.byKey, and later searches skip them. Writes pay nothing for this.
+// Most changes in the recent changes can be those of another user. If each poll had to read them, a user with many
+// watches would use up its time, fall further behind, and read even more. So a search that has read changes in vain
+// adds them to segment.byKey, and later searches skip them. Writes pay nothing for this.
 const (
 	// A search extends byKey if it has read this many changes in vain that are not in it. The last segment still
 	// grows, and each extension moves all of byKey.
@@ -21,7 +21,7 @@ const (
 
 // visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd). It uses j.marks, so
 // f must not call visitKeys.
-func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
+func (j *Recent) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
 	sortBudget := sortedPerSearchMax
 	for i := j.segmentOf(from); i < len(j.segments) && j.segments[i].firstPosition < to; i++ {
 		s := &j.segments[i]
@@ -48,7 +48,7 @@ func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisi
 }
 
 // markMatches returns a slice that is 1 at the given indexes, and otherwise 0. It is valid until the next call.
-func (j *Journal) markMatches(indexes []uint32) []byte {
+func (j *Recent) markMatches(indexes []uint32) []byte {
 	if len(indexes) == 0 {
 		return nil
 	}

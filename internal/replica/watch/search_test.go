@@ -16,7 +16,7 @@ import (
 func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
 	for seed := range uint64(8) {
 		random, w := rand.New(rand.NewPCG(seed, 0)), newTestWatches(1)
-		j := &w.journal
+		j := &w.recent
 		randomKey := func() string {
 			return fmt.Sprint([]string{"a/", "a/", "a/", "z/", "z/", "v"}[random.IntN(6)], random.IntN(1000))
 		}
@@ -47,10 +47,10 @@ func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
 	}
 }
 
-// floodedWatches has a journal in which a user has changed keys on both sides of "v".
+// floodedWatches has recent changes in which a user has changed keys on both sides of "v".
 func floodedWatches(instances, keysEach int) *Watches {
 	w := newTestWatches(1)
-	w.journal.bytesMax = 16 << 20
+	w.recent.bytesMax = 16 << 20
 	for slot := range instances {
 		changes := make([]execution.Change, keysEach)
 		for i := range changes {
@@ -61,7 +61,7 @@ func floodedWatches(instances, keysEach int) *Watches {
 	return w
 }
 
-// The test replaces a key in each segment without telling the journal. Only a linear search finds it.
+// The test replaces a key in each segment without telling the recent changes. Only a linear search finds it.
 func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 	for _, keysEach := range []int{1, 2000} {
 		w := floodedWatches(20_000/keysEach, keysEach)
@@ -69,9 +69,9 @@ func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 			p := pollOf(1, "v", "w")
 			return len(pollOnce(t, w, &p).Events)
 		}
-		full := w.journal.segments[:len(w.journal.segments)-1]
+		full := w.recent.segments[:len(w.recent.segments)-1]
 		require.Zero(t, events())
-		require.Empty(t, w.journal.segments[(len(full)+1)/2].byKey, "a single poll sorts too much")
+		require.Empty(t, w.recent.segments[(len(full)+1)/2].byKey, "a single poll sorts too much")
 		for range 10 {
 			require.Zero(t, events())
 		}
@@ -85,7 +85,7 @@ func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 
 func TestCurrentPollReadsNoChanges(t *testing.T) {
 	w, p := floodedWatches(2, 2000), pollOf(1, "v", "w")
-	p.Token.Delivered = w.journal.executed.Clone()
+	p.Token.Delivered = w.recent.executed.Clone()
 	require.Empty(t, pollOnce(t, w, &p).Events)
-	require.Empty(t, w.journal.segments[0].byKey, "the poll has read and sorted changes that its token covers")
+	require.Empty(t, w.recent.segments[0].byKey, "the poll has read and sorted changes that its token covers")
 }

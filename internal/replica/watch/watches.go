@@ -56,9 +56,9 @@ type StateReader interface {
 	Work() uint64
 }
 
-// Watches contains the journal of a replica, and the polls that are waiting for changes.
+// Watches contains the recent changes of a replica, and the polls that are waiting for changes.
 type Watches struct {
-	journal Journal
+	recent  Recent
 	openMax int
 
 	open         map[epaxos.ProposalID]*poll
@@ -71,16 +71,16 @@ type Watches struct {
 
 // poll is an open poll.
 //
-// Invariant: if journalPosition is not 0, the client does not need any changes from the entries before it.
+// Invariant: if position is not 0, the client does not need any changes from the entries before it.
 type poll struct {
 	Poll
-	journalPosition uint64
-	wrongLineage    bool // whether the token belongs to another lineage
-	awaitsWrites    bool // whether it has last stalled for Poll.HasExecutedWrites
-	state           pollState
-	stalledAt       uint64 // Watches.progress when it last stalled, or 0; see Serve
-	falseMatches    int    // number of changes that wakePolls has compared it with since it began to wait
-	listIndex       int    // its index in pollIndex.polls, while it waits
+	position     uint64
+	wrongLineage bool // whether the token belongs to another lineage
+	awaitsWrites bool // whether it has last stalled for Poll.HasExecutedWrites
+	state        pollState
+	stalledAt    uint64 // Watches.progress when it last stalled, or 0; see Serve
+	falseMatches int    // number of changes that wakePolls has compared it with since it began to wait
+	listIndex    int    // its index in pollIndex.polls, while it waits
 }
 
 type pollState uint8
@@ -91,36 +91,37 @@ const (
 	pollRunnable
 )
 
-// New returns an empty journal with a maximum size of bytesMax. Up to openMax polls can be waiting at the same time.
+// New returns watches whose recent changes are empty, with a maximum size of bytesMax. Up to openMax polls can be
+// waiting at the same time.
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
-		journal: newJournal(bytesMax), openMax: openMax,
+		recent: newRecent(bytesMax), openMax: openMax,
 		open: map[epaxos.ProposalID]*poll{}, progress: 1,
 	}
 }
 
-// Restart clears the journal and returns all open polls, which are aborted. The journal still records which instances
+// Restart clears the recent changes and returns all open polls, which are aborted. It still records which instances
 // were executed. If a client may have missed changes, it receives the current values.
 func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalID) {
-	w.journal.restart(executed)
+	w.recent.restart(executed)
 	return w.AbortAll()
 }
 
 // Forget drops all changes. The polls that wait for the next one are not affected.
-func (w *Watches) Forget() { w.journal.restart(w.journal.executed) }
+func (w *Watches) Forget() { w.recent.restart(w.recent.executed) }
 
 // EndSegment makes the instances so far precede all later ones for state.Visibility.Hides.
 func (w *Watches) EndSegment() {
-	w.journal.startSegment()
-	w.journal.truncate()
+	w.recent.startSegment()
+	w.recent.truncate()
 }
 
 // NoteSaved lets the polls continue that have waited for the files.
 func (w *Watches) NoteSaved() { w.progress++ }
 
-// BeginEpoch continues the journal in the next epoch. Open polls stay open.
+// BeginEpoch continues the recent changes in the next epoch. Open polls stay open.
 func (w *Watches) BeginEpoch(epoch epaxos.Epoch) {
-	w.journal.beginEpoch(epoch)
+	w.recent.beginEpoch(epoch)
 	w.progress++
 }
 
@@ -128,10 +129,10 @@ func (w *Watches) BeginEpoch(epoch epaxos.Epoch) {
 // calls for the same instance have no effect, and return false.
 func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	w.progress++
-	if isNew := w.journal.add(replica, slot, changes); !isNew || len(w.open) == 0 {
+	if isNew := w.recent.add(replica, slot, changes); !isNew || len(w.open) == 0 {
 		return isNew
 	}
-	id := epaxos.InstanceID{Epoch: w.journal.executed.Epoch, Replica: replica, Slot: slot}
+	id := epaxos.InstanceID{Epoch: w.recent.executed.Epoch, Replica: replica, Slot: slot}
 	for i := range changes {
 		w.wakePolls(changes[i].Key, id)
 	}
@@ -139,15 +140,15 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 }
 
 // These limit how often we compare waiting polls with changes that they do not need. Above either limit, a poll
-// searches the journal itself, which counts as work of its user. Otherwise, thousands of polls could slow down every
-// write.
+// searches the recent changes itself, which counts as work of its user. Otherwise, thousands of polls could slow down
+// every write.
 const (
 	falseMatchesMax = 256      // for each poll
 	comparisonsMax  = 64 << 10 // for all polls, between two calls to Serve
 )
 
 // wakePolls makes the polls runnable that wait for a change of the key, or have reached a limit. The change is in the
-// last entry of the journal.
+// last entry of the recent changes.
 func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
 		p.falseMatches++
@@ -157,7 +158,7 @@ func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 			continue
 		}
 		w.waiting.remove(p)
-		p.journalPosition, p.state = w.journal.nextPosition-1, pollRunnable
+		p.position, p.state = w.recent.nextPosition-1, pollRunnable
 		w.runnable = append(w.runnable, p)
 	}
 }
@@ -190,7 +191,7 @@ const (
 )
 
 // Serve returns the responses to the polls for which there are changes, within a budget. Only its stopwatch limits the
-// time for searching the journal. The caller must call Serve again while HasWork returns true.
+// time for searching the recent changes. The caller must call Serve again while HasWork returns true.
 func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, error) {
 	w.comparisons = 0
 	if len(w.runnable)+len(w.stalledPolls) == 0 {
@@ -219,7 +220,7 @@ func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, e
 			continue
 		}
 		budget.Begin()
-		b = responseBuilder{journal: &w.journal, state: applied, poll: p, result: wire.WatchResult{Events: events[:0]}}
+		b = responseBuilder{recent: &w.recent, state: applied, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := applied.Work()
 		outcome := b.build()
 		work := float64(applied.Work()-before) / serveScanMax
@@ -248,7 +249,7 @@ func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, e
 
 // wait adds a poll to the index, where it stays until one of its keys changes.
 func (w *Watches) wait(p *poll) {
-	p.journalPosition, p.falseMatches, p.state = w.journal.nextPosition, 0, pollWaiting
+	p.position, p.falseMatches, p.state = w.recent.nextPosition, 0, pollWaiting
 	w.waiting.add(p)
 }
 
@@ -268,8 +269,8 @@ func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	w.waiting.remove(p)
 	token := *p.Token
 	token.Delivered = token.Delivered.Clone()
-	token.Delivered.Merge(&w.journal.executed)
-	if !w.journal.fitsInToken(&token.Delivered) {
+	token.Delivered.Merge(&w.recent.executed)
+	if !w.recent.fitsInToken(&token.Delivered) {
 		return nil
 	}
 	return wire.AppendWatchResult(nil, &wire.WatchResult{Token: wire.AppendWatchToken(nil, &token)})
@@ -294,5 +295,5 @@ func (w *Watches) HasWork() bool { return len(w.runnable) > 0 }
 // OpenPolls returns the number of open polls.
 func (w *Watches) OpenPolls() int { return len(w.open) }
 
-// Bytes returns the size of the journal.
-func (w *Watches) Bytes() int { return w.journal.bytes }
+// Bytes returns the size of the recent changes.
+func (w *Watches) Bytes() int { return w.recent.bytes }

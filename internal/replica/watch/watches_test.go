@@ -111,8 +111,8 @@ func TestPollsAreBounded(t *testing.T) {
 	}
 }
 
-// The limit of the journal must never be exceeded by more than the last entry, regardless of the size of the changes.
-func TestTheJournalIsBounded(t *testing.T) {
+// The limit of the recent changes must never be exceeded by more than the last entry, regardless of the size of the changes.
+func TestRecentChangesAreBounded(t *testing.T) {
 	const limit = 10_000
 	w := New(limit, 1)
 	for slot := range epaxos.Slot(2000) {
@@ -121,8 +121,8 @@ func TestTheJournalIsBounded(t *testing.T) {
 			size = 3 * limit
 		}
 		w.Executed(1, 3*slot+1, putOf("key", size)) // gaps also need memory
-		if w.Bytes() > limit && len(w.journal.segments) > 1 {
-			t.Fatalf("%d bytes in %d segments after %d", w.Bytes(), len(w.journal.segments), slot)
+		if w.Bytes() > limit && len(w.recent.segments) > 1 {
+			t.Fatalf("%d bytes in %d segments after %d", w.Bytes(), len(w.recent.segments), slot)
 		}
 	}
 }
@@ -253,7 +253,7 @@ func TestStalledPollsRarelyAllocate(t *testing.T) {
 	}
 }
 
-// A forged token may never fit. Trying to shrink it must not take a step for each segment of the journal.
+// A forged token may never fit. Trying to shrink it must not take a step for each segment of the recent changes.
 func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
 	const segments = 1000
 	w := New(64<<20, 1)

@@ -10,11 +10,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Journal contains the last executed instances and their changes. If its size limit is exceeded, it drops the oldest.
+// Recent contains the last executed instances and their changes. If its size limit is exceeded, it drops the oldest.
 //
 // Invariant: there is at least one segment. Each segment starts where the previous one ends, and contains the set of
 // instances that were executed before it.
-type Journal struct {
+type Recent struct {
 	bytesMax      int
 	tokenBytesMax int
 	executed      wire.InstanceSet
@@ -110,52 +110,52 @@ const (
 	packedValueBytesMax = 32 << 10 // Go gives each larger object its own span
 
 	segmentEntries      = 256
-	segmentsPerJournal  = 16  // a segment ends when its entries take 1/16 of the size limit
+	segmentCount        = 16  // a segment ends when its entries take 1/16 of the size limit
 	entryBytes          = 16  // an entry without changes
 	changeOverheadBytes = 120 // overhead of a change, including its entry
 	runBytes            = 16
 )
 
-func newJournal(bytesMax int) Journal {
-	j := Journal{bytesMax: bytesMax, tokenBytesMax: TokenBytesMax, nextPosition: 1}
-	j.startSegment()
-	return j
+func newRecent(bytesMax int) Recent {
+	r := Recent{bytesMax: bytesMax, tokenBytesMax: TokenBytesMax, nextPosition: 1}
+	r.startSegment()
+	return r
 }
 
-// restart clears the journal, and sets the instances that have already been executed.
-func (j *Journal) restart(executed wire.InstanceSet) {
-	j.segments, j.bytes, j.executed = nil, 0, executed
-	j.startSegment()
+// restart clears the recent changes, and sets the instances that have already been executed.
+func (r *Recent) restart(executed wire.InstanceSet) {
+	r.segments, r.bytes, r.executed = nil, 0, executed
+	r.startSegment()
 }
 
 // beginEpoch starts the next epoch, in which nothing has been executed yet.
-func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
-	j.executed = wire.InstanceSet{Epoch: epoch}
-	j.startSegment()
-	j.truncate()
+func (r *Recent) beginEpoch(epoch epaxos.Epoch) {
+	r.executed = wire.InstanceSet{Epoch: epoch}
+	r.startSegment()
+	r.truncate()
 }
 
 // startSegment starts a segment.
-func (j *Journal) startSegment() {
-	s := segment{executedBefore: j.executed.Clone(), firstPosition: j.nextPosition}
-	if last := len(j.segments) - 1; last >= 0 { // the new segment probably grows as large as the last one
-		j.segments[last].pack()
-		s.entries = make([]entry, 0, len(j.segments[last].entries))
-		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
+func (r *Recent) startSegment() {
+	s := segment{executedBefore: r.executed.Clone(), firstPosition: r.nextPosition}
+	if last := len(r.segments) - 1; last >= 0 { // the new segment probably grows as large as the last one
+		r.segments[last].pack()
+		s.entries = make([]entry, 0, len(r.segments[last].entries))
+		s.changes = make([]execution.Change, 0, len(r.segments[last].changes))
 	}
 	s.bytes = s.setBytes()
-	j.bytes += s.bytes
-	j.segments = append(j.segments, s)
+	r.bytes += s.bytes
+	r.segments = append(r.segments, s)
 }
 
-// add appends an executed instance. It returns false if the instance is already in the journal.
-func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
-	s := &j.segments[len(j.segments)-1]
-	if s.isFull(j.bytesMax / segmentsPerJournal) {
-		j.startSegment()
-		s = &j.segments[len(j.segments)-1]
+// add appends an executed instance. It returns false if the instance is already in the recent changes.
+func (r *Recent) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
+	s := &r.segments[len(r.segments)-1]
+	if s.isFull(r.bytesMax / segmentCount) {
+		r.startSegment()
+		s = &r.segments[len(r.segments)-1]
 	}
-	if !j.executed.Add(replica, slot) {
+	if !r.executed.Add(replica, slot) {
 		return false
 	}
 	bytes := 0
@@ -171,39 +171,39 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 	}
 	s.entries = append(s.entries, entry{slot, replica, uint32(len(s.changes))})
 	s.bytes += bytes
-	j.bytes += bytes
-	j.nextPosition++
-	j.truncate()
+	r.bytes += bytes
+	r.nextPosition++
+	r.truncate()
 	return true
 }
 
 // truncate enforces the size limit.
-func (j *Journal) truncate() {
-	if j.segments[len(j.segments)-1].bytes > j.bytesMax {
-		j.startSegment() // the last segment is never dropped
+func (r *Recent) truncate() {
+	if r.segments[len(r.segments)-1].bytes > r.bytesMax {
+		r.startSegment() // the last segment is never dropped
 	}
-	for j.bytes > j.bytesMax && len(j.segments) > 1 {
-		j.bytes -= j.segments[0].bytes
-		j.segments[0] = segment{}
-		j.segments = j.segments[1:]
+	for r.bytes > r.bytesMax && len(r.segments) > 1 {
+		r.bytes -= r.segments[0].bytes
+		r.segments[0] = segment{}
+		r.segments = r.segments[1:]
 	}
 }
 
 // locate returns the position at which to start a search for instances that are not in a set. It returns false if some
-// of them precede the journal. We can use a binary search, because the instances that were executed before a segment
-// are a subset of those before the next one.
-func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool) {
-	beyond := sort.Search(len(j.segments), func(i int) bool { return !delivered.Covers(&j.segments[i].executedBefore) })
+// of them precede the recent changes. We can use a binary search, because the instances that were executed before a
+// segment are a subset of those before the next one.
+func (r *Recent) locate(delivered *wire.InstanceSet) (position uint64, ok bool) {
+	beyond := sort.Search(len(r.segments), func(i int) bool { return !delivered.Covers(&r.segments[i].executedBefore) })
 	if beyond == 0 {
 		return 0, false
 	}
-	return j.segments[beyond-1].firstPosition, true
+	return r.segments[beyond-1].firstPosition, true
 }
 
 // skipDelivered returns the position of the first entry in [from, to) that is not in a set, or else to.
-func (j *Journal) skipDelivered(from, to uint64, delivered *wire.InstanceSet) uint64 {
+func (r *Recent) skipDelivered(from, to uint64, delivered *wire.InstanceSet) uint64 {
 	first := to
-	j.visit(from, to, func(position uint64, id epaxos.InstanceID, _ []execution.Change) bool {
+	r.visit(from, to, func(position uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 		if !delivered.Has(id) {
 			first = position
 		}
@@ -212,18 +212,18 @@ func (j *Journal) skipDelivered(from, to uint64, delivered *wire.InstanceSet) ui
 	return first
 }
 
-// segmentOf returns the index of the segment that contains a position. For the end of the journal it is the last
+// segmentOf returns the index of the segment that contains a position. For the end of the recent changes it is the last
 // segment.
-func (j *Journal) segmentOf(position uint64) int {
-	return sort.Search(len(j.segments), func(i int) bool { return j.segments[i].firstPosition > position }) - 1
+func (r *Recent) segmentOf(position uint64) int {
+	return sort.Search(len(r.segments), func(i int) bool { return r.segments[i].firstPosition > position }) - 1
 }
 
 // executedBefore returns a new set of the instances that were executed before a position.
-func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
-	if position >= j.nextPosition {
-		return j.executed.Clone()
+func (r *Recent) executedBefore(position uint64) wire.InstanceSet {
+	if position >= r.nextPosition {
+		return r.executed.Clone()
 	}
-	s := &j.segments[j.segmentOf(position)]
+	s := &r.segments[r.segmentOf(position)]
 	set := s.executedBefore.Clone()
 	for i := range s.search(position) {
 		set.Add(s.entries[i].replica, s.entries[i].slot)
@@ -235,9 +235,9 @@ func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
 type entryVisitor func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool
 
 // visit calls f for the entries in [from, to).
-func (j *Journal) visit(from, to uint64, f entryVisitor) {
-	for i := j.segmentOf(from); i < len(j.segments); i++ {
-		s := &j.segments[i]
+func (r *Recent) visit(from, to uint64, f entryVisitor) {
+	for i := r.segmentOf(from); i < len(r.segments); i++ {
+		s := &r.segments[i]
 		for k := s.search(from); k < len(s.entries); k++ {
 			if position := s.firstPosition + uint64(k); position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
 				return

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// checkSizes compares the counters of a journal with its contents and its limit.
-func checkSizes(t *testing.T, j *Journal) {
+// checkSizes compares the counters of recent changes with its contents and its limit.
+func checkSizes(t *testing.T, j *Recent) {
 	total := 0
 	for _, s := range j.segments {
 		total += s.setBytes()
@@ -37,11 +37,11 @@ func heapInUse() int {
 	return int(stats.HeapInuse)
 }
 
-// The heap must not keep more than the journal counts, whatever was allocated next to its changes.
+// The heap must not keep more than the recent changes counts, whatever was allocated next to its changes.
 func TestChangesDoNotFragmentTheHeap(t *testing.T) {
 	const bytesMax = 4 << 20
 	before := heapInUse()
-	j := newJournal(bytesMax)
+	j := newRecent(bytesMax)
 	var garbage []execution.Change
 	for slot := range epaxos.Slot(8000) {
 		for range 16 {
