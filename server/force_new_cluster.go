@@ -30,7 +30,7 @@ type Survivor struct {
 	Users       []api.User // who has access, as far as it has executed
 
 	dir          string
-	caller       forming.Caller
+	sender       forming.RPCSender
 	node         *replica.Survivor
 	store        *diskstore.Store
 	reserveBytes uint64
@@ -75,7 +75,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		dir:         config.Dir, node: survivor, store: store,
 		reserveBytes: cmp.Or(config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
-	result.caller = forming.NewCaller(s.credential.ClientConfig())
+	result.caller = forming.NewRPCSender(s.credential.ClientConfig())
 	result.Position = api.Position{LineageID: result.Members.LineageID, Epoch: result.Members.Epoch}
 	result.Position.Commands = survivor.ExecutedCommands
 	for _, u := range users {
@@ -100,7 +100,7 @@ func (s *Survivor) CheckOthers(ctx context.Context) (silent []string, err error)
 	for _, m := range others {
 		addrs = append(addrs, m.Addr)
 	}
-	survey := s.caller.CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
+	survey := s.sender.SendToAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
 	best := s.Position
 	for _, m := range others {
 		d := survey[m.Addr]

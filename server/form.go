@@ -76,7 +76,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 			},
 		},
 		Endpoints: o.Endpoints, Progress: o.Progress,
-		Call: forming.NewCaller(o.TLS),
+		Sender: forming.NewRPCSender(o.TLS),
 	}
 	var result FormResult
 	if o.Backup != "" || o.BackupReader != nil {

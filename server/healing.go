@@ -21,30 +21,30 @@ import (
 // What a member does for replicas that wait (section J of docs/internals/protocol). None of it runs on the event
 // loop.
 
-// handleCall implements transport.CallHandler.
-func (s *Server) handleCall(call *transport.IncomingCall) []byte {
+// handleRPC implements transport.RPCHandler.
+func (s *Server) handleRPC(rpc *transport.IncomingRPC) []byte {
 	<-s.hostCreated
 	response := forming.Response{Description: s.config.describe(s.dir.Identity.Incarnation)}
 	response.Description.SetRecord(s.dir.Record)
-	if err := s.serveCall(call, &response.Description); err != nil {
+	if err := s.serveRPC(rpc, &response.Description); err != nil {
 		response.Refusal = err.Error()
 	}
 	return response.Encode()
 }
 
-// serveCall serves a call, and adds to the description what the caller may know.
-func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description) error {
+// serveRPC serves a rpc, and adds to the description what the caller may know.
+func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) error {
 	view := s.published.members.Load()
 	d.Forced, d.Lineage, d.Started = view.members.LineageID != d.Lineage, view.members.LineageID, true
-	if caller := call.Caller; caller.IsReplica() {
-		if err := identity.CheckNotRevoked(call.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
-			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", call.Addr)
+	if caller := rpc.Caller; caller.IsReplica() {
+		if err := identity.CheckNotRevoked(rpc.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
+			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", rpc.Addr)
 			return err
 		}
-	} else if s.published.users.Load().checkCertificate(caller.Client, identity.IssuedAt(call.Certificate)) != nil {
+	} else if s.published.users.Load().checkCertificate(caller.Client, identity.IssuedAt(rpc.Certificate)) != nil {
 		view = nil
 	}
-	request, _, err := forming.ReadRequest(call, view != nil && call.Caller.Client == s.config.adminUser())
+	request, _, err := forming.ReadRequest(rpc, view != nil && rpc.Caller.Client == s.config.adminUser())
 	if err != nil {
 		return err
 	}
@@ -59,16 +59,16 @@ func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description)
 	switch {
 	case request.Kind == forming.KindPrepare:
 		return forming.ErrFormed
-	case request.Kind == forming.KindAnnounce && call.Caller.IsReplica() && d.Members != nil:
-		return s.noteCandidate(call, *request.Candidate)
+	case request.Kind == forming.KindAnnounce && rpc.Caller.IsReplica() && d.Members != nil:
+		return s.noteCandidate(rpc, *request.Candidate)
 	}
 	return nil
 }
 
 // noteCandidate remembers a replica that waits, and returns the reason why it cannot be approved.
-func (s *Server) noteCandidate(call *transport.IncomingCall, c forming.Candidate) error {
-	c.Name, c.IssuedAt = call.Caller.Replica, identity.IssuedAt(call.Certificate)
-	c.Addr = cmp.Or(c.Addr, call.Addr.String())
+func (s *Server) noteCandidate(rpc *transport.IncomingRPC, c forming.Candidate) error {
+	c.Name, c.IssuedAt = rpc.Caller.Replica, identity.IssuedAt(rpc.Certificate)
+	c.Addr = cmp.Or(c.Addr, rpc.Addr.String())
 	if len(c.Addr) > wire.EndpointMax || config.CheckReachable(c.Addr) != nil {
 		return fmt.Errorf("%.80q is not an address at which others can reach it: correct --advertise", c.Addr)
 	}
@@ -139,7 +139,7 @@ func (s *Server) surveyMembers(ctx context.Context) forming.Survey {
 			addrs = append(addrs, m.Addr)
 		}
 	}
-	survey := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
+	survey := forming.RPCSender(s.host.SendRPC).SendToAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
 	survey[self.Addr] = &forming.Description{Incarnation: self.Incarnation, Silence: s.silence(view), Ready: s.isReady()}
 	return survey
 }

@@ -53,11 +53,11 @@ func Join(ctx context.Context, config Config, report func(reason string)) error 
 	}
 	ctx, w.finish = context.WithCancelCause(ctx)
 	defer w.finish(nil)
-	port, err := transport.OpenPort(conn, credential, w.handleCall, w.log)
+	port, err := transport.OpenPort(conn, credential, w.handleRPC, w.log)
 	if err != nil {
 		return err
 	}
-	w.poll(ctx, port.Call, port.PeerDialed())
+	w.poll(ctx, port.SendRPC, port.PeerDialed())
 	err = port.Close() // it waits for the handlers, so nothing changes any more
 	if err = errors.Join(err, w.saveErr); err != nil || dir.Record.Replica != 0 {
 		return err
@@ -120,7 +120,7 @@ type waitingReplica struct {
 
 // poll announces the replica and looks for members that include it, until ctx ends. It looks at once if a member has
 // dialed it.
-func (w *waitingReplica) poll(ctx context.Context, call forming.Caller, peerDialed <-chan struct{}) {
+func (w *waitingReplica) poll(ctx context.Context, sender forming.RPCSender, peerDialed <-chan struct{}) {
 	self := forming.Candidate{
 		Name: w.credential.Name.Replica, Incarnation: w.incarnation, Addr: w.config.Advertise,
 		AutoReplace: w.config.AutoReplace, FormatMax: w.config.formatMax(),
@@ -138,7 +138,7 @@ func (w *waitingReplica) poll(ctx context.Context, call forming.Caller, peerDial
 	}
 	setReason("its directory is new, so it asks the replicas of --join")
 	for {
-		survey, reason := call.Announce(ctx, w.config.Join, self)
+		survey, reason := sender.Announce(ctx, w.config.Join, self)
 		for _, d := range survey {
 			adopt := func(r forming.Record) (forming.Record, error) { return r.Adopt(w.incarnation, d) }
 			if err := w.update(adopt); err != nil {
@@ -186,10 +186,10 @@ func (w *waitingReplica) update(change func(forming.Record) (forming.Record, err
 	return w.saveErr
 }
 
-// handleCall implements transport.CallHandler.
-func (w *waitingReplica) handleCall(call *transport.IncomingCall) []byte {
+// handleRPC implements transport.RPCHandler.
+func (w *waitingReplica) handleRPC(rpc *transport.IncomingRPC) []byte {
 	var response forming.Response
-	if err := w.serveCall(call); err != nil {
+	if err := w.serveRPC(rpc); err != nil {
 		response.Refusal = err.Error()
 	}
 	response.Description = w.config.describe(w.incarnation)
@@ -203,18 +203,18 @@ func (w *waitingReplica) record() forming.Record {
 	return w.dir.Record
 }
 
-func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
+func (w *waitingReplica) serveRPC(rpc *transport.IncomingRPC) error {
 	admin := w.config.adminUser()
-	request, rest, err := forming.ReadRequest(call, call.Caller.Client == admin)
+	request, rest, err := forming.ReadRequest(rpc, rpc.Caller.Client == admin)
 	switch {
 	case err != nil:
 		return err
-	case call.Caller.IsReplica() && (request.Kind == forming.KindDescribe || request.Kind == forming.KindAnnounce):
+	case rpc.Caller.IsReplica() && (request.Kind == forming.KindDescribe || request.Kind == forming.KindAnnounce):
 		return nil
-	case call.Caller.Client != admin:
-		w.log.Warn("a request was denied", "caller", call.Caller, "remote", call.Addr)
+	case rpc.Caller.Client != admin:
+		w.log.Warn("a request was denied", "caller", rpc.Caller, "remote", rpc.Addr)
 		return fmt.Errorf("only the user %s may form a cluster, and this is %s: use that certificate, or start the "+
-			"replicas with another --admin-user", admin, call.Caller)
+			"replicas with another --admin-user", admin, rpc.Caller)
 	case request.Plan != nil && request.Plan.Admin != admin:
 		return errors.New("the plan of the cluster does not name its administrator: run this version of epaxos")
 	case request.Kind == forming.KindActivate:
@@ -226,7 +226,7 @@ func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
 		if _, err := w.record().Prepare(w.incarnation, request.Plan); err != nil {
 			return err // before the backup takes time and disk space
 		}
-		if err := errors.Join(call.RemoveDeadline(), forming.ReceiveBackup(w.config.Dir, digest, rest)); err != nil {
+		if err := errors.Join(rpc.RemoveDeadline(), forming.ReceiveBackup(w.config.Dir, digest, rest)); err != nil {
 			return err
 		}
 	}

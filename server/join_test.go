@@ -71,7 +71,7 @@ func requireValue(ctx context.Context, t *testing.T, client *clients.Client, at 
 	require.Equal(t, want, string(got.Value))
 }
 
-func TestOnlyAdminSendsLongCalls(t *testing.T) {
+func TestOnlyAdminSendsLongRPCs(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), startCluster(t, 1)
 	tenant, _, err := bootstrap.NewUser(c.Dir, "tenant")
@@ -80,7 +80,7 @@ func TestOnlyAdminSendsLongCalls(t *testing.T) {
 	call := func(file string) string {
 		access := must(profile.Load(file))(t)
 		request := strings.NewReader(`{"kind":"describe"` + strings.Repeat(" ", 3<<10) + "}\n")
-		return string(must(transport.Call(ctx, access.TLS, access.Endpoints[0], request))(t).Body)
+		return string(must(transport.SendRPC(ctx, access.TLS, access.Endpoints[0], request))(t).Body)
 	}
 	const refusal = "the limit for this caller"
 	require.Contains(t, call(tenant), refusal)

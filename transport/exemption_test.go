@@ -45,7 +45,7 @@ func TestOthersAtTheAddressOfAMemberAreLimited(t *testing.T) {
 	outsider, err := cluster.identities.Authority.IssueReplica("outsider", time.Now())
 	require.NoError(t, err)
 	caller := newRawDialer(t)
-	for _, protocol := range []string{identity.CallProtocol, identity.PeerProtocol, identity.ClientProtocol} {
+	for _, protocol := range []string{identity.RPCProtocol, identity.PeerProtocol, identity.ClientProtocol} {
 		credential := outsider
 		if protocol == identity.ClientProtocol {
 			credential = alice

@@ -52,15 +52,15 @@ const (
 	rttMax = 30 * time.Second
 )
 
-// Limits of calls, which any holder of a certificate can make.
+// Limits of RPCs, which any holder of a certificate can make.
 const (
-	// callsMax limits the calls that a replica serves at the same time, and callsPerNameMax those of one caller.
-	callsMax        = 256
-	callsPerNameMax = 16
-	// callTimeout frees their places, unless the handler calls RemoveDeadline.
-	callTimeout = 5 * time.Second
-	// callResponseBytesMax is the largest response that a caller reads.
-	callResponseBytesMax = 256 << 10
+	// rpcsMax limits the RPCs that a replica serves at the same time, and rpcsPerNameMax those of one caller.
+	rpcsMax        = 256
+	rpcsPerNameMax = 16
+	// rpcTimeout frees their places, unless the handler calls RemoveDeadline.
+	rpcTimeout = 5 * time.Second
+	// rpcResponseBytesMax is the largest response that a caller reads.
+	rpcResponseBytesMax = 256 << 10
 )
 
 // Limits of receive windows, which the other side can fill before we read.

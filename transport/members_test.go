@@ -132,14 +132,14 @@ func TestRemovedMembersAreNotified(t *testing.T) {
 			t.Errorf("got %q after %v", got, time.Since(removed))
 		}
 		time.Sleep(10 * time.Minute)
-		calls := 1
-		for ; len(notMemberErrs) > 0; calls++ {
+		rpcs := 1
+		for ; len(notMemberErrs) > 0; rpcs++ {
 			if got := <-notMemberErrs; got != want {
 				t.Errorf("got %q", got)
 			}
 		}
-		if calls < 20 || calls > 100 {
-			t.Errorf("%d attempts in ten minutes", calls)
+		if rpcs < 20 || rpcs > 100 {
+			t.Errorf("%d attempts in ten minutes", rpcs)
 		}
 		// A new process can only find out about the removal from the range of used IDs.
 		one.Close()

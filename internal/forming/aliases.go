@@ -23,7 +23,7 @@ const (
 
 // checkOneReplicaEach returns an error if an entry of the join list leads to several replicas, of which only one would
 // become a member (rule J2). If it cannot tell yet, it returns the addresses to wait for, and adds their errors to r.
-func (c Caller) checkOneReplicaEach(ctx context.Context, r *Results) (unsure []string, err error) {
+func (c RPCSender) checkOneReplicaEach(ctx context.Context, r *Results) (unsure []string, err error) {
 	listed := r.Survey.listed()
 	silent, errs := make([]map[string]error, len(listed)), make([]error, len(listed))
 	var checks sync.WaitGroup
@@ -41,7 +41,7 @@ func (c Caller) checkOneReplicaEach(ctx context.Context, r *Results) (unsure []s
 }
 
 // checkOneReplica is checkOneReplicaEach for one entry, at which want has responded.
-func (c Caller) checkOneReplica(
+func (c RPCSender) checkOneReplica(
 	ctx context.Context, entry string, want *Description, isShort bool,
 ) (unsure map[string]error, err error) {
 	addrs, err := dial.Lookup(ctx, entry)
@@ -50,11 +50,11 @@ func (c Caller) checkOneReplica(
 	}
 	describe, found := &Request{Kind: KindDescribe}, Results{}
 	if len(addrs) > 1 {
-		found = c.CallAll(ctx, addrTexts(addrs), describe)
+		found = c.SendToAll(ctx, addrTexts(addrs), describe)
 	}
 	responses := slices.Collect(maps.Values(found.Survey))
 	for i := 0; isShort && i < balancerProbeCount; i++ {
-		again, err := c.call(ctx, entry, describe, nil)
+		again, err := c.send(ctx, entry, describe, nil)
 		if err != nil {
 			return map[string]error{entry: err}, nil
 		}
@@ -82,14 +82,14 @@ func (c Caller) checkOneReplica(
 }
 
 // describeEachAddress asks at each address of the entries that have several.
-func (c Caller) describeEachAddress(ctx context.Context, entries []string) Results {
+func (c RPCSender) describeEachAddress(ctx context.Context, entries []string) Results {
 	var all []string
 	for _, entry := range entries {
 		if addrs, _ := dial.Lookup(ctx, entry); len(addrs) > 1 { // the call to the entry has reported an error
 			all = append(all, addrTexts(addrs)...)
 		}
 	}
-	return c.CallAll(ctx, all, &Request{Kind: KindDescribe})
+	return c.SendToAll(ctx, all, &Request{Kind: KindDescribe})
 }
 
 func addrTexts(addrs []*net.UDPAddr) (texts []string) {

@@ -39,9 +39,9 @@ func ApprovalCommand(m *wire.Members, name string) string {
 
 // Announce asks the replicas at the join addresses for their descriptions, and announces a candidate to the voters of
 // their cluster. It returns the descriptions that Record.Adopt may use, and what the candidate waits for.
-func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
+func (c RPCSender) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
 	began := time.Now()
-	first := c.CallAll(ctx, join, &Request{Kind: KindDescribe})
+	first := c.SendToAll(ctx, join, &Request{Kind: KindDescribe})
 	if first.Survey.newestMembers() == nil { // an empty replica, even this one, may have responded for a shared name
 		if each := c.describeEachAddress(ctx, first.Survey.addrs()); each.Survey.newestMembers() != nil {
 			first = each
@@ -77,7 +77,7 @@ func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s 
 			targets = append(targets, v.Addr)
 		}
 	}
-	second := c.CallAll(ctx, targets, &Request{Kind: KindAnnounce, Candidate: &self})
+	second := c.SendToAll(ctx, targets, &Request{Kind: KindAnnounce, Candidate: &self})
 	reason = fmt.Sprintf("it needs approval: run %q", ApprovalCommand(members, self.Name))
 	if len(named(members, self.Name)) > 0 {
 		reason = "its directory is empty, but the cluster has a member of this name. If the disk is only not mounted, " +
@@ -105,7 +105,7 @@ func (r *Results) noMemberReason() string {
 
 // TTL returns how long a member must remember the candidate: longer than its round of two calls and a pause.
 func (c *Candidate) TTL(pause time.Duration) time.Duration {
-	return 2*min(max(c.CallTime, transport.CallDialTimeout), dial.LookupTimeout) + 4*pause
+	return 2*min(max(c.CallTime, transport.RPCDialTimeout), dial.LookupTimeout) + 4*pause
 }
 
 func (d *Description) isRestoring() bool { return d.Prepared != nil && d.Prepared.Backup != "" }

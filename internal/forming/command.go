@@ -21,7 +21,7 @@ type Command struct {
 	Goal       Goal
 	BackupFile string   // contains Goal.Backup
 	Endpoints  []string // addresses of one or more replicas
-	Call       Caller
+	Sender     RPCSender
 	Progress   func(text string) // is told each step, and what the command waits for; several goroutines call it
 }
 
@@ -41,7 +41,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 	existed = true
 	addrs, refusals, state := c.Endpoints, 0, ""
 	for ctx.Err() == nil {
-		results := c.Call.CallAll(ctx, addrs, &Request{Kind: KindDescribe})
+		results := c.Sender.SendToAll(ctx, addrs, &Request{Kind: KindDescribe})
 		next, err := c.decide(ctx, &results, addrs)
 		if err == nil && next.kind == "" && !existed {
 			next = awaitReady(results.Survey)
@@ -107,7 +107,7 @@ func (c *Command) decide(ctx context.Context, r *Results, asked []string) (step,
 	if err != nil || next.kind != KindPrepare {
 		return next, err
 	}
-	if unsure, err := c.Call.checkOneReplicaEach(ctx, r); err != nil || len(unsure) > 0 {
+	if unsure, err := c.Sender.checkOneReplicaEach(ctx, r); err != nil || len(unsure) > 0 {
 		return step{kind: KindDescribe, addrs: unsure}, err
 	}
 	return next, nil
@@ -131,7 +131,7 @@ func (r *Results) foreignError() error {
 func (c *Command) send(ctx context.Context, s step) Results {
 	request := &Request{Kind: s.kind, Plan: s.plan}
 	if s.kind != KindPrepare || s.plan.Backup == "" {
-		return c.Call.CallAll(ctx, s.addrs, request)
+		return c.Sender.SendToAll(ctx, s.addrs, request)
 	}
 	return callEach(s.addrs, func(addr string) (*Response, error) {
 		file, err := os.Open(c.BackupFile)
@@ -139,7 +139,7 @@ func (c *Command) send(ctx context.Context, s step) Results {
 			return &Response{Refusal: err.Error()}, nil
 		}
 		defer file.Close() // read only
-		return c.Call.call(ctx, addr, request, progress.Reader(file, "sending the backup to "+addr, c.Progress))
+		return c.Sender.send(ctx, addr, request, progress.Reader(file, "sending the backup to "+addr, c.Progress))
 	})
 }
 

@@ -49,7 +49,7 @@ func newFakeReplicas(t *testing.T, join ...string) *fakeReplicas {
 	return f
 }
 
-func (f *fakeReplicas) call(ctx context.Context, entry string, in io.Reader) (*transport.CallResponse, error) {
+func (f *fakeReplicas) send(ctx context.Context, entry string, in io.Reader) (*transport.RPCResponse, error) {
 	addrs, err := dial.Lookup(ctx, entry)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -62,7 +62,7 @@ func (f *fakeReplicas) call(ctx context.Context, entry string, in io.Reader) (*t
 	return nil, err
 }
 
-func (f *fakeReplicas) serve(n int, in io.Reader) (*transport.CallResponse, error) {
+func (f *fakeReplicas) serve(n int, in io.Reader) (*transport.RPCResponse, error) {
 	request, _, err := ReadRequest(in, true)
 	record := &f.records[n-1]
 	switch request.Kind {
@@ -79,7 +79,7 @@ func (f *fakeReplicas) serve(n int, in io.Reader) (*transport.CallResponse, erro
 		response.Description.Started, response.Description.Members = true, &record.Plan.Members
 		response.Description.Ready = true
 	}
-	return &transport.CallResponse{Body: response.Encode(), Certificate: f.certs[n-1]}, err
+	return &transport.RPCResponse{Body: response.Encode(), Certificate: f.certs[n-1]}, err
 }
 
 func (f *fakeReplicas) form(t *testing.T) (Survey, error) {
@@ -87,7 +87,7 @@ func (f *fakeReplicas) form(t *testing.T) (Survey, error) {
 	defer cancel()
 	c := Command{
 		Goal:      Goal{F: Auto, E: Auto, Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID { return after + 1 }},
-		Endpoints: f.join, Call: f.call, Progress: func(string) {},
+		Endpoints: f.join, Sender: f.send, Progress: func(string) {},
 	}
 	s, _, err := c.Form(ctx)
 	return s, err
@@ -150,7 +150,7 @@ func TestCandidateFindsMembersBehindASlowSharedName(t *testing.T) {
 		f := newFakeReplicas(t, "192.0.2.1:1")
 		_, err := f.form(t)
 		require.NoError(t, err)
-		_, reason := Caller(f.call).Announce(t.Context(), []string{"all:1"}, Candidate{Name: "r3", Incarnation: 3})
+		_, reason := RPCSender(f.send).Announce(t.Context(), []string{"all:1"}, Candidate{Name: "r3", Incarnation: 3})
 		require.Contains(t, reason, "epaxos member add r3")
 		require.Greater(t, f.announcement.TTL(time.Second), 2*lookupTime+time.Second, "it is forgotten between its rounds")
 	})
@@ -158,7 +158,7 @@ func TestCandidateFindsMembersBehindASlowSharedName(t *testing.T) {
 
 func TestCandidateSaysWhyItReachesNobody(t *testing.T) {
 	dialtest.SetNames(t, 0, nil)
-	call := Caller(newFakeReplicas(t).call)
+	call := RPCSender(newFakeReplicas(t).send)
 	_, reason := call.Announce(t.Context(), []string{"a:1", "192.0.2.3:1", "192.0.2.9:1"}, Candidate{Incarnation: 3})
 	require.Contains(t, reason, "cannot reach 192.0.2.9:1 (no response), a:1 (look up a: no such host)")
 	require.NotContains(t, reason, "restore")
@@ -168,12 +168,12 @@ func TestCallTimeoutBeginsWithTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lookupTime = 10 * time.Second
 		began := time.Now()
-		Caller(func(ctx context.Context, _ string, request io.Reader) (*transport.CallResponse, error) {
+		RPCSender(func(ctx context.Context, _ string, request io.Reader) (*transport.RPCResponse, error) {
 			time.Sleep(lookupTime)
 			io.ReadAll(request)
 			<-ctx.Done()
 			return nil, ctx.Err()
-		}).CallAll(t.Context(), []string{"a:1"}, &Request{Kind: KindDescribe})
+		}).SendToAll(t.Context(), []string{"a:1"}, &Request{Kind: KindDescribe})
 		require.Equal(t, lookupTime+callTimeout, time.Since(began)) // in virtual time
 	})
 }

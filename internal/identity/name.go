@@ -20,7 +20,7 @@ import (
 const (
 	PeerProtocol   = "epaxos-peer/1"
 	ClientProtocol = "epaxos-client/1"
-	CallProtocol   = "epaxos-call/1" // forms and joins clusters; both replicas and clients may use it
+	RPCProtocol    = "epaxos-call/1" // forms and joins clusters; both replicas and clients may use it
 )
 
 const (

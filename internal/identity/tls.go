@@ -21,7 +21,7 @@ type RefusedFunc func(remote net.Addr, err error)
 // replica is a member is not checked here, because TLS would be unable to send the reason to a joining or removed
 // replica. Call Members.Verify after the handshake. refused can be nil.
 func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
-	base := c.baseConfig(PeerProtocol, ClientProtocol, CallProtocol)
+	base := c.baseConfig(PeerProtocol, ClientProtocol, RPCProtocol)
 	base.ClientAuth = tls.RequireAnyClientCert
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		var remote net.Addr

@@ -74,7 +74,7 @@ func checkRunningCluster(ctx context.Context, c *cli.ClientFlags, r *report) err
 		conflict := make(chan error, 1)
 		go func() {
 			describe := &forming.Request{Kind: forming.KindDescribe}
-			conflict <- forming.NewCaller(access.TLS).CallAll(ctx, access.Endpoints, describe).Survey.CheckSameLineage()
+			conflict <- forming.NewRPCSender(access.TLS).SendToAll(ctx, access.Endpoints, describe).Survey.CheckSameLineage()
 		}()
 		replicas, err := cli.FetchAllStatuses(ctx, client)
 		r.diagnosis = new(cli.Diagnose(replicas))

@@ -28,8 +28,8 @@ func checkMachine(ctx context.Context, settings config.Config) []finding {
 	if credential == nil {
 		return all
 	}
-	call := forming.NewCaller(credential.ClientConfig())
-	results := call.CallAll(ctx, settings.Join, &forming.Request{Kind: forming.KindDescribe})
+	sender := forming.NewRPCSender(credential.ClientConfig())
+	results := sender.SendToAll(ctx, settings.Join, &forming.Request{Kind: forming.KindDescribe})
 	for _, addr := range settings.Join {
 		all = append(all, checkJoinAddress(addr, &results))
 	}

@@ -131,13 +131,14 @@ func (r *Response) Encode() []byte {
 	return body
 }
 
-// Caller sends a request to the replica at an address, and returns its response. It must be safe for concurrent use.
-type Caller func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error)
+// RPCSender sends a request to the replica at an address, and returns its response. It must be safe for concurrent use.
+type RPCSender func(ctx context.Context, addr string, request io.Reader) (*transport.RPCResponse, error)
 
-// NewCaller returns a Caller that uses a new socket for each call, with the TLS configuration of a client or replica.
-func NewCaller(config *tls.Config) Caller {
-	return func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error) {
-		return transport.Call(ctx, config, addr, request)
+// NewRPCSender returns a RPCSender that uses a new socket for each RPC, with the TLS configuration of a client or
+// replica.
+func NewRPCSender(config *tls.Config) RPCSender {
+	return func(ctx context.Context, addr string, request io.Reader) (*transport.RPCResponse, error) {
+		return transport.SendRPC(ctx, config, addr, request)
 	}
 }
 
@@ -152,8 +153,8 @@ func (f onRead) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// call sends a request, followed by backup unless that is nil.
-func (c Caller) call(ctx context.Context, addr string, r *Request, backup io.Reader) (*Response, error) {
+// send sends a request, followed by backup unless that is nil.
+func (c RPCSender) send(ctx context.Context, addr string, r *Request, backup io.Reader) (*Response, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if backup == nil { // the time begins when the request is sent, because the lookup alone may take longer
@@ -193,9 +194,9 @@ func (r *Results) failure(addr string) string {
 	return fmt.Sprintf("%s (%s)", addr, strings.TrimPrefix(r.Errors[addr].Error(), addr+": "))
 }
 
-// CallAll sends a request to several addresses at the same time, and waits until each has responded or failed.
-func (c Caller) CallAll(ctx context.Context, addrs []string, r *Request) Results {
-	return callEach(addrs, func(addr string) (*Response, error) { return c.call(ctx, addr, r, nil) })
+// SendToAll sends a request to several addresses at the same time, and waits until each has responded or failed.
+func (c RPCSender) SendToAll(ctx context.Context, addrs []string, r *Request) Results {
+	return callEach(addrs, func(addr string) (*Response, error) { return c.send(ctx, addr, r, nil) })
 }
 
 func callEach(addrs []string, call func(addr string) (*Response, error)) Results {

@@ -20,12 +20,12 @@ import (
 )
 
 // openTestPort opens a port on loopback, and returns a function that calls it as a user.
-func openTestPort(t *testing.T, handle CallHandler) func(user, request string) (string, error) {
-	call := openTestPortForReaders(t, handle)
-	return func(user, request string) (string, error) { return call(user, strings.NewReader(request)) }
+func openTestPort(t *testing.T, handle RPCHandler) func(user, request string) (string, error) {
+	send := openTestPortForReaders(t, handle)
+	return func(user, request string) (string, error) { return send(user, strings.NewReader(request)) }
 }
 
-func openTestPortForReaders(t *testing.T, handle CallHandler) func(user string, request io.Reader) (string, error) {
+func openTestPortForReaders(t *testing.T, handle RPCHandler) func(user string, request io.Reader) (string, error) {
 	authority, err := identity.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	own, err := authority.IssueReplica("a", time.Now())
@@ -43,7 +43,7 @@ func openTestPortForReaders(t *testing.T, handle CallHandler) func(user string, 
 		if err != nil {
 			return "", err
 		}
-		response, err := Call(context.Background(), caller.ClientConfig(), conn.LocalAddr().String(), request)
+		response, err := SendRPC(context.Background(), caller.ClientConfig(), conn.LocalAddr().String(), request)
 		if err != nil {
 			return "", err
 		}
@@ -51,17 +51,17 @@ func openTestPortForReaders(t *testing.T, handle CallHandler) func(user string, 
 	}
 }
 
-func TestCallMayBeAnsweredBeforeItsEnd(t *testing.T) {
-	call := openTestPort(t, func(c *IncomingCall) []byte {
+func TestRPCMayBeAnsweredBeforeItsEnd(t *testing.T) {
+	send := openTestPort(t, func(c *IncomingRPC) []byte {
 		start, _ := io.ReadAll(io.LimitReader(c, 2))
 		return append([]byte(c.Caller.Client), start...)
 	})
-	response, err := call("admin", strings.Repeat("!", 1<<20))
+	response, err := send("admin", strings.Repeat("!", 1<<20))
 	require.NoError(t, err)
 	require.Equal(t, "admin!!", response)
 }
 
-func TestCallNamesTheClockThatRejectsACertificate(t *testing.T) {
+func TestRPCNamesTheClockThatRejectsACertificate(t *testing.T) {
 	now := time.Now()
 	authority, err := identity.NewAuthority("test", now)
 	require.NoError(t, err)
@@ -78,35 +78,35 @@ func TestCallNamesTheClockThatRejectsACertificate(t *testing.T) {
 		port, err := OpenPort(conn, own, nil, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		defer port.Close()
-		_, err = Call(t.Context(), caller.ClientConfig(), conn.LocalAddr().String(), strings.NewReader(""))
+		_, err = SendRPC(t.Context(), caller.ClientConfig(), conn.LocalAddr().String(), strings.NewReader(""))
 		require.ErrorIs(t, err, dial.ErrClock)
 		require.NotErrorIs(t, err, dial.ErrUntrusted)
 		require.ErrorContains(t, err, want)
 	}
 }
 
-func TestCallsAreLimited(t *testing.T) {
+func TestRPCsAreLimited(t *testing.T) {
 	arrived, release := make(chan struct{}), make(chan struct{})
-	call := openTestPort(t, func(c *IncomingCall) []byte {
+	send := openTestPort(t, func(c *IncomingRPC) []byte {
 		if c.Caller.Client == "greedy" && c.RemoveDeadline() == nil {
 			arrived <- struct{}{}
 			<-release
 		}
 		return []byte("ok")
 	})
-	var calls sync.WaitGroup
-	defer calls.Wait()
+	var rpcs sync.WaitGroup
+	defer rpcs.Wait()
 	defer close(release)
-	for range callsPerNameMax {
-		calls.Go(func() {
-			_, err := call("greedy", "")
+	for range rpcsPerNameMax {
+		rpcs.Go(func() {
+			_, err := send("greedy", "")
 			assert.NoError(t, err)
 		})
 		<-arrived
 	}
-	_, err := call("greedy", "")
+	_, err := send("greedy", "")
 	require.Error(t, err)
-	_, err = call("other", "")
+	_, err = send("other", "")
 	require.NoError(t, err)
 }
 
