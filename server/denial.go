@@ -8,13 +8,13 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 )
 
-// explainDenial adds to state.Forbidden the first key of the call that its user may not access. It returns other errors
-// as they are.
-func (l *loop) explainDenial(c *call, err error) error {
+// explainDenial adds to state.Forbidden the first key of the request that its user may not access. It returns other
+// errors as they are.
+func (l *loop) explainDenial(req *request, err error) error {
 	if !errors.Is(err, state.Forbidden) {
 		return err
 	}
-	footprint, user := c.Footprint, c.User
+	footprint, user := req.Footprint, req.User
 	for i := range footprint {
 		a, verb := &footprint[i], "read"
 		switch {
@@ -22,7 +22,7 @@ func (l *loop) explainDenial(c *call, err error) error {
 			continue
 		case a.Mode != epaxos.Read:
 			verb = "write"
-			if !l.node.Forbids(&c.Request.Request, footprint[i:i+1]) {
+			if !l.node.Forbids(&req.Request.Request, footprint[i:i+1]) {
 				continue
 			}
 		}

@@ -105,12 +105,12 @@ func shortenKey(key string) string {
 
 var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epaxos.LimitInFlight: "limits.in_flight"}
 
-// describeCall describes a write in flight that a client has sent to this replica.
-func (l *loop) describeCall(now time.Duration, c *call, v *viewer) api.CommandInfo {
-	p := &c.progress
+// describeRequest describes a write in flight that a client has sent to this replica.
+func (l *loop) describeRequest(now time.Duration, req *request, v *viewer) api.CommandInfo {
+	p := &req.progress
 	if p.proposedAt == 0 {
-		one := api.CommandInfo{Requests: 1, Phase: api.PhaseQueue, Limit: limitNames[l.node.DelayedBy(c.Proposal)]}
-		l.addLeaderDetails(&one, c, v, p.arrivedAt, now)
+		one := api.CommandInfo{Requests: 1, Phase: api.PhaseQueue, Limit: limitNames[l.node.DelayedBy(req.Proposal)]}
+		l.addLeaderDetails(&one, req, v, p.arrivedAt, now)
 		return one
 	}
 	var one api.CommandInfo
@@ -121,23 +121,23 @@ func (l *loop) describeCall(now time.Duration, c *call, v *viewer) api.CommandIn
 			ends = append(ends, max(p.syncedAt, instance.CommittedAt))
 		}
 	}
-	l.addLeaderDetails(&one, c, v, append(ends, now)...)
+	l.addLeaderDetails(&one, req, v, append(ends, now)...)
 	return one
 }
 
 // addLeaderDetails adds what only the leader of a command knows. ends contains when it arrived and when each phase
 // ended.
-func (l *loop) addLeaderDetails(one *api.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
+func (l *loop) addLeaderDetails(one *api.CommandInfo, req *request, v *viewer, ends ...time.Duration) {
 	last := len(ends) - 1
 	one.Leader = l.id
-	one.Keys, one.MoreKeys = v.visibleKeys(c.Footprint)
+	one.Keys, one.MoreKeys = v.visibleKeys(req.Footprint)
 	if v.isAdmin {
-		one.User, one.Client = c.User, c.client
+		one.User, one.Client = req.User, req.client
 	}
-	one.Task = taskOf(&c.Request.Request, c.Footprint)
-	one.Call = wire.CommandName(c.Command)
-	if c.Number != 0 && (v.isAdmin || v.user == c.User) {
-		one.Request = fmt.Sprintf("%v/%d", c.Session, c.Number)
+	one.Task = taskOf(&req.Request.Request, req.Footprint)
+	one.Call = wire.CommandName(req.Command)
+	if req.Number != 0 && (v.isAdmin || v.user == req.User) {
+		one.Request = fmt.Sprintf("%v/%d", req.Session, req.Number)
 	}
 	l.addTiming(one, ends[0], ends[last])
 	one.StalledMicros = max(0, min(ends[last], l.lastStall.to)-max(ends[0], l.lastStall.from)).Microseconds()
@@ -145,8 +145,8 @@ func (l *loop) addLeaderDetails(one *api.CommandInfo, c *call, v *viewer, ends .
 	for i := range last {
 		one.Phases[api.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
 	}
-	if c.progress.delayedBy != 0 {
-		one.Limit = limitNames[c.progress.delayedBy]
+	if req.progress.delayedBy != 0 {
+		one.Limit = limitNames[req.progress.delayedBy]
 	}
 }
 
@@ -174,7 +174,7 @@ func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewe
 }
 
 // describeFinished describes a write of a client after its response.
-func (l *loop) describeFinished(c *call, a *replica.Answer, ends []time.Duration) api.CommandInfo {
+func (l *loop) describeFinished(req *request, a *replica.Answer, ends []time.Duration) api.CommandInfo {
 	everything := &viewer{node: l.node, isAdmin: true}
 	one := api.CommandInfo{
 		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
@@ -186,7 +186,7 @@ func (l *loop) describeFinished(c *call, a *replica.Answer, ends []time.Duration
 	if p, known := l.node.Progress(a.Led.ID); known && p.Command != nil {
 		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy
 	}
-	l.addLeaderDetails(&one, c, everything, ends...)
+	l.addLeaderDetails(&one, req, everything, ends...)
 	l.addDependencyWaits(&one, a.Delay, everything)
 	return one
 }

@@ -8,29 +8,29 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// How a call gets from the queue to the node (rule U8).
+// How a request gets from the queue to the node (rule U8).
 
-// dispatchCalls queues new calls, and passes calls to the node until none may start or the turn gets long.
-func (l *loop) dispatchCalls(now time.Duration, arrived []*call) {
-	for _, c := range arrived {
-		if c.closesSession { // the node puts the keys of a lease into the footprint, and deletes the records of a session
-			keys, bytes := l.node.LeaseSize(c.Session)
-			c.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&c.Request.Request), KeyBytes: bytes}.Cost()
+// dispatchRequests queues new requests, and passes requests to the node until none may start or the turn gets long.
+func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {
+	for _, req := range arrived {
+		if req.closesSession { // the node puts the keys of a lease into the footprint, and deletes the records of a session
+			keys, bytes := l.node.LeaseSize(req.Session)
+			req.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&req.Request.Request), KeyBytes: bytes}.Cost()
 		}
-		l.calls.open[c.Proposal] = c
-		l.queue.Push(&c.ticket, c)
+		l.requests.open[req.Proposal] = req
+		l.queue.Push(&req.ticket, req)
 	}
 	if l.queue.Len() == 0 {
 		return
 	}
 	began := l.stopwatch()
 	for until := began + dispatchTimeMax; began < until; {
-		c, ok := l.queue.Pop()
+		req, ok := l.queue.Pop()
 		if !ok {
 			return
 		}
-		user := c.ticket.User
-		l.start(now, c)
+		user := req.ticket.User
+		l.start(now, req)
 		ended := l.stopwatch()
 		l.charge(user, ended-began)
 		began = ended
@@ -41,34 +41,34 @@ func (l *loop) dispatchCalls(now time.Duration, arrived []*call) {
 var errRaisingFormat = wire.RefuseForNow(wire.CodeUnavailable,
 	"the cluster has an old format level, and raises it as soon as a quorum runs this version")
 
-// start passes a call to the node, or answers it.
-func (l *loop) start(now time.Duration, c *call) {
+// start passes a request to the node, or answers it.
+func (l *loop) start(now time.Duration, req *request) {
 	var err error
 	switch {
-	case c.kind == kindRead:
-		err = l.node.Read(now, c.Request)
-	case c.kind == kindPoll:
-		c.ticket.Release() // waiting costs nothing
-		err = l.startPoll(now, c)
-	case c.kind == kindInspection:
+	case req.kind == kindRead:
+		err = l.node.Read(now, req.Request)
+	case req.kind == kindPoll:
+		req.ticket.Release() // waiting costs nothing
+		err = l.startPoll(now, req)
+	case req.kind == kindInspection:
 		var result []byte
-		if result, err = c.inspect(l); err == nil {
-			l.calls.remove(c.Proposal).done(wire.ClientResponse{Outcome: wire.OutcomeApplied, Result: result}, nil)
+		if result, err = req.inspect(l); err == nil {
+			l.requests.remove(req.Proposal).done(wire.ClientResponse{Outcome: wire.OutcomeApplied, Result: result}, nil)
 		}
 	case l.publishedMembers.members.Format < wire.FormatMin:
 		err = errRaisingFormat
-	case c.ticket.Lane == admission.Quorum && l.node.Contended(&c.Request):
-		c.ticket.Release()
-		c.ticket.Lane = admission.Contended
-		l.queue.Push(&c.ticket, c)
-	case !l.node.Forbids(&c.Request.Request, c.Footprint):
-		err = l.node.Propose(now, c.Request)
-	case c.rightsConfirmed:
-		err = l.explainDenial(c, state.Forbidden)
+	case req.ticket.Lane == admission.Quorum && l.node.Contended(&req.Request):
+		req.ticket.Release()
+		req.ticket.Lane = admission.Contended
+		l.queue.Push(&req.ticket, req)
+	case !l.node.Forbids(&req.Request.Request, req.Footprint):
+		err = l.node.Propose(now, req.Request)
+	case req.rightsConfirmed:
+		err = l.explainDenial(req, state.Forbidden)
 	default:
-		l.inbox.confirmRights(l.calls.remove(c.Proposal))
+		l.inbox.confirmRights(l.requests.remove(req.Proposal))
 	}
 	if err != nil {
-		l.calls.refuse(c.Proposal, err)
+		l.requests.refuse(req.Proposal, err)
 	}
 }

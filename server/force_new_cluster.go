@@ -75,7 +75,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		dir:         config.Dir, node: survivor, store: store,
 		reserveBytes: cmp.Or(config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
-	result.caller = forming.NewRPCSender(s.credential.ClientConfig())
+	result.sender = forming.NewRPCSender(s.credential.ClientConfig())
 	result.Position = api.Position{LineageID: result.Members.LineageID, Epoch: result.Members.Epoch}
 	result.Position.Commands = survivor.ExecutedCommands
 	for _, u := range users {

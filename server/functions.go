@@ -154,26 +154,26 @@ func (f *slowFunction) noteEnded() {
 }
 
 // read is state.Query for a call, whose function may hang. The node does not know of it, so the deadline is here.
-func (r *functionRunner) read(saved state.Reader, unsaved state.Unsaved, m *state.Machine, c *call) ([]byte, error) {
-	query := state.ForecastOf(saved, unsaved, m, c.Footprint, r.NewMutex())
+func (r *functionRunner) read(saved state.Reader, unsaved state.Unsaved, m *state.Machine, req *request) ([]byte, error) {
+	query := state.ForecastOf(saved, unsaved, m, req.Footprint, r.NewMutex())
 	defer query.Close()
 	var result []byte
-	err := state.CallFailure(c.Command, calls.ExitedText) // unless the function returns
+	err := state.CallFailure(req.Command, calls.ExitedText) // unless the function returns
 	w := startFunctionWorker()
-	w.functions <- func() { result, err = query.Read(c.Footprint, c.Payload) }
+	w.functions <- func() { result, err = query.Read(req.Footprint, req.Payload) }
 	close(w.functions)
 	select {
 	case <-w.ended:
 		return result, err
 	case <-time.After(calls.TimeMax):
 	}
-	slow := &slowFunction{runner: r, command: c.Command}
+	slow := &slowFunction{runner: r, command: req.Command}
 	slow.GiveUp()
 	go func() {
 		<-w.ended
 		slow.noteEnded()
 	}()
-	return nil, state.CallFailure(c.Command, calls.OverdueText)
+	return nil, state.CallFailure(req.Command, calls.OverdueText)
 }
 
 // stacksWith returns the stacks of the goroutines that have a frame with this text.

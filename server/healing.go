@@ -155,7 +155,7 @@ func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
 	const timeout = 10 * time.Second
 	done := make(chan struct{})
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: &change.Members})
-	c := &call{
+	req := &request{
 		Payload: payload, deadline: time.Now().Add(timeout),
 		done: func(reply wire.ClientResponse, err error) {
 			defer close(done)
@@ -166,8 +166,8 @@ func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
 			}
 		},
 	}
-	if err := s.submitControl(c); err != nil {
-		c.refuse(err)
+	if err := s.submitControl(req); err != nil {
+		req.refuse(err)
 	}
 	select {
 	case <-done:

@@ -13,42 +13,42 @@ import (
 // History, and the reads of the journal's files (rules H10 and H13 of docs/internals/protocol).
 
 // submitHistory passes a request for history, or to purge it, to the event loop.
-func (s *Server) submitHistory(c *call, r *gateway.Request) error {
+func (s *Server) submitHistory(req *request, r *gateway.Request) error {
 	request, err := wire.DecodeHistoryRequest(r.Payload)
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	c.history = &replica.HistoryRequest{Request: request, User: r.User, Purges: r.Kind == wire.RequestPurgeHistory}
-	return s.enqueuePoll(c, r)
+	req.history = &replica.HistoryRequest{Request: request, User: r.User, Purges: r.Kind == wire.RequestPurgeHistory}
+	return s.enqueuePoll(req, r)
 }
 
 // enqueuePoll counts the memory of a poll, and passes it to the event loop.
-func (s *Server) enqueuePoll(c *call, r *gateway.Request) error {
+func (s *Server) enqueuePoll(req *request, r *gateway.Request) error {
 	if err := r.Reserve(pollMemoryFactor * len(r.Payload)); err != nil {
 		return err
 	}
-	c.kind, c.ticket = kindPoll, smallTicket(r.User, admission.Local)
-	s.inbox.enqueue(c)
+	req.kind, req.ticket = kindPoll, smallTicket(r.User, admission.Local)
+	s.inbox.enqueue(req)
 	return nil
 }
 
 // startFileRead runs replica.Answer.Read as a long read, and then responds.
-func (l *loop) startFileRead(c *call, read func() ([]byte, error), reply wire.ClientResponse) {
-	one := &query{call: c, admin: l.published.isAdmin(c.ticket.User)}
+func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wire.ClientResponse) {
+	one := &query{call: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
 		began, err := time.Now(), errClientNotReading
-		if c.clientNotReading == nil || !c.clientNotReading() { // the deadline of a poll only limits its wait
+		if req.clientNotReading == nil || !req.clientNotReading() { // the deadline of a poll only limits its wait
 			reply.Result, err = read()
 		}
 		if err != nil {
-			c.refuse(err)
+			req.refuse(err)
 		} else {
-			c.done(reply, nil)
+			req.done(reply, nil)
 		}
 		return time.Since(began)
 	}
 	if !l.queries.add(one, nil) {
-		c.refuse(replica.ErrTooManyReads)
+		req.refuse(replica.ErrTooManyReads)
 	}
 }
 

@@ -18,16 +18,16 @@ type frame struct {
 
 // inputs contains what one turn processes.
 type inputs struct {
-	frames []frame
-	calls  []*call
-	funcs  []func(*loop)
-	bytes  int
+	frames   []frame
+	requests []*request
+	funcs    []func(*loop)
+	bytes    int
 }
 
 // inbox passes inputs from any goroutine to the event loop.
 type inbox struct {
-	clock      *clock
-	lastCallID atomic.Uint64
+	clock         *clock
+	lastRequestID atomic.Uint64
 
 	mu      sync.Mutex
 	notFull *sync.Cond // signalled when bytes decreases
@@ -66,14 +66,14 @@ func (in *inbox) addFrame(f frame) {
 	in.wake()
 }
 
-// addCall adds a request. It returns false if the replica has stopped.
-func (in *inbox) addCall(c *call) bool {
+// addRequest adds a request. It returns false if the replica has stopped.
+func (in *inbox) addRequest(req *request) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {
 		return false
 	}
-	in.waiting.calls = append(in.waiting.calls, c)
+	in.waiting.requests = append(in.waiting.requests, req)
 	in.wake()
 	return true
 }
@@ -106,11 +106,11 @@ func (in *inbox) runOnLoop(f func(*loop)) bool {
 // take returns all inputs. It reuses the memory of the previous ones.
 func (in *inbox) take(reuse inputs) inputs {
 	clear(reuse.frames)
-	clear(reuse.calls)
+	clear(reuse.requests)
 	clear(reuse.funcs)
 	in.mu.Lock()
 	taken := in.waiting
-	in.waiting = inputs{frames: reuse.frames[:0], calls: reuse.calls[:0], funcs: reuse.funcs[:0]}
+	in.waiting = inputs{frames: reuse.frames[:0], requests: reuse.requests[:0], funcs: reuse.funcs[:0]}
 	in.mu.Unlock()
 	in.notFull.Broadcast()
 	return taken

@@ -6,29 +6,29 @@ import "github.com/epaxos/epaxos/internal/wire"
 // the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
 const isolationFactor = 5
 
-// refuseWaiting refuses the calls that a node which is isolated or catching up cannot refuse itself. These are the open
-// commands that only read, and the calls that wait in the queue. The latter would not reach the node, because the
-// windows are full of calls that cannot end.
+// refuseWaiting refuses the requests that a node which is isolated or catching up cannot refuse itself. These are the
+// open commands that only read, and the requests that wait in the queue. The latter would not reach the node, because
+// the windows are full of requests that cannot end.
 func (l *loop) refuseWaiting() {
 	refusal := l.node.Refusal()
 	if refusal == nil || l.node.DiskFull() != nil {
 		return
 	}
-	for _, c := range l.queue.Remove((*call).needsQuorum) {
-		l.calls.refuse(c.Proposal, refusal)
+	for _, req := range l.queue.Remove((*request).needsQuorum) {
+		l.requests.refuse(req.Proposal, refusal)
 	}
-	for id, c := range l.calls.open {
+	for id, req := range l.requests.open {
 		switch {
-		case c.kind == kindRead && c.needsQuorum(): // it may have become a command
+		case req.kind == kindRead && req.needsQuorum(): // it may have become a command
 			l.node.CancelRead(id)
 			fallthrough
-		case c.kind == kindCommand && c.Footprint.ReadsOnly():
-			l.calls.refuse(id, refusal)
+		case req.kind == kindCommand && req.Footprint.ReadsOnly():
+			l.requests.refuse(id, refusal)
 		}
 	}
 }
 
-// needsQuorum reports whether a call is a command, a poll or a linearizable read.
-func (c *call) needsQuorum() bool {
-	return c.kind != kindInspection && (c.kind != kindRead || c.Consistency == wire.Linearizable)
+// needsQuorum reports whether a request is a command, a poll or a linearizable read.
+func (req *request) needsQuorum() bool {
+	return req.kind != kindInspection && (req.kind != kindRead || req.Consistency == wire.Linearizable)
 }

@@ -36,12 +36,12 @@ const (
 	// besideSaveTimeMax is how long the loop continues during one save. A replica whose disk hangs must fall silent, or
 	// its answers to reads would keep peers and clients waiting for its votes (rule L11).
 	besideSaveTimeMax = 250 * time.Millisecond
-	// dispatchTimeMax limits the part of a turn that starts or ends calls, so that peers get their votes.
+	// dispatchTimeMax limits the part of a turn that starts or ends requests, so that peers get their votes.
 	dispatchTimeMax = 10 * time.Millisecond
 	// longTurn is the duration of a turn, without its sync, that counts as pressure. A write waits for about six turns.
 	longTurn = 30 * time.Millisecond
-	// callExpiryInterval is the time between two checks of all deadlines.
-	callExpiryInterval = 100 * time.Millisecond
+	// requestExpiryInterval is the time between two checks of all deadlines.
+	requestExpiryInterval = 100 * time.Millisecond
 	// throttleLogInterval is the time between two log messages about the same user.
 	throttleLogInterval = time.Minute
 )

@@ -50,7 +50,7 @@ type pinnedUnsavedWrites struct {
 
 // query is a long read in a queryPool.
 type query struct {
-	call   *call
+	call   *request
 	admin  bool
 	run    func(state.Unsaved) (took time.Duration)
 	writes *pinnedUnsavedWrites
@@ -144,16 +144,16 @@ func (q *queryPool) takeSpent() map[string]time.Duration {
 }
 
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
-// refuses the call if the user has no room in the pool.
-func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse) {
+// refuses the request if the user has no room in the pool.
+func (l *loop) startQuery(req *request, a *replica.Answer, reply wire.ClientResponse) {
 	began := l.stopwatch()
 	snapshot, savedBefore := a.Snapshot, l.queries.savedBytes.Load()
-	findsPauses := !l.allowance.IsIdle() && c.Command == "" // the function of a command reads in another goroutine
-	one := &query{call: c, admin: l.published.isAdmin(c.ticket.User)}
+	findsPauses := !l.allowance.IsIdle() && req.Command == "" // the function of a command reads in another goroutine
+	one := &query{call: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {
-			case c.abandoned():
+			case req.abandoned():
 				return errClientNotReading
 			case l.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
 				return errReadTooSlow
@@ -163,45 +163,45 @@ func (l *loop) startQuery(c *call, a *replica.Answer, reply wire.ClientResponse)
 		if findsPauses {
 			reader.findPauses()
 		}
-		result, err := l.readFrom(reader, unsaved, c)
+		result, err := l.readFrom(reader, unsaved, req)
 		snapshot.Close()
 		reply.Result = result
 		if err != nil {
-			l.logFailure(c, err)
+			l.logFailure(req, err)
 			// A failure may show the state, so it has a token, too.
-			c.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, c))
+			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, req))
 		} else {
-			c.done(reply, nil)
+			req.done(reply, nil)
 		}
 		return reader.finish()
 	}
 	if !l.queries.add(one, a.Unsaved) {
 		snapshot.Close()
-		c.refuse(replica.ErrTooManyReads)
+		req.refuse(replica.ErrTooManyReads)
 	}
-	l.charge(c.ticket.User, l.stopwatch()-began)
+	l.charge(req.ticket.User, l.stopwatch()-began)
 }
 
-func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
-	if c.isSnapshotPart {
-		return l.readSnapshotPart(saved, c.Payload)
+func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
+	if req.isSnapshotPart {
+		return l.readSnapshotPart(saved, req.Payload)
 	}
-	if c.Command != "" {
-		return l.functions.read(saved, unsaved, l.machine, c)
+	if req.Command != "" {
+		return l.functions.read(saved, unsaved, l.machine, req)
 	}
-	return state.Query(saved, unsaved, l.machine, c.Footprint, c.Payload)
+	return state.Query(saved, unsaved, l.machine, req.Footprint, req.Payload)
 }
 
 // queryError converts the error of a long read to the error for the client.
-func queryError(err error, c *call) error {
+func queryError(err error, req *request) error {
 	switch {
 	case errors.Is(err, state.Failed):
 		return err
 	case errors.Is(err, errClientNotReading):
-		return c.abortReason()
+		return req.abortReason()
 	case errors.Is(err, errReadTooSlow):
 		return errReadTooSlow
-	case errors.Is(err, storage.ErrGone) && c.kind == kindRead && c.Consistency == wire.SnapshotConsistency:
+	case errors.Is(err, storage.ErrGone) && req.kind == kindRead && req.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):
 		return errStateReplaced

@@ -25,7 +25,7 @@ func (s *Server) newSessionID() epaxos.SessionID {
 }
 
 // submitSession passes an operation on a session to the event loop.
-func (s *Server) submitSession(c *call, request *gateway.Request) error {
+func (s *Server) submitSession(req *request, request *gateway.Request) error {
 	op, err := wire.DecodeSessionOp(request.Payload)
 	switch {
 	case err != nil:
@@ -41,29 +41,29 @@ func (s *Server) submitSession(c *call, request *gateway.Request) error {
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	c.Session, c.ticket, c.clientNotReading = request.Session, smallTicket(c.User, admission.Upkeep), nil
+	req.Session, req.ticket, req.clientNotReading = request.Session, smallTicket(req.User, admission.Upkeep), nil
 	op.Holder = "" // the client must not choose the size of the payload
 	switch op.Kind {
 	case wire.SessionOpen, wire.SessionGrantLease:
-		op.Holder = c.client
-		c.Session = s.newSessionID()
+		op.Holder = req.client
+		req.Session = s.newSessionID()
 	case wire.SessionClose, wire.SessionInspect:
-		c.done, c.ticket.Lane, c.closesSession = s.retryIfKeysAttached(c, c.done), admission.Quorum, true
+		req.done, req.ticket.Lane, req.closesSession = s.retryIfKeysAttached(req, req.done), admission.Quorum, true
 	default:
 	}
-	c.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
-	s.inbox.enqueueCommand(c)
+	req.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
+	s.inbox.enqueueCommand(req)
 	return nil
 }
 
 // listSessions responds to an administrator with a page of the sessions or leases that are known to this replica.
-func (s *Server) listSessions(c *call) error {
-	request, err := wire.DecodeSessionsRequest(c.Payload)
+func (s *Server) listSessions(req *request) error {
+	request, err := wire.DecodeSessionsRequest(req.Payload)
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	s.submitInspection(c, func(l *loop) ([]byte, error) {
-		if err := l.node.CheckAdmin(c.User); err != nil {
+	s.submitInspection(req, func(l *loop) ([]byte, error) {
+		if err := l.node.CheckAdmin(req.User); err != nil {
 			return nil, err
 		}
 		page, err := l.node.Sessions(&request)
@@ -75,9 +75,9 @@ func (s *Server) listSessions(c *call) error {
 // leaseAttemptsMax limits the number of attempts to close or inspect a lease while keys are being attached to it.
 const leaseAttemptsMax = 10
 
-// retryIfKeysAttached returns the done function for a call that closes or inspects a session. It proposes the call
-// again if it had no effect because of keys that were not in its footprint (rule T3).
-func (s *Server) retryIfKeysAttached(c *call, done func(wire.ClientResponse, error)) func(wire.ClientResponse, error) {
+// retryIfKeysAttached returns the done function for a request that closes or inspects a session. It proposes the
+// request again if it had no effect because of keys that were not in its footprint (rule T3).
+func (s *Server) retryIfKeysAttached(req *request, done func(wire.ClientResponse, error)) func(wire.ClientResponse, error) {
 	attempts := 0
 	return func(reply wire.ClientResponse, err error) {
 		if err != nil {
@@ -88,7 +88,7 @@ func (s *Server) retryIfKeysAttached(c *call, done func(wire.ClientResponse, err
 		attempts++
 		if err == nil && result.Outcome == wire.OutcomeNotApplied {
 			if attempts < leaseAttemptsMax {
-				s.inbox.enqueueCommand(c)
+				s.inbox.enqueueCommand(req)
 				return
 			}
 			reply.Outcome, err = wire.OutcomeNotApplied, errBusyLease

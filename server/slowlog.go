@@ -75,22 +75,22 @@ func (s *Server) InFlight(key string) (all []api.CommandInfo) {
 
 // listCommands responds to a client with the result of SlowWrites or InFlight as JSON, after checking the user's
 // rights.
-func (s *Server) listCommands(c *call, kind wire.RequestKind) {
+func (s *Server) listCommands(req *request, kind wire.RequestKind) {
 	list := func(l *loop) (all []api.CommandInfo, err error) {
-		err = l.node.CheckAdmin(c.User)
+		err = l.node.CheckAdmin(req.User)
 		if kind == wire.RequestSlowLog {
 			if err != nil {
 				return nil, err
 			}
 			return l.slowWrites(), nil
 		}
-		v, key := &viewer{node: l.node, user: c.User, isAdmin: err == nil}, string(c.Payload)
-		if !v.isAdmin && !l.node.MayRead(c.User, &epaxos.Access{Key: key}) {
+		v, key := &viewer{node: l.node, user: req.User, isAdmin: err == nil}, string(req.Payload)
+		if !v.isAdmin && !l.node.MayRead(req.User, &epaxos.Access{Key: key}) {
 			return nil, err
 		}
 		return l.inFlight(v, key), nil
 	}
-	s.submitInspection(c, func(l *loop) ([]byte, error) {
+	s.submitInspection(req, func(l *loop) ([]byte, error) {
 		all, err := list(l)
 		if err != nil {
 			return nil, err
@@ -105,18 +105,18 @@ func (l *loop) slowWrites() []api.CommandInfo {
 	l.slowLog.rotate(now)
 	all := append([]api.CommandInfo{}, l.slowLog.current...)
 	all = append(all, l.slowLog.previous...)
-	var open []*call
-	for _, c := range l.calls.open {
-		if c.isWrite() {
-			open = append(open, c)
+	var open []*request
+	for _, req := range l.requests.open {
+		if req.isWrite() {
+			open = append(open, req)
 		}
 	}
-	slices.SortFunc(open, func(a, b *call) int { return cmp.Compare(a.Proposal, b.Proposal) })
-	open = slices.CompactFunc(open, func(a, b *call) bool { // requests of the same command
+	slices.SortFunc(open, func(a, b *request) int { return cmp.Compare(a.Proposal, b.Proposal) })
+	open = slices.CompactFunc(open, func(a, b *request) bool { // requests of the same command
 		return a.progress.proposedAt > 0 && a.progress.instance == b.progress.instance
 	})
-	for _, c := range open[:min(len(open), slowLogMax)] {
-		all = append(all, l.describeCall(now, c, v))
+	for _, req := range open[:min(len(open), slowLogMax)] {
+		all = append(all, l.describeRequest(now, req, v))
 	}
 	slices.SortStableFunc(all, bySlowness)
 	return all[:min(len(all), slowLogMax)]
@@ -127,29 +127,29 @@ func (l *loop) inFlight(v *viewer, key string) []api.CommandInfo {
 	access := epaxos.Footprint{{Mode: epaxos.Write, Key: key}} // interferes with everything on this key
 	now := l.now()
 	all := []api.CommandInfo{}
-	leads := map[epaxos.InstanceID]*call{}
-	var queued *call // the oldest one
+	leads := map[epaxos.InstanceID]*request{}
+	var queued *request // the oldest one
 	behind := 0
-	for _, c := range l.calls.open {
+	for _, req := range l.requests.open {
 		switch {
-		case c.kind != kindCommand:
-		case c.progress.proposedAt > 0:
-			leads[c.progress.instance] = c
-		case !c.Footprint.Interferes(access):
-		case queued == nil || c.Proposal < queued.Proposal:
-			queued, behind = c, behind+1
+		case req.kind != kindCommand:
+		case req.progress.proposedAt > 0:
+			leads[req.progress.instance] = req
+		case !req.Footprint.Interferes(access):
+		case queued == nil || req.Proposal < queued.Proposal:
+			queued, behind = req, behind+1
 		default:
 			behind++
 		}
 	}
 	if queued != nil {
-		one := l.describeCall(now, queued, v)
+		one := l.describeRequest(now, queued, v)
 		one.Requests = behind
 		all = append(all, one)
 	}
 	for _, id := range l.node.Unexecuted(access) {
-		if c := leads[id]; c != nil {
-			all = append(all, l.describeCall(now, c, v))
+		if req := leads[id]; req != nil {
+			all = append(all, l.describeRequest(now, req, v))
 		} else if p, known := l.node.Progress(id); known {
 			all = append(all, l.describeInstance(now, &p, v))
 		}

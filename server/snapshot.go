@@ -34,16 +34,16 @@ func (s *Server) checkLineage(snapshot wire.SnapshotID) error {
 }
 
 // extendSnapshot changes how long this replica keeps a snapshot.
-func (s *Server) extendSnapshot(c *call) error {
-	x, err := wire.DecodeSnapshotExtension(c.Payload)
+func (s *Server) extendSnapshot(req *request) error {
+	x, err := wire.DecodeSnapshotExtension(req.Payload)
 	if err == nil {
 		err = s.checkLineage(x.Snapshot)
 	}
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	s.submitInspection(c, func(l *loop) ([]byte, error) {
-		if err := l.node.CheckSnapshotOwner(c.User, x.Snapshot.Instance); err != nil {
+	s.submitInspection(req, func(l *loop) ([]byte, error) {
+		if err := l.node.CheckSnapshotOwner(req.User, x.Snapshot.Instance); err != nil {
 			return nil, err
 		}
 		return nil, l.node.ExtendSnapshot(l.now(), x.Snapshot.Instance, time.Duration(x.TTLMillis)*time.Millisecond)
@@ -53,13 +53,13 @@ func (s *Server) extendSnapshot(c *call) error {
 
 // submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on
 // all replicas, a client can continue at another one.
-func (s *Server) submitSnapshotPart(c *call, r *gateway.Request) (err error) {
-	if c.Snapshot, err = s.parseSnapshotID(r.Token); err != nil {
+func (s *Server) submitSnapshotPart(req *request, r *gateway.Request) (err error) {
+	if req.Snapshot, err = s.parseSnapshotID(r.Token); err != nil {
 		return wrapInvalid(err)
 	}
-	c.kind, c.Consistency, c.isSnapshotPart = kindRead, wire.SnapshotConsistency, true
-	c.ticket = smallTicket(r.User, admission.Local)
-	s.inbox.enqueue(c)
+	req.kind, req.Consistency, req.isSnapshotPart = kindRead, wire.SnapshotConsistency, true
+	req.ticket = smallTicket(r.User, admission.Local)
+	s.inbox.enqueue(req)
 	return nil
 }
 

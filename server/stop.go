@@ -76,8 +76,8 @@ func (s *Server) stopLoop(mode stopMode) {
 	<-s.done
 }
 
-// endLoop closes the store, fails all remaining calls, and returns the result of Server.Err. Only with stopClean does
-// it save the changes in memory first, because after an error, nothing may be written to the store.
+// endLoop closes the store, fails all remaining requests, and returns the result of Server.Err. Only with stopClean
+// does it save the changes in memory first, because after an error, nothing may be written to the store.
 func (l *loop) endLoop(fault error, mode stopMode) error {
 	if l.node.Saving() {
 		l.writer.wait()
@@ -99,13 +99,13 @@ func (l *loop) endLoop(fault error, mode stopMode) error {
 	if fault != nil {
 		stopped = fmt.Errorf("%w: %w", ErrStopped, fault)
 	}
-	for _, c := range l.inbox.close().calls {
-		c.refuse(stopped)
+	for _, req := range l.inbox.close().requests {
+		req.refuse(stopped)
 	}
-	for _, c := range l.queue.Remove(func(*call) bool { return true }) {
-		l.calls.refuse(c.Proposal, stopped)
+	for _, req := range l.queue.Remove(func(*request) bool { return true }) {
+		l.requests.refuse(req.Proposal, stopped)
 	}
-	l.calls.failAll(stopped)
+	l.requests.failAll(stopped)
 	return fault
 }
 

@@ -76,7 +76,7 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 		return err
 	}
 	read := make(chan error, 1)
-	s.inbox.catchUpWithRights(&call{deadline: deadline, done: func(_ wire.ClientResponse, err error) { read <- err }}, "")
+	s.inbox.catchUpWithRights(&request{deadline: deadline, done: func(_ wire.ClientResponse, err error) { read <- err }}, "")
 	// We wait even if the client leaves, so that the limit for connections also limits these reads.
 	if err := <-read; err != nil {
 		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)
@@ -98,25 +98,25 @@ func (p *published) isRestricted(user string) bool {
 
 // catchUpWithRights makes c a read that ends when this replica has executed all changes of rights that were
 // acknowledged before (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
-func (in *inbox) catchUpWithRights(c *call, user string) {
-	c.kind, c.ticket = kindRead, smallTicket(user, admission.Quorum)
-	c.Request = replica.Request{
+func (in *inbox) catchUpWithRights(req *request, user string) {
+	req.kind, req.ticket = kindRead, smallTicket(user, admission.Quorum)
+	req.Request = replica.Request{
 		CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
 	}
-	in.enqueue(c)
+	in.enqueue(req)
 }
 
 // confirmRights submits a command after catchUpWithRights.
-func (in *inbox) confirmRights(c *call) {
+func (in *inbox) confirmRights(req *request) {
 	done := func(reply wire.ClientResponse, err error) {
 		if err != nil {
-			c.done(reply, err)
+			req.done(reply, err)
 			return
 		}
-		c.rightsConfirmed = true
-		in.enqueueCommand(c)
+		req.rightsConfirmed = true
+		in.enqueueCommand(req)
 	}
-	in.catchUpWithRights(&call{deadline: c.deadline, clientNotReading: c.clientNotReading, done: done}, c.User)
+	in.catchUpWithRights(&request{deadline: req.deadline, clientNotReading: req.clientNotReading, done: done}, req.User)
 }
 
 // quotas returns how much of each quota is used, sorted by user.

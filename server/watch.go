@@ -25,16 +25,16 @@ var (
 )
 
 // submitWatch passes a poll to the event loop.
-func (s *Server) submitWatch(c *call, r *gateway.Request) error {
+func (s *Server) submitWatch(req *request, r *gateway.Request) error {
 	request, err := wire.DecodeWatchRequest(r.Payload)
-	c.poll = &replica.Poll{Request: request, User: r.User}
+	req.poll = &replica.Poll{Request: request, User: r.User}
 	if err == nil && len(r.Token) > 0 {
-		c.poll.ReadToken, err = wire.DecodeReadToken(r.Token)
+		req.poll.ReadToken, err = wire.DecodeReadToken(r.Token)
 	}
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	return s.enqueuePoll(c, r)
+	return s.enqueuePoll(req, r)
 }
 
 // waitOf returns how long a poll waits for a change.
@@ -47,30 +47,30 @@ func waitOf(r *wire.WatchRequest) time.Duration {
 
 // startPoll passes the poll of a watch to the node, or refuses it while the replica is draining. Its wait only begins
 // now, because a poll whose wait ends in a queue would fail.
-func (l *loop) startPoll(now time.Duration, c *call) error {
+func (l *loop) startPoll(now time.Duration, req *request) error {
 	if l.published.draining.Load() {
 		return errDraining
 	}
-	if c.history != nil {
-		c.history.Proposal = c.Proposal
-		return l.node.History(now, *c.history)
+	if req.history != nil {
+		req.history.Proposal = req.Proposal
+		return l.node.History(now, *req.history)
 	}
-	if end := time.Now().Add(waitOf(&c.poll.Request)); end.Before(c.deadline) {
-		c.deadline = end
+	if end := time.Now().Add(waitOf(&req.poll.Request)); end.Before(req.deadline) {
+		req.deadline = end
 	}
-	c.poll.Proposal = c.Proposal
-	return l.node.Watch(now, *c.poll)
+	req.poll.Proposal = req.Proposal
+	return l.node.Watch(now, *req.poll)
 }
 
 // endWatch responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
 // whether there were changes.
-func (l *loop) endWatch(c *call) {
-	result := l.node.EndWatch(c.Proposal)
+func (l *loop) endWatch(req *request) {
+	result := l.node.EndWatch(req.Proposal)
 	if result == nil {
-		l.calls.refuse(c.Proposal, replica.ErrBehind)
+		l.requests.refuse(req.Proposal, replica.ErrBehind)
 		return
 	}
-	l.respond([]replica.Answer{{Proposal: c.Proposal, Result: result}})
+	l.respond([]replica.Answer{{Proposal: req.Proposal, Result: result}})
 }
 
 // abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted

@@ -10,14 +10,14 @@ import (
 
 func TestWaitOfAPollDoesNotEndInTheQueue(t *testing.T) {
 	s, deadline := &Server{inbox: newInbox(&clock{})}, time.Now().Add(time.Hour)
-	err := s.submitWatch(&call{deadline: deadline}, &gateway.Request{
+	err := s.submitWatch(&request{deadline: deadline}, &gateway.Request{
 		Payload: wire.AppendWatchRequest(nil, &wire.WatchRequest{WaitMillis: 1}),
 		Reserve: func(int) error { return nil },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := s.inbox.waiting.calls[0].deadline; !got.Equal(deadline) {
+	if got := s.inbox.waiting.requests[0].deadline; !got.Equal(deadline) {
 		t.Errorf("the queued poll fails %v before the deadline of its client", deadline.Sub(got))
 	}
 }

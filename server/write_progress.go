@@ -21,13 +21,13 @@ type writeProgress struct {
 func (l *loop) noteProposed(proposed, synced time.Duration) {
 	for _, b := range l.node.Proposed() {
 		for _, id := range b.Proposals {
-			c := l.calls.open[id]
-			if c == nil || c.kind != kindCommand {
+			req := l.requests.open[id]
+			if req == nil || req.kind != kindCommand {
 				continue
 			}
-			c.progress.instance = b.ID
-			if c.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
-				c.progress.proposedAt, c.progress.syncedAt, c.progress.delayedBy = proposed, synced, b.Limit
+			req.progress.instance = b.ID
+			if req.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
+				req.progress.proposedAt, req.progress.syncedAt, req.progress.delayedBy = proposed, synced, b.Limit
 			}
 		}
 	}
@@ -35,9 +35,9 @@ func (l *loop) noteProposed(proposed, synced time.Duration) {
 
 // recordWriteMetrics adds an answered write to the phase histograms, the busy keys and the slow log. It ignores other
 // calls.
-func (l *loop) recordWriteMetrics(c *call, a *replica.Answer, executed time.Duration) {
-	p := &c.progress
-	if a.Led.ID.IsZero() || !c.isWrite() {
+func (l *loop) recordWriteMetrics(req *request, a *replica.Answer, executed time.Duration) {
+	p := &req.progress
+	if a.Led.ID.IsZero() || !req.isWrite() {
 		return
 	}
 	if p.proposedAt == 0 { // the home of its key has led it, and we only know when it was executed
@@ -49,8 +49,8 @@ func (l *loop) recordWriteMetrics(c *call, a *replica.Answer, executed time.Dura
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
 	if a.Led.Disputed || a.Led.ID.Replica != l.id {
-		l.instruments.users.conflicts.WithLabelValues(c.User).Inc()
+		l.instruments.users.conflicts.WithLabelValues(req.User).Inc()
 	}
-	l.busyKeys.add(now, c.Footprint)
-	l.slowLog.add(now, now-p.arrivedAt, func() api.CommandInfo { return l.describeFinished(c, a, ends[:]) })
+	l.busyKeys.add(now, req.Footprint)
+	l.slowLog.add(now, now-p.arrivedAt, func() api.CommandInfo { return l.describeFinished(req, a, ends[:]) })
 }

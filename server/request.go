@@ -11,24 +11,24 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// callKind is what a call asks for.
-type callKind uint8
+// requestKind is what a request asks for.
+type requestKind uint8
 
 const (
-	kindCommand callKind = iota
+	kindCommand requestKind = iota
 	kindRead
-	kindPoll       // uses call.poll or call.history
-	kindInspection // uses call.inspect
+	kindPoll       // uses request.poll or request.history
+	kindInspection // uses request.inspect
 )
 
 // inspection returns the encoded result of a request that only looks at the event loop.
 type inspection func(*loop) ([]byte, error)
 
-// call is a request that the replica is processing.
-type call struct {
+// request is what a client asks for, while the replica is processing.
+type request struct {
 	replica.Request // enqueue sets its Proposal
 
-	kind    callKind
+	kind    requestKind
 	poll    *replica.Poll
 	history *replica.HistoryRequest
 	inspect inspection // runs on the event loop
@@ -51,39 +51,41 @@ func smallTicket(user string, lane admission.Lane) admission.Ticket {
 	return admission.Ticket{User: user, Lane: lane, Cost: 1}
 }
 
-// enqueue passes a call with a ticket to the event loop, or refuses it if the replica has stopped.
-func (in *inbox) enqueue(c *call) {
-	c.Proposal, c.progress = epaxos.ProposalID(in.lastCallID.Add(1)), writeProgress{arrivedAt: in.clock.now()}
-	if !in.addCall(c) {
-		c.refuse(ErrStopped)
+// enqueue passes a request with a ticket to the event loop, or refuses it if the replica has stopped.
+func (in *inbox) enqueue(req *request) {
+	req.Proposal, req.progress = epaxos.ProposalID(in.lastRequestID.Add(1)), writeProgress{arrivedAt: in.clock.now()}
+	if !in.addRequest(req) {
+		req.refuse(ErrStopped)
 	}
 }
 
-// submitInspection responds to a call with the result of a function, which runs on the event loop.
-func (s *Server) submitInspection(c *call, inspect inspection) {
-	c.kind, c.inspect, c.ticket = kindInspection, inspect, smallTicket(c.User, admission.Local)
-	s.inbox.enqueue(c)
+// submitInspection responds to a request with the result of a function, which runs on the event loop.
+func (s *Server) submitInspection(req *request, inspect inspection) {
+	req.kind, req.inspect, req.ticket = kindInspection, inspect, smallTicket(req.User, admission.Local)
+	s.inbox.enqueue(req)
 }
 
-// isWrite reports whether a call is a command that may change something.
-func (c *call) isWrite() bool { return c.kind == kindCommand && !c.Footprint.ReadsOnly() }
+// isWrite reports whether a request is a command that may change something.
+func (req *request) isWrite() bool { return req.kind == kindCommand && !req.Footprint.ReadsOnly() }
 
 // refuse responds to a request that has no effect.
-func (c *call) refuse(err error) { c.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied}, err) }
-
-// abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
-func (c *call) abandoned() bool {
-	return c.overdue() || c.clientNotReading != nil && c.clientNotReading()
+func (req *request) refuse(err error) {
+	req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied}, err)
 }
 
-func (c *call) overdue() bool { return !c.deadline.IsZero() && time.Now().After(c.deadline) }
+// abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
+func (req *request) abandoned() bool {
+	return req.overdue() || req.clientNotReading != nil && req.clientNotReading()
+}
+
+func (req *request) overdue() bool { return !req.deadline.IsZero() && time.Now().After(req.deadline) }
 
 // abortReason returns the reason why a request was not executed.
-func (c *call) abortReason() error {
+func (req *request) abortReason() error {
 	switch {
-	case c.overdue():
+	case req.overdue():
 		return ErrDeadline
-	case c.abandoned():
+	case req.abandoned():
 		return errClientNotReading
 	default:
 		return errAborted
@@ -91,12 +93,12 @@ func (c *call) abortReason() error {
 }
 
 // outcome returns whether a request took effect, and the error if it was not executed.
-func (c *call) outcome(a *replica.Answer) (wire.Outcome, error) {
+func (req *request) outcome(a *replica.Answer) (wire.Outcome, error) {
 	switch {
-	case a.Aborted && c.kind == kindPoll:
+	case a.Aborted && req.kind == kindPoll:
 		return wire.OutcomeNotApplied, errWatchAborted
 	case a.Aborted:
-		return wire.OutcomeNotApplied, cmp.Or(a.Cause, c.abortReason())
+		return wire.OutcomeNotApplied, cmp.Or(a.Cause, req.abortReason())
 	case a.Unknown:
 		return wire.OutcomeUnknown, cmp.Or(a.Cause, errMissedEpochEnd)
 	case a.SnapshotErr != nil:
@@ -112,7 +114,7 @@ func (c *call) outcome(a *replica.Answer) (wire.Outcome, error) {
 	case state.Failed:
 		return wire.OutcomeNotApplied, a.Failure
 	case state.SessionGone:
-		if !c.Session.InLineage(a.Token.LineageID) {
+		if !req.Session.InLineage(a.Token.LineageID) {
 			return wire.OutcomeUnknown, errForeignSession
 		}
 	}

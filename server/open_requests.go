@@ -1,0 +1,136 @@
+package server
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// openRequests contains the requests that the event loop has taken, until they are answered.
+type openRequests struct {
+	open              map[epaxos.ProposalID]*request
+	lastExpiryCheckAt time.Time // last run of expireRequests
+	latePollsLeft     bool      // whether expireRequests has left polls for the next tick
+}
+
+// remove removes a request, and frees its place in its window. It returns nil if it is not open.
+func (c *openRequests) remove(id epaxos.ProposalID) *request {
+	req := c.open[id]
+	if req != nil {
+		delete(c.open, id)
+		req.ticket.Release()
+	}
+	return req
+}
+
+// refuse fails a request that was never proposed.
+func (c *openRequests) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
+
+// isAwaited reports whether the client of a request is still waiting.
+func (c *openRequests) isAwaited(id epaxos.ProposalID) bool {
+	req := c.open[id]
+	return req != nil && !req.abandoned()
+}
+
+// failAll fails all requests with an unknown outcome, because other replicas may still execute them.
+func (c *openRequests) failAll(err error) {
+	for id, req := range c.open {
+		delete(c.open, id)
+		req.done(wire.ClientResponse{Outcome: wire.OutcomeUnknown}, err)
+	}
+}
+
+// respond returns the results of a turn to the clients. All answers that have a read token share one encoding of it. An
+// answer with a pinned state goes to startQuery.
+func (l *loop) respond(answers []replica.Answer) {
+	var token []byte
+	executed := l.now()
+	for i := range answers {
+		a := &answers[i]
+		req := l.requests.open[a.Proposal]
+		if req == nil {
+			if a.Snapshot != nil {
+				a.Snapshot.Close()
+			}
+			continue
+		}
+		l.requests.remove(req.Proposal)
+		outcome, err := req.outcome(a)
+		l.logFailure(req, err)
+		reply := wire.ClientResponse{Result: a.Result, FastPath: a.Led.Fast, Outcome: outcome, Local: a.Local}
+		if a.Local && err == nil {
+			l.localReadCount++
+		}
+		if leader := a.Led.ID.Replica; leader != l.id {
+			reply.Home = leader
+		}
+		if a.Token.Epoch != 0 {
+			if token == nil {
+				token = wire.AppendReadToken(nil, &a.Token)
+			}
+			reply.Token = token
+		}
+		if req.kind == kindRead && req.Consistency == wire.Stale {
+			reply.AgeMicros = l.ageOf(a)
+		}
+		if a.Snapshot != nil {
+			l.startQuery(req, a, reply)
+			continue
+		}
+		if a.Read != nil {
+			l.startFileRead(req, a.Read, reply)
+			continue
+		}
+		req.done(reply, l.explainDenial(req, err))
+		if req.Proposal == a.Proposal { // otherwise, done has submitted it again
+			l.recordWriteMetrics(req, a, executed)
+		}
+	}
+}
+
+// expireRequests fails the requests that can be cancelled, if they are overdue, or only read for a client that has
+// left. All others stay open until they are executed, because we don't know their outcome before that.
+func (l *loop) expireRequests(now time.Time) {
+	if now.Sub(l.requests.lastExpiryCheckAt) < requestExpiryInterval && !l.requests.latePollsLeft {
+		return
+	}
+	l.requests.lastExpiryCheckAt, l.requests.latePollsLeft = now, false
+	late := map[*request]bool{} // computed once, because clientNotReading can change at any time
+	for _, req := range l.requests.open {
+		isOverdue := !req.deadline.IsZero() && now.After(req.deadline)
+		if isOverdue || !req.isWrite() && req.clientNotReading != nil && req.clientNotReading() {
+			late[req] = true
+		}
+	}
+	if len(late) == 0 {
+		return
+	}
+	refuse := func(req *request) {
+		if req.overdue() {
+			l.requests.refuse(req.Proposal, ErrDeadline)
+		} else {
+			l.requests.refuse(req.Proposal, errClientNotReading)
+		}
+	}
+	for _, req := range l.queue.Remove(func(req *request) bool { return late[req] }) {
+		delete(late, req)
+		refuse(req)
+	}
+	until := l.now() + dispatchTimeMax // thousands of polls can end at once, each with a large token
+	byProposal := func(a, b *request) int { return cmp.Compare(a.Proposal, b.Proposal) }
+	for _, req := range slices.SortedFunc(maps.Keys(late), byProposal) {
+		switch {
+		case req.kind == kindPoll && l.now() >= until:
+			l.requests.latePollsLeft = true
+		case req.kind == kindPoll:
+			l.endWatch(req)
+		case req.kind == kindRead && l.node.CancelRead(req.Proposal), req.kind == kindCommand && l.node.Cancel(req.Proposal):
+			refuse(req)
+		}
+	}
+}
