@@ -12,7 +12,7 @@ type command struct {
 	arity int // the number of arguments including the name; -n means at least n
 	flags commandFlags
 	keys  keyPositions
-	parse func(request) step
+	parse func(request) invocation
 }
 
 type commandFlags uint8
@@ -143,7 +143,7 @@ func (c *command) operationsBytes(args []string) int {
 	if c.keys.last != -1 {
 		return 0
 	}
-	return (len(args) - 2) / int(c.keys.stride) * stepOverheadBytes
+	return (len(args) - 2) / int(c.keys.stride) * invocationOverheadBytes
 }
 
 func errArity(name string) respError {
@@ -184,16 +184,16 @@ func (r request) errUnknownSubcommand() respError {
 
 // immediateCommand defines a command that is executed when it is parsed. If it uses the cluster, it needs flagBarrier.
 // Afterwards, only the memory for its reply stays reserved.
-func immediateCommand(run func(request) reply) func(request) step {
-	return func(r request) step {
+func immediateCommand(run func(request) reply) func(request) invocation {
+	return func(r request) invocation {
 		before := r.conn.workMemory.Bytes()
 		result := run(r)
 		size := sizeOfReply(result)
 		r.conn.workMemory.Set(before)
 		if !r.conn.workMemory.Take(size) && size > smallReplyBytes {
-			return errorStep(errOutOfMemory)
+			return errorInvocation(errOutOfMemory)
 		}
-		return replyStep(result)
+		return replyInvocation(result)
 	}
 }
 
@@ -247,7 +247,7 @@ func executeChunk(cmd *command, r request) (reply, error) {
 		return nil, errOutOfMemory
 	}
 	defer r.conn.workMemory.Release(bytes)
-	return r.conn.executeStep(cmd.parse(r))
+	return r.conn.executeInvocation(cmd.parse(r))
 }
 
 // partialErrorReply is like errorReply, for a command that may already have deleted some keys.

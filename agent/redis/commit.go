@@ -40,7 +40,7 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	sentAt := time.Now()
 	result, err := txn.Else(claimOps...).Else(getOps(keys)...).Commit()
 	if failed, ok := errors.AsType[*clients.OpError](err); ok && !result.Succeeded && e.plan.remote[failed.Key] != nil {
-		b.local[failed.Key] = true // so that the next attempt only fails the step that is wrong
+		b.local[failed.Key] = true // so that the next attempt only fails the invocation that is wrong
 		return false, nil
 	}
 	if failed, ok := errors.AsType[*clients.ConditionError](err); ok && e.plan.remote[failed.Key] != nil {
@@ -72,8 +72,8 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 }
 
 // makeIncrementsLocal prepares the next attempt after the cluster has found that a key to increment holds no number. As
-// in Redis, only that step must fail, and not even it if an earlier step sets the key. The cluster only names the first
-// such key, so the next attempt reads all that are incremented.
+// in Redis, only that invocation must fail, and not even it if an earlier invocation sets the key. The cluster only
+// names the first such key, so the next attempt reads all that are incremented.
 func (b *batch) makeIncrementsLocal(p *plan) {
 	for key, use := range p.remote {
 		if use.increments {
@@ -126,7 +126,7 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 	default: // the same transaction could fail again
 		b.local.addAll(maps.Keys(e.plan.remote))
 	}
-	if b.claims.IsIgnored() && b.canSplit() { // the other steps must not fail with those that use this key
+	if b.claims.IsIgnored() && b.canSplit() { // the other invocations must not fail with those that use this key
 		return errSplit
 	}
 	b.claims.Pause(ctx)

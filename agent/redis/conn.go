@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	stepOverheadBytes = 256 // memory for a parsed command, in addition to its arguments
+	invocationOverheadBytes = 256 // memory for a parsed command, in addition to its arguments
 	// smallReplyBytes bounds the reply of a command that only changes something, and the description of a command or
 	// a connection.
 	smallReplyBytes = 1 << 10
@@ -23,9 +23,10 @@ const (
 const (
 	// pollTime is how long we wait for input that is probably there already.
 	pollTime = time.Millisecond
-	// After a batch of at least gatherStepsMin commands, the next one may wait up to gatherTimeMax, see executeAndPoll.
-	gatherStepsMin = 4
-	gatherTimeMax  = 100 * time.Millisecond
+	// After a batch of at least gatherInvocationsMin commands, the next one may wait up to gatherTimeMax, see
+	// executeAndPoll.
+	gatherInvocationsMin = 4
+	gatherTimeMax        = 100 * time.Millisecond
 )
 
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
@@ -50,7 +51,7 @@ type conn struct {
 	aloneUntil           time.Time // until then, it shares no batch with other connections
 	closing              bool
 
-	pendingSteps           []step // commands that are parsed, but not executed
+	pendingInvocations     []invocation // commands that are parsed, but not executed
 	pendingBytes           int
 	pendingOperationsBytes int           // their part of workMemory, see command.operationsBytes
 	midCommand             bool          // whether a part of a command has arrived
@@ -123,7 +124,7 @@ func (c *conn) serve() {
 			c.commandArgCount = 0 // see reserveArgs
 		}
 		if f, ok := errors.AsType[respError](err); ok {
-			c.pendingSteps, refused = append(c.pendingSteps, replyStep(f)), true
+			c.pendingInvocations, refused = append(c.pendingInvocations, replyInvocation(f)), true
 		}
 		if err != nil {
 			break
@@ -182,23 +183,23 @@ func (c *conn) Read(p []byte) (int, error) {
 // gatherDeadline reports whether the pending commands wait for further ones, and until when.
 func (c *conn) gatherDeadline() (deadline time.Time, waits bool) {
 	now := time.Now()
-	if len(c.pendingSteps) < c.gatherCount && now.Before(c.gatherUntil) {
-		return c.gatherUntil, len(c.pendingSteps) > 0
+	if len(c.pendingInvocations) < c.gatherCount && now.Before(c.gatherUntil) {
+		return c.gatherUntil, len(c.pendingInvocations) > 0
 	}
-	return now.Add(pollTime), len(c.pendingSteps) > 0 && c.bufferFilled
+	return now.Add(pollTime), len(c.pendingInvocations) > 0 && c.bufferFilled
 }
 
 // executeAndPoll is like executePending. If the client has sent more without waiting for the replies, it reads that
 // into p. Such a client serves many tasks, whose next commands arrive just after the replies. They would miss the next
 // batch and wait twice as long. So that batch waits until it is nearly as large as this one, for a part of its time.
 func (c *conn) executeAndPoll(p []byte) (n int) {
-	began, stepCount := time.Now(), len(c.pendingSteps)
+	began, invocationCount := time.Now(), len(c.pendingInvocations)
 	c.encodePending()
 	c.gatherCount = 0
-	if wait := min(time.Since(began)/3, gatherTimeMax); stepCount >= gatherStepsMin && wait > 4*pollTime && !c.closing {
+	if wait := min(time.Since(began)/3, gatherTimeMax); invocationCount >= gatherInvocationsMin && wait > 4*pollTime && !c.closing {
 		n, _ = c.receive(p, time.Now().Add(pollTime))
 		if n > 0 { // the next read repeats an error
-			c.gatherCount, c.gatherUntil = stepCount*3/4, time.Now().Add(wait)
+			c.gatherCount, c.gatherUntil = invocationCount*3/4, time.Now().Add(wait)
 		}
 	}
 	c.flush()
@@ -219,7 +220,7 @@ func (c *conn) reserveArgs(args []string) (ok bool) {
 // It reports whether the user has room for them.
 func (c *conn) reserveInput() bool {
 	reserved := c.commandBytesRead + c.commandArgCount*argumentOverheadBytes
-	reserved += c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
+	reserved += c.pendingBytes + len(c.pendingInvocations)*invocationOverheadBytes
 	if c.multi != nil {
 		reserved += c.multi.bytes
 	}
@@ -257,7 +258,7 @@ func (c *conn) handleCommand(args []string) {
 	// commands in its body.
 	if strings.EqualFold(args[0], "post") || strings.EqualFold(args[0], "host:") {
 		c.server.options.Logger.Warn("closed a Redis connection that sent an HTTP request", "from", c.socket.RemoteAddr())
-		c.pendingSteps, c.closing = nil, true
+		c.pendingInvocations, c.closing = nil, true
 		return
 	}
 	c.server.metrics.Requests.Inc()
@@ -267,23 +268,23 @@ func (c *conn) handleCommand(args []string) {
 		c.unauthenticatedCount++
 		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax
 	}
-	c.pendingSteps = append(c.pendingSteps, next)
+	c.pendingInvocations = append(c.pendingInvocations, next)
 	// With the operations, each batch would end just above the keys of one transaction, and be split.
 	if max(c.pendingBytes, c.workMemory.Bytes()-c.pendingOperationsBytes) >= pendingBytesMax || !c.reserveInput() {
 		c.executePending()
 	}
 }
 
-func (c *conn) dispatch(args []string) step {
+func (c *conn) dispatch(args []string) invocation {
 	cmd, err := c.server.lookupCommand(args)
 	if !c.reserveArgs(args) {
 		err = errOutOfMemory
 	}
 	if c.mustLogIn && err == nil && cmd.name != "auth" && cmd.name != "hello" && cmd.name != "quit" {
-		return replyStep(c.errNoAuth)
+		return replyInvocation(c.errNoAuth)
 	}
 	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
-		return replyStep(c.multi.enqueue(cmd, args, err))
+		return replyInvocation(c.multi.enqueue(cmd, args, err))
 	}
 	if err == nil && !c.assignedToUser && !c.mustLogIn && cmd.name != "auth" && cmd.name != "hello" {
 		err = c.setUser(c.user.User)
@@ -297,7 +298,7 @@ func (c *conn) dispatch(args []string) step {
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}
 	if cmd.flags&flagSplittable != 0 && r.chunkLength(args[1:]) < len(args)-1 {
 		c.executePending()
-		return replyStep(executeInChunks(cmd, r))
+		return replyInvocation(executeInChunks(cmd, r))
 	}
 	bytes := cmd.operationsBytes(args)
 	if !c.workMemory.Take(bytes) {
@@ -310,12 +311,12 @@ func (c *conn) dispatch(args []string) step {
 	return cmd.parse(r)
 }
 
-// refuse returns the step for a command that is not parsed. cmd may be nil.
-func (c *conn) refuse(cmd *command, err error) step {
+// refuse returns the invocation for a command that is not parsed. cmd may be nil.
+func (c *conn) refuse(cmd *command, err error) invocation {
 	if cmd != nil && cmd.name == "watch" && errors.Is(err, errOutOfMemory) {
 		c.watchFailed = true // the client may have sent EXEC already
 	}
-	return errorStep(err)
+	return errorInvocation(err)
 }
 
 func sizeOfArgs(args []string) (bytes int) {

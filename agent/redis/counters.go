@@ -17,19 +17,19 @@ func intOf(result clients.Result) (int64, error) {
 	return result.Int()
 }
 
-func increment(sign int64) func(request) step {
-	return func(r request) step {
+func increment(sign int64) func(request) invocation {
+	return func(r request) invocation {
 		delta, ok := int64(1), true
 		if len(r.args) == 3 {
 			delta, ok = parseInt(r.args[2])
 		}
 		if !ok {
-			return errorStep(errNotInteger)
+			return errorInvocation(errNotInteger)
 		}
 		if sign < 0 && delta == math.MinInt64 {
-			return errorStep(respError("ERR decrement would overflow"))
+			return errorInvocation(respError("ERR decrement would overflow"))
 		}
-		return singleOpStep(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
+		return singleOpInvocation(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
 			switch sum, err := intOf(result); {
 			case err != nil:
 				return errNotInteger
@@ -44,23 +44,23 @@ func increment(sign int64) func(request) step {
 
 // epaxosAdd implements EPAXOS.ADD key delta [EX seconds | PX milliseconds]. It does not return the sum, so additions
 // from different regions commute.
-func epaxosAdd(r request) step {
+func epaxosAdd(r request) invocation {
 	delta, ok := parseInt(r.args[2])
 	if !ok {
-		return errorStep(errNotInteger)
+		return errorInvocation(errNotInteger)
 	}
 	o := op{kind: opAdd, key: r.key(1), delta: delta}
 	if len(r.args) > 3 {
 		u, timed := timeUnits[r.lowerArg(3)]
 		if !timed || u.absolute || len(r.args) != 5 {
-			return errorStep(errSyntax)
+			return errorInvocation(errSyntax)
 		}
 		var err error
 		if o.expiry, err = r.parseExpiry(4, u, 1); err != nil {
-			return errorStep(err)
+			return errorInvocation(err)
 		}
 	}
-	return singleOpStep(o, func(result clients.Result) reply {
+	return singleOpInvocation(o, func(result clients.Result) reply {
 		if !result.Succeeded {
 			return errNotInteger
 		}
@@ -70,13 +70,13 @@ func epaxosAdd(r request) step {
 
 // epaxosPeek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's
 // writes through this agent, but may lack the latest ones of others.
-func epaxosPeek(r request) step {
-	return singleOpStep(op{kind: opPeek, key: r.key(1), needsOldValue: true}, valueOf)
+func epaxosPeek(r request) invocation {
+	return singleOpInvocation(op{kind: opPeek, key: r.key(1), needsOldValue: true}, valueOf)
 }
 
-func incrementFloat(r request) step {
+func incrementFloat(r request) invocation {
 	key := r.key(1)
-	return viewStep(func(v *view) reply {
+	return viewInvocation(func(v *view) reply {
 		sum, delta := parseFloat("0"), parseFloat(r.args[2])
 		if e := v.get(key); len(e.value) > floatBytesMax {
 			sum = nil

@@ -8,25 +8,25 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// evaluation is one run of the steps of a batch. It has no effect outside the agent.
+// evaluation is one run of the invocations of a batch. It has no effect outside the agent.
 type evaluation struct {
 	batch     *batch
 	plan      *plan
 	view      *view // the local keys
-	nearest   *view // the keys that EPAXOS.PEEK reads, with the additions of the steps so far
-	workBytes int   // the budget that all steps have used
+	nearest   *view // the keys that EPAXOS.PEEK reads, with the additions of the invocations so far
+	workBytes int   // the budget that all invocations have used
 
 	missingWatched map[string]watchedKey // the local keys whose last versions the commit must check
 
-	outcomes      []stepOutcome // one for each step
-	settledCount  int           // steps before the first one that has needed a missing key
-	remoteOps     []op
-	stepEnds      []int          // for each step, the number of remoteOps up to its end
-	remoteResults []remoteResult // one for each of remoteOps
+	outcomes       []invocationOutcome // one for each invocation
+	settledCount   int                 // invocations before the first one that has needed a missing key
+	remoteOps      []op
+	invocationEnds []int          // for each invocation, the number of remoteOps up to its end
+	remoteResults  []remoteResult // one for each of remoteOps
 }
 
-// stepOutcome is the reply of a step, or the results from which makeReply computes it after the commit.
-type stepOutcome struct {
+// invocationOutcome is the reply of an invocation, or the results from which makeReply computes it after the commit.
+type invocationOutcome struct {
 	reply     reply
 	makeReply func([]clients.Result) reply
 	results   []clients.Result
@@ -44,8 +44,8 @@ func (b *batch) newEvaluation(p *plan) *evaluation {
 	}
 }
 
-// runJobs runs all steps. It stops at an error that concerns the whole batch, or at a job that is too expensive for a
-// shared one. If the view lacks keys or values, the outcomes and the error rest on guesses.
+// runJobs runs all invocations. It stops at an error that concerns the whole batch, or at a job that is too expensive
+// for a shared one. If the view lacks keys or values, the outcomes and the error rest on guesses.
 func (e *evaluation) runJobs(ctx context.Context) (expensive *job, err error) {
 	b := e.batch
 	for _, j := range b.jobs {
@@ -62,8 +62,8 @@ func (e *evaluation) runJobs(ctx context.Context) (expensive *job, err error) {
 	return nil, nil
 }
 
-// runJob runs the steps of a job. If other steps wait for a script, it only gets a part of the timeout: the budget does
-// not cover all work of the interpreter, nor the wait for one.
+// runJob runs the invocations of a job. If other invocations wait for a script, it only gets a part of the timeout: the
+// budget does not cover all work of the interpreter, nor the wait for one.
 func (e *evaluation) runJob(ctx context.Context, j *job) error {
 	b := e.batch
 	if b.canSplit() {
@@ -74,48 +74,49 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 	e.view.ctx = ctx
 	j.memory.Set(j.parsedBytes)
 	workBefore := e.workBytes
-	for i := range j.steps {
-		s, budget := &j.steps[i], budgetBytes
+	for i := range j.invocations {
+		inv, budget := &j.invocations[i], budgetBytes
 		if b.shared {
 			budget = sharedBytesMax - (e.workBytes - workBefore)
 		}
-		if e.workBytes > budgetBytes && s.usesCluster() && b.canSplit() {
+		if e.workBytes > budgetBytes && inv.usesCluster() && b.canSplit() {
 			return errSplit
 		}
-		switch err := e.runStep(j, s, budget); {
+		switch err := e.runInvocation(j, inv, budget); {
 		case err == nil:
 		case errors.Is(err, errOverBudget) && b.shared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
 			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):
 			return err
-		default: // the step was aborted
-			e.outcomes[len(e.outcomes)-1] = stepOutcome{reply: errorReply(err)}
+		default: // the invocation was aborted
+			e.outcomes[len(e.outcomes)-1] = invocationOutcome{reply: errorReply(err)}
 		}
 	}
 	return nil
 }
 
-// runStep adds the outcome of a step. Afterwards, the job holds memory for its reply and for what it has written.
-func (e *evaluation) runStep(j *job, s *step, budget int) error {
+// runInvocation adds the outcome of an invocation. Afterwards, the job holds memory for its reply and for what it has
+// written.
+func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 	v, reserved := e.view, j.memory.Bytes()
-	v.beginStep(j.memory, budget)
-	var outcome stepOutcome
+	v.beginInvocation(j.memory, budget)
+	var outcome invocationOutcome
 	keptBytes := 0
 	switch {
-	case e.hasChanged(s.watched):
+	case e.hasChanged(inv.watched):
 		outcome.reply = nullArray{}
-	case s.run != nil:
-		outcome.reply = s.run(v)
+	case inv.run != nil:
+		outcome.reply = inv.run(v)
 		keptBytes = sizeOfReply(outcome.reply) + v.writtenBytes()
 	default:
-		outcome = stepOutcome{makeReply: s.makeReply, results: make([]clients.Result, len(s.ops))}
-		for i, o := range s.ops {
+		outcome = invocationOutcome{makeReply: inv.makeReply, results: make([]clients.Result, len(inv.ops))}
+		for i, o := range inv.ops {
 			e.apply(j, o, &outcome.results[i])
 			if o.needsOldValue {
 				keptBytes += len(outcome.results[i].Value)
 			}
 		}
 	}
-	e.stepEnds = append(e.stepEnds, len(e.remoteOps))
+	e.invocationEnds = append(e.invocationEnds, len(e.remoteOps))
 	e.workBytes += v.chargedBytes
 	if !v.hasMissingKeys {
 		e.settledCount++
@@ -123,16 +124,16 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 	if v.err != nil {
 		keptBytes = 0
 	}
-	keptBytes += v.newKeyBytes // they stay in the view even if the step has failed
+	keptBytes += v.newKeyBytes // they stay in the view even if the invocation has failed
 	j.memory.Set(reserved)
 	if !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
 		v.err = errOutOfMemory
 	}
 	if v.err != nil { // nothing counts its reply and its writes any more, and the caller may wait
-		outcome = stepOutcome{}
-		v.undoStep()
+		outcome = invocationOutcome{}
+		v.undoInvocation()
 	}
-	if errors.Is(v.err, errOutOfMemory) { // this ends the batch, even if the step has guessed
+	if errors.Is(v.err, errOutOfMemory) { // this ends the batch, even if the invocation has guessed
 		v.entries, v.before = nil, nil
 	}
 	e.outcomes = append(e.outcomes, outcome)
@@ -186,19 +187,19 @@ func (e *evaluation) writesLocalKeys() bool {
 	return false
 }
 
-// addRemoteOps adds the remote operations to a transaction. An undo may take back those of each step separately, unless
-// there are writes of local keys: these no longer show which step has made them.
+// addRemoteOps adds the remote operations to a transaction. An undo may take back those of each invocation separately,
+// unless there are writes of local keys: these no longer show which invocation has made them.
 func (e *evaluation) addRemoteOps(txn *clients.Txn) {
 	ops := make([]clients.Op, len(e.remoteOps))
 	for i, o := range e.remoteOps {
 		ops[i] = o.toClientOp()
 	}
-	if len(e.stepEnds) == 1 || e.writesLocalKeys() {
+	if len(e.invocationEnds) == 1 || e.writesLocalKeys() {
 		txn.Then(ops...)
 		return
 	}
 	begin := 0
-	for _, end := range e.stepEnds {
+	for _, end := range e.invocationEnds {
 		txn.ThenSeparately(ops[begin:end]...)
 		begin = end
 	}
@@ -215,13 +216,13 @@ func (e *evaluation) setRemoteResults(results []clients.Result) {
 func (e *evaluation) setReplies() {
 	outcomes := e.outcomes
 	for _, j := range e.batch.jobs {
-		j.replies = make([]reply, len(j.steps))
-		for i, o := range outcomes[:len(j.steps)] {
+		j.replies = make([]reply, len(j.invocations))
+		for i, o := range outcomes[:len(j.invocations)] {
 			j.replies[i] = o.reply
 			if o.makeReply != nil {
 				j.replies[i] = o.makeReply(o.results)
 			}
 		}
-		outcomes = outcomes[len(j.steps):]
+		outcomes = outcomes[len(j.invocations):]
 	}
 }

@@ -15,7 +15,7 @@ const (
 	errContended      = respError("NOTAPPLIED other clients kept changing the keys; nothing was written")
 	errTooManyKeys    = respError("ERR the keys of a command, transaction or script exceed 512 KiB, where each key " +
 		"counts at least 256 bytes; nothing was written")
-	// errSplit asks for a smaller batch. A single step that runs alone never fails with it.
+	// errSplit asks for a smaller batch. A single invocation that runs alone never fails with it.
 	errSplit = respError("NOTAPPLIED the batch has to be split")
 )
 
@@ -77,29 +77,29 @@ func (c *conn) flush() (ok bool) {
 // encodePending executes the pending commands, and leaves it to the caller to flush the last replies. It tries all of
 // them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
 func (c *conn) encodePending() {
-	steps, parsedBytes := c.pendingSteps, c.workMemory.Bytes()
-	c.pendingSteps, c.pendingBytes, c.pendingOperationsBytes = nil, 0, 0
+	invocations, parsedBytes := c.pendingInvocations, c.workMemory.Bytes()
+	c.pendingInvocations, c.pendingBytes, c.pendingOperationsBytes = nil, 0, 0
 	defer c.workMemory.Set(0)
-	for limit := len(steps); len(steps) > 0; c.workMemory.Set(parsedBytes) {
-		length, _ := prefixLength(steps, limit)
-		j, err := c.execute(steps[:length])
-		length, count := prefixLength(j.steps, limit)
+	for limit := len(invocations); len(invocations) > 0; c.workMemory.Set(parsedBytes) {
+		length, _ := prefixLength(invocations, limit)
+		j, err := c.execute(invocations[:length])
+		length, count := prefixLength(j.invocations, limit)
 		if isRefusal(err) && count > 1 {
 			limit = count / 2
 			continue
 		}
-		for i, s := range steps[:length] {
+		for i, inv := range invocations[:length] {
 			switch {
 			case err == nil:
 				c.out.encode(j.replies[i])
-			case s.usesCluster():
+			case inv.usesCluster():
 				c.out.encode(errorReply(err))
 			default:
-				c.out.encode(s.makeReply(nil))
+				c.out.encode(inv.makeReply(nil))
 			}
 		}
-		steps = steps[length:]
-		if len(steps) == 0 || !c.flush() {
+		invocations = invocations[length:]
+		if len(invocations) == 0 || !c.flush() {
 			return
 		}
 		if err == nil {
@@ -108,24 +108,26 @@ func (c *conn) encodePending() {
 	}
 }
 
-// prefixLength returns the length of the longest prefix in which at most limit steps use the cluster, and their number.
-func prefixLength(steps []step, limit int) (length, count int) {
-	for i := range steps {
-		if steps[i].usesCluster() {
+// prefixLength returns the length of the longest prefix in which at most limit invocations use the cluster, and their
+// number.
+func prefixLength(invocations []invocation, limit int) (length, count int) {
+	for i := range invocations {
+		if invocations[i].usesCluster() {
 			if count == limit {
 				return i, count
 			}
 			count++
 		}
 	}
-	return len(steps), count
+	return len(invocations), count
 }
 
-// execute executes steps, or at least the first one, atomically and in order. It returns a job with the steps that the
-// replies or the error are for. Steps that need a view share a batch with those of other connections. If that is
-// refused, the connection runs its own batches for some time, so that it does not delay the others again.
-func (c *conn) execute(steps []step) (*job, error) {
-	j := &job{steps: steps, memory: c.workMemory, parsedBytes: c.workMemory.Bytes(), arrivedAt: time.Now()}
+// execute executes invocations, or at least the first one, atomically and in order. It returns a job with the
+// invocations that the replies or the error are for. Invocations that need a view share a batch with those of other
+// connections. If that is refused, the connection runs its own batches for some time, so that it does not delay the
+// others again.
+func (c *conn) execute(invocations []invocation) (*job, error) {
+	j := &job{invocations: invocations, memory: c.workMemory, parsedBytes: c.workMemory.Bytes(), arrivedAt: time.Now()}
 	small := j.parsedBytes+c.inputMemory.Bytes() < sharedInputBytesMax
 	if names := j.queueNames(); len(names) > 0 && small && j.arrivedAt.After(c.aloneUntil) {
 		if err := c.user.queues.execute(j, names); !isRefusal(err) {
@@ -136,9 +138,9 @@ func (c *conn) execute(steps []step) (*job, error) {
 	return j, newBatch(c.server, c.user, []*job{j}, false).execute()
 }
 
-// executeStep executes one step at once. No steps must be pending.
-func (c *conn) executeStep(s step) (reply, error) {
-	j, err := c.execute([]step{s})
+// executeInvocation executes one invocation at once. No invocations must be pending.
+func (c *conn) executeInvocation(inv invocation) (reply, error) {
+	j, err := c.execute([]invocation{inv})
 	if err != nil {
 		return nil, err
 	}

@@ -101,30 +101,30 @@ func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 	return x, nil
 }
 
-func expire(u timeUnit) func(request) step {
-	return func(r request) step {
+func expire(u timeUnit) func(request) invocation {
+	return func(r request) invocation {
 		conditions := map[string]bool{}
 		for i := 3; i < len(r.args); i++ {
 			switch word := r.lowerArg(i); word {
 			case "nx", "xx", "gt", "lt":
 				conditions[word] = true
 			default:
-				return errorStep(respErrorf("ERR Unsupported option %.128s", r.args[i]))
+				return errorInvocation(respErrorf("ERR Unsupported option %.128s", r.args[i]))
 			}
 		}
 		x, err := r.parseExpiry(2, u, math.MinInt64)
 		o := x.updateOp(r.key(1))
 		switch {
 		case conditions["nx"] && len(conditions) > 1:
-			return errorStep(respError("ERR NX and XX, GT or LT options at the same time are not compatible"))
+			return errorInvocation(respError("ERR NX and XX, GT or LT options at the same time are not compatible"))
 		case conditions["gt"] && conditions["lt"]:
-			return errorStep(respError("ERR GT and LT options at the same time are not compatible"))
+			return errorInvocation(respError("ERR GT and LT options at the same time are not compatible"))
 		case err != nil:
-			return errorStep(err)
+			return errorInvocation(err)
 		case len(conditions) == 0:
-			return singleOpStep(o, func(result clients.Result) reply { return boolToInt(result.Found) })
+			return singleOpInvocation(o, func(result clients.Result) reply { return boolToInt(result.Found) })
 		}
-		return viewStep(func(v *view) reply {
+		return viewInvocation(func(v *view) reply {
 			old := v.head(o.key).expiry.at
 			never := old.IsZero()
 			refused := conditions["nx"] && !never || conditions["xx"] && never ||
@@ -134,16 +134,16 @@ func expire(u timeUnit) func(request) step {
 	}
 }
 
-func persist(r request) step {
-	return singleOpStep(op{kind: opExpire, key: r.key(1)}, func(result clients.Result) reply {
+func persist(r request) invocation {
+	return singleOpInvocation(op{kind: opExpire, key: r.key(1)}, func(result clients.Result) reply {
 		return boolToInt(!result.Expires.IsZero())
 	})
 }
 
-func timeToLive(u timeUnit) func(request) step {
-	return func(r request) step {
+func timeToLive(u timeUnit) func(request) invocation {
+	return func(r request) invocation {
 		lead := r.clockLead()
-		return singleOpStep(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+		return singleOpInvocation(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
 			switch {
 			case !result.Found:
 				return int64(-2)

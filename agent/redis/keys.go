@@ -18,13 +18,13 @@ const (
 )
 
 // countFound applies an operation to all keys, and replies with the number of those that existed.
-func countFound(kind opKind) func(request) step {
-	return func(r request) step {
+func countFound(kind opKind) func(request) invocation {
+	return func(r request) invocation {
 		ops := make([]op, len(r.args)-1)
 		for i := range ops {
 			ops[i] = op{kind: kind, key: r.key(i + 1)}
 		}
-		return opsStep(ops, func(results []clients.Result) reply {
+		return opsInvocation(ops, func(results []clients.Result) reply {
 			var found int64
 			for _, result := range results {
 				found += boolToInt(result.Found)
@@ -34,8 +34,8 @@ func countFound(kind opKind) func(request) step {
 	}
 }
 
-func typeOf(r request) step {
-	return singleOpStep(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+func typeOf(r request) invocation {
+	return singleOpInvocation(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
 		if result.Found {
 			return simpleString("string")
 		}
@@ -43,9 +43,9 @@ func typeOf(r request) step {
 	})
 }
 
-func rename(r request) step {
+func rename(r request) invocation {
 	from, to, replace := r.key(1), r.key(2), r.name == "rename"
-	return viewStep(func(v *view) reply {
+	return viewInvocation(func(v *view) reply {
 		e := v.get(from)
 		if !e.found {
 			return respError("ERR no such key")

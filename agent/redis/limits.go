@@ -38,7 +38,7 @@ const (
 	// We check the length of a number before we copy or parse a value, because a script can repeat this.
 	intBytesMax   = 64      // as in the cluster
 	floatBytesMax = 5 << 10 // as in Redis
-	// budgetBytes limits what a step can allocate on a view, including the work of its scripts.
+	// budgetBytes limits what an invocation can allocate on a view, including the work of its scripts.
 	budgetBytes = 64 << 20
 	// replyDepthMax limits the recursion for the reply of a script.
 	replyDepthMax = 100
@@ -50,12 +50,12 @@ const (
 const (
 	// pendingBytesMax limits the commands of a pipeline that we collect before we execute them.
 	pendingBytesMax = 512 << 10
-	// mergedKeysMax is the number of keys or steps up to which a batch takes further jobs from a queue.
+	// mergedKeysMax is the number of keys or invocations up to which a batch takes further jobs from a queue.
 	mergedKeysMax = 1024
 	// sharedInputBytesMax limits the commands of a job in a queue, because others wait while they are sent.
 	sharedInputBytesMax = 512 << 10
 	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
-	// that several steps read together.
+	// that several invocations read together.
 	sharedBytesMax = 8 << 20
 	// returnedValueBytesMax limits a value that a remote operation returns, because we reserve memory for it in advance.
 	returnedValueBytesMax = 32 << 10
@@ -70,7 +70,7 @@ const (
 	// These limit all that a client may send before it has logged in, if it needs a secret. So it cannot take the
 	// memory of a user, and has few guesses for each connection.
 	unauthenticatedBytesMax    = 4 << 10
-	unauthenticatedCommandsMax = 32 // a command of two bytes takes far more memory for its step and its reply
+	unauthenticatedCommandsMax = 32 // a command of two bytes takes far more memory for its invocation and its reply
 )
 
 // Limits of a user.

@@ -50,29 +50,29 @@ func discard(r request) reply {
 	return unwatch(r)
 }
 
-func exec(r request) step {
+func exec(r request) invocation {
 	c := r.conn
 	m, watched, watchFailed := c.multi, c.watched, c.watchFailed
 	if m == nil {
-		return errorStep(respError("ERR EXEC without MULTI"))
+		return errorInvocation(respError("ERR EXEC without MULTI"))
 	}
 	discard(r)
 	if m.failed || watchFailed {
-		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
+		return errorInvocation(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
-	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes + costOfKeys(maps.Keys(watched))
+	parsed := 2*m.bytes + len(m.queue)*2*invocationOverheadBytes + costOfKeys(maps.Keys(watched))
 	for _, q := range m.queue {
 		parsed += 2 * q.cmd.operationsBytes(q.args)
 	}
 	if !c.workMemory.Take(parsed) {
-		return errorStep(errOutOfMemory)
+		return errorInvocation(errOutOfMemory)
 	}
 	db := c.db
-	steps := make([]step, len(m.queue))
+	invocations := make([]invocation, len(m.queue))
 	for i, q := range m.queue {
-		steps[i] = q.cmd.parse(request{conn: c, name: q.cmd.name, args: q.args, db: &db})
+		invocations[i] = q.cmd.parse(request{conn: c, name: q.cmd.name, args: q.args, db: &db})
 	}
-	whole := combineSteps(steps)
+	whole := combineInvocations(invocations)
 	whole.keys, whole.watched = slices.AppendSeq(whole.keys, maps.Keys(watched)), watched
 	if db == c.db {
 		return whole
@@ -81,12 +81,12 @@ func exec(r request) step {
 	parsed = c.workMemory.Bytes()
 	c.executePending()
 	c.workMemory.Set(parsed)
-	result, err := c.executeStep(whole)
+	result, err := c.executeInvocation(whole)
 	if err != nil {
-		return errorStep(err)
+		return errorInvocation(err)
 	}
 	if _, aborted := result.(nullArray); !aborted {
 		c.db = db
 	}
-	return replyStep(result)
+	return replyInvocation(result)
 }

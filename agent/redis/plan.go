@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// An increment that overflows must only fail its own step. A transaction cannot overflow within these bounds.
+	// An increment that overflows must only fail its own invocation. A transaction cannot overflow within these bounds.
 	safeNumberMax = 1 << 62
 	safeDeltaMax  = safeNumberMax / (2 * txnOpsMax)
 )
@@ -17,10 +17,10 @@ const (
 // plan describes the remote keys of a batch.
 type plan struct {
 	remote     map[string]*keyUse
-	peekedKeys []string // keys that EPAXOS.PEEK reads from the nearest replica; other steps at most add to them
+	peekedKeys []string // keys that EPAXOS.PEEK reads from the nearest replica; other invocations at most add to them
 }
 
-// keyUse is what the steps of a batch do with a key. The cluster executes their operations like Redis if the key
+// keyUse is what the invocations of a batch do with a key. The cluster executes their operations like Redis if the key
 // satisfies some conditions beforehand. These are usually true. If not, the key has to be local.
 type keyUse struct {
 	reads, adds, peeks bool
@@ -33,7 +33,7 @@ type keyUse struct {
 
 	watched     bool
 	watchedAs   watchedKey
-	watchedLate bool // whether a transaction watches the key after another step has written or watched it
+	watchedLate bool // whether a transaction watches the key after another invocation has written or watched it
 
 	returnedCount, copiedCount int // operations that return the value, and that change its expiry
 	valueBytesMax              int // limit for the value, if there are such operations
@@ -56,8 +56,8 @@ func (b *batch) newPlan() (*plan, error) {
 		}
 		conditionCount += max(len(use.conditions(key))+1, 2)
 	}
-	for s := range b.steps() {
-		for _, o := range s.ops {
+	for inv := range b.invocations() {
+		for _, o := range inv.ops {
 			opCount += int(boolToInt(p.remote[o.key] != nil))
 		}
 	}
@@ -74,19 +74,19 @@ func (b *batch) newPlan() (*plan, error) {
 // collectUses returns the use of each key that is not local.
 func (b *batch) collectUses() map[string]*keyUse {
 	uses := map[string]*keyUse{}
-	for s := range b.steps() {
-		for _, key := range s.keys {
+	for inv := range b.invocations() {
+		for _, key := range inv.keys {
 			if !b.local[key] && uses[key] == nil {
 				uses[key] = &keyUse{valueBytesMax: math.MaxInt}
 			}
 		}
-		for key, w := range s.watched {
+		for key, w := range inv.watched {
 			if use := uses[key]; use != nil {
 				use.watchedLate = use.watched || use.writes || use.adds
 				use.watched, use.watchedAs = true, w
 			}
 		}
-		for _, o := range s.ops {
+		for _, o := range inv.ops {
 			if use := uses[o.key]; use != nil {
 				use.add(o)
 			}

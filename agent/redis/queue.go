@@ -13,28 +13,28 @@ const (
 	errQueueTimeout = respError("NOTAPPLIED earlier commands on the same keys took too long; nothing was written")
 )
 
-// job contains the waiting steps of one connection. The connection does nothing else until the job has ended.
+// job contains the waiting invocations of one connection. The connection does nothing else until the job has ended.
 type job struct {
-	steps       []step
+	invocations []invocation
 	memory      *memory.Reservation // the workMemory of the connection
-	parsedBytes int                 // the part of memory that the steps need before they run
+	parsedBytes int                 // the part of memory that the invocations need before they run
 	arrivedAt   time.Time
-	replies     []reply // a reply for each step, if the job has succeeded
+	replies     []reply // a reply for each invocation, if the job has succeeded
 
 	names []string   // the result of queueNames, for a job in a queue
 	done  chan error // receives the result of a job in a queue
 }
 
-// queueNames returns the keys of the steps that need a view. For a script that declares no keys, its digest stands for
-// them.
+// queueNames returns the keys of the invocations that need a view. For a script that declares no keys, its digest
+// stands for them.
 func (j *job) queueNames() (names []string) {
-	for _, s := range j.steps {
+	for _, inv := range j.invocations {
 		switch {
-		case s.run == nil:
-		case len(s.keys) > 0:
-			names = append(names, s.keys...)
+		case inv.run == nil:
+		case len(inv.keys) > 0:
+			names = append(names, inv.keys...)
 		default:
-			names = append(names, s.digest)
+			names = append(names, inv.digest)
 		}
 	}
 	return names
@@ -97,8 +97,8 @@ func (qs *queues) takeJobs(q *queue) (jobs []*job) {
 			continue
 		}
 		jobs = append(jobs, j)
-		for _, s := range j.steps {
-			size += max(len(s.keys), 1)
+		for _, inv := range j.invocations {
+			size += max(len(inv.keys), 1)
 		}
 		for _, name := range j.names {
 			if qs.byName[name] == nil {

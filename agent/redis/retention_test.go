@@ -71,11 +71,11 @@ func TestCopiesAreChargedBeforeTheyAreMade(t *testing.T) {
 
 // leaveMemory reserves the memory of the default user, until it has room for about this many bytes.
 func (f *fixture) leaveMemory(bytes int) (release func()) {
-	const stepBytes = 64
+	const invocationBytes = 64
 	others := f.memory.Reserve(f.users.Default().Name)
-	for step := memory.CapacityBytes; step >= stepBytes; step /= 2 {
-		for others.Fits(bytes + step) {
-			others.Take(step)
+	for invocation := memory.CapacityBytes; invocation >= invocationBytes; invocation /= 2 {
+		for others.Fits(bytes + invocation) {
+			others.Take(invocation)
 		}
 	}
 	return func() { others.Set(0) }

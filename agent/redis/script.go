@@ -154,35 +154,35 @@ func (r request) loadScript() (*script, error) {
 	return nil, respError("NOSCRIPT No matching script. Please use EVAL.")
 }
 
-func eval(r request) step {
+func eval(r request) invocation {
 	count, ok := parseInt(r.args[2])
 	switch {
 	case !ok:
-		return errorStep(errNotInteger)
+		return errorInvocation(errNotInteger)
 	case count < 0:
-		return errorStep(respError("ERR Number of keys can't be negative"))
+		return errorInvocation(respError("ERR Number of keys can't be negative"))
 	case count > int64(len(r.args)-3):
-		return errorStep(respError("ERR Number of keys can't be greater than number of args"))
+		return errorInvocation(respError("ERR Number of keys can't be greater than number of args"))
 	}
 	compiled, err := r.loadScript()
 	if errors.Is(err, errNoInterpreter) {
-		return abortStep(err)
+		return abortInvocation(err)
 	} else if err != nil {
-		return errorStep(err)
+		return errorInvocation(err)
 	}
 	keys := make([]string, count)
 	for i := range keys {
 		keys[i] = r.key(3 + i)
 	}
 	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
-	// The step keeps only the source, and looks the program up again when it runs. A program can be much larger than its
-	// source, so a long transaction must not keep it.
+	// The invocation keeps only the source, and looks the program up again when it runs. A program can be much larger than
+	// its source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
-	if !r.conn.workMemory.Take(len(source)) { // the step keeps the source even if the cache drops it
-		return abortStep(errOutOfMemory)
+	if !r.conn.workMemory.Take(len(source)) { // the invocation keeps the source even if the cache drops it
+		return abortInvocation(errOutOfMemory)
 	}
 	seed := rand.Uint64() // the same for all attempts, so that they choose the same random keys
-	return step{keys: keys, digest: digest, run: func(v *view) reply {
+	return invocation{keys: keys, digest: digest, run: func(v *view) reply {
 		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
 			v.err = errNoInterpreter
 			return nil
@@ -322,7 +322,7 @@ func (sr *scriptRun) callCommand(l *lua.LState) reply {
 	case sr.readOnly && cmd.flags&flagWrite != 0:
 		return respError("ERR Write commands are not allowed from read-only scripts.")
 	default:
-		return sr.view.runStep(cmd.parse(request{conn: sr.conn, name: cmd.name, args: args, db: &sr.db}))
+		return sr.view.runInvocation(cmd.parse(request{conn: sr.conn, name: cmd.name, args: args, db: &sr.db}))
 	}
 }
 

@@ -9,13 +9,14 @@
 //
 // # Implementation
 //
-// Each command is parsed into a step (step.go). Most steps are a fixed list of operations. The others, such as scripts,
-// need a view: a local copy of their keys (view.go). A view also executes operations, so each command is defined once.
+// Each command is parsed into an invocation (invocation.go). Most invocations are a fixed list of operations. The
+// others, such as scripts, need a view: a local copy of their keys (view.go). A view also executes operations, so each
+// command is defined once.
 //
-// All steps that a connection has received form a job (execute.go). Jobs that need the same keys on a view wait for
-// each other and then run together (queue.go). A batch executes its jobs with one transaction (batch.go): it decides
-// which operations the cluster can execute (plan.go), runs the rest on a view (evaluation.go), and commits both if the
-// view is still current (commit.go). Batches that conflict take turns (internal/claims).
+// All invocations that a connection has received form a job (execute.go). Jobs that need the same keys on a view wait
+// for each other and then run together (queue.go). A batch executes its jobs with one transaction (batch.go): it
+// decides which operations the cluster can execute (plan.go), runs the rest on a view (evaluation.go), and commits both
+// if the view is still current (commit.go). Batches that conflict take turns (internal/claims).
 package redis
 
 import (

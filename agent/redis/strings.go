@@ -19,26 +19,26 @@ func valueOf(result clients.Result) reply {
 	return result.Value
 }
 
-// readValueStep returns a step that computes its reply from the value of a key. A missing key is empty.
-func readValueStep(key string, makeReply func(value []byte) reply) step {
-	return singleOpStep(op{kind: opGet, key: key, needsOldValue: true}, func(result clients.Result) reply {
+// readValueInvocation returns an invocation that computes its reply from the value of a key. A missing key is empty.
+func readValueInvocation(key string, makeReply func(value []byte) reply) invocation {
+	return singleOpInvocation(op{kind: opGet, key: key, needsOldValue: true}, func(result clients.Result) reply {
 		return makeReply(result.Value)
 	})
 }
 
-func get(r request) step {
-	return singleOpStep(op{kind: opGet, key: r.key(1), needsOldValue: true}, valueOf)
+func get(r request) invocation {
+	return singleOpInvocation(op{kind: opGet, key: r.key(1), needsOldValue: true}, valueOf)
 }
 
-func getDel(r request) step {
-	return singleOpStep(op{kind: opDelete, key: r.key(1), needsOldValue: true}, valueOf)
+func getDel(r request) invocation {
+	return singleOpInvocation(op{kind: opDelete, key: r.key(1), needsOldValue: true}, valueOf)
 }
 
-func getSet(r request) step {
-	return singleOpStep(op{kind: opPut, key: r.key(1), value: []byte(r.args[2]), needsOldValue: true}, valueOf)
+func getSet(r request) invocation {
+	return singleOpInvocation(op{kind: opPut, key: r.key(1), value: []byte(r.args[2]), needsOldValue: true}, valueOf)
 }
 
-func set(r request) step {
+func set(r request) invocation {
 	o := op{kind: opPut, key: r.key(1), value: []byte(r.args[2])}
 	timeOption, timeIndex := "", 0
 	for i := 3; i < len(r.args); i++ {
@@ -57,13 +57,13 @@ func set(r request) step {
 			i++
 			timeOption, timeIndex = word, i
 		default:
-			return errorStep(errSyntax)
+			return errorInvocation(errSyntax)
 		}
 	}
 	if timeOption != "" {
 		var err error
 		if o.expiry, err = r.parseExpiry(timeIndex, timeUnits[timeOption], 1); err != nil {
-			return errorStep(err)
+			return errorInvocation(err)
 		}
 		o.expiry.isLock = o.kind == opPutIfAbsent
 	}
@@ -79,9 +79,9 @@ func set(r request) step {
 		}
 	}
 	if o.expiry.updateOp(o.key).kind != opDelete {
-		return singleOpStep(o, makeReply)
+		return singleOpInvocation(o, makeReply)
 	}
-	return viewStep(func(v *view) reply { // the expiry is in the past
+	return viewInvocation(func(v *view) reply { // the expiry is in the past
 		result := v.apply(o)
 		if result.Succeeded {
 			v.delete(o.key)
@@ -90,23 +90,23 @@ func set(r request) step {
 	}, o.key)
 }
 
-func setNX(r request) step {
+func setNX(r request) invocation {
 	o := op{kind: opPutIfAbsent, key: r.key(1), value: []byte(r.args[2])}
-	return singleOpStep(o, func(result clients.Result) reply { return boolToInt(result.Succeeded) })
+	return singleOpInvocation(o, func(result clients.Result) reply { return boolToInt(result.Succeeded) })
 }
 
-func setEx(u timeUnit) func(request) step {
-	return func(r request) step {
+func setEx(u timeUnit) func(request) invocation {
+	return func(r request) invocation {
 		x, err := r.parseExpiry(2, u, 1)
 		if err != nil {
-			return errorStep(err)
+			return errorInvocation(err)
 		}
 		o := op{kind: opPut, key: r.key(1), value: []byte(r.args[3]), expiry: x}
-		return singleOpStep(o, func(clients.Result) reply { return statusOK })
+		return singleOpInvocation(o, func(clients.Result) reply { return statusOK })
 	}
 }
 
-func getEx(r request) step {
+func getEx(r request) invocation {
 	if len(r.args) == 2 {
 		return get(r)
 	}
@@ -114,25 +114,25 @@ func getEx(r request) step {
 	if u, timed := timeUnits[r.lowerArg(2)]; timed && len(r.args) == 4 {
 		var err error
 		if x, err = r.parseExpiry(3, u, 1); err != nil {
-			return errorStep(err)
+			return errorInvocation(err)
 		}
 	} else if r.lowerArg(2) != "persist" || len(r.args) != 3 {
-		return errorStep(errSyntax)
+		return errorInvocation(errSyntax)
 	}
 	o := x.updateOp(r.key(1))
 	if o.kind == opDelete {
 		return getDel(r)
 	}
 	ops := []op{o, {kind: opGet, key: o.key, needsOldValue: true}}
-	return opsStep(ops, func(results []clients.Result) reply { return valueOf(results[1]) })
+	return opsInvocation(ops, func(results []clients.Result) reply { return valueOf(results[1]) })
 }
 
-func mget(r request) step {
+func mget(r request) invocation {
 	ops := make([]op, len(r.args)-1)
 	for i := range ops {
 		ops[i] = op{kind: opGet, key: r.key(i + 1), needsOldValue: true}
 	}
-	return opsStep(ops, func(results []clients.Result) reply {
+	return opsInvocation(ops, func(results []clients.Result) reply {
 		values := make([]reply, len(results))
 		for i, result := range results {
 			values[i] = valueOf(result)
@@ -141,42 +141,42 @@ func mget(r request) step {
 	})
 }
 
-func mset(r request) step {
+func mset(r request) invocation {
 	if len(r.args)%2 == 0 {
-		return errorStep(errArity(r.name))
+		return errorInvocation(errArity(r.name))
 	}
 	var ops []op
 	for i := 1; i < len(r.args); i += 2 {
 		ops = append(ops, op{kind: opPut, key: r.key(i), value: []byte(r.args[i+1])})
 	}
-	return opsStep(ops, func([]clients.Result) reply { return statusOK })
+	return opsInvocation(ops, func([]clients.Result) reply { return statusOK })
 }
 
-func msetNX(r request) step {
+func msetNX(r request) invocation {
 	if len(r.args)%2 == 0 {
-		return errorStep(errArity(r.name))
+		return errorInvocation(errArity(r.name))
 	}
 	puts := mset(r)
-	return viewStep(func(v *view) reply {
+	return viewInvocation(func(v *view) reply {
 		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.head(key).found }) {
 			return int64(0)
 		}
-		v.runStep(puts)
+		v.runInvocation(puts)
 		return int64(1)
 	}, puts.keys...)
 }
 
-func strlen(r request) step {
-	return readValueStep(r.key(1), func(value []byte) reply { return int64(len(value)) })
+func strlen(r request) invocation {
+	return readValueInvocation(r.key(1), func(value []byte) reply { return int64(len(value)) })
 }
 
-func getRange(r request) step {
+func getRange(r request) invocation {
 	start, startOK := parseInt(r.args[2])
 	end, endOK := parseInt(r.args[3])
 	if !startOK || !endOK {
-		return errorStep(errNotInteger)
+		return errorInvocation(errNotInteger)
 	}
-	return readValueStep(r.key(1), func(value []byte) reply {
+	return readValueInvocation(r.key(1), func(value []byte) reply {
 		length := int64(len(value))
 		index := func(i int64) int64 { return max(i+length*boolToInt(i < 0), 0) }
 		first, last := index(start), min(index(end), length-1)
@@ -204,23 +204,23 @@ func overwrite(v *view, key string, offset int64, part string) reply {
 	return int64(len(value))
 }
 
-func appendValue(r request) step {
+func appendValue(r request) invocation {
 	key := r.key(1)
-	return viewStep(func(v *view) reply { return overwrite(v, key, int64(len(v.get(key).value)), r.args[2]) }, key)
+	return viewInvocation(func(v *view) reply { return overwrite(v, key, int64(len(v.get(key).value)), r.args[2]) }, key)
 }
 
-func setRange(r request) step {
+func setRange(r request) invocation {
 	offset, ok := parseInt(r.args[2])
 	switch {
 	case !ok:
-		return errorStep(errNotInteger)
+		return errorInvocation(errNotInteger)
 	case offset < 0:
-		return errorStep(respError("ERR offset is out of range"))
+		return errorInvocation(respError("ERR offset is out of range"))
 	case r.args[3] == "":
 		return strlen(r)
 	}
 	key := r.key(1)
-	return viewStep(func(v *view) reply { return overwrite(v, key, offset, r.args[3]) }, key)
+	return viewInvocation(func(v *view) reply { return overwrite(v, key, offset, r.args[3]) }, key)
 }
 
 // locateBit returns the byte that contains a bit, and the bit's mask.
@@ -231,30 +231,30 @@ func locateBit(value []byte, offset int64) (b, mask byte) {
 	return b, 0x80 >> (offset % 8)
 }
 
-func getBit(r request) step {
+func getBit(r request) invocation {
 	offset, ok := parseInt(r.args[2])
 	if !ok || offset < 0 || offset >= 1<<32 {
-		return errorStep(errBitOffset)
+		return errorInvocation(errBitOffset)
 	}
-	return readValueStep(r.key(1), func(value []byte) reply {
+	return readValueInvocation(r.key(1), func(value []byte) reply {
 		b, mask := locateBit(value, offset)
 		return boolToInt(b&mask != 0)
 	})
 }
 
-func setBit(r request) step {
+func setBit(r request) invocation {
 	offset, ok := parseInt(r.args[2])
 	if !ok || offset < 0 || offset >= 1<<32 {
-		return errorStep(errBitOffset)
+		return errorInvocation(errBitOffset)
 	}
 	if offset/8 >= valueBytesMax {
-		return errorStep(errBitOffset + ": a string can have 1 MiB")
+		return errorInvocation(errBitOffset + ": a string can have 1 MiB")
 	}
 	if r.args[3] != "0" && r.args[3] != "1" {
-		return errorStep(respError("ERR bit is not an integer or out of range"))
+		return errorInvocation(respError("ERR bit is not an integer or out of range"))
 	}
 	key := r.key(1)
-	return viewStep(func(v *view) reply {
+	return viewInvocation(func(v *view) reply {
 		old, mask := locateBit(v.get(key).value, offset)
 		b := old &^ mask
 		if r.args[3] == "1" {

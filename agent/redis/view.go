@@ -14,28 +14,28 @@ const (
 	errIncomplete = respError("NOTAPPLIED a key has not been read yet") // no client sees it, because the batch tries again
 )
 
-// view contains the keys of a snapshot with the changes of the steps so far. It never waits for the cluster. If a step
-// needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So one evaluation
-// is often right, and otherwise usually finds everything that the batch has to read for the next one.
+// view contains the keys of a snapshot with the changes of the invocations so far. It never waits for the cluster. If
+// an invocation needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So
+// one evaluation is often right, and otherwise usually finds everything that the batch has to read for the next one.
 type view struct {
 	ctx      context.Context // ends the scripts of the current job
 	snapshot map[string]clients.Result
-	entries  map[string]*entry // the keys that steps have used
+	entries  map[string]*entry // the keys that invocations have used
 	declared keySet
 	keyBytes int  // the keyCost of the declared keys and of all entries
-	exact    bool // whether to abort a step instead of guessing
+	exact    bool // whether to abort an invocation instead of guessing
 
 	hasMissingKeys bool     // whether some entries are not in the snapshot
 	omittedKeys    []string // keys whose values were needed, but are omitted in the snapshot
 
-	// These fields describe the current step.
+	// These fields describe the current invocation.
 	before        map[string]entry    // the entries that it has changed, as they were before
 	memory        *memory.Reservation // nil if the view charges nothing
 	budgetBytes   int
 	chargedBytes  int   // the used part of budgetBytes
 	reservedBytes int   // bytes taken from memory
 	newKeyBytes   int   // the memory for the undeclared keys that it has added to entries
-	err           error // if it is set, the reply is meaningless and the step must be undone
+	err           error // if it is set, the reply is meaningless and the invocation must be undone
 }
 
 // entry is a key in a view. Values are shared with replies, and must not be changed in place.
@@ -44,7 +44,7 @@ type entry struct {
 	found   bool
 	value   []byte
 	omitted bool   // whether value is unknown, and not in view.omittedKeys
-	expiry  expiry // expiry.keep is set until a step changes the expiry
+	expiry  expiry // expiry.keep is set until an invocation changes the expiry
 	written bool
 }
 
@@ -55,7 +55,7 @@ func (b *batch) newView(snapshot map[string]clients.Result) *view {
 	}
 }
 
-func (v *view) beginStep(memory *memory.Reservation, budgetBytes int) {
+func (v *view) beginInvocation(memory *memory.Reservation, budgetBytes int) {
 	if len(v.before) > 0 {
 		v.before = map[string]entry{}
 	}
@@ -63,13 +63,13 @@ func (v *view) beginStep(memory *memory.Reservation, budgetBytes int) {
 	v.newKeyBytes = 0
 }
 
-func (v *view) undoStep() {
+func (v *view) undoInvocation() {
 	for key, e := range v.before {
 		*v.entries[key] = e
 	}
 }
 
-// writtenBytes returns the size of the values that the current step has written.
+// writtenBytes returns the size of the values that the current invocation has written.
 func (v *view) writtenBytes() (bytes int) {
 	for key := range v.before {
 		bytes += len(v.entries[key].value)
@@ -119,7 +119,7 @@ func (v *view) guess() {
 	}
 }
 
-// change returns the entry of a key that the current step is about to write.
+// change returns the entry of a key that the current invocation is about to write.
 func (v *view) change(key string) *entry {
 	e := v.head(key)
 	if v.err != nil {
@@ -149,7 +149,7 @@ func (v *view) delete(key string) {
 }
 
 // chargeBudget counts bytes against the budget and the user's memory. If either is exhausted, it sets v.err. It
-// reports whether the step can continue.
+// reports whether the invocation can continue.
 func (v *view) chargeBudget(bytes int) bool {
 	if v.err != nil || v.memory == nil {
 		return v.err == nil
@@ -167,19 +167,19 @@ func (v *view) chargeBudget(bytes int) bool {
 	return v.err == nil
 }
 
-// runStep runs a part of a script or transaction.
-func (v *view) runStep(s step) reply {
+// runInvocation runs a part of a script or transaction.
+func (v *view) runInvocation(inv invocation) reply {
 	if v.err != nil {
 		return nil
 	}
-	if s.run != nil {
-		return s.run(v)
+	if inv.run != nil {
+		return inv.run(v)
 	}
-	results := make([]clients.Result, len(s.ops))
-	for i, o := range s.ops {
+	results := make([]clients.Result, len(inv.ops))
+	for i, o := range inv.ops {
 		results[i] = v.apply(o)
 	}
-	return s.makeReply(results)
+	return inv.makeReply(results)
 }
 
 // apply executes an operation as the cluster would.

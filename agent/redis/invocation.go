@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// step is a parsed command. It has either ops and makeReply, or run. The functions may be called several times.
-type step struct {
+// invocation is a parsed command. It has either ops and makeReply, or run. The functions may be called several times.
+type invocation struct {
 	keys []string // the keys that are known before it runs
 
 	ops       []op
@@ -20,59 +20,63 @@ type step struct {
 	watched map[string]watchedKey // if one of these keys has changed, there is no effect and the reply is nullArray
 }
 
-func (s *step) usesCluster() bool { return s.run != nil || len(s.keys) > 0 }
+func (inv *invocation) usesCluster() bool { return inv.run != nil || len(inv.keys) > 0 }
 
-// opsStep returns a step whose operations do not depend on what they read.
-func opsStep(ops []op, makeReply func([]clients.Result) reply) step {
-	s := step{ops: ops, makeReply: makeReply}
+// opsInvocation returns an invocation whose operations do not depend on what they read.
+func opsInvocation(ops []op, makeReply func([]clients.Result) reply) invocation {
+	inv := invocation{ops: ops, makeReply: makeReply}
 	for _, o := range ops {
-		s.keys = append(s.keys, o.key)
+		inv.keys = append(inv.keys, o.key)
 	}
-	return s
+	return inv
 }
 
-func singleOpStep(o op, makeReply func(clients.Result) reply) step {
-	return opsStep([]op{o}, func(results []clients.Result) reply { return makeReply(results[0]) })
+func singleOpInvocation(o op, makeReply func(clients.Result) reply) invocation {
+	return opsInvocation([]op{o}, func(results []clients.Result) reply { return makeReply(results[0]) })
 }
 
-func replyStep(r reply) step { return opsStep(nil, func([]clients.Result) reply { return r }) }
+func replyInvocation(r reply) invocation {
+	return opsInvocation(nil, func([]clients.Result) reply { return r })
+}
 
-func errorStep(err error) step { return replyStep(errorReply(err)) }
+func errorInvocation(err error) invocation { return replyInvocation(errorReply(err)) }
 
-// viewStep returns a step that calls run on a view, a local copy of the keys. It is for commands whose writes depend on
-// what they read.
-func viewStep(run func(*view) reply, keys ...string) step { return step{keys: keys, run: run} }
+// viewInvocation returns an invocation that calls run on a view, a local copy of the keys. It is for commands whose
+// writes depend on what they read.
+func viewInvocation(run func(*view) reply, keys ...string) invocation {
+	return invocation{keys: keys, run: run}
+}
 
-// abortStep returns a step that fails. Unlike errorStep, it also aborts its transaction.
-func abortStep(err error) step {
-	return viewStep(func(v *view) reply {
+// abortInvocation returns an invocation that fails. Unlike errorInvocation, it also aborts its transaction.
+func abortInvocation(err error) invocation {
+	return viewInvocation(func(v *view) reply {
 		v.err = err
 		return nil
 	})
 }
 
-// combineSteps returns a step that executes several steps atomically. Its reply is a []reply.
-func combineSteps(steps []step) step {
+// combineInvocations returns an invocation that executes several invocations atomically. Its reply is a []reply.
+func combineInvocations(invocations []invocation) invocation {
 	var keys []string
 	var ops []op
 	var digest string
-	for _, s := range steps {
-		keys, ops, digest = append(keys, s.keys...), append(ops, s.ops...), cmp.Or(digest, s.digest)
+	for _, inv := range invocations {
+		keys, ops, digest = append(keys, inv.keys...), append(ops, inv.ops...), cmp.Or(digest, inv.digest)
 	}
-	if slices.ContainsFunc(steps, func(s step) bool { return s.run != nil }) {
-		return step{keys: keys, digest: digest, run: func(v *view) reply {
-			replies := make([]reply, len(steps))
-			for i, s := range steps {
-				replies[i] = v.runStep(s)
+	if slices.ContainsFunc(invocations, func(inv invocation) bool { return inv.run != nil }) {
+		return invocation{keys: keys, digest: digest, run: func(v *view) reply {
+			replies := make([]reply, len(invocations))
+			for i, inv := range invocations {
+				replies[i] = v.runInvocation(inv)
 				v.chargeBudget(sizeOfReply(replies[i]))
 			}
 			return replies
 		}}
 	}
-	return step{keys: keys, ops: ops, makeReply: func(results []clients.Result) reply {
-		replies := make([]reply, len(steps))
-		for i, s := range steps {
-			replies[i], results = s.makeReply(results[:len(s.ops)]), results[len(s.ops):]
+	return invocation{keys: keys, ops: ops, makeReply: func(results []clients.Result) reply {
+		replies := make([]reply, len(invocations))
+		for i, inv := range invocations {
+			replies[i], results = inv.makeReply(results[:len(inv.ops)]), results[len(inv.ops):]
 		}
 		return replies
 	}}
