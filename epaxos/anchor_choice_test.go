@@ -41,7 +41,7 @@ func TestN9AnchorMovesAfterAMinuteWithoutFailures(t *testing.T) {
 	require.Equal(t, []int{2}, g.claimants(2*time.Second))
 }
 
-func TestN9NobodyClaimsTheAnchor(t *testing.T) {
+func TestN9NobodyIsNominated(t *testing.T) {
 	for name, test := range map[string]struct {
 		trips   [][]int
 		options []func(*epaxos.Config)

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/internal/kvjson"
 )
 
-// These are the bodies of requests. Jobs are added by the step "enqueue", and a transaction can acknowledge one.
+// These are the bodies of requests. Jobs are added by the operation "enqueue", and a transaction can acknowledge one.
 type (
 	takeRequest struct {
 		Queue    string   `json:"queue"`

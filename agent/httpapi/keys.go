@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// summaries describes each of kvjson.StepKinds.
+// summaries describes each of kvjson.OpKinds.
 var summaries = map[string]string{
 	"get":           "Read a key",
 	"put":           "Set a key to value or value_base64",
@@ -34,9 +34,9 @@ var summaries = map[string]string{
 }
 
 func (all operations) addKeys() {
-	for name, kind := range kvjson.StepKinds {
+	for name, kind := range kvjson.OpKinds {
 		all[name] = &operation{
-			summary: summaries[name], parameters: writeParameters, body: stepSchema(name, false),
+			summary: summaries[name], parameters: writeParameters, body: opSchema(name, false),
 			result: reflect.TypeFor[kvjson.Result](),
 			serve:  func(ctx context.Context, r *request) (any, error) { return r.execute(ctx, name) },
 		}
@@ -52,22 +52,22 @@ func (all operations) addKeys() {
 
 // execute executes a single operation.
 func (r *request) execute(ctx context.Context, name string) (any, error) {
-	step := kvjson.Step{Op: name}
-	if err := r.decode(&step); err != nil {
+	op := kvjson.Op{Name: name}
+	if err := r.decode(&op); err != nil {
 		return nil, err
 	}
-	if step.Op != name {
-		return nil, invalidf("op is %.40q, but the path says %s", step.Op, name)
+	if op.Name != name {
+		return nil, invalidf("op is %.40q, but the path says %s", op.Name, name)
 	}
-	if err := step.Validate(); err != nil {
+	if err := op.Validate(); err != nil {
 		return nil, invalid(err)
 	}
-	ctx, option, err := r.prepare(ctx, step)
+	ctx, option, err := r.prepare(ctx, op)
 	if err != nil {
 		return nil, err
 	}
-	result, err := r.user.Client.Begin(ctx, step.Operation(), option).Wait()
-	out := step.Result(result)
+	result, err := r.user.Client.Begin(ctx, op.Operation(), option).Wait()
+	out := op.Result(result)
 	out.Token = r.readToken()
 	if option == clients.Stale {
 		out.AgeMS = kvjson.AgeMillis(result.Age)
@@ -95,15 +95,15 @@ func commit(ctx context.Context, r *request) (any, error) {
 	return out, err
 }
 
-// prepare notes whether valid steps may write, and returns the context and the option for sending them.
-func (r *request) prepare(ctx context.Context, steps ...kvjson.Step) (context.Context, clients.ReadOption, error) {
-	r.mayWrite = slices.ContainsFunc(steps, func(s kvjson.Step) bool { return !kvjson.StepKinds[s.Op].ReadsOnly })
+// prepare notes whether valid operations may write, and returns the context and the option for sending them.
+func (r *request) prepare(ctx context.Context, ops ...kvjson.Op) (context.Context, clients.ReadOption, error) {
+	r.mayWrite = slices.ContainsFunc(ops, func(s kvjson.Op) bool { return !kvjson.OpKinds[s.Name].ReadsOnly })
 	ctx, option, err := r.clientOptions(ctx)
 	switch {
 	case err != nil || !r.mayWrite:
 	case option != clients.Linearizable:
 		err = invalidf("the transaction may write, so it cannot have the consistency, token or snapshot of a read")
-	case slices.ContainsFunc(steps, func(s kvjson.Step) bool { return kvjson.StepKinds[s.Op].ReturnsStored }):
+	case slices.ContainsFunc(ops, func(s kvjson.Op) bool { return kvjson.OpKinds[s.Name].ReturnsStored }):
 		err = r.checkRoomForResult()
 	}
 	return ctx, option, err

@@ -119,9 +119,9 @@ func partialSchema[T any](fields kvjson.Fields) *huma.Schema {
 	return s
 }
 
-// stepSchema describes an operation on keys. Outside of a transaction, the path replaces the field op.
-func stepSchema(name string, inTxn bool) *huma.Schema {
-	s := partialSchema[kvjson.Step](kvjson.StepKinds[name].Fields)
+// opSchema describes an operation on keys. Outside of a transaction, the path replaces the field op.
+func opSchema(name string, inTxn bool) *huma.Schema {
+	s := partialSchema[kvjson.Op](kvjson.OpKinds[name].Fields)
 	s.Properties["op"].Enum = []any{name}
 	if !inTxn {
 		s.Required = slices.DeleteFunc(s.Required, func(field string) bool { return field == "op" })
@@ -130,17 +130,17 @@ func stepSchema(name string, inTxn bool) *huma.Schema {
 }
 
 func txnSchema() *huma.Schema {
-	var conditions, steps []*huma.Schema
+	var conditions, ops []*huma.Schema
 	for _, name := range slices.Sorted(maps.Keys(kvjson.ConditionKinds)) {
 		conditions = append(conditions, partialSchema[kvjson.Condition](kvjson.ConditionKinds[name]))
 	}
-	for _, name := range slices.Sorted(maps.Keys(kvjson.StepKinds)) {
-		steps = append(steps, stepSchema(name, true))
+	for _, name := range slices.Sorted(maps.Keys(kvjson.OpKinds)) {
+		ops = append(ops, opSchema(name, true))
 	}
 	s := requestSchema[kvjson.Txn]()
 	s.Properties["if"].Items = &huma.Schema{OneOf: conditions}
-	s.Properties["then"].Items = &huma.Schema{OneOf: steps}
-	s.Properties["else"].Items = &huma.Schema{OneOf: steps}
+	s.Properties["then"].Items = &huma.Schema{OneOf: ops}
+	s.Properties["else"].Items = &huma.Schema{OneOf: ops}
 	return s
 }
 

@@ -52,7 +52,7 @@ func NewPairs(pairs []clients.Pair) []Pair {
 	return all
 }
 
-// NewResult converts the result of an operation, whose name is one of StepKinds or of the command line.
+// NewResult converts the result of an operation, whose name is one of OpKinds or of the command line.
 func NewResult(op, key string, r clients.Result) Result {
 	s := Result{
 		Op: op, Key: Key(key), Succeeded: r.Succeeded, Found: r.Found, Omitted: r.Omitted, Version: r.Version,
@@ -65,7 +65,7 @@ func NewResult(op, key string, r clients.Result) Result {
 		s.Expires = r.Expires.UTC()
 	}
 	s.LeaseGone = r.LeaseGone
-	if StepKinds[op].Has("prefix") {
+	if OpKinds[op].Has("prefix") {
 		s.Pairs, s.Count, s.Next = NewPairs(r.Page.Pairs), &r.Page.Count, Key(r.Page.Next)
 		return s
 	}
@@ -95,12 +95,12 @@ func NewTxnResult(txn *Txn, result clients.TxnResult) TxnResult {
 		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Local: result.Local, Home: result.Home,
 		Results: make([]Result, len(result.Results)),
 	}
-	steps := txn.Then
+	ops := txn.Then
 	if !result.Succeeded {
-		steps = txn.Else
+		ops = txn.Else
 	}
 	for i, r := range result.Results {
-		s.Results[i] = steps[i].Result(r)
+		s.Results[i] = ops[i].Result(r)
 	}
 	return s
 }

@@ -14,8 +14,8 @@ import (
 // Txn is a transaction.
 type Txn struct {
 	If    []Condition `json:"if,omitempty"`
-	Then  []Step      `json:"then,omitempty"`
-	Else  []Step      `json:"else,omitempty"`
+	Then  []Op        `json:"then,omitempty"`
+	Else  []Op        `json:"else,omitempty"`
 	Ack   Receipt     `json:"ack,omitzero" doc:"A receipt. Then also removes its job. A stale attempt writes nothing."`
 	Final bool        `json:"final,omitempty" doc:"No undo may take the transaction back."`
 
@@ -23,17 +23,17 @@ type Txn struct {
 	fence *recipes.Job
 }
 
-// Decode decodes a request, such as a Txn or a Step. The error is a *strictjson.Error.
+// Decode decodes a request, such as a Txn or an Op. The error is a *strictjson.Error.
 func Decode(data []byte, request any) error {
 	return strictjson.Unmarshal(data, request, 3*wire.OpsMax) // the client checks each of the three lists
 }
 
-// Validate applies defaults and validates the transaction. It replaces Ack by a last condition and a last step.
+// Validate applies defaults and validates the transaction. It replaces Ack by a last condition and a last operation.
 func (s *Txn) Validate() error {
 	if job := s.Ack.Job; job != nil {
 		s.If = append(s.If, Condition{Key: Key(job.Key), Version: &job.Version})
-		s.Then, s.Ack = append(s.Then, Step{Op: "del", Key: Key(job.Key)}), Receipt{}
-		if slices.ContainsFunc(s.Else, func(step Step) bool { return !StepKinds[step.Op].ReadsOnly }) {
+		s.Then, s.Ack = append(s.Then, Op{Name: "del", Key: Key(job.Key)}), Receipt{}
+		if slices.ContainsFunc(s.Else, func(op Op) bool { return !OpKinds[op.Name].ReadsOnly }) {
 			s.fence = job
 		}
 	}
@@ -46,11 +46,11 @@ func (s *Txn) Validate() error {
 		}
 	}
 	for _, branch := range []struct {
-		name  string
-		steps []Step
+		name string
+		ops  []Op
 	}{{"then", s.Then}, {"else", s.Else}} {
-		for i := range branch.steps {
-			if err := branch.steps[i].Validate(); err != nil {
+		for i := range branch.ops {
+			if err := branch.ops[i].Validate(); err != nil {
 				return fmt.Errorf("operation %d of %s: %w", i+1, branch.name, err)
 			}
 		}
@@ -63,11 +63,11 @@ func (s *Txn) Build(txn *clients.Txn) *clients.Txn {
 	for _, condition := range s.If {
 		txn.If(condition.toCompare())
 	}
-	for _, step := range s.Then {
-		txn.Then(step.Operation())
+	for _, op := range s.Then {
+		txn.Then(op.Operation())
 	}
-	for _, step := range s.Else {
-		txn.Else(step.Operation())
+	for _, op := range s.Else {
+		txn.Else(op.Operation())
 	}
 	if s.fence != nil {
 		txn.Else(clients.OpCheckJob(s.fence.Key, s.fence.Version))

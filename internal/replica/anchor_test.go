@@ -76,7 +76,7 @@ func (c *anchoredCluster) wantAnchor(epoch epaxos.Epoch, want epaxos.ReplicaID, 
 }
 
 // Rule N9: all round trips are equal here, so the first voter is the best home.
-func TestN9VoterClaimsTheAnchorOnce(t *testing.T) {
+func TestN9VoterNominatesItselfOnce(t *testing.T) {
 	c := withAnchors(newTestCluster(t, 3))
 	c.keepBusy(5 * time.Second)
 	c.wantAnchor(2, 1, "after five seconds of writes")
@@ -88,7 +88,7 @@ func TestN9AnchorAppliesWheneverItIsOneOfThreeVoters(t *testing.T) {
 	c.setVoters(1, 2, 3)
 	c.wantAnchor(2, 0, "at first")
 	c.proposeAnchor(0, 2)
-	c.wantAnchor(3, 2, "after a claim")
+	c.wantAnchor(3, 2, "after a nomination")
 	for i := range c.nodes {
 		c.crash(i)
 	}
@@ -105,17 +105,17 @@ func TestN9AnchorAppliesWheneverItIsOneOfThreeVoters(t *testing.T) {
 	c.wantAnchor(8, 0, "with e = 0")
 }
 
-// Rule M1: of two claims of the same epoch, the second has no effect.
+// Rule M1: of two nominations of the same epoch, the second has no effect.
 func TestN9OnlyAValidReconfigureMovesTheAnchor(t *testing.T) {
 	c := withAnchors(newTestCluster(t, 3).withoutHomes())
 	members, _ := c.nodes[0].Members()
 	stale := wire.Control{Kind: wire.ControlReconfigure, Members: &members, Anchoring: &epaxos.Anchoring{Anchor: 3}}
 	c.proposeAnchor(0, 2)
-	c.wantAnchor(2, 2, "after a claim")
+	c.wantAnchor(2, 2, "after a nomination")
 	c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &stale)}, stale.Footprint())
 	c.runFor(time.Second)
 	c.crash(1)
-	c.wantAnchor(2, 2, "after an outdated claim and a restart")
+	c.wantAnchor(2, 2, "after an outdated nomination and a restart")
 }
 
 // Rules P9 and N9.
@@ -126,7 +126,7 @@ func TestN9DeputiesAreSavedWithTheAnchor(t *testing.T) {
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.wantAnchor(2, 2, "after a claim and restarts")
+	c.wantAnchor(2, 2, "after a nomination and restarts")
 	require.Equal(t, slices.Repeat([][]epaxos.ReplicaID{{4}}, 5), c.deputies, "violation of agreement")
 	c.proposeAnchor(0, 0)
 	c.wantAnchor(3, 0, "after it was given up")
@@ -159,7 +159,7 @@ func (c *anchoredCluster) keepBusy(d time.Duration) {
 func TestP7VoterEndsTheEpochOnAnOpenVoteAndCrashes(t *testing.T) {
 	c := withAnchors(newTestCluster(t, 3).withoutHomes())
 	c.proposeAnchor(0, 1)
-	c.wantAnchor(2, 1, "after a claim")
+	c.wantAnchor(2, 1, "after a nomination")
 	c.drop = func(e epaxos.Envelope) bool { return e.From != 1 || e.To != 2 }
 	c.put(2, "k", "concurrent")
 	c.proposeAnchor(0, 3)

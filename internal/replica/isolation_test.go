@@ -175,7 +175,7 @@ func TestLearnerIsNotIsolated(t *testing.T) {
 func TestOpenVotesDoNotHideIsolation(t *testing.T) {
 	c := withAnchors(newIsolatingCluster(t))
 	c.proposeAnchor(1, 2)
-	c.wantAnchor(2, 2, "after a claim")
+	c.wantAnchor(2, 2, "after a nomination")
 	c.drop = func(e epaxos.Envelope) bool { return e.From == 1 }
 	for range 2 * isolationTimeout / time.Second {
 		c.put(1, "k", "new")

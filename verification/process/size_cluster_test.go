@@ -57,7 +57,8 @@ type sizedCluster struct {
 func startSizedCluster(t *testing.T, dir string, keyCount int) *sizedCluster {
 	c := &sizedCluster{keyCount: keyCount, dir: filepath.Join(dir, fmt.Sprint(keyCount, "-keys"))}
 	options := cluster.Options{
-		Binary: binary, Dir: c.dir, ReplicaCount: 1, Flags: []string{"--limits-memory", fmt.Sprint(sizeMemoryMiB, "MiB")},
+		Binary: binary, Dir: c.dir, ReplicaCount: 1,
+		Flags: []string{"--limits-memory", fmt.Sprint(sizeMemoryMiB, "MiB"), "--storage-compare-period", "10s"},
 	}
 	err := os.Mkdir(c.dir, 0o700)
 	if errors.Is(err, fs.ErrExist) {

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -133,10 +134,14 @@ func (d *sizeDrill) scrub(t *testing.T) {
 			return c.keyCount
 		})
 	}
-	timeKeys(t, "check", func() int {
-		c.command(t, "check")
-		return c.keyCount
-	})
+	var check cluster.CommandResult
+	for check.Stdout == "" || strings.Contains(check.Stdout, "not compared yet") {
+		require.True(t, cluster.Sleep(t.Context()))
+		var err error
+		check, err = c.Command(t.Context(), "check") // with two voters, it also complains that neither may fail
+		require.NoError(t, err)
+	}
+	require.Regexp(t, `(?m)^data +ok`, check.Stdout)
 }
 
 // compare measures both clusters in turns, and reports the medians and the ratios.

@@ -43,10 +43,10 @@ func parseLine(s *kvjson.Txn, line string) (column int, err error) {
 func parseWords(s *kvjson.Txn, words []string) error {
 	switch words[0] {
 	case "then", "else":
-		one, err := parseStep(words)
+		one, err := parseOp(words)
 		if err != nil {
 			return err
-		} else if one.Op == "expire" {
+		} else if one.Name == "expire" {
 			return syntaxErrorf(1, `expire needs a transaction in JSON, which has "ttl_s"`)
 		}
 		if words[0] == "then" {
@@ -121,15 +121,15 @@ func parseCondition(words []string) (kvjson.Condition, error) {
 	}
 }
 
-// parseStep parses an operation, which begins with "then" or "else".
-func parseStep(words []string) (kvjson.Step, error) {
+// parseOp parses an operation, which begins with "then" or "else".
+func parseOp(words []string) (kvjson.Op, error) {
 	if len(words) == 1 {
-		return kvjson.Step{}, syntaxErrorf(1, "missing operation: must be one of %s", kvjson.StepNames())
+		return kvjson.Op{}, syntaxErrorf(1, "missing operation: must be one of %s", kvjson.OpNames())
 	}
-	s := kvjson.Step{Op: words[1]}
-	kind, known := kvjson.StepKinds[s.Op]
+	s := kvjson.Op{Name: words[1]}
+	kind, known := kvjson.OpKinds[s.Name]
 	if !known {
-		return kvjson.Step{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Op, kvjson.StepNames())
+		return kvjson.Op{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Name, kvjson.OpNames())
 	}
 	if kind.Has("lease") && len(words) == 6 && words[4] == "under" {
 		s.Lease, words = &words[5], words[:4]
@@ -141,9 +141,9 @@ func parseStep(words []string) (kvjson.Step, error) {
 		most = 4
 	}
 	if len(words) < least || len(words) > most {
-		return kvjson.Step{}, syntaxErrorf(min(most, len(words)),
+		return kvjson.Op{}, syntaxErrorf(min(most, len(words)),
 			"wrong number of arguments for %s: see \"epaxos txn --help\"; "+
-				"quote words that contain spaces", s.Op)
+				"quote words that contain spaces", s.Name)
 	}
 	if kind.Has("prefix") {
 		s.Prefix = new(kvjson.Key(words[2]))
@@ -160,11 +160,11 @@ func parseStep(words []string) (kvjson.Step, error) {
 	number, err := strconv.ParseInt(words[3], 10, 64)
 	switch {
 	case err != nil:
-		return kvjson.Step{}, syntaxErrorf(3, "%q is not a whole number", words[3])
+		return kvjson.Op{}, syntaxErrorf(3, "%q is not a whole number", words[3])
 	case kind.Has("delta"):
 		s.Delta = &number
 	case number < 0:
-		return kvjson.Step{}, syntaxErrorf(3, "%s does not support limit %d", s.Op, number)
+		return kvjson.Op{}, syntaxErrorf(3, "%s does not support limit %d", s.Name, number)
 	default:
 		s.Limit = new(int(number))
 	}

@@ -17,7 +17,7 @@ import (
 func TestOmittedValuesAreMarked(t *testing.T) {
 	var out bytes.Buffer
 	c := &cli.ClientFlags{Env: &cli.Env{Stdout: &out}, Output: cli.FormatTable}
-	steps := []kvjson.Step{{Op: "get", Key: "a"}, {Op: "get", Key: "b"}, {Op: "get", Key: "c"}}
+	steps := []kvjson.Op{{Name: "get", Key: "a"}, {Name: "get", Key: "b"}, {Name: "get", Key: "c"}}
 	result := clients.TxnResult{Succeeded: true, Replica: 2, Results: []clients.Result{
 		{Succeeded: true, Found: true, Value: []byte("here"), Version: 3},
 		{Succeeded: true, Found: true, Omitted: true, Version: 4},
