@@ -186,7 +186,9 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 		cn.probe = probe{state: probeSent, id: cn.lastID, startedAt: time.Now()}
 		batch = append(batch, outgoingRequest{id: cn.lastID})
 	}
-	bytes, taken, now := 0, 0, time.Now()
+	bytes := 0
+	taken := 0
+	now := time.Now()
 	for _, f := range cn.queue {
 		if bytes >= writeBytesMax {
 			break
@@ -472,7 +474,9 @@ func (cn *conn) closeAndUnlock(reason error) {
 	}
 	cn.closed = true
 	queue, open := cn.queue, cn.inFlight
-	cn.queue, cn.inFlight, cn.hedgedAttempts = nil, nil, nil
+	cn.queue = nil
+	cn.inFlight = nil
+	cn.hedgedAttempts = nil
 	cn.mu.Unlock()
 	close(cn.done)
 	clientproto.Close(cn.quicConn, closeCode(reason), reason.Error())

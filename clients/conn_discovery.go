@@ -51,7 +51,9 @@ func (p *connPool) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	removed := p.updateMembers(cn, &cn.hello)
 	other, err = p.connTo(replica), p.checkMember(cn)
 	if other == nil && err == nil {
-		p.conns, p.hasConnected, p.forbiddenErr = append(p.conns, cn), true, nil
+		p.conns = append(p.conns, cn)
+		p.hasConnected = true
+		p.forbiddenErr = nil
 		p.selector.add(replica)
 		p.selector.setVoter(replica, p.isVoter(replica))
 		p.selector.recordRTT(replica, cn.helloRTT)
@@ -127,7 +129,9 @@ func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed [
 		p.log.Warn("the cluster has a new lineage: it was restored from a snapshot or continued by one replica",
 			"history", lineage, "before", p.lineageID)
 	}
-	p.lineageID, p.epoch, p.members = lineage, 0, nil
+	p.lineageID = lineage
+	p.epoch = 0
+	p.members = nil
 	if newest.LineageID == lineage && len(newest.Members) > 0 {
 		p.epoch, p.members = newest.Epoch, newest.Members
 	}

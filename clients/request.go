@@ -130,5 +130,8 @@ type copyReadOptions Request
 func (o copyReadOptions) applyRange(_ *wire.Op, request *Request) { o.applyRead(request) }
 
 func (o copyReadOptions) applyRead(request *Request) {
-	request.Consistency, request.Token, request.Replica, request.Snapshot = o.Consistency, o.Token, o.Replica, o.Snapshot
+	request.Consistency = o.Consistency
+	request.Token = o.Token
+	request.Replica = o.Replica
+	request.Snapshot = o.Snapshot
 }

@@ -107,7 +107,12 @@ func (keys *undoKeys) isUnchanged(c *undoChange) Compare {
 
 // checksumOf is the same for equal values that both have a TTL, or none.
 func checksumOf(v *HistoryValue) uint32 {
-	const missing, notKept, permanent, expiring = 0, 1, 2, 3
+	const (
+		missing   = 0
+		notKept   = 1
+		permanent = 2
+		expiring  = 3
+	)
 	switch {
 	case v == nil:
 		return missing

@@ -373,7 +373,9 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	if err != nil {
 		return protocolError(replica, err)
 	}
-	w.pendingEvents, w.endToken, w.pendingMarker = result.Events, WatchToken{token}, 0
+	w.pendingEvents = result.Events
+	w.endToken = WatchToken{token}
+	w.pendingMarker = 0
 	if w.values != nil {
 		w.pendingEvents = withoutEarlierAdds(w.pendingEvents)
 	}

@@ -83,7 +83,10 @@ func (v *watchedValues) fillValue(e *Event) bool {
 			v.deliveredVersions = map[string]uint64{}
 		}
 		v.deliveredVersions[e.Key] = result.Version
-		e.Type, e.Value, e.Version, e.Delta = EventState, result.Value, result.Version, 0
+		e.Type = EventState
+		e.Value = result.Value
+		e.Version = result.Version
+		e.Delta = 0
 	case EventPut, EventDelete, EventState:
 		if e.Version <= v.deliveredVersions[e.Key] {
 			return false

@@ -131,7 +131,9 @@ func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	if err != nil {
 		return nil, err
 	}
-	respelled, added, changed := known.namesNotIn(all), out.namesNotIn(all), false
+	respelled := known.namesNotIn(all)
+	added := out.namesNotIn(all)
+	changed := false
 	for name, value := range all {
 		field, isKnown := known.find(name, respelled)
 		_, isWritten := out.find(name, added) // seen lacks a field that omits its zero

@@ -37,7 +37,9 @@ func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependen
 		r.learnCommand(in, value.Command)
 	}
 	in.promised, in.accepted = ballot, ballot
-	in.noOp, in.deps, in.phase = value.Kind == NoOp, deps, Accepted
+	in.noOp = value.Kind == NoOp
+	in.deps = deps
+	in.phase = Accepted
 	r.queueRecord(in, true)
 }
 

@@ -27,7 +27,10 @@ func (r *Replica) Restore(record Record) error {
 	if !known {
 		r.restoredInstances = append(r.restoredInstances, in)
 	}
-	in.phase, in.promised, in.accepted, in.noOp = record.Phase, record.Promised, record.Accepted, record.NoOp
+	in.phase = record.Phase
+	in.promised = record.Promised
+	in.accepted = record.Accepted
+	in.noOp = record.NoOp
 	in.deps = record.Deps
 	if record.Initial != nil {
 		in.initialDeps = record.Initial

@@ -30,7 +30,9 @@ func conflictPoints(o *Options) ([]measure.Point, error) {
 			points = append(points, p)
 		}
 		for _, exponent := range slices.Compact(slices.Sorted(slices.Values(o.ZipfExponents))) {
-			p.Workload.ConflictPercent, p.Workload.ZipfExponent, p.Workload.ShareAllKeys = 0, exponent, true
+			p.Workload.ConflictPercent = 0
+			p.Workload.ZipfExponent = exponent
+			p.Workload.ShareAllKeys = true
 			points = append(points, p)
 		}
 	})
@@ -132,7 +134,9 @@ func losesFrom(at map[outcome][]int) bool {
 
 // lossText says at which of the values that were run a protocol loses to a leader, and where we cannot tell.
 func (s *sweep) lossText(runs, leader comparison, of statistic) string {
-	at, last, name := outcomes(runs, leader, of), len(runs.groups)-1, leader.first().Title
+	at := outcomes(runs, leader, of)
+	last := len(runs.groups) - 1
+	name := leader.first().Title
 	phrase := func(i int) string { return s.phrase(&runs.groups[i][0]) }
 	where := func(o outcome) string { return enumerate(mapSlice(at[o], phrase)) }
 	text := fmt.Sprintf("loses to %s at %s", name, where(loses))

@@ -88,7 +88,10 @@ func setSharedDefaults(o *Options) {
 	if o.KeyCount == 0 {
 		o.KeyCount = 100_000
 	}
-	o.WritePercent, o.ValueBytes, o.Seed, o.RepeatCount = 100, 16, 1, 1
+	o.WritePercent = 100
+	o.ValueBytes = 16
+	o.Seed = 1
+	o.RepeatCount = 1
 	if o.Emulation == (measure.Emulation{}) {
 		o.Emulation = DefaultEmulation()
 	}

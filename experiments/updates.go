@@ -30,7 +30,9 @@ func updatesPoints(o *Options) ([]measure.Point, error) {
 			{Name: "Increment", WritePercent: 100, Update: workload.Increment},
 			{Name: "Add", AddPercent: 100},
 		} {
-			w.Load, w.ValueBytes, w.ConflictPercent = p.Workload.Load, o.ValueBytes, 100
+			w.Load = p.Workload.Load
+			w.ValueBytes = o.ValueBytes
+			w.ConflictPercent = 100
 			p.Workload = w
 			points = append(points, p)
 		}

@@ -112,7 +112,9 @@ func DefaultConfig() Config { return fromSettings(config.Default()) }
 // fromSettings converts a validated configuration.
 func fromSettings(s config.Config) Config {
 	limits := epaxos.DefaultLimits()
-	limits.InFlight, limits.InFlightPerKey, limits.Queue = s.Limits.InFlight, s.Limits.InFlightPerKey, s.Limits.Queue
+	limits.InFlight = s.Limits.InFlight
+	limits.InFlightPerKey = s.Limits.InFlightPerKey
+	limits.Queue = s.Limits.Queue
 	limits.Homes = s.Limits.Homes
 	core := epaxos.DefaultTiming()
 	core.Resend, core.Stagger = s.Timing.Resend, s.Timing.RecoverStagger

@@ -80,7 +80,9 @@ func setCode(r *wire.ClientResponse, err error) {
 		r.Code = wire.CodeOK
 		return
 	}
-	r.Code, r.Result, r.Detail = wire.CodeInternal, nil, err.Error()
+	r.Code = wire.CodeInternal
+	r.Result = nil
+	r.Detail = err.Error()
 	switch refusal, refused := errors.AsType[*wire.Refusal](err); {
 	case errors.Is(err, ErrStopped) && r.Outcome == wire.OutcomeNotApplied:
 		r.Code, r.Retryable = wire.CodeUnavailable, true

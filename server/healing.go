@@ -35,7 +35,9 @@ func (s *Server) handleRPC(rpc *transport.IncomingRPC) []byte {
 // serveRPC serves a rpc, and adds to the description what the caller may know.
 func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) error {
 	view := s.published.members.Load()
-	d.Forced, d.Lineage, d.Started = view.members.LineageID != d.Lineage, view.members.LineageID, true
+	d.Forced = view.members.LineageID != d.Lineage
+	d.Lineage = view.members.LineageID
+	d.Started = true
 	if caller := rpc.Caller; caller.IsReplica() {
 		if err := identity.CheckNotRevoked(rpc.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
 			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", rpc.Addr)

@@ -57,7 +57,10 @@ func (l *loop) publishMembers(now time.Duration) {
 func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, role replica.Role) {
 	f := &l.publishedMembers
 	before := f.peers
-	f.members, f.role, f.peers, f.peersVersion = members, role, nil, l.node.PeersVersion()
+	f.members = members
+	f.role = role
+	f.peers = nil
+	f.peersVersion = l.node.PeersVersion()
 	l.publishOffers()
 	for _, m := range l.node.Peers() {
 		if m.Replica == l.id {

@@ -61,7 +61,9 @@ func (in *inbox) enqueue(req *request) {
 
 // submitInspection responds to a request with the result of a function, which runs on the event loop.
 func (s *Server) submitInspection(req *request, inspect inspection) {
-	req.kind, req.inspect, req.ticket = kindInspection, inspect, smallTicket(req.User, admission.Local)
+	req.kind = kindInspection
+	req.inspect = inspect
+	req.ticket = smallTicket(req.User, admission.Local)
 	s.inbox.enqueue(req)
 }
 

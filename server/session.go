@@ -41,14 +41,18 @@ func (s *Server) submitSession(req *request, request *gateway.Request) error {
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	req.Session, req.ticket, req.clientNotReading = request.Session, smallTicket(req.User, admission.Upkeep), nil
+	req.Session = request.Session
+	req.ticket = smallTicket(req.User, admission.Upkeep)
+	req.clientNotReading = nil
 	op.Holder = "" // the client must not choose the size of the payload
 	switch op.Kind {
 	case wire.SessionOpen, wire.SessionGrantLease:
 		op.Holder = req.client
 		req.Session = s.newSessionID()
 	case wire.SessionClose, wire.SessionInspect:
-		req.done, req.ticket.Lane, req.closesSession = s.retryIfKeysAttached(req, req.done), admission.Quorum, true
+		req.done = s.retryIfKeysAttached(req, req.done)
+		req.ticket.Lane = admission.Quorum
+		req.closesSession = true
 	default:
 	}
 	req.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size

@@ -57,7 +57,9 @@ func (s *Server) submitSnapshotPart(req *request, r *gateway.Request) (err error
 	if req.Snapshot, err = s.parseSnapshotID(r.Token); err != nil {
 		return wrapInvalid(err)
 	}
-	req.kind, req.Consistency, req.isSnapshotPart = kindRead, wire.SnapshotConsistency, true
+	req.kind = kindRead
+	req.Consistency = wire.SnapshotConsistency
+	req.isSnapshotPart = true
 	req.ticket = smallTicket(r.User, admission.Local)
 	s.inbox.enqueue(req)
 	return nil

@@ -97,7 +97,9 @@ func (l *loop) publishStatus() {
 		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 		StateBytes: l.store.StateBytes(),
 	}
-	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
+	status.GroupFirst = n.FirstGroup
+	status.LogBytes = uint64(n.LogBytes)
+	status.Collectable = n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
 	status.Commands, status.Quotas = l.commandNames(), l.quotas()

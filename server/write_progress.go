@@ -27,7 +27,9 @@ func (l *loop) noteProposed(proposed, synced time.Duration) {
 			}
 			req.progress.instance = b.ID
 			if req.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
-				req.progress.proposedAt, req.progress.syncedAt, req.progress.delayedBy = proposed, synced, b.Limit
+				req.progress.proposedAt = proposed
+				req.progress.syncedAt = synced
+				req.progress.delayedBy = b.Limit
 			}
 		}
 	}
@@ -41,7 +43,10 @@ func (l *loop) recordWriteMetrics(req *request, a *replica.Answer, executed time
 		return
 	}
 	if p.proposedAt == 0 { // the home of its key has led it, and we only know when it was executed
-		p.proposedAt, p.syncedAt, a.Led.DecidedAt, a.Led.LastVoter = p.arrivedAt, p.arrivedAt, executed, a.Led.ID.Replica
+		p.proposedAt = p.arrivedAt
+		p.syncedAt = p.arrivedAt
+		a.Led.DecidedAt = executed
+		a.Led.LastVoter = a.Led.ID.Replica
 	}
 	now := l.now()
 	ends := [...]time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt, max(p.syncedAt, a.Led.DecidedAt), executed, now}

@@ -116,10 +116,14 @@ func (c laneControl) next(s pathSample) laneControl {
 	case full || c.lossRatio() > lossRatioMax:
 		c.lanes = max(1, c.lanes*3/4)
 	case c.quietIntervals >= quietIntervalsMax:
-		c.lanes, c.quietIntervals, c.limitBytesOut = max(1, c.lanes/2), 0, 0
+		c.lanes = max(1, c.lanes/2)
+		c.quietIntervals = 0
+		c.limitBytesOut = 0
 	case backlogged && settled && !delayed && base >= nearRTT && tooSlow && c.lossRatio() < lossRatioHigh:
 		c.lanes = min(2*c.lanes, LanesMax)
-		c.limitBytesOut, c.limitFromDelay, c.windowLimitedIntervals = s.bytesOut, false, 0
+		c.limitBytesOut = s.bytesOut
+		c.limitFromDelay = false
+		c.windowLimitedIntervals = 0
 	}
 	return c
 }

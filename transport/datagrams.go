@@ -71,7 +71,9 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		case !s.limiter.allow(from.Addr, packet):
 			end = from.N // this takes less time than looking at each of the others
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
-			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
+			to.N = copy(to.Buffers[0], packet)
+			to.NN = copy(to.OOB, control)
+			to.Addr = from.Addr
 			n++
 		}
 		s.offset = end

@@ -144,7 +144,9 @@ func (q *queue) push(flow Flow, body []byte, spans ...wire.Span) bool {
 	q.pushCount++
 	e.number = q.pushCount
 	if f := q.find(flow); f != nil {
-		f.tail.next, f.tail, f.bytes = e, e, f.bytes+e.bytes()
+		f.tail.next = e
+		f.tail = e
+		f.bytes = f.bytes + e.bytes()
 	} else {
 		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, bytes: e.bytes()})
 	}
@@ -270,7 +272,9 @@ func (q *queue) removeFlow(at int) {
 
 // nextFlow returns the index of the flow whose turn it is. The queue must not be empty.
 func (q *queue) nextFlow() int {
-	inTurn, barrier, oldest := -1, -1, uint64(math.MaxUint64)
+	inTurn := -1
+	barrier := -1
+	oldest := uint64(math.MaxUint64)
 	for i := range q.flows {
 		switch f := &q.flows[i]; {
 		case f.Class == Control:
@@ -352,7 +356,10 @@ func (q *queue) disconnect() (dropped int) {
 		q.classBytes[class].Store(0)
 	}
 	dropped = q.entryCount
-	q.flows, q.split, q.connected, q.entryCount = nil, splitUsage{}, false, 0
+	q.flows = nil
+	q.split = splitUsage{}
+	q.connected = false
+	q.entryCount = 0
 	return dropped
 }
 

@@ -138,6 +138,8 @@ func (s *sender) takeSample() pathSample {
 	sample.queueBusyTime, sample.connectedLanes = backlog, int(s.peer.lanesUp.Load())
 	sample.bytesIn = s.peer.sampleBytesIn.Swap(0)
 	sample.rttMean = s.rttSum / time.Duration(max(s.rttCount, 1))
-	s.sample, s.rttSum, s.rttCount = pathSample{}, 0, 0
+	s.sample = pathSample{}
+	s.rttSum = 0
+	s.rttCount = 0
 	return sample
 }

@@ -72,7 +72,9 @@ func (r *request) deleteSpan(span *clients.Span) error {
 	markers, err := r.scanRunningDelays(*span)
 	for err == nil {
 		markers = slices.DeleteFunc(markers, func(p clients.Pair) bool { return p.Key < span.From })
-		part, inPart, next := *span, markers, ""
+		part := *span
+		inPart := markers
+		next := ""
 		if len(markers) >= rangesPerTxnMax {
 			inPart, next = markers[:rangesPerTxnMax-1], markers[rangesPerTxnMax-1].Key
 			part.End = next
@@ -111,7 +113,9 @@ func (r *request) scanRunningDelays(span clients.Span) (all []clients.Pair, err 
 		if err != nil {
 			return nil, err
 		}
-		all, span.From, more = append(all, running...), page.Next, page.More()
+		all = append(all, running...)
+		span.From = page.Next
+		more = page.More()
 	}
 	return all, nil
 }

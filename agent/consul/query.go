@@ -51,7 +51,9 @@ func (r *request) serveQuery(q query) error {
 	if err := cmp.Or(badBlocking, badConsistency); err != nil {
 		return err
 	}
-	q.user, q.stale, q.pretty = r.user, stale, r.query.Has("pretty")
+	q.user = r.user
+	q.stale = stale
+	q.pretty = r.query.Has("pretty")
 	if knownIndex != 0 {
 		return r.serveBlockingQuery(q, knownIndex, wait)
 	}

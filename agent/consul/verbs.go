@@ -114,7 +114,9 @@ func (t *transaction) put(d *stagedEntry, op *kvOp) {
 	if d.holderExpired {
 		t.writes = append(t.writes, clients.OpPut(d.key, d.encode(), options...))
 	}
-	d.index, d.holderExpired, d.putIndex = uncommittedIndex, false, len(t.writes)
+	d.index = uncommittedIndex
+	d.holderExpired = false
+	d.putIndex = len(t.writes)
 	t.writes = append(t.writes, clients.OpPut(d.key, d.encode(), options...))
 }
 

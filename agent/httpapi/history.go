@@ -35,7 +35,9 @@ func readHistory(ctx context.Context, r *request) (_ any, err error) {
 	if err := r.decode(&in); err != nil {
 		return nil, err
 	}
-	span, since, token := in.Span(), time.Time{}, ""
+	span := in.Span()
+	since := time.Time{}
+	token := ""
 	switch {
 	case in.Key != nil && (*in.Key == "" || in.Range != kvjson.Range{}):
 		return nil, invalidf("use either a key that is not empty, or prefix, from and to")

@@ -53,5 +53,7 @@ func (c *cache[V]) len() int {
 func (c *cache[V]) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.values, c.insertionOrder, c.bytes = nil, nil, 0
+	c.values = nil
+	c.insertionOrder = nil
+	c.bytes = 0
 }

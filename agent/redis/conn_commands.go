@@ -53,7 +53,9 @@ func reset(r request) reply {
 			return errorReply(err)
 		}
 	}
-	c.db, c.multi, c.out.resp3 = 0, nil, false
+	c.db = 0
+	c.multi = nil
+	c.out.resp3 = false
 	c.setLabel(&c.labels.name, "")
 	unwatch(r)
 	return simpleString("RESET")
@@ -79,7 +81,9 @@ func (c *conn) login(name, secret string) reply {
 	if err := c.setUser(user); err != nil {
 		return errorReply(err)
 	}
-	c.mustLogIn, c.unauthenticatedBytes, c.unauthenticatedCount = false, 0, 0
+	c.mustLogIn = false
+	c.unauthenticatedBytes = 0
+	c.unauthenticatedCount = 0
 	return statusOK
 }
 

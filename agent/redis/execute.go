@@ -78,7 +78,9 @@ func (c *conn) flush() (ok bool) {
 // them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
 func (c *conn) encodePending() {
 	invocations, parsedBytes := c.pendingInvocations, c.workMemory.Bytes()
-	c.pendingInvocations, c.pendingBytes, c.pendingOperationsBytes = nil, 0, 0
+	c.pendingInvocations = nil
+	c.pendingBytes = 0
+	c.pendingOperationsBytes = 0
 	defer c.workMemory.Set(0)
 	for limit := len(invocations); len(invocations) > 0; c.workMemory.Set(parsedBytes) {
 		length, _ := prefixLength(invocations, limit)

@@ -61,7 +61,9 @@ func combineInvocations(invocations []invocation) invocation {
 	var ops []op
 	var digest string
 	for _, inv := range invocations {
-		keys, ops, digest = append(keys, inv.keys...), append(ops, inv.ops...), cmp.Or(digest, inv.digest)
+		keys = append(keys, inv.keys...)
+		ops = append(ops, inv.ops...)
+		digest = cmp.Or(digest, inv.digest)
 	}
 	if slices.ContainsFunc(invocations, func(inv invocation) bool { return inv.run != nil }) {
 		return invocation{keys: keys, digest: digest, run: func(v *view) reply {

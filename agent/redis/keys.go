@@ -44,7 +44,9 @@ func typeOf(r request) invocation {
 }
 
 func rename(r request) invocation {
-	from, to, replace := r.key(1), r.key(2), r.name == "rename"
+	from := r.key(1)
+	to := r.key(2)
+	replace := r.name == "rename"
 	return viewInvocation(func(v *view) reply {
 		e := v.get(from)
 		if !e.found {
@@ -133,7 +135,9 @@ func scan(r request) reply {
 	if !ok && r.args[1] != "0" {
 		return respError("ERR invalid cursor")
 	}
-	pattern, count, kind := "*", int64(scanCountDefault), "string"
+	pattern := "*"
+	count := int64(scanCountDefault)
+	kind := "string"
 	for i := 2; i < len(r.args); i += 2 {
 		switch word := r.lowerArg(i); {
 		case i+1 == len(r.args):
@@ -248,11 +252,15 @@ func flushKeys(r request) reply {
 // matchGlob reports whether a glob pattern matches a name. Unlike path.Match, it compares bytes, and slashes are not
 // special. It only backtracks to the last star, so its time is at most quadratic.
 func matchGlob(pattern, name string) bool {
-	starred, afterStar, skipped := false, "", ""
+	starred := false
+	afterStar := ""
+	skipped := ""
 	for name != "" {
 		if strings.HasPrefix(pattern, "*") {
 			pattern = pattern[1:]
-			starred, afterStar, skipped = true, pattern, name
+			starred = true
+			afterStar = pattern
+			skipped = name
 		} else if rest, ok := matchByte(pattern, name[0]); ok {
 			pattern, name = rest, name[1:]
 		} else if starred {

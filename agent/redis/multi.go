@@ -52,7 +52,9 @@ func discard(r request) reply {
 
 func exec(r request) invocation {
 	c := r.conn
-	m, watched, watchFailed := c.multi, c.watched, c.watchFailed
+	m := c.multi
+	watched := c.watched
+	watchFailed := c.watchFailed
 	if m == nil {
 		return errorInvocation(respError("ERR EXEC without MULTI"))
 	}

@@ -59,7 +59,11 @@ func (v *view) beginInvocation(memory *memory.Reservation, budgetBytes int) {
 	if len(v.before) > 0 {
 		v.before = map[string]entry{}
 	}
-	v.memory, v.budgetBytes, v.chargedBytes, v.reservedBytes, v.err = memory, budgetBytes, 0, 0, nil
+	v.memory = memory
+	v.budgetBytes = budgetBytes
+	v.chargedBytes = 0
+	v.reservedBytes = 0
+	v.err = nil
 	v.newKeyBytes = 0
 }
 
@@ -135,7 +139,9 @@ func (v *view) change(key string) *entry {
 func (v *view) put(key string, value []byte, x expiry) {
 	v.chargeBudget(len(value))
 	e := v.change(key)
-	e.found, e.value, e.omitted = true, value, false
+	e.found = true
+	e.value = value
+	e.omitted = false
 	if !x.keep {
 		e.expiry.replace(x)
 	}

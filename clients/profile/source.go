@@ -40,7 +40,9 @@ func FromEnv(lookup func(name string) (string, bool)) Source {
 	}
 	s := Source{File: get(EnvFile), Endpoints: strings.Fields(strings.ReplaceAll(get(EnvEndpoints), ",", " "))}
 	if s.File == "" {
-		s.CA, s.Cert, s.Key = get(EnvCA), get(EnvCert), get(EnvKey)
+		s.CA = get(EnvCA)
+		s.Cert = get(EnvCert)
+		s.Key = get(EnvKey)
 	}
 	return s
 }

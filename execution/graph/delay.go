@@ -32,7 +32,9 @@ func (d *Delay) beginWait(blocker epaxos.InstanceID, now time.Duration) *Delay {
 	}
 	if d.CurrentBlocker != blocker {
 		d.endWait(now)
-		d.WaitCount, d.CurrentBlocker, d.waitingSince = d.WaitCount+1, blocker, now
+		d.WaitCount = d.WaitCount + 1
+		d.CurrentBlocker = blocker
+		d.waitingSince = now
 	}
 	return d
 }

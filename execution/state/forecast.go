@@ -31,7 +31,9 @@ func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 	f := &Forecast{machine: m, base: baseReader{mu: mu, state: s}}
 	f.state = newState(&f.base)
 	f.state.LimitCache(0)
-	f.state.budgets, f.state.format, f.state.noTombstones = s.budgets, s.format, s.noTombstones
+	f.state.budgets = s.budgets
+	f.state.format = s.format
+	f.state.noTombstones = s.noTombstones
 	return f
 }
 
@@ -78,7 +80,9 @@ func (f *Forecast) Run(r *epaxos.Request, footprint epaxos.Footprint, budget int
 	case errors.Is(err, OverBudget):
 		e = wire.Effects{Ending: wire.EndOverBudget, NeededBytes: s.view.usedBytes}
 	case failed && e.Ending != wire.EndDeclined:
-		e.Ending, e.Refusal, e.Text = wire.EndFailed, string(failure.Refusal), failure.text
+		e.Ending = wire.EndFailed
+		e.Refusal = string(failure.Refusal)
+		e.Text = failure.text
 	default:
 		e = wire.Effects{Ending: wire.EndDeclined, Text: err.Error()}
 	}
@@ -134,7 +138,9 @@ func (r *baseReader) Head(key []byte) (head []byte, size int, found bool, err er
 	err = r.use(func(s *State) error {
 		c, err := s.load(epaxos.Space(key[0]), string(key[1:]))
 		if err == nil {
-			head, size, found = c.value, c.valueSize, c.found
+			head = c.value
+			size = c.valueSize
+			found = c.found
 		}
 		return err
 	})

@@ -202,6 +202,8 @@ func (r *runner) takeSecond() SecondStats {
 		g.recorder.takeRecent(all, &s)
 	}
 	s.Answers = int(all.TotalCount())
-	s.P50, s.P99, s.Max = percentile(all, 50), percentile(all, 99), time.Duration(all.Max())*time.Microsecond
+	s.P50 = percentile(all, 50)
+	s.P99 = percentile(all, 99)
+	s.Max = time.Duration(all.Max()) * time.Microsecond
 	return s
 }

@@ -17,7 +17,9 @@ import (
 )
 
 func (c *cluster) startEpaxos(ctx context.Context, memberCount int) error {
-	program, flags, dir := c.program, c.epaxosFlags, filepath.Join(c.dir, "cluster")
+	program := c.program
+	flags := c.epaxosFlags
+	dir := filepath.Join(c.dir, "cluster")
 	profilePath := filepath.Join(dir, "client.yaml")
 	run := func(arguments ...string) error {
 		return c.network.do(0, func() error {

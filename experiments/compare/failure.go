@@ -19,9 +19,11 @@ import (
 // The first of five regions fails. It is the best place for etcd's leader, which startEtcd moves there. Until then, the
 // clients of all regions write.
 const (
-	failureWarmup, failureAt, failureEnd = 2 * time.Second, 3 * time.Second, 9 * time.Second
-	failurePutInterval                   = 50 * time.Millisecond // in each region
-	failureSteadyTime                    = 2 * time.Second       // at each end, for the means
+	failureWarmup      = 2 * time.Second
+	failureAt          = 3 * time.Second
+	failureEnd         = 9 * time.Second
+	failurePutInterval = 50 * time.Millisecond // in each region
+	failureSteadyTime  = 2 * time.Second       // at each end, for the means
 	// failureRunCount is the number of runs of each side, because the length of an election is random.
 	failureRunCount = 3
 	// etcdRetryAfter is when a client of etcd sends a put again. etcd loses the puts that it has forwarded to a failed
@@ -113,7 +115,9 @@ func (r *regionRun) putDuringFailure(ctx context.Context, retryAfter time.Durati
 		puts    failureRun
 		errs    []error
 	)
-	start, value, hasFailed := time.Now().Add(failureWarmup), randomValue(smallBytes), false
+	start := time.Now().Add(failureWarmup)
+	value := randomValue(smallBytes)
+	hasFailed := false
 	step := failurePutInterval / time.Duration(len(r.stores))
 	for n, dueAt := 0, -failureWarmup; dueAt < failureEnd && ctx.Err() == nil; n, dueAt = n+1, dueAt+step {
 		time.Sleep(time.Until(start.Add(dueAt)))

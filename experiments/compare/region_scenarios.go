@@ -44,7 +44,8 @@ type regionRun struct {
 	stores   []store // one client next to each member
 }
 
-// fill runs a number of puts from the first two regions. It repeats those that fail, so that both sides get the same data.
+// fill runs a number of puts from the first two regions. It repeats those that fail, so that both sides get the same
+// data.
 func (r *regionRun) fill(ctx context.Context, count int, key func(n int) string, valueBytes int) error {
 	put := func(ctx context.Context, s store, n int) error {
 		if n >= count { // other clients may have begun by the time that the load stops
@@ -69,7 +70,11 @@ func (r *regionRun) latency(ctx context.Context) ([]sample, error) {
 
 // mostlyReads gets and puts random keys, and measures both kinds together. All our members are local readers.
 func (r *regionRun) mostlyReads(ctx context.Context) ([]sample, error) {
-	const prefix, keyCount, opsPerPut = "config/", 1000, 20
+	const (
+		prefix    = "config/"
+		keyCount  = 1000
+		opsPerPut = 20
+	)
 	if r.setLocalReaders != nil {
 		if err := r.setLocalReaders(prefix); err != nil {
 			return nil, err

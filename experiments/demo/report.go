@@ -103,7 +103,10 @@ func (r *run) regionReport(i int) Region {
 	}
 	p := &r.outcome.Regions[i]
 	latency := p.Summary()
-	row.Ops, row.Errors, row.P50MS, row.P99MS = p.Answered, p.Errors(), latency.P50, latency.P99
+	row.Ops = p.Answered
+	row.Errors = p.Errors()
+	row.P50MS = latency.P50
+	row.P99MS = latency.P99
 	row.MaxGapMS, row.MaxGapAtMS = millis(p.LongestGap), millis(p.LongestGapAt)
 	if p.Commands > 0 {
 		row.FastPathShare = new(float64(p.FastCommands) / float64(p.Commands))

@@ -23,7 +23,9 @@ type recordingTarget struct {
 func (t *recordingTarget) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
 	o := lincheck.Operation{Client: t.region, Op: *op, Call: t.run.elapsed()}
 	t.target.Start(ctx, op, func(a bench.Answer) {
-		o.Return, o.Outcome, o.Result = t.run.elapsed(), wire.Outcome(a.Outcome), a.Result
+		o.Return = t.run.elapsed()
+		o.Outcome = wire.Outcome(a.Outcome)
+		o.Result = a.Result
 		if a.FailureCause != "" && a.Outcome == clients.Applied {
 			o.Outcome = wire.OutcomeUnknown // it was applied, but its result was lost
 		}

@@ -35,7 +35,9 @@ func Mean(values []float64) float64 {
 
 // Margin returns half the width of the confidence interval for the mean of at least two independent values.
 func Margin(values []float64) float64 {
-	mean, n, squares := Mean(values), float64(len(values)), 0.0
+	mean := Mean(values)
+	n := float64(len(values))
+	squares := 0.0
 	for _, v := range values {
 		squares += (v - mean) * (v - mean)
 	}

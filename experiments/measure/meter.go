@@ -138,7 +138,9 @@ func (m *Meter) RecordResponse(now time.Duration, c *Call, path Path) {
 	r := &m.regions[c.Column]
 	if c.Measured {
 		request := &m.requests[c.index]
-		request.Outcome, request.Latency, request.commitLatency = Answered, now-c.SentAt, cmp.Or(c.committedAt, now)-c.SentAt
+		request.Outcome = Answered
+		request.Latency = now - c.SentAt
+		request.commitLatency = cmp.Or(c.committedAt, now) - c.SentAt
 		if !c.IsRead {
 			m.recordWrite(c, path)
 		}

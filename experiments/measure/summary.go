@@ -47,7 +47,9 @@ func (m *Meter) fillCosts(r *Result) {
 	writes := float64(r.WriteLatency.Count)
 	if writes > 0 && (p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos") {
 		share := func(path Path) *float64 { return new(Ratio(float64(m.pathCounts[path]), writes)) }
-		r.FastShare, r.SlowShare, r.ForwardedShare = share(FastPath), share(SlowPath), share(Forwarded)
+		r.FastShare = share(FastPath)
+		r.SlowShare = share(SlowPath)
+		r.ForwardedShare = share(Forwarded)
 	}
 	if p.Protocol.Family == "epaxos" {
 		r.DepsMean = new(Ratio(float64(m.depsSum), writes))
@@ -118,7 +120,10 @@ type Cost struct {
 func (m *Meter) RealResult(c Cost) Result {
 	r := m.Result()
 	done := float64(m.responseCount)
-	r.Mode, r.SyncMS, r.CPUMicrosPerMessage, r.SavedBytesPerCommand = "real", nil, nil, nil
+	r.Mode = "real"
+	r.SyncMS = nil
+	r.CPUMicrosPerMessage = nil
+	r.SavedBytesPerCommand = nil
 	r.BytesPerCommand, r.SyncsPerCommand = new(Ratio(float64(c.Bytes), done)), new(Ratio(float64(c.Syncs), done))
 	r.CPUMicrosPerCommand = new(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
 	r.WallS = new(Round(c.Wall.Seconds()))

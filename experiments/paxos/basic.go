@@ -181,7 +181,9 @@ func (p *basicPaxos) countPromise(column int) {
 	if a.replies.count() < p.config.Quorums.Prepare {
 		return
 	}
-	a.phase, a.replies, a.sentAt = 2, 0, p.now
+	a.phase = 2
+	a.replies = 0
+	a.sentAt = p.now
 	p.vote(a.slot, Round{a.ballot, true}, a.entry)
 	p.broadcastPhase()
 	p.countAccepted(p.column)
@@ -218,7 +220,9 @@ func (p *basicPaxos) countAccepted(column int) {
 	if a.replies.count() < p.config.Quorums.Accept {
 		return
 	}
-	round, s, entry := Round{a.ballot, true}, a.slot, a.entry
+	round := Round{a.ballot, true}
+	s := a.slot
+	entry := a.entry
 	p.broadcast(Decide{Slot: s.number, Round: round})
 	p.attempt, p.rejectionCount = attempt{}, 0
 	p.decide(s, entry, false)

@@ -41,7 +41,9 @@ func (m *multiPaxos) startElection() {
 	m.isCandidate, m.leading = true, false
 	m.ballot = Ballot{Number: m.promised.Number + 1, Replica: m.config.ID}
 	m.promise(m.ballot)
-	m.firstSlot, m.prepareSentAt, m.leaderChangedAt = m.decidedUpTo+1, m.now, m.now
+	m.firstSlot = m.decidedUpTo + 1
+	m.prepareSentAt = m.now
+	m.leaderChangedAt = m.now
 	m.promises, m.reports = 0, nil
 	m.broadcast(Prepare{Ballot: m.ballot, From: m.firstSlot})
 	m.countPromise(m.column, m.reportsFrom(m.firstSlot))
@@ -83,9 +85,13 @@ func (m *multiPaxos) clearProposals() {
 	for _, s := range m.proposedSlots {
 		s.inFlight = false
 	}
-	m.queue, m.proposedSlots, m.inFlightCount = nil, nil, 0
+	m.queue = nil
+	m.proposedSlots = nil
+	m.inFlightCount = 0
 	m.enqueued = map[CommandID]struct{}{}
-	m.reads.unconfirmed, m.reads.rounds, m.reads.leaseUntil = nil, nil, 0
+	m.reads.unconfirmed = nil
+	m.reads.rounds = nil
+	m.reads.leaseUntil = 0
 }
 
 func (m *multiPaxos) onRefusal(msg Refusal) {

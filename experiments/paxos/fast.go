@@ -58,7 +58,9 @@ func (m *multiPaxos) openFast(h Heartbeat) {
 	if h.Fast == 0 || f.open && f.firstSlot == h.Fast {
 		return
 	}
-	f.open, f.firstSlot, f.nextFree = true, h.Fast, h.Fast
+	f.open = true
+	f.firstSlot = h.Fast
+	f.nextFree = h.Fast
 	f.votedSlots = map[CommandID]Slot{}
 	for number := f.firstSlot; number <= Slot(len(m.slots)); number++ {
 		if s := m.findSlot(number); s.voted && !s.decided && s.round == m.fastRound() {

@@ -30,8 +30,10 @@ type Bar struct {
 func (b Bar) end() float64 { return max(b.Value, b.P99) }
 
 const (
-	barPitch, barHeight, groupGap = 12.0, 8.0, 13.0
-	barTextWidth                  = 60.0
+	barPitch     = 12.0
+	barHeight    = 8.0
+	groupGap     = 13.0
+	barTextWidth = 60.0
 	// outlierFactor is how much longer than the median bar the axis can be. Longer bars are cut off.
 	outlierFactor = 6
 )

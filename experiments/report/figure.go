@@ -45,8 +45,10 @@ type Panel interface {
 
 // Sizes in SVG units, which are pixels at the natural size.
 const (
-	figureWidth, figureMargin, panelGap = 880.0, 22.0, 26.0
-	lineHeight                          = 17.0
+	figureWidth  = 880.0
+	figureMargin = 22.0
+	panelGap     = 26.0
+	lineHeight   = 17.0
 )
 
 // layout contains what differs between the figure for a desktop and that for a phone.

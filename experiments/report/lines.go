@@ -79,16 +79,25 @@ func (l *Lines) isVisible(s *Series, i int) bool {
 
 // scales returns the axes for all visible points.
 func (l *Lines) scales(left, right, bottom, top float64) (x, y scale) {
-	minX, maxX, minY, maxY := math.Inf(1), math.Inf(-1), math.Inf(1), l.YMax
+	minX := math.Inf(1)
+	maxX := math.Inf(-1)
+	minY := math.Inf(1)
+	maxY := l.YMax
 	for _, s := range l.Series {
 		for i := range s.X {
 			if l.isVisible(&s, i) {
-				minX, maxX, minY, maxY = min(minX, s.X[i]), max(maxX, s.X[i]), min(minY, s.Y[i]), max(maxY, s.Y[i])
+				minX = min(minX, s.X[i])
+				maxX = max(maxX, s.X[i])
+				minY = min(minY, s.Y[i])
+				maxY = max(maxY, s.Y[i])
 			}
 		}
 	}
 	if minX > maxX {
-		minX, maxX, minY, maxY = 1, 2, 1, 2
+		minX = 1
+		maxX = 2
+		minY = 1
+		maxY = 2
 	}
 	y = linearScale(0, 1.06*maxY, bottom, top)
 	if l.LogY {

@@ -13,7 +13,9 @@ type scale struct {
 func (s *scale) position(v float64) float64 {
 	low, high := s.low, s.high
 	if s.logarithmic {
-		v, low, high = math.Log10(max(v, s.low)), math.Log10(s.low), math.Log10(s.high)
+		v = math.Log10(max(v, s.low))
+		low = math.Log10(s.low)
+		high = math.Log10(s.high)
 	}
 	return s.startPos + (v-low)/(high-low)*(s.endPos-s.startPos)
 }

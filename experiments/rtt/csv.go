@@ -83,7 +83,9 @@ var timePattern = regexp.MustCompile(`^\d+([.,]\d+)? ?(ms)?$`)
 // readLines returns the lines that have more than one cell.
 func readLines(text []byte, separator rune) (lines []line, err error) {
 	reader := csv.NewReader(bytes.NewReader(text))
-	reader.Comma, reader.FieldsPerRecord, reader.LazyQuotes = separator, -1, true
+	reader.Comma = separator
+	reader.FieldsPerRecord = -1
+	reader.LazyQuotes = true
 	reader.TrimLeadingSpace = separator != '\t' // it would skip the tabs around empty cells
 	for {
 		cells, err := reader.Read()

@@ -52,7 +52,9 @@ func (t Table) Profile() (p wan.Profile, notes []string, err error) {
 			if high == 0 {
 				notes = append(notes, fmt.Sprintf("the round trip between %q and %q takes 0 ms", p.Sites[j], p.Sites[i]))
 			}
-			p.RTT[i][j], p.RTT[j][i], difference = (low+high)/2, (low+high)/2, max(difference, high-low)
+			p.RTT[i][j] = (low + high) / 2
+			p.RTT[j][i] = (low + high) / 2
+			difference = max(difference, high-low)
 		}
 	}
 	if difference > 0 {

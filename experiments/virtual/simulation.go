@@ -151,7 +151,9 @@ func (sim *simulation) send(from int, messages []epaxos.Envelope) {
 // transmit schedules the delivery of a frame after the link's delay, jitter and retransmissions. Frames on a link
 // arrive in order.
 func (sim *simulation) transmit(from, to int, frame []epaxos.Message) {
-	l, h, e := &sim.links[from][to], sim.hosts[to], &sim.point.Emulation
+	l := &sim.links[from][to]
+	h := sim.hosts[to]
+	e := &sim.point.Emulation
 	extraDelay := time.Duration(l.rand.Float64() * e.JitterPercent / 100 * float64(l.delay))
 	for l.rand.Float64()*100 < e.LossPercent {
 		extraDelay += 2*l.delay + 2*l.delay/8 // the sender detects the loss after 9/8 of a round trip

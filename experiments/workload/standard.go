@@ -24,7 +24,9 @@ const StandardExponent = 0.99
 // Spec returns the workload with the load, the number of keys and the size of values of base.
 func (s Standard) Spec(base Spec) Spec {
 	spec := s.mix
-	spec.Load, spec.SharedKeyCount, spec.ValueBytes = base.Load, base.SharedKeyCount, base.ValueBytes
+	spec.Load = base.Load
+	spec.SharedKeyCount = base.SharedKeyCount
+	spec.ValueBytes = base.ValueBytes
 	spec.ZipfExponent = StandardExponent
 	return spec
 }

@@ -160,9 +160,14 @@ func (f earlierFormat) cutHeader(body []byte) (h *wire.SnapshotHeader, rest []by
 		}
 		array()
 		m := &h.Members
-		m.Epoch, m.F, m.E = epaxos.Epoch(number()), int(number()), int(number())
+		m.Epoch = epaxos.Epoch(number())
+		m.F = int(number())
+		m.E = int(number())
 		number() // today's first format level includes all of theirs
-		m.Format, m.Voters, m.Learners, m.NextReplica = 1, members(), members(), epaxos.ReplicaID(number())
+		m.Format = 1
+		m.Voters = members()
+		m.Learners = members()
+		m.NextReplica = epaxos.ReplicaID(number())
 		if f.hasLineage {
 			m.LineageID = epaxos.LineageID(number())
 		}
@@ -172,8 +177,10 @@ func (f earlierFormat) cutHeader(body []byte) (h *wire.SnapshotHeader, rest []by
 
 // A value begins with its version, which has these flags. The ID of a lease and an expiry follow.
 const (
-	deletedBit, leasedBit, expiryBit = 1 << 63, 1 << 62, 1 << 61
-	versionBytes, leaseBytes         = 8, 16
+	deletedBit               = 1 << 63
+	leasedBit                = 1 << 62
+	expiryBit                = 1 << 61
+	versionBytes, leaseBytes = 8, 16
 )
 
 // versionOf returns the version of a value with its flags, or 0 if it is not of the key-value machine.

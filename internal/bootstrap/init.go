@@ -189,7 +189,9 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 func replicaConfig(nodeDir, name, addr string) config.Config {
 	c := config.Default()
 	files := identity.FilesIn(filepath.Join(nodeDir, tlsDir))
-	c.Name, c.Dir, c.Listen = name, filepath.Join(nodeDir, dataDir), listenAddr(addr)
+	c.Name = name
+	c.Dir = filepath.Join(nodeDir, dataDir)
+	c.Listen = listenAddr(addr)
 	c.TLS = config.TLS{CA: files.CA, Cert: files.Cert, Key: files.Key}
 	return c
 }

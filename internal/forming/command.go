@@ -39,7 +39,9 @@ const (
 // are members, it returns their descriptions, and whether the cluster existed before this command changed anything.
 func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) {
 	existed = true
-	addrs, refusals, state := c.Endpoints, 0, ""
+	addrs := c.Endpoints
+	refusals := 0
+	state := ""
 	for ctx.Err() == nil {
 		results := c.Sender.SendToAll(ctx, addrs, &Request{Kind: KindDescribe})
 		next, err := c.decide(ctx, &results, addrs)

@@ -56,7 +56,9 @@ func (r Record) Activate(incarnation uint64, p *Plan) (Record, error) {
 	case !p.Equal(r.Plan):
 		return r, errOtherPlan
 	default:
-		r.Replica, r.Name, r.Superseded = self.Replica, self.Name, nil
+		r.Replica = self.Replica
+		r.Name = self.Name
+		r.Superseded = nil
 		return r, nil
 	}
 }

@@ -82,7 +82,9 @@ func (d *Description) SetRecord(r Record) {
 	if r.Replica == 0 {
 		d.Prepared, d.Superseded = r.Plan, r.Superseded
 	} else {
-		d.Replica, d.Lineage, d.Origin = r.Replica, r.Plan.lineage(), r.Plan.Origin
+		d.Replica = r.Replica
+		d.Lineage = r.Plan.lineage()
+		d.Origin = r.Plan.Origin
 	}
 }
 

@@ -56,7 +56,9 @@ func Range(n int) (int, error) {
 func reserveBlock() {
 	port := firstPort + blockSize*rand.IntN(blocks)
 	if listener, err := net.Listen("tcp", addr(port)); err == nil {
-		reserved, next, end = append(reserved, listener), port+1, port+blockSize
+		reserved = append(reserved, listener)
+		next = port + 1
+		end = port + blockSize
 	}
 }
 

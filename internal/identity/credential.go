@@ -164,7 +164,9 @@ const (
 // CheckChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.
 // With several authorities of one name, verification would try each of them at each step.
 func CheckChainSize(presented []*x509.Certificate) error {
-	size, uris, subjects := 0, 0, map[string]*x509.Certificate{}
+	size := 0
+	uris := 0
+	subjects := map[string]*x509.Certificate{}
 	for i, cert := range presented {
 		size, uris = size+len(cert.Raw), uris+len(cert.URIs)
 		if other := subjects[string(cert.RawSubject)]; other != nil && !other.Equal(cert) {

@@ -66,7 +66,9 @@ func NewResult(op, key string, r clients.Result) Result {
 	}
 	s.LeaseGone = r.LeaseGone
 	if OpKinds[op].Has("prefix") {
-		s.Pairs, s.Count, s.Next = NewPairs(r.Page.Pairs), &r.Page.Count, Key(r.Page.Next)
+		s.Pairs = NewPairs(r.Page.Pairs)
+		s.Count = &r.Page.Count
+		s.Next = Key(r.Page.Next)
 		return s
 	}
 	if r.Value != nil || returnsValue[op] && r.Found && !r.Omitted {

@@ -59,7 +59,10 @@ func Check(operations []Operation, limit time.Duration) (Report, error) {
 	for _, k := range keys {
 		verdict, detail, failed := k.check(deadline)
 		if verdict == Illegal || verdict == Undecided && report.Verdict == Linearizable {
-			report.Verdict, report.FailedKey, report.Detail, report.failedSegment = verdict, k.name(), detail, failed
+			report.Verdict = verdict
+			report.FailedKey = k.name()
+			report.Detail = detail
+			report.failedSegment = failed
 		}
 		if verdict == Illegal {
 			break

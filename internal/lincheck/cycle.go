@@ -42,7 +42,9 @@ func (o *precedenceGraph) components() [][]int {
 			at := &path[len(path)-1]
 			if at.edge == 0 && index[at.node] == unseen {
 				count++
-				index[at.node], low[at.node], onStack[at.node] = count, count, true
+				index[at.node] = count
+				low[at.node] = count
+				onStack[at.node] = true
 				stack = append(stack, at.node)
 			}
 			if at.edge < len(o.edges[at.node]) {

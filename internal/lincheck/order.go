@@ -45,7 +45,9 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 	report := Report{Verdict: Linearizable, OperationCount: len(operations), KeyCount: len(names)}
 	for _, name := range names {
 		if detail := o.keys[name].addEdges(&o); detail != "" {
-			report.Verdict, report.FailedKey, report.Detail = Illegal, name, detail
+			report.Verdict = Illegal
+			report.FailedKey = name
+			report.Detail = detail
 			return report, nil
 		}
 	}
@@ -214,7 +216,10 @@ func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
 			return nil, fmt.Sprintf("lost update: both wrote version %d of %q\n%s", e.version, t.key,
 				o.formatNodes(v.writer, e.node))
 		}
-		v.writer, v.value, v.hasValue, v.absent = e.node, e.value, e.hasValue, e.absent
+		v.writer = e.node
+		v.value = e.value
+		v.hasValue = e.hasValue
+		v.absent = e.absent
 	}
 	for _, e := range t.reads {
 		if e.absent && t.maybeDeleted {

@@ -88,7 +88,9 @@ func (o Operation) splitRange(all []string) []Operation {
 		case !complete, pair != nil && o.Op.Options == wire.RangeKeys:
 			continue
 		case pair != nil:
-			one.Result.Found, one.Result.Value, one.Result.Version = true, pair.Value, pair.Version
+			one.Result.Found = true
+			one.Result.Value = pair.Value
+			one.Result.Version = pair.Version
 		}
 		each = append(each, one)
 	}

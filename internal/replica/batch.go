@@ -104,7 +104,9 @@ func (n *Node) noteWritten(batch *storage.Batch, err error) error {
 	if u.recordCount == 0 {
 		n.compactor.endFlush()
 	}
-	u.buffer, u.pendingBatch, u.releaseStates = batch.Group, nil, false
+	u.buffer = batch.Group
+	u.pendingBatch = nil
+	u.releaseStates = false
 	if u.executedPrefix != nil {
 		n.state.MarkSaved()
 		n.journal.NoteSaved()

@@ -58,7 +58,9 @@ func newCompactor(store storage.Store, c CompactionConfig) compactor {
 
 // beginEpoch resets the highest slots for a new epoch. The records in earlier groups are no longer needed.
 func (c *compactor) beginEpoch(m epaxos.Membership) {
-	c.members, c.pendingSlots, c.plan = m, make(epaxos.Dependencies, m.N()), nil
+	c.members = m
+	c.pendingSlots = make(epaxos.Dependencies, m.N())
+	c.plan = nil
 	for i := range c.segments {
 		c.segments[i].highestSlots = make(epaxos.Dependencies, m.N())
 	}

@@ -136,7 +136,10 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			core.SetPrepare(n.addEffects)
 		}
 		g := graph.New(e.membership)
-		e.core, e.order, e.epaxos, e.graph = core, g, core, g
+		e.core = core
+		e.order = g
+		e.epaxos = core
+		e.graph = g
 		if n.config.WrapCore != nil {
 			if e.core, e.order, err = n.config.WrapCore(core, g, n.state); err != nil {
 				return err

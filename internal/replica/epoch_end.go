@@ -36,7 +36,9 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	n.previousEpoch.Keep(old, epaxos.Gossip{
 		Epoch: n.members.Epoch, Executed: marks.Executed, HighestSlots: old.HighestSlots(), Stable: marks.Stable,
 	})
-	n.pendingReady, n.hasState, n.holdsInitialState = epaxos.Ready{}, true, true
+	n.pendingReady = epaxos.Ready{}
+	n.hasState = true
+	n.holdsInitialState = true
 	if err := n.beginEpoch(*n.nextMembers); err != nil {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", n.nextMembers.Epoch, err)
 		return answers, n.fatalErr

@@ -122,7 +122,9 @@ func (n *Node) submitDecisions() {
 	for _, l := range p.Led {
 		n.led[l.ID] = l
 	}
-	p.Learned, p.Committed, p.Led = nil, nil, nil
+	p.Learned = nil
+	p.Committed = nil
+	p.Led = nil
 }
 
 // executeCommitted executes commands until there is none left, the turn has used up its budget, the epoch ends, or it
@@ -264,7 +266,9 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 // has no results, and setResult performs the read.
 func (n *Node) setResult(answer *Answer, command *epaxos.Command, i int, results []state.Result) error {
 	if results != nil {
-		answer.Result, answer.Status, answer.Failure = results[i].Value, results[i].Status, results[i].Failure
+		answer.Result = results[i].Value
+		answer.Status = results[i].Status
+		answer.Failure = results[i].Failure
 		return nil
 	}
 	request := &command.Requests[i]

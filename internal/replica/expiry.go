@@ -42,7 +42,9 @@ func (n *Node) awaitsExpiry(f epaxos.Footprint, w *expiryWait) bool {
 		return true
 	}
 	waits, err := n.timers.ExpireOverdue(n.now, w.arrivedAt, f)
-	w.waits, w.progress, n.fatalErr = waits, n.timers.Progress(), cmp.Or(n.fatalErr, err)
+	w.waits = waits
+	w.progress = n.timers.Progress()
+	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return waits
 }
 

@@ -67,7 +67,9 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if !n.isVoter() {
 		return s, nil
 	}
-	executed, above, highestSlots := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()
+	executed := n.executedPrefix()
+	above := n.executedAbovePrefix()
+	highestSlots := n.core.HighestSlots()
 	for column, replica := range n.membership.Voters {
 		if !n.isEnding() {
 			s.ExecutedCommands += uint64(executed[column])

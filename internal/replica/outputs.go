@@ -73,7 +73,9 @@ func (n *Node) release(ready *epaxos.Ready) []epaxos.Envelope {
 
 func (n *Node) releaseDecisions(ready *epaxos.Ready) {
 	appendDecisions(&n.released, ready)
-	ready.Learned, ready.Committed, ready.Led = nil, nil, nil
+	ready.Learned = nil
+	ready.Committed = nil
+	ready.Led = nil
 }
 
 // releaseEarly continues what relies on no unsaved record, and returns its messages (rules S1, S9 and S12).

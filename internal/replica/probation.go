@@ -85,7 +85,9 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	}
 	n.peers.NotePosition(h.Replica, h.Incarnation, h.LogPosition)
 	p := n.peers.Find(h.Replica)
-	p.HelloAccepted, p.ReportsUsRemoved, p.Program = true, false, h.Program
+	p.HelloAccepted = true
+	p.ReportsUsRemoved = false
+	p.Program = h.Program
 	n.peers.NoteEpoch(p, h.Epoch())
 	if h.Epoch() > n.newestMembers.Epoch {
 		n.newestMembers = *h.Members

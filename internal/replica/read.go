@@ -177,7 +177,9 @@ func (n *Node) executeRead(r *Request, budgetBytes int, answer *Answer) (err err
 		if answer.Snapshot != nil {
 			answer.Snapshot.Close()
 		}
-		answer.Snapshot, answer.SnapshotErr, answer.Status = nil, nil, state.Forbidden
+		answer.Snapshot = nil
+		answer.SnapshotErr = nil
+		answer.Status = state.Forbidden
 	case answer.Snapshot != nil && len(r.Footprint) == 0: // a part of a backup
 		n.snapshots.RenewWriteLimit(r.Snapshot)
 	case r.Consistency == wire.SnapshotConsistency || r.CheckAdminOnly:
@@ -186,7 +188,9 @@ func (n *Node) executeRead(r *Request, budgetBytes int, answer *Answer) (err err
 	case r.Command == "" && len(r.Footprint) <= inlineReadKeysMax && !slices.ContainsFunc(r.Footprint, wide):
 		answer.Result, err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, budgetBytes)
 		if failure, failed := errors.AsType[*state.Failure](err); failed {
-			answer.Status, answer.Failure, err = state.Failed, failure, nil
+			answer.Status = state.Failed
+			answer.Failure = failure
+			err = nil
 		}
 		if !errors.Is(err, state.OverBudget) {
 			break

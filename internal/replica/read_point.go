@@ -31,7 +31,9 @@ func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 
 // noteStart resets a linearizable read before it requests a read point.
 func (n *Node) noteStart(r *pendingRead) {
-	r.hasReadPoint, r.invalidated, r.executedAtStart = false, false, nil
+	r.hasReadPoint = false
+	r.invalidated = false
+	r.executedAtStart = nil
 	if !r.showsOneMoment() {
 		return
 	}

@@ -37,10 +37,14 @@ func (n *Node) trackRejoin() {
 	case n.peers.EpochSuperseded():
 		r.catchingUp, r.target = true, nil
 	case r.target == nil || r.targetEpoch != n.members.Epoch:
-		r.target, r.targetEpoch, r.targetAt = n.epaxos.ExecutedByPeers(), n.members.Epoch, n.now
+		r.target = n.epaxos.ExecutedByPeers()
+		r.targetEpoch = n.members.Epoch
+		r.targetAt = n.now
 	case n.graph.Executed().CoversAll(r.target), r.deadline != 0 && n.now >= r.deadline:
 		*r = rejoinTracker{done: true}
 	case n.now-r.targetAt >= rejoinLagMax:
-		r.catchingUp, r.target, r.deadline = true, nil, cmp.Or(r.deadline, n.now+rejoinTimeout)
+		r.catchingUp = true
+		r.target = nil
+		r.deadline = cmp.Or(r.deadline, n.now+rejoinTimeout)
 	}
 }

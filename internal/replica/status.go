@@ -60,7 +60,9 @@ func (n *Node) Status() Status {
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.isVoter() {
 		s.Anchoring = n.epaxos.Membership().Anchoring
-		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()
+		s.HighestSlots = n.core.HighestSlots()
+		s.Stats = n.core.Stats()
+		s.Watermarks = n.epaxos.Watermarks()
 		s.PendingInstances, s.HasGrants = n.graph.Pending(), n.HasGrants()
 	}
 	c := &n.compactor

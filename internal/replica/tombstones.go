@@ -55,13 +55,18 @@ func (n *Node) collectTombstones() error {
 		if !c.due || n.now < c.nextRoundAt || n.peers.OwnRank() > 0 {
 			return nil
 		}
-		c.due, c.tombstonesAtStart, c.aboveFloorCount, c.highestVersion = false, n.state.TombstonesWritten(), 0, nil
+		c.due = false
+		c.tombstonesAtStart = n.state.TombstonesWritten()
+		c.aboveFloorCount = 0
+		c.highestVersion = nil
 		c.aboveFloorWeight = 0
 		// Cancel those that are still queued, for lack of a quorum; this round proposes them again.
 		for _, id := range c.proposals {
 			n.core.Cancel(id)
 		}
-		c.proposals, c.earlyWeight, c.weightAtStart = c.proposals[:0], 0, n.state.TombstoneWeightWritten()
+		c.proposals = c.proposals[:0]
+		c.earlyWeight = 0
+		c.weightAtStart = n.state.TombstoneWeightWritten()
 	}
 	until := n.state.Work() + n.config.TurnWork // a step can skip many deleted entries, which counts for no user
 	for range stepsPerTickMax {
@@ -127,7 +132,9 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
-	from, seen, size := c.cursor, 0, 0
+	from := c.cursor
+	seen := 0
+	size := 0
 	c.cursor = ""
 	rest, err := n.state.ScanTombstones(from, func(key string, tombstone []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead

@@ -30,7 +30,9 @@ func NewRegions(t testing.TB, regions int, roundTrips ...time.Duration) *Cluster
 	for a := range regions {
 		for b := a + 1; b < regions; b++ {
 			millis := float64(roundTrips[0]) / float64(time.Millisecond)
-			world.RTT[a][b], world.RTT[b][a], roundTrips = millis, millis, roundTrips[1:]
+			world.RTT[a][b] = millis
+			world.RTT[b][a] = millis
+			roundTrips = roundTrips[1:]
 		}
 	}
 	network, err := loopback.NewNetwork(&world, 0)

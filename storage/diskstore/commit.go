@@ -87,7 +87,9 @@ func (s *Store) encodeEntries(generation byte, writes []storage.Write, isStaged 
 		s.entryBuffer = b
 	}
 	for i := range entries {
-		e, start, kind := &entries[i], len(b), byte(kindValue)
+		e := &entries[i]
+		start := len(b)
+		kind := byte(kindValue)
 		b = appendStateKey(b, generation, e.Key)
 		e.Key = slices.Clip(b[start:])
 		switch {

@@ -124,8 +124,13 @@ type recentPut struct {
 
 // reset forgets all runs, and all puts up to a group. The caller must hold mu, or be the only user.
 func (c *runCache) reset(group uint64) {
-	c.known, c.lastWriteGroup, c.knownBefore, c.previousWriteGroup = nil, group, nil, group
-	c.recentPuts, c.recentPutsBytes, c.putsSinceGroup = nil, 0, group
+	c.known = nil
+	c.lastWriteGroup = group
+	c.knownBefore = nil
+	c.previousWriteGroup = group
+	c.recentPuts = nil
+	c.recentPutsBytes = 0
+	c.putsSinceGroup = group
 }
 
 // applyBatch removes the keys that a batch puts from the runs. It must be called before the group becomes readable.

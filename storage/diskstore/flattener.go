@@ -52,7 +52,10 @@ func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64
 		f.bytesSinceDue += int64(badgerBytes) + max(before-after, 0)
 	}
 	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
-		f.roundsLeft, f.dueGroup, f.bytesSinceDue, f.hasSpan = flattenRounds, group, 0, false
+		f.roundsLeft = flattenRounds
+		f.dueGroup = group
+		f.bytesSinceDue = 0
+		f.hasSpan = false
 		f.peakBytes = after // otherwise, each further delete would postpone the run
 	}
 }
@@ -104,7 +107,9 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	}
 	if f.run != nil {
 		if f.run.finished && f.run.dueGroup == f.dueGroup {
-			f.peakBytes, f.roundsLeft, f.hasSpan = 0, f.roundsLeft-1, false
+			f.peakBytes = 0
+			f.roundsLeft = f.roundsLeft - 1
+			f.hasSpan = false
 		}
 		f.run = nil
 	}

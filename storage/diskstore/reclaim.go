@@ -103,7 +103,9 @@ func (s *Store) writeSpanIfNeeded(number uint64) error {
 	if !s.shouldFlatten() {
 		return nil // the space has gone since Reclaim
 	}
-	f.hasSpan, f.dueGroup, f.bytesSinceDue = true, number, 0
+	f.hasSpan = true
+	f.dueGroup = number
+	f.bytesSinceDue = 0
 	for entries := range s.db.SpanningDeletions(prefixState) {
 		if err := s.commit(lastVersion(number), entries); err != nil {
 			return err

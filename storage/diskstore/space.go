@@ -9,7 +9,9 @@ import (
 
 // requireSpaceForBatch is requireSpace for all that the save of a batch writes.
 func (s *Store) requireSpaceForBatch(batch *storage.Batch) error {
-	reserve, bytes, collected := s.opts.FreeReserveBytes, batch.Bytes(), s.values.collectedPrefixes
+	reserve := s.opts.FreeReserveBytes
+	bytes := batch.Bytes()
+	collected := s.values.collectedPrefixes
 	releases := batch.Hold == storage.HoldNone || batch.KeepFrom > s.meta.keptGroup && len(batch.Writes) == 0
 	if releases || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
 		reserve /= 2 // this batch helps to free old states, so it may use half of the reserve

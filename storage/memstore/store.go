@@ -150,7 +150,9 @@ func (s *Store) applyUnsynced() {
 		s.firstGroup += uint64(batch.DropGroups)
 		number := s.lastGroup()
 		if batch.Adopt {
-			s.keys, s.state, s.stateBytes = nil, map[string][]byte{}, 0
+			s.keys = nil
+			s.state = map[string][]byte{}
+			s.stateBytes = 0
 		}
 		if batch.Adopt || batch.Merge {
 			for _, w := range s.stagedState.writes {
@@ -300,7 +302,11 @@ func (s *Store) Crash(keepUnsynced bool) *Store {
 	_ = s.fail(storage.ErrClosed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.groups, s.keys, s.state, s.damagedGroups, s.unsynced = nil, nil, nil, map[uint64]bool{}, nil
+	s.groups = nil
+	s.keys = nil
+	s.state = nil
+	s.damagedGroups = map[uint64]bool{}
+	s.unsynced = nil
 	s.stagedState, s.oldValues = nil, nil
 	return successor
 }

@@ -28,7 +28,9 @@ func (s *Store) discardOldValues(floor uint64) {
 // restart initializes the store as the successor of another one. The held and kept states are still available, but
 // pinned ones are not.
 func (s *Store) restart(old *Store) {
-	s.heldChecksum, s.heldBytes, s.stateBytes = old.heldChecksum, old.heldBytes, old.stateBytes
+	s.heldChecksum = old.heldChecksum
+	s.heldBytes = old.heldBytes
+	s.stateBytes = old.stateBytes
 	s.retention.Restore(s.lastGroup(), old.Held(), old.Kept(), 0)
 	s.discardOldValues(s.retention.Floor())
 }

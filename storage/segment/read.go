@@ -64,7 +64,9 @@ func (l *Log) read(at ScrubCursor, bytes int64, visit func(*reader) error) (Scru
 		if s.firstRecord != at.number {
 			at.previousSum = 0
 		}
-		at.number, at.sequence, at.offset = s.firstRecord, s.sequence, 0
+		at.number = s.firstRecord
+		at.sequence = s.sequence
+		at.offset = 0
 	}
 	next, intact, err := l.readSegment(at, end, bytes, visit)
 	if intact || err != nil {
@@ -109,7 +111,10 @@ func (l *Log) readSegment(
 		if err := visit(r); err != nil {
 			return at, true, err
 		}
-		at.number, at.offset, at.previousSum, at.needsSecret = r.number+1, r.offset, r.sum, !r.isLegacy
+		at.number = r.number + 1
+		at.offset = r.offset
+		at.previousSum = r.sum
+		at.needsSecret = !r.isLegacy
 	}
 	return at, true, nil
 }

@@ -35,7 +35,9 @@ func (m *versionsModel) lastGroup() uint64 { return uint64(len(m.states) - 1) }
 func (m *versionsModel) save(b storage.Batch) {
 	state := maps.Clone(m.states[m.lastGroup()])
 	if b.Adopt {
-		state, m.staged, m.heldGroup = m.staged, nil, 0
+		state = m.staged
+		m.staged = nil
+		m.heldGroup = 0
 		m.adoptedGroup = m.lastGroup() + 1
 	}
 	if b.Merge {
@@ -142,7 +144,9 @@ func (m *versionsModel) stageRandom(t *testing.T, s storage.Store, r *rand.Rand,
 		m.staged[string(w.Key)] = string(w.Value)
 	}
 	if key := fmt.Sprintf("k%02d", r.IntN(40)); m.staged[key] == "" && r.IntN(2) == 0 {
-		writes, m.staged[key], m.stagedDeletes[key] = append(writes, del(key)), "", true
+		writes = append(writes, del(key))
+		m.staged[key] = ""
+		m.stagedDeletes[key] = true
 	}
 	stage(t, s, note, writes...)
 }

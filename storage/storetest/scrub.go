@@ -26,7 +26,9 @@ func testScrub(t *testing.T, f Factory) {
 			default:
 			}
 			b := storage.Batch{Group: []byte(randomString(i*7%900, i)), Writes: []storage.Write{set(fmt.Sprint(i%40), "v")}}
-			b.DropGroups, b.Adopt, b.Hold = i%3, i == 20, storage.HoldAction(i%3)
+			b.DropGroups = i % 3
+			b.Adopt = i == 20
+			b.Hold = storage.HoldAction(i % 3)
 			if b.Adopt {
 				b.Writes = nil
 			}

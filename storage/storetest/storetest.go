@@ -349,7 +349,9 @@ func testManyWrites(t *testing.T, f Factory) {
 
 func testSaveCopiesInput(t *testing.T, f Factory) {
 	s := open(t, f)
-	group, key, value := []byte("group"), []byte("key"), []byte("value")
+	group := []byte("group")
+	key := []byte("key")
+	value := []byte("value")
 	if err := s.Save(storage.Batch{Group: group, Writes: []storage.Write{{Key: key, Value: value}}}); err != nil {
 		t.Fatal(err)
 	}

@@ -122,7 +122,11 @@ func (c *checker) checkGoFile(source Source) {
 	}
 	c.checkCitations(f)
 	c.checkHeaders(f)
-	if f.isTest || strings.HasPrefix(f.dir, "verification/") {
+	if f.isTest {
+		return
+	}
+	c.checkAssignments(f)
+	if strings.HasPrefix(f.dir, "verification/") {
 		return
 	}
 	c.packages[f.dir] = append(c.packages[f.dir], f)

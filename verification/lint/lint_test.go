@@ -130,6 +130,11 @@ var lintCases = []lintCase{
 	{"error in an if", "", "", goSource("server/x.go", "", "func f() (err error) { if err = f(); err != nil {}; return }")},
 	{"declaration in an if", "", "", goSource("server/x.go", "", "func f() { if n := 1; n > 1 {} }")},
 
+	{"three values", "server/x.go:5: assignment", "own line", goSource("server/x.go", "", "func f(a, b, c int) { a, b, c = 1, 2, 3 }")},
+	{"three constants", "server/x.go:5: assignment", "own line", goSource("server/x.go", "", "const a, b, c = 1, 2, 3")},
+	{"a swap", "", "", goSource("server/x.go", "", "func f(a, b int) { a, b = b, a }")},
+	{"three results", "", "", goSource("server/x.go", "", "func f() (a, b, c int) { a, b, c = f(); return }")},
+
 	{"merge conflict", "docs/x.md:1: conflict", "resolve", withFile(nil, "docs/x.md", strings.Repeat("<", 7)+" HEAD")},
 	{"leftover", "server/x.go:5: leftover", "README", goSource("server/x.go", "", "// TO"+"DO later")},
 	{"leftover in a document", "docs/x.md:1: leftover", "README", []Source{{"docs/x.md", "FIX" + "ME"}}},

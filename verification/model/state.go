@@ -182,7 +182,9 @@ func (r *rules) isExcluded(c int, replied, equal, conflicts set) bool {
 // that nobody has saved.
 func (r *rules) noOpQuorums(s *state, c int, yield func(replied set)) {
 	in, leader := s.instances[c], r.Leaders[c]
-	equal, conflicts, isRuledOut := r.equalVotes(s, c), r.conflicts(s, c), false
+	equal := r.equalVotes(s, c)
+	conflicts := r.conflicts(s, c)
+	isRuledOut := false
 	for x := range r.Leaders {
 		other := s.instances[x]
 		isRuledOut = isRuledOut || conflicts.has(x) && other.isCommand() && !other.deps.has(c) // rule W2

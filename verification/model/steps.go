@@ -125,7 +125,9 @@ func (m *search) isLeading(s *state, c int) bool {
 }
 
 func (m *search) commitFast(s *state, c int) {
-	in, leader, equal := s.instances[c], m.Leaders[c], m.equalVotes(s, c)
+	in := s.instances[c]
+	leader := m.Leaders[c]
+	equal := m.equalVotes(s, c)
 	if m.isSureQuorum(leader, equal) {
 		m.decide(s, fastUnsaved, step{"commits, and does not save,", anyone, c, in.initial})
 	}

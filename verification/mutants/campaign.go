@@ -152,7 +152,9 @@ func (c *campaign) printTable() {
 	for _, r := range c.results {
 		row := []string{r.mutant.name, r.mutant.rule, r.mutant.description, "none", "", "", ""}
 		if r.violation != nil {
-			row[3], row[4], row[5] = r.detector.String(), r.violation.invariant, r.violation.searchLength()
+			row[3] = r.detector.String()
+			row[4] = r.violation.invariant
+			row[5] = r.violation.searchLength()
 		}
 		row[6] = fmt.Sprintf("%.2f", r.cpuTime.Seconds())
 		rows = append(rows, row)

@@ -32,7 +32,9 @@ func parseDetector(text string) (detector, error) {
 	d := detector{dir: words[0], test: words[1], flags: words[2:]}
 	name, value, _ := strings.Cut(words[len(words)-1], "=")
 	if runs, err := strconv.Atoi(value); err == nil && len(d.flags) > 0 {
-		d.flags, d.runsFlag, d.runCount = d.flags[:len(d.flags)-1], name, runs
+		d.flags = d.flags[:len(d.flags)-1]
+		d.runsFlag = name
+		d.runCount = runs
 	}
 	return d, nil
 }

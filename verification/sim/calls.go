@@ -63,7 +63,9 @@ func (c *client) maybeCall(i int) {
 
 // call proposes a call. Other writers of its accounts continue until it has ended, so it must not starve.
 func (c *client) call(i int, request epaxos.Request) {
-	sim, h, footprint := c.sim, c.sim.hosts[i], bankFootprint
+	sim := c.sim
+	h := c.sim.hosts[i]
+	footprint := bankFootprint
 	if request.Number != 0 {
 		footprint = state.SessionFootprint(&request, bankFootprint[:1:1])
 	}

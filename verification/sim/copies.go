@@ -82,10 +82,14 @@ func (sim *simulator) restoreOldCopy(i int, old *memstore.Store, epoch epaxos.Ep
 		}
 	}
 	old.SetFull(false)
-	h.disk, h.copy, h.wipeFault = newDisk(old), &diskCopy{isOld: true, epoch: epoch}, &activeFault{}
+	h.disk = newDisk(old)
+	h.copy = &diskCopy{isOld: true, epoch: epoch}
+	h.wipeFault = &activeFault{}
 	delete(c.reportedPositions, i)
 	c.epoch(epoch).finalPrefix[i] = c.durablyExecuted(i, epoch).Clone() // the others have relied on it
-	c.durableRecords[i], c.peerLogPositions[i], c.effects.forHost(i).order = nil, nil, nil
+	c.durableRecords[i] = nil
+	c.peerLogPositions[i] = nil
+	c.effects.forHost(i).order = nil
 	c.reloadDisk(i, h.disk)
 }
 

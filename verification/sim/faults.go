@@ -187,9 +187,15 @@ func (sim *simulator) heal() {
 	sim.faultsActive, sim.healedAt = false, sim.now
 	sim.hashEvent(eventHeal, 0, nil)
 	sim.tracef("healed")
-	sim.networkFaults, sim.suspicions, sim.transitionFaults = nil, nil, nil
+	sim.networkFaults = nil
+	sim.suspicions = nil
+	sim.transitionFaults = nil
 	for i, h := range sim.hosts {
-		h.pausedUntil, h.crashFault, h.slowTurns, h.slowSync, h.fullDisk = 0, nil, nil, nil, nil
+		h.pausedUntil = 0
+		h.crashFault = nil
+		h.slowTurns = nil
+		h.slowSync = nil
+		h.fullDisk = nil
 		h.clock.setRate(sim.now, sim.baseClockRate(i))
 		h.disk.Store.SetFull(false)
 		if h.node == nil && !h.lost && h.bootCount > 0 {

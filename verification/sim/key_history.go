@@ -61,7 +61,9 @@ type recordingView struct {
 
 func (v *recordingView) Undo() {
 	v.View.Undo()
-	v.keys, v.writes, v.undone = nil, nil, true
+	v.keys = nil
+	v.writes = nil
+	v.undone = true
 }
 
 func (v *recordingView) add(key string, w keyWrite) {
@@ -147,7 +149,9 @@ func (l *keyHistory) positionOf(has func(epaxos.InstanceID) bool) historyPositio
 func (l *keyHistory) valueAt(p *historyPosition) (value string, version uint64, found bool) {
 	if p.lastOverwrite >= 0 {
 		d := &l.writes[p.lastOverwrite]
-		value, version, found = d.value, d.version, d.kind == writePut
+		value = d.value
+		version = d.version
+		found = d.kind == writePut
 	}
 	if len(p.includedAdds) == 0 {
 		return value, version, found

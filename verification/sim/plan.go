@@ -273,7 +273,9 @@ func (p *planner) addConcurrentRecoveries() {
 	}
 	for range 1 + r.IntN(3) {
 		f := p.add(SuspectTwoLeaders, randomDuration(r, at, at+p.roundTrip))
-		f.HostA, f.HostB, f.Duration = leaders.HostA, leaders.HostB, randomDuration(r, 50*time.Millisecond, time.Second)
+		f.HostA = leaders.HostA
+		f.HostB = leaders.HostB
+		f.Duration = randomDuration(r, 50*time.Millisecond, time.Second)
 	}
 	if r.IntN(2) == 0 {
 		p.add(WrongSuspicion, randomDuration(r, at, at+long))
@@ -283,7 +285,9 @@ func (p *planner) addConcurrentRecoveries() {
 // delayType delays a share of the messages of one type during an episode.
 func (p *planner) delayType(kind messageType, during Fault, share float64) {
 	f := p.add(SelectiveDelay, during.At)
-	f.MessageType, f.Intensity, f.Duration = int(kind), share, during.Duration
+	f.MessageType = int(kind)
+	f.Intensity = share
+	f.Duration = during.Duration
 	if share == 0 {
 		p.faults = p.faults[:len(p.faults)-1]
 	}

@@ -12,7 +12,9 @@ const progressTimeout = 3 * time.Minute
 func Run(options Options) (Report, error) {
 	sim := newSimulator(options)
 	sim.run()
-	sim.report.SimulatedTime, sim.report.Fingerprint, sim.report.Seeds = sim.now, uint64(sim.hash), 1
+	sim.report.SimulatedTime = sim.now
+	sim.report.Fingerprint = uint64(sim.hash)
+	sim.report.Seeds = 1
 	sim.report.Finished, sim.report.Trace = sim.err == nil, sim.traceLines
 	if sim.report.IsMeaningful() {
 		sim.report.MeaningfulRuns = 1

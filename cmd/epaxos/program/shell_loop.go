@@ -203,7 +203,9 @@ func (r *repl) rootCommand() *cobra.Command {
 			root.RemoveCommand(cmd)
 		}
 	}
-	root.Short, root.Long, root.Example = "Commands of the shell", shellHelp+cli.ExitHelpSuffix, ""
+	root.Short = "Commands of the shell"
+	root.Long = shellHelp + cli.ExitHelpSuffix
+	root.Example = ""
 	root.AddGroup(&cobra.Group{ID: groupShell, Title: "Control this shell:"})
 	root.AddCommand(r.exitCommand(), r.setCommand(), r.unsetCommand(), r.historyCommand())
 	cli.InstallHelp(root)

@@ -194,7 +194,9 @@ func (r *Reader) describeValue(
 	value, isWhole := r.load(key, v)
 	event, ok := r.event(key, kind, value)
 	if !isWhole {
-		event.Kind, event.Value, ok = execution.EventPut, nil, true
+		event.Kind = execution.EventPut
+		event.Value = nil
+		ok = true
 	}
 	return event, wire.ValueDetails{IsGone: !isWhole, IsLeased: event.IsLeased, ExpiresAt: event.ExpiresAt}, ok
 }

@@ -71,7 +71,9 @@ func (s *scan) run() {
 	}
 	switch {
 	case s.token.Delivered.EncodedBytes() > watch.TokenBytesMax:
-		s.token, s.hasMoved, s.gap = before, false, &s.End
+		s.token = before
+		s.hasMoved = false
+		s.gap = &s.End
 	case s.hasMoved:
 		s.gap = nil
 	case s.gap != nil && s.damage != nil && s.OnDamage != nil:

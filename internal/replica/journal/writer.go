@@ -83,7 +83,9 @@ func (w *Writer) Take(nowMillis uint64, nextEpoch epaxos.Epoch) func(storage.Ref
 		b.end.Executed.Add(w.pending[i].id.Replica, w.pending[i].id.Slot)
 	}
 	b.end.Executed.Merge(&wire.InstanceSet{Epoch: nextEpoch})
-	w.taken, w.pending, w.pendingBytes = b.end, make([]instance, 0, len(w.pending)), 0
+	w.taken = b.end
+	w.pending = make([]instance, 0, len(w.pending))
+	w.pendingBytes = 0
 	return b.encode
 }
 

@@ -88,7 +88,10 @@ func (ps *Set) Find(id epaxos.ReplicaID) *Peer {
 // it stops when the voters reject it.
 func (ps *Set) BeginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.All
-	ps.All, ps.Epoch, ps.Voters, ps.QuorumSize = nil, m.Epoch, m.Voters, m.SlowQuorum()
+	ps.All = nil
+	ps.Epoch = m.Epoch
+	ps.Voters = m.Voters
+	ps.QuorumSize = m.SlowQuorum()
 	for _, member := range members.All() {
 		p := &Peer{}
 		if i := slices.IndexFunc(before, func(p *Peer) bool {
@@ -99,7 +102,9 @@ func (ps *Set) BeginEpoch(members *wire.Members, m *epaxos.Membership) {
 			before = slices.Delete(before, i, i+1)
 		}
 		_, votes := m.Column(member.Replica)
-		p.Member, p.IsVoter, p.Kind = member, votes, CurrentMember
+		p.Member = member
+		p.IsVoter = votes
+		p.Kind = CurrentMember
 		ps.All = append(ps.All, p)
 	}
 	for _, p := range before {
@@ -110,7 +115,9 @@ func (ps *Set) BeginEpoch(members *wire.Members, m *epaxos.Membership) {
 			p.Kind = LaterMember
 		case unassigned && p.Kind == Newcomer && p.Epoch > ps.Epoch:
 		case p.Kind == CurrentMember && (wasVoter || p.Replica == ps.Self):
-			p.Kind, p.WasMember, p.Epoch = RemovedMember, true, min(p.Epoch, ps.Epoch) // as in NoteEpoch
+			p.Kind = RemovedMember
+			p.WasMember = true
+			p.Epoch = min(p.Epoch, ps.Epoch) // as in NoteEpoch
 		default:
 			continue
 		}

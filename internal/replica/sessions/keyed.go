@@ -118,7 +118,9 @@ func (t *Tracker) NextSweep(now, earliest, latest time.Duration) (*wire.Sweep, e
 			}
 		}
 		if err != nil || deletes || sweep.WrongFloorMillis != 0 {
-			s.proposed, s.proposedAt, s.nextAt = sweep, now, now+expiryRetryDelay
+			s.proposed = sweep
+			s.proposedAt = now
+			s.nextAt = now + expiryRetryDelay
 			return &sweep, err
 		}
 	}

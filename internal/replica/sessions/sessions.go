@@ -135,10 +135,14 @@ func (t *Tracker) Quiet() bool {
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
-	t.small, t.large, t.listBytes = expiryQueue{}, expiryQueue{}, map[string]int{}
+	t.small = expiryQueue{}
+	t.large = expiryQueue{}
+	t.listBytes = map[string]int{}
 	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
-	t.recordedBytes, t.keyedBytes, t.cleanUps = map[string]int{}, map[string]int{}, cleanUps{}
+	t.recordedBytes = map[string]int{}
+	t.keyedBytes = map[string]int{}
+	t.cleanUps = cleanUps{}
 	var last *sessionTimer // the records of a session follow its key
 	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {

@@ -42,7 +42,9 @@ func (m *VersionMeter) noteSaved(batch *storage.Batch) {
 		m.largest = max(m.largest, *counter)
 	}
 	if m.largest >= m.bytesMax/periodsPerLimit {
-		m.earlierPeaks, m.largest, m.metadataBytes = m.Reading(), 0, 0
+		m.earlierPeaks = m.Reading()
+		m.largest = 0
+		m.metadataBytes = 0
 		clear(m.counters[:])
 	}
 }

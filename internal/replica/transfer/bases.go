@@ -59,7 +59,9 @@ func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 	if !isUrgent {
 		b.awaitedGroup, b.releaseBefore = 0, 0
 	} else if now-b.awaitedSince >= reclaimTimeout {
-		b.releaseBefore, b.awaitedGroup, b.awaitedSince = b.awaitedGroup, b.Store.ReclaimWaitsFor(), now
+		b.releaseBefore = b.awaitedGroup
+		b.awaitedGroup = b.Store.ReclaimWaitsFor()
+		b.awaitedSince = now
 	}
 }
 
@@ -266,6 +268,8 @@ func (b *Bases) NoteSaved(batch *storage.Batch) {
 		for _, p := range b.destinations.all() {
 			p.base, p.outgoing = savedState{}, outgoing{}
 		}
-		b.sharedBase, b.candidate, b.kept = savedState{}, savedState{}, b.newest()
+		b.sharedBase = savedState{}
+		b.candidate = savedState{}
+		b.kept = b.newest()
 	}
 }

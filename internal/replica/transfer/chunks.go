@@ -159,8 +159,12 @@ func (r *Receiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool
 func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 	at := &r.progress
 	if !r.stateChosen() {
-		at.SinceGroup, at.Origin.Group, at.TotalBytes = c.SinceGroup, c.AtGroup, c.TotalBytes
-		at.Epoch, at.EpochStart, at.Checksum = c.Epoch, c.EpochStart, c.Checksum
+		at.SinceGroup = c.SinceGroup
+		at.Origin.Group = c.AtGroup
+		at.TotalBytes = c.TotalBytes
+		at.Epoch = c.Epoch
+		at.EpochStart = c.EpochStart
+		at.Checksum = c.Checksum
 		r.neededFreeBytes, r.neededForChanges = 0, 0
 		if p := r.Peers.Find(r.source); p != nil {
 			p.LacksState = false
@@ -170,7 +174,9 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 		r.writes, at.LastKey = append(r.writes, storage.Write(w)), w.Key
 		at.Bytes += uint64(len(w.Key) + len(w.Value))
 	}
-	r.writeBytes, r.keyCount, at.Complete = r.writeBytes+chunkBytes(c), r.keyCount+uint64(len(c.Writes)), c.Last
+	r.writeBytes = r.writeBytes + chunkBytes(c)
+	r.keyCount = r.keyCount + uint64(len(c.Writes))
+	at.Complete = c.Last
 }
 
 // stageWrites moves the writes from memory to the store. A few changes stay in memory until they are installed.
@@ -185,7 +191,9 @@ func (r *Receiver) stageWrites(now time.Duration) error {
 	case err != nil:
 		return fmt.Errorf("stage a part of the state: %w", err)
 	default:
-		r.writes, r.writeBytes, r.hasStaged = nil, 0, true
+		r.writes = nil
+		r.writeBytes = 0
+		r.hasStaged = true
 	}
 	return nil
 }

@@ -160,7 +160,9 @@ func (r *Receiver) finishTransfer(now time.Duration) {
 	if r.Replica.Role() == epochs.Learner && r.Peers.NewestEpoch() <= r.progress.Epoch {
 		r.nextTransferAt += learnerRoundInterval
 	}
-	r.needsFullState, r.failedSource, r.lastError = false, 0, ""
+	r.needsFullState = false
+	r.failedSource = 0
+	r.lastError = ""
 	r.completedRounds++
 	r.endTransfer(now)
 }

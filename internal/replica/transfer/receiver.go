@@ -214,7 +214,9 @@ func (r *Receiver) followsAsLearner(p *peers.Peer) bool {
 // last. Thus, different replicas use different sources.
 func (r *Receiver) pickSource(now time.Duration) *peers.Peer {
 	var best *peers.Peer
-	bestScore, first, behind := 0, 0, r.Peers.Self
+	bestScore := 0
+	first := 0
+	behind := r.Peers.Self
 	if r.failedSource > 0 {
 		behind = r.failedSource
 	}
@@ -314,7 +316,9 @@ func (r *Receiver) retryChunk(now time.Duration) {
 // endTransfer forgets the current transfer.
 func (r *Receiver) endTransfer(now time.Duration) {
 	r.lastTransfer = r.incoming.status(now)
-	r.lastTransfer.Source, r.lastTransfer.Full, r.lastTransfer.TotalBytes = 0, false, 0
+	r.lastTransfer.Source = 0
+	r.lastTransfer.Full = false
+	r.lastTransfer.TotalBytes = 0
 	r.incoming = incoming{}
 }
 

@@ -93,7 +93,10 @@ func (s *Sender) mustWait(p *destination, m *epaxos.StateRequest) bool {
 }
 
 func (o *outgoing) continueWith(next epaxos.StateChunk) {
-	o.next, o.active, o.unacked, o.unackedBytes = next, true, nil, 0
+	o.next = next
+	o.active = true
+	o.unacked = nil
+	o.unackedBytes = 0
 }
 
 // acknowledge records that the receiver has all chunks up to a key.
@@ -122,7 +125,9 @@ func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.State
 	c := epaxos.StateChunk{Epoch: e, EpochStart: p.IsVoter, Checksum: s.Store.Checksum(), TotalBytes: s.Store.StateBytes()}
 	o.target, o.isEpochStart = s.bases.newest(), p.IsVoter
 	if p.IsVoter {
-		o.target, c.Checksum, c.TotalBytes = s.bases.epochStart, s.Store.HeldChecksum(), s.Store.HeldBytes()
+		o.target = s.bases.epochStart
+		c.Checksum = s.Store.HeldChecksum()
+		c.TotalBytes = s.Store.HeldBytes()
 	}
 	c.AtGroup = o.target.group
 	switch {
@@ -182,7 +187,10 @@ func (s *Sender) servePeer(now time.Duration, p *destination) {
 		return
 	}
 	c, read := o.next, &o.read.chunk
-	c.Writes, c.Last, c.Unavailable, o.read = read.Writes, read.Last, read.Unavailable, nil
+	c.Writes = read.Writes
+	c.Last = read.Last
+	c.Unavailable = read.Unavailable
+	o.read = nil
 	o.sentAt = now
 	s.Replica.Send(p.Replica, c)
 	for _, w := range c.Writes {

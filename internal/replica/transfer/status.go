@@ -30,7 +30,9 @@ func (r *Receiver) Status(now time.Duration) Status {
 	if r.source != 0 {
 		s = r.incoming.status(now)
 	}
-	s.CompletedRounds, s.LastError, s.NeededFreeBytes = r.completedRounds, r.lastError, r.neededFreeBytes
+	s.CompletedRounds = r.completedRounds
+	s.LastError = r.lastError
+	s.NeededFreeBytes = r.neededFreeBytes
 	if o := r.origin; r.Replica.Role() == epochs.Learner && o != nil {
 		s.Lag = now - r.freshAsOf
 		if p := r.Peers.Find(o.Replica); p != nil && p.LogPosition.Group > o.Group {

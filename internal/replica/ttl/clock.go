@@ -127,7 +127,9 @@ func (c *AgreedClock) Disagree() bool { return c.disagree }
 func (c *AgreedClock) readOwnClock(now time.Duration) {
 	offset := c.wallClock(now) - now
 	if (offset - c.ownOffset).Abs() >= clockStepMin {
-		c.readings, c.agreedEnd, c.nextQuery = nil, 0, 0
+		c.readings = nil
+		c.agreedEnd = 0
+		c.nextQuery = 0
 	}
 	c.ownOffset = offset
 }
@@ -193,7 +195,10 @@ func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
 				continue
 			}
 			if count, end := candidate.countReadings(all); count > len(voters)/2 {
-				c.agreed, c.agreedEnd, c.disagree, width = candidate, end, false, candidate.high-candidate.low
+				c.agreed = candidate
+				c.agreedEnd = end
+				c.disagree = false
+				width = candidate.high - candidate.low
 			}
 		}
 	}

@@ -102,7 +102,9 @@ func (t *timer) put(added *timer) *timer {
 	case added.Key > t.Key:
 		t.right = t.right.put(added)
 	default:
-		added.left, added.right, t = t.left, t.right, added
+		added.left = t.left
+		added.right = t.right
+		t = added
 	}
 	return t.balance()
 }
@@ -122,7 +124,9 @@ func (t *timer) remove(key string) *timer {
 			next = next.left
 		}
 		right := t.right.remove(next.Key)
-		next.left, next.right, t = t.left, right, next
+		next.left = t.left
+		next.right = right
+		t = next
 	}
 	return t.balance()
 }

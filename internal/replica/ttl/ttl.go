@@ -80,7 +80,9 @@ func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
 func (ts *Timers) noteAgreement(now time.Duration) {
 	switch {
 	case !ts.hasAgreed && ts.clock.IsFresh(now):
-		ts.hasAgreed, ts.isLoaded, ts.loadedUpTo = true, false, ""
+		ts.hasAgreed = true
+		ts.isLoaded = false
+		ts.loadedUpTo = ""
 	case ts.hasAgreed && !ts.isLoaded: // if the agreement ends now, the rest of the timers needs the next one
 		_, _, ts.hasAgreed = ts.clock.Bounds(now)
 	}

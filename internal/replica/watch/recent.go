@@ -83,7 +83,9 @@ func (s *segment) changesOf(i int) []execution.Change {
 // pack copies the keys and the small values of the changes that are not packed yet into one block each. Go only frees
 // a span of small objects when all of them are garbage, so a separate key could keep a hundred times its size.
 func (s *segment) pack() {
-	changes, keyBytes, valueBytes := s.changes[s.packedCount:], 0, 0
+	changes := s.changes[s.packedCount:]
+	keyBytes := 0
+	valueBytes := 0
 	for i := range changes {
 		keyBytes += len(changes[i].Key)
 		if len(changes[i].Value) <= packedValueBytesMax {
@@ -124,7 +126,9 @@ func newRecent(bytesMax int) Recent {
 
 // restart clears the recent changes, and sets the instances that have already been executed.
 func (r *Recent) restart(executed wire.InstanceSet) {
-	r.segments, r.bytes, r.executed = nil, 0, executed
+	r.segments = nil
+	r.bytes = 0
+	r.executed = executed
 	r.startSegment()
 }
 

@@ -264,7 +264,9 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		}
 		retry := responseBuilder{recent: b.recent, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
-		b.result, b.bytes, b.err = retry.result, retry.bytes, retry.err
+		b.result = retry.result
+		b.bytes = retry.bytes
+		b.err = retry.err
 		if len(b.result.Events) == 0 {
 			return outcomeStall // all changes that the client needs come after the gap
 		}

@@ -249,7 +249,9 @@ func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, e
 
 // wait adds a poll to the index, where it stays until one of its keys changes.
 func (w *Watches) wait(p *poll) {
-	p.position, p.falseMatches, p.state = w.recent.nextPosition, 0, pollWaiting
+	p.position = w.recent.nextPosition
+	p.falseMatches = 0
+	p.state = pollWaiting
 	w.waiting.add(p)
 }
 
@@ -285,7 +287,9 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
-	w.waiting, w.runnable, w.stalledPolls = pollIndex{}, nil, nil
+	w.waiting = pollIndex{}
+	w.runnable = nil
+	w.stalledPolls = nil
 	return ids
 }
 

@@ -34,7 +34,10 @@ type pinCount struct {
 
 // Restore initializes the tracker after a start. States before the held and the kept ones may be gone.
 func (t *Tracker) Restore(last, held, kept uint64, generation byte) {
-	t.lastGroup, t.heldGroup, t.keptGroup, t.generation = last, held, kept, generation
+	t.lastGroup = last
+	t.heldGroup = held
+	t.keptGroup = kept
+	t.generation = generation
 	t.raiseFloor()
 }
 
@@ -96,7 +99,9 @@ func (t *Tracker) WhileAvailable(since, at uint64, f func(generation byte) error
 func (t *Tracker) Publish(number uint64, batch storage.Batch, generation byte, checksum uint64) (floor uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.lastGroup, t.generation, t.checksum = number, generation, checksum
+	t.lastGroup = number
+	t.generation = generation
+	t.checksum = checksum
 	t.heldGroup = batch.Hold.HeldAfter(t.heldGroup, number, batch.Adopt)
 	if t.heldGroup == number {
 		t.heldChecksum = checksum

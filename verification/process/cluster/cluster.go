@@ -149,7 +149,9 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Name, r.Addr, r.DataDir = settings.Name, settings.Listen, settings.Dir
+	r.Name = settings.Name
+	r.Addr = settings.Listen
+	r.DataDir = settings.Dir
 	r.flags = slices.Clone(c.options.Flags)
 	if c.options.Router != nil { // the configuration file only has the port, so pass the address at the site
 		r.Addr, _ = c.newAddr(int(id) - 1) // never fails with a router
@@ -264,7 +266,8 @@ func (c *Cluster) Join(ctx context.Context, command, name string, flags ...strin
 }
 
 // Restore restores a backup on one more replica, which forms a cluster of its own at the first site. When that serves
-// requests, Restore calls check with its address, unless check is nil. It then kills the replica, and deletes its files.
+// requests, Restore calls check with its address, unless check is nil. It then kills the replica, and deletes its
+// files.
 func (c *Cluster) Restore(ctx context.Context, backup string, check func(addr string)) error {
 	dir := filepath.Join(c.Dir(), "restored")
 	if err := os.RemoveAll(dir); err != nil { // an interrupted run may have left it

@@ -333,7 +333,9 @@ func (w *worker) execute(ctx context.Context, op *wire.Op) error {
 	l := w.load
 	o := lincheck.Operation{Client: w.number, Op: *op, Call: time.Since(l.startedAt)}
 	result, reply, err := w.send(ctx, op)
-	o.Return, o.Outcome, o.Result = time.Since(l.startedAt), wire.OutcomeUnknown, result
+	o.Return = time.Since(l.startedAt)
+	o.Outcome = wire.OutcomeUnknown
+	o.Result = result
 	switch {
 	case err == nil:
 		o.Outcome = wire.OutcomeApplied

@@ -152,10 +152,14 @@ func (b *meteredBuilder) addQuoted(value string) {
 }
 
 func (b *meteredBuilder) addTable(table *lua.LTable, depth int) {
-	length, count, array := 0, 0, true
+	length := 0
+	count := 0
+	array := true
 	table.ForEach(func(key, _ lua.LValue) {
 		n, _ := key.(lua.LNumber)
-		length, count, array = max(length, int(n)), count+1, array && n >= 1 && n == lua.LNumber(int(n))
+		length = max(length, int(n))
+		count = count + 1
+		array = array && n >= 1 && n == lua.LNumber(int(n))
 	})
 	separator := ""
 	if array && count > 0 {

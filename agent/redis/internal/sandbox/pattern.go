@@ -101,7 +101,9 @@ func (m *matcher) matchQuantified(i int, p string) int {
 	case "+":
 		most, rest = len(m.subject), rest[1:]
 	case "*":
-		least, most, rest = i, len(m.subject), rest[1:]
+		least = i
+		most = len(m.subject)
+		rest = rest[1:]
 	case "-":
 		for ; ; i++ {
 			if end := m.match(i, rest[1:]); end != noMatch || i == len(m.subject) || !m.accepts(item, i) {

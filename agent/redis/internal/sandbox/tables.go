@@ -27,7 +27,9 @@ func (vm *Interpreter) indexOrLength(l *lua.LState, i int) int {
 }
 
 func (vm *Interpreter) unpack(l *lua.LState) int {
-	table, first, last := l.CheckTable(1), l.OptInt(2, 1), vm.indexOrLength(l, 3)
+	table := l.CheckTable(1)
+	first := l.OptInt(2, 1)
+	last := vm.indexOrLength(l, 3)
 	if float64(last)-float64(first) >= valuesMax {
 		l.RaiseError("too many results to unpack") // as in Redis
 	}
@@ -51,7 +53,9 @@ func (vm *Interpreter) patchTables(library *lua.LTable) {
 			return largest
 		},
 		"concat": func(l *lua.LState) lua.LValue {
-			table, separator, out := l.CheckTable(1), l.OptString(2, ""), vm.newBuilder(l)
+			table := l.CheckTable(1)
+			separator := l.OptString(2, "")
+			out := vm.newBuilder(l)
 			for i, last := l.OptInt(3, 1), vm.indexOrLength(l, 4); i <= last; i++ {
 				element := table.RawGet(lua.LNumber(i))
 				if !lua.LVCanConvToString(element) {
@@ -150,7 +154,9 @@ func partition(l *lua.LState, table *lua.LTable, low, high int, less func(x, y l
 	if high-low == 2 {
 		return 0, true
 	}
-	pivot, i, j := get(middle), low, high-1
+	pivot := get(middle)
+	i := low
+	j := high - 1
 	for swap(middle, j); ; swap(i, j) {
 		for i++; i <= high+1 && less(get(i), pivot); i++ {
 		}

@@ -66,7 +66,9 @@ was stolen, use "epaxos member remove" and "epaxos member add" instead.` + cli.E
 		Args:    cli.OneArg(identity.CheckName),
 	}
 	c.AddFlags(cmd, catchUpTimeout)
-	c.fFlag, c.eFlag, c.DialTimeout = "auto", "auto", changeTimeout
+	c.fFlag = "auto"
+	c.eFlag = "auto"
+	c.DialTimeout = changeTimeout
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			before := c.members.Named(args[0])

@@ -83,7 +83,9 @@ func printMembers(c *cli.ClientFlags, all []cli.ReplicaStatus) error {
 		list.FastQuorum, list.Format)
 	t := cli.NewTable(c.Env.Stdout, "REPLICA", "NAME", "ADDRESS", "ROLE", "STATE", "EPOCH", "LAG", "SILENT")
 	for _, m := range list.Members {
-		epoch, lag, silent := "-", "-", "-"
+		epoch := "-"
+		lag := "-"
+		silent := "-"
 		if m.Reachable {
 			epoch = fmt.Sprint(m.Epoch)
 		}
@@ -141,7 +143,9 @@ func newMemberJSON(m clients.Member, role clients.Role, newest *server.Status, a
 			continue
 		}
 		if r.Replica == m.Replica {
-			one.Reachable, one.State, one.Epoch = true, formatState(r.Status), r.Status.Members.Epoch
+			one.Reachable = true
+			one.State = formatState(r.Status)
+			one.Epoch = r.Status.Members.Epoch
 			one.Formats, one.AgeMS = r.Status.Formats, r.Status.Transfer.LagMS
 		}
 		if r.Status.Members.Epoch != newest.Members.Epoch {

@@ -102,7 +102,11 @@ func (c *ClientFlags) Source() profile.Source {
 
 // SetSource is the inverse of Source.
 func (c *ClientFlags) SetSource(s profile.Source) {
-	c.Profile, c.Endpoints, c.CA, c.Cert, c.Key = s.File, s.Endpoints, s.CA, s.Cert, s.Key
+	c.Profile = s.File
+	c.Endpoints = s.Endpoints
+	c.CA = s.CA
+	c.Cert = s.Cert
+	c.Key = s.Key
 }
 
 // sourceWithDefaults completes the flags from those of the shell or from the environment, unless --profile is set.

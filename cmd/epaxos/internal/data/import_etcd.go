@@ -124,7 +124,9 @@ func (d *etcdDump) readNext() error {
 
 func (d *etcdDump) add(e *etcdEntry) error {
 	rec := record{key: string(e.Key), value: e.Value, leftOut: cli.Choose(e.Lease != 0, reasonLeased, "")}
-	d.lastKey, d.pending, d.pendingBytes = rec.key, append(d.pending, rec), d.pendingBytes+len(rec.key)
+	d.lastKey = rec.key
+	d.pending = append(d.pending, rec)
+	d.pendingBytes = d.pendingBytes + len(rec.key)
 	d.hasValues = d.hasValues || e.Value != nil
 	switch {
 	case rec.key == "":

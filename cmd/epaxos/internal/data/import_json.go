@@ -115,7 +115,9 @@ func (r *jsonReader) readEntry[E any](use func(*E) error) (err error) {
 	if err := use(&e); err != nil {
 		return err
 	}
-	r.hasEntries, r.current, r.pending = true, nil, 0
+	r.hasEntries = true
+	r.current = nil
+	r.pending = 0
 	return nil
 }
 

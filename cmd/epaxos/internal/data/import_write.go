@@ -55,7 +55,9 @@ func importRecords(
 	finishOldest := func() {
 		g := open[0]
 		<-g.done
-		open[0], open, openBytes = nil, open[1:], openBytes-g.bytes
+		open[0] = nil
+		open = open[1:]
+		openBytes = openBytes - g.bytes
 		for i := range g.records {
 			delete(openKeys, g.records[i].key)
 		}
@@ -88,7 +90,9 @@ func importRecords(
 			if ctx.Err() != nil {
 				break
 			}
-			open, openBytes, g.done = append(open, g), openBytes+g.bytes, make(chan struct{})
+			open = append(open, g)
+			openBytes = openBytes + g.bytes
+			g.done = make(chan struct{})
 			for i := range g.records {
 				openKeys[g.records[i].key] = true
 			}
@@ -240,7 +244,9 @@ func (r *record) isSame(current *clients.Result) bool {
 }
 
 func (s *importSummary) add(g *group) {
-	s.Written, s.Unchanged, s.Unknown = s.Written+g.written, s.Unchanged+g.unchanged, s.Unknown+g.unknown
+	s.Written = s.Written + g.written
+	s.Unchanged = s.Unchanged + g.unchanged
+	s.Unknown = s.Unknown + g.unknown
 	for _, r := range g.skipped {
 		if r.leftOut == "" {
 			s.Expired++

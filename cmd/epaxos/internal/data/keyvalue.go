@@ -111,7 +111,9 @@ func putCommand(env *cli.Env) *cobra.Command {
 	c.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
 	value := c.valueArg()
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
-		put, op, options := client.Put, "put", opts.options()
+		put := client.Put
+		op := "put"
+		options := opts.options()
 		switch {
 		case absent:
 			put, options = client.PutIfAbsent, append(options, clients.WithCurrentValue())

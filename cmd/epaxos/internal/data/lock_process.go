@@ -73,7 +73,10 @@ func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, c
 	defer func() { group.close(grace) }()
 
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = r.Env.ChildStdin(), r.Env.ChildStdout(), r.Env.Stderr, vars
+	cmd.Stdin = r.Env.ChildStdin()
+	cmd.Stdout = r.Env.ChildStdout()
+	cmd.Stderr = r.Env.Stderr
+	cmd.Env = vars
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group.id}
 	cmd.WaitDelay = killDelay
 	defer setForeground(cmd)()

@@ -134,7 +134,9 @@ func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Pag
 		if next, err = read(clients.Span{From: whole.Next, End: span.End}); err == nil {
 			whole.Pairs = append(whole.Pairs, next.Pairs...)
 			whole.Count += next.Count
-			whole.Next, whole.Replica, whole.Fast = next.Next, next.Replica, whole.Fast && next.Fast
+			whole.Next = next.Next
+			whole.Replica = next.Replica
+			whole.Fast = whole.Fast && next.Fast
 			whole.Local = whole.Local && next.Local
 			if whole.Age >= 0 && (next.Age < 0 || next.Age > whole.Age) {
 				whole.Age = next.Age

@@ -154,12 +154,17 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 		"ERRORS")
 	line := func(p *bench.Stats, whole bool) {
 		l := p.Summary()
-		fast, gap, rate, errors := "-", "-", "-", "-"
+		fast := "-"
+		gap := "-"
+		rate := "-"
+		errors := "-"
 		if p.Commands > 0 {
 			fast = fmt.Sprintf("%.1f%%", 100*float64(p.FastCommands)/float64(p.Commands))
 		}
 		if whole {
-			gap, rate, errors = cli.FormatMillis(p.LongestGap), fmt.Sprintf("%.1f", o.Rate(p)), strconv.Itoa(p.Errors())
+			gap = cli.FormatMillis(p.LongestGap)
+			rate = fmt.Sprintf("%.1f", o.Rate(p))
+			errors = strconv.Itoa(p.Errors())
 		}
 		ms := func(v float64) string { return fmt.Sprintf("%.1fms", v) }
 		t.AddRow(p.Name, p.Answered, rate, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.Max), fast, gap,

@@ -126,7 +126,9 @@ func (e *experiment) run(ctx context.Context, env *cli.Env) error {
 		fmt.Fprintln(env.Stderr, "note:", note)
 	}
 	o := e.options
-	o.Command, o.Version, o.Terminal = commandLine("epaxos experiment "+o.Name, e.flags), version.String(), env.Stdout
+	o.Command = commandLine("epaxos experiment "+o.Name, e.flags)
+	o.Version = version.String()
+	o.Terminal = env.Stdout
 	if !e.output.quiet {
 		o.Progress = env.Stderr
 	}
@@ -230,7 +232,9 @@ func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options
 	if err := cli.RefuseFlags(flags, "requires --mode sim", "sync", "cpu", "workers"); err != nil {
 		return err
 	}
-	o.RealRunner, o.Emulation.SyncTime, o.Emulation.CPUPerMessage = live.Run, 0, 0
+	o.RealRunner = live.Run
+	o.Emulation.SyncTime = 0
+	o.Emulation.CPUPerMessage = 0
 	return nil
 }
 
