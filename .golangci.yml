@@ -104,6 +104,9 @@ linters:
             - github.com/epaxos/epaxos/commands
             - github.com/epaxos/epaxos/epaxos
             - github.com/epaxos/epaxos/internal/
+        no-tests: # the program contains nothing of the verification
+          files: [$all, "!$test", "!${base-path}/verification/**"]
+          deny: [{pkg: github.com/epaxos/epaxos/verification, desc: "move what the program needs to internal"}]
         server: # it shares package api with the client
           files: ["${base-path}/server/*.go", "!$test"]
           deny: [{pkg: github.com/epaxos/epaxos/clients, desc: "use package api"}]

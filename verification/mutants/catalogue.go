@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"go/format"
 	"os"
@@ -15,7 +16,6 @@ type mutant struct {
 	rule        string // the violated rule of docs/internals/protocol
 	description string // a description in one sentence
 	knownFrom   string // an implementation or paper with this bug
-	inShortSet  bool   // whether it also runs with -short
 	detectors   []detector
 	edits       []edit
 }
@@ -26,31 +26,47 @@ type edit struct {
 	old, new string
 }
 
-const extension = ".mutant"
-
-// readCatalogue reads all planted bugs in a directory, ordered by name.
+// readCatalogue reads all planted bugs in a directory, which has a file for each section of the protocol.
 func readCatalogue(dir string) ([]mutant, error) {
-	names, err := filepath.Glob(filepath.Join(dir, "*"+extension))
+	paths, err := filepath.Glob(filepath.Join(dir, "*.txt"))
 	if err != nil {
 		return nil, err
 	}
-	var mutants []mutant
-	for _, name := range names {
-		text, err := os.ReadFile(name)
+	var all []mutant
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
-		m, err := parseMutant(string(text))
+		mutants, err := parseSection(string(text))
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		all = append(all, mutants...)
+	}
+	return all, nil
+}
+
+// parseSection parses a file. Each bug begins with a line "=== NAME", and an empty line separates it from the next.
+func parseSection(text string) ([]mutant, error) {
+	text, found := strings.CutPrefix(text, "=== ")
+	if !found {
+		return nil, errors.New(`the file must begin with "=== NAME"`)
+	}
+	var mutants []mutant
+	for part := range strings.SplitSeq(text, "\n=== ") {
+		name, description, _ := strings.Cut(part, "\n")
+		m, err := parseMutant(description)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
-		m.name = strings.TrimSuffix(filepath.Base(name), extension)
+		m.name = name
 		mutants = append(mutants, m)
 	}
 	return mutants, nil
 }
 
-// parseMutant parses a file. It begins with lines of the form "key: value", and indented lines continue the previous
+// parseMutant parses one bug. It begins with lines of the form "key: value", and indented lines continue the previous
 // one. Then each edit follows, as sections "--- file", "--- old" and "--- new".
 func parseMutant(text string) (mutant, error) {
 	var m mutant
@@ -94,8 +110,6 @@ func (m *mutant) parseField(line string) error {
 		m.description = value
 	case "source":
 		m.knownFrom = value
-	case "short":
-		m.inShortSet = value == "yes"
 	case "detector":
 		d, err := parseDetector(value)
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 // options contains the flags.
 type options struct {
 	namePattern  *regexp.Regexp
-	short        bool
+	part         int // negative for all parts
 	allDetectors bool
 	verbose      bool
 	cpuLimit     time.Duration
@@ -23,7 +23,7 @@ type options struct {
 func main() {
 	o := options{}
 	pattern := flag.String("run", "", "only mutants whose name matches this regular expression")
-	flag.BoolVar(&o.short, "short", false, "only the few that are marked short")
+	flag.IntVar(&o.part, "part", -1, "only the twentieth of the mutants that this number selects")
 	flag.BoolVar(&o.allDetectors, "every", false, "run all detectors of a mutant, even after one has found it")
 	flag.BoolVar(&o.verbose, "v", false, "print each violation")
 	flag.DurationVar(&o.cpuLimit, "budget", time.Minute, "the processor time that one detector may take")
@@ -47,9 +47,10 @@ func run(o options, pattern string) (err error) {
 		return err
 	}
 	c := campaign{options: o, root: root, out: os.Stdout}
-	all = slices.DeleteFunc(all, func(m mutant) bool {
-		return !o.namePattern.MatchString(m.name) || o.short && !m.inShortSet
-	})
+	if o.part >= 0 {
+		all = selectPart(all, o.part)
+	}
+	all = slices.DeleteFunc(all, func(m mutant) bool { return !o.namePattern.MatchString(m.name) })
 	if len(all) == 0 {
 		return fmt.Errorf("no mutant matches %q", pattern)
 	}
@@ -68,6 +69,16 @@ func run(o options, pattern string) (err error) {
 	}
 	c.printTable()
 	return c.summarize()
+}
+
+// partCount is the number of runs of CI that plant all bugs between them.
+const partCount = 20
+
+// selectPart returns one of partCount parts, by any number. Neighbours stay together, because they share the builds of
+// their tests.
+func selectPart(all []mutant, number int) []mutant {
+	part := number % partCount
+	return all[part*len(all)/partCount : (part+1)*len(all)/partCount]
 }
 
 // moduleRoot returns the next directory above with a go.mod.

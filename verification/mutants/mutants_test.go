@@ -50,7 +50,10 @@ func TestCatalogue(t *testing.T) {
 	if longtest.Pick(false, true) {
 		checker = newTypeChecker(t, root)
 	}
+	names := map[string]bool{}
 	for _, m := range mutants {
+		require.False(t, names[m.name], "two bugs have the name %s", m.name)
+		names[m.name] = true
 		t.Run(m.name, func(t *testing.T) {
 			prefix := m.rule[:1]
 			if m.rule == "none" {
@@ -218,4 +221,13 @@ func TestSurvivorsFailTheCampaign(t *testing.T) {
 	if !row.MatchString(out.String()) {
 		t.Errorf("no row for A in\n%s", &out)
 	}
+}
+
+func TestPartsContainEachBugOnce(t *testing.T) {
+	_, all := catalogue(t)
+	var joined []mutant
+	for part := range partCount {
+		joined = append(joined, selectPart(all, 3*partCount+part)...)
+	}
+	require.Equal(t, all, joined)
 }
