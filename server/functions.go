@@ -154,7 +154,9 @@ func (f *slowFunction) noteEnded() {
 }
 
 // read is state.Query for a call, whose function may hang. The node does not know of it, so the deadline is here.
-func (r *functionRunner) read(saved state.Reader, unsaved state.Unsaved, m *state.Machine, req *request) ([]byte, error) {
+func (r *functionRunner) read(
+	saved state.Reader, unsaved state.Unsaved, m *state.Machine, req *request,
+) ([]byte, error) {
 	query := state.ForecastOf(saved, unsaved, m, req.Footprint, r.NewMutex())
 	defer query.Close()
 	var result []byte

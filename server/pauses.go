@@ -19,8 +19,8 @@ type threadUsage struct {
 	diskWaits     int64 // reads of mapped files that were not in memory
 }
 
-// pauseMeter finds the pauses of one goroutine, by comparing the time that passes with that of its thread. Its zero value
-// finds none.
+// pauseMeter finds the pauses of one goroutine, by comparing the time that passes with that of its thread. Its zero
+// value finds none.
 type pauseMeter struct {
 	readUsage func() threadUsage // nil unless it is measuring
 

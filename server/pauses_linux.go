@@ -15,5 +15,8 @@ func readThreadUsage() threadUsage {
 	// Neither call fails with these arguments.
 	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &clock)
 	_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage)
-	return threadUsage{processorTime: time.Duration(clock.Nano()), diskWaits: int64(usage.Majflt)} //nolint:unconvert // 32 bits
+	return threadUsage{
+		processorTime: time.Duration(clock.Nano()),
+		diskWaits:     int64(usage.Majflt), //nolint:unconvert // it has 32 bits on some systems
+	}
 }

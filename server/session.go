@@ -81,7 +81,9 @@ const leaseAttemptsMax = 10
 
 // retryIfKeysAttached returns the done function for a request that closes or inspects a session. It proposes the
 // request again if it had no effect because of keys that were not in its footprint (rule T3).
-func (s *Server) retryIfKeysAttached(req *request, done func(wire.ClientResponse, error)) func(wire.ClientResponse, error) {
+func (s *Server) retryIfKeysAttached(
+	req *request, done func(wire.ClientResponse, error),
+) func(wire.ClientResponse, error) {
 	attempts := 0
 	return func(reply wire.ClientResponse, err error) {
 		if err != nil {

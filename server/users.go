@@ -76,7 +76,8 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 		return err
 	}
 	read := make(chan error, 1)
-	s.inbox.catchUpWithRights(&request{deadline: deadline, done: func(_ wire.ClientResponse, err error) { read <- err }}, "")
+	done := func(_ wire.ClientResponse, err error) { read <- err }
+	s.inbox.catchUpWithRights(&request{deadline: deadline, done: done}, "")
 	// We wait even if the client leaves, so that the limit for connections also limits these reads.
 	if err := <-read; err != nil {
 		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)

@@ -196,7 +196,8 @@ func (c *conn) executeAndPoll(p []byte) (n int) {
 	began, invocationCount := time.Now(), len(c.pendingInvocations)
 	c.encodePending()
 	c.gatherCount = 0
-	if wait := min(time.Since(began)/3, gatherTimeMax); invocationCount >= gatherInvocationsMin && wait > 4*pollTime && !c.closing {
+	wait := min(time.Since(began)/3, gatherTimeMax)
+	if invocationCount >= gatherInvocationsMin && wait > 4*pollTime && !c.closing {
 		n, _ = c.receive(p, time.Now().Add(pollTime))
 		if n > 0 { // the next read repeats an error
 			c.gatherCount, c.gatherUntil = invocationCount*3/4, time.Now().Add(wait)

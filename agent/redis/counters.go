@@ -29,7 +29,8 @@ func increment(sign int64) func(request) invocation {
 		if sign < 0 && delta == math.MinInt64 {
 			return errorInvocation(respError("ERR decrement would overflow"))
 		}
-		return singleOpInvocation(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
+		increment := op{kind: opIncrement, key: r.key(1), delta: sign * delta}
+		return singleOpInvocation(increment, func(result clients.Result) reply {
 			switch sum, err := intOf(result); {
 			case err != nil:
 				return errNotInteger

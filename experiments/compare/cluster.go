@@ -112,9 +112,11 @@ func (c *cluster) awaitKeys(ctx context.Context, member int, prefix string, coun
 	})
 }
 
-// repeatAt repeats an attempt at a member until it is done. After an error, it connects again, because clients pause for
-// up to seconds before they do so themselves.
-func (c *cluster) repeatAt(ctx context.Context, member int, attempt func(context.Context, store) (done bool, _ error)) error {
+// repeatAt repeats an attempt at a member until it is done. After an error, it connects again, because clients pause
+// for up to seconds before they do so themselves.
+func (c *cluster) repeatAt(
+	ctx context.Context, member int, attempt func(context.Context, store) (done bool, _ error),
+) error {
 	const pause, attemptLength = 100 * time.Millisecond, 300 * time.Millisecond
 	var s store
 	try := func() (done bool, err error) {

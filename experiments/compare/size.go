@@ -33,7 +33,8 @@ func compareSize(ctx context.Context, o *options) error {
 	defer t.print(os.Stdout) // even if it is not complete
 	var clusters []*cluster
 	for i, side := range t.sides {
-		c := &cluster{side: side, dir: filepath.Join(o.dir, fmt.Sprint("size ", i)), network: network{basePort: o.basePort + 10*i}}
+		dir := filepath.Join(o.dir, fmt.Sprint("size ", i))
+		c := &cluster{side: side, dir: dir, network: network{basePort: o.basePort + 10*i}}
 		defer c.close()
 		if err := c.form(ctx, 1); err != nil {
 			return fmt.Errorf("start %s: %w", side.name, err)

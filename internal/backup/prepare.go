@@ -22,8 +22,8 @@ type Prepared struct {
 }
 
 // Prepare calls Check for the backup in a stream, or at a path if the stream is nil. If necessary, it makes a private
-// copy in os.TempDir, which Close removes. The same backup always gives the same digest. report receives lines about the
-// progress.
+// copy in os.TempDir, which Close removes. The same backup always gives the same digest. report receives lines about
+// the progress.
 func Prepare(
 	ctx context.Context, path string, in io.Reader, report func(line string), visit func(*wire.SnapshotPart) error,
 ) (*Prepared, error) {
@@ -75,8 +75,8 @@ func (p *Prepared) Close() error {
 	return os.Remove(p.Path)
 }
 
-// withInput calls use with a stream, or with the file if that is nil. Its reads fail when ctx ends, even if it waits for
-// the other end of a pipe.
+// withInput calls use with a stream, or with the file if that is nil. Its reads fail when ctx ends, even if it waits
+// for the other end of a pipe.
 func (p *Prepared) withInput(ctx context.Context, stream io.Reader, use func(io.Reader) error) error {
 	in, out := io.Pipe()
 	defer in.Close()

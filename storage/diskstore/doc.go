@@ -58,8 +58,8 @@
 //   - We verify the manifest and the index of each table before Badger opens them, and each block before Badger first
 //     reads it, because Badger ignores such damage.
 //   - Reading a value of the state verifies its checksum. The meta record contains the end of the value log.
-//   - Scrub finds damage while the store is running. It also compares all keys with the checksum in the log, which detects
-//     keys that are missing or have an old value. Open does the same for a small directory, and for a copy.
+//   - Scrub finds damage while the store is running. It also compares all keys with the checksum in the log, which
+//     detects keys that are missing or have an old value. Open does the same for a small directory or a copy.
 //
 // This cannot detect that the directory was erased or replaced with an older copy, because its mark would match.
 // Store.IsCopy reports a copy of the files, but only the peers know whether it is old, because they remember how long

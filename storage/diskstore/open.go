@@ -16,8 +16,9 @@ import (
 // checked. Groups checks the rest. A replica must not vote before it has read all groups.
 //
 // Open returns ErrEmpty if no replica has been created in the directory, and ErrForeign if it belongs to a different
-// one. It may also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system. Usually, it
-// reads only the ends of the tables (summaries.go), so damage in them may only be found by a later read, or by Scrub.
+// one. It may also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system. Usually,
+// it reads only the ends of the tables (summaries.go), so damage in them may only be found by a later read, or by
+// Scrub.
 func Open(o Options) (*Store, error) {
 	o, err := o.withDefaults()
 	if err != nil {

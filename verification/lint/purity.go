@@ -16,7 +16,8 @@ var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
 	"internal/wire", "internal/share", "internal/admission", "internal/steps", "internal/replica",
 	"experiments/paxos", "internal/replica/journal", "internal/replica/watch",
-	"internal/replica/epochs", "internal/replica/peers", "internal/replica/sessions", "internal/replica/snapshots", "internal/replica/transfer", "internal/replica/ttl",
+	"internal/replica/epochs", "internal/replica/peers", "internal/replica/sessions",
+	"internal/replica/snapshots", "internal/replica/transfer", "internal/replica/ttl",
 }
 
 // impureImports lists packages that perform I/O or whose results depend on the environment. If a path ends in "/", it

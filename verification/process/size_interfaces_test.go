@@ -15,7 +15,7 @@ import (
 // This file lists the short operations that TestSize times through each interface.
 
 // A timedOperation is one operation through one interface. It gets a random key, and a prefix of that key which about
-// a hundred keys have.
+// fifty keys have: the nearest number that hex digits allow.
 type timedOperation struct {
 	operation, through string
 	run                func(key, prefix string) error
@@ -85,7 +85,7 @@ func readHistory(ctx context.Context, client *clients.Client, key string) error 
 
 // medianTime repeats an operation for about a second, but at least three times.
 func (o timedOperation) medianTime(t *testing.T, c *sizedCluster) time.Duration {
-	const keysPerPrefix = 100
+	const keysPerPrefix = 50
 	digits := max(0, int(math.Round(math.Log2(float64(c.keyCount)/keysPerPrefix)/4)))
 	var times []time.Duration
 	for start := time.Now(); len(times) < 3 || len(times) < 200 && time.Since(start) < time.Second; {

@@ -12,7 +12,8 @@ import (
 // This file shows the progress of commands that go through all keys of a span.
 
 // SpanProgress reports on standard error how many keys of a span are done. Nobody knows how many it has, so once a
-// command has run for some seconds, the rest is counted in the background. That is several times as fast as any command.
+// command has run for some seconds, the rest is counted in the background. That is several times as fast as any
+// command.
 type SpanProgress struct {
 	meter   *progress.Meter
 	ctx     context.Context

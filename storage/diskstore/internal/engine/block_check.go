@@ -15,13 +15,14 @@ import (
 	"github.com/dgraph-io/ristretto/v2"
 )
 
-// This file verifies each block of the tables that a start has found, just before Badger first reads it. So a start need
-// not read the tables, and yet no lookup, iterator or compaction sees a damaged block (decision "A start reads no
+// This file verifies each block of the tables that a start has found, just before Badger first reads it. So a start
+// need not read the tables, and yet no lookup, iterator or compaction sees a damaged block (decision "A start reads no
 // tables").
 //
 // Badger has an option for this, but takes a damaged block for the end of its table. It has no hook either. However, it
-// asks its block cache before it reads a block, and a cache calls a hash function of our choice with the ID of the table
-// and the index of the block. So these tables get a cache that stores nothing, and whose hash function is the check.
+// asks its block cache before it reads a block, and a cache calls a hash function of our choice with the ID of the
+// table and the index of the block. So these tables get a cache that stores nothing, and whose hash function is the
+// check.
 
 // blockChecker knows which blocks have been verified. It is safe for concurrent use.
 type blockChecker struct {

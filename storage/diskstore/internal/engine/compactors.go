@@ -11,7 +11,8 @@ func (db *DB) setCompactors(count int) {
 	db.Flatten(func() bool { return true }) // it stops the compactors, and starts the configured number when it ends
 }
 
-// storeUnobserved sets an option of Badger. A flush may be copying all options at this moment, but does not use this one.
+// storeUnobserved sets an option of Badger. A flush may be copying all options at this moment, but does not use this
+// one.
 //
 //go:norace
 //go:noinline

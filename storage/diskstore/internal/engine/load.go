@@ -16,9 +16,9 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// This file writes sorted entries as finished tables of the last level. With commits, each entry would pass a log, a skip
-// list, a flush and a compaction for each level, which takes many times as long. Badger has no call that adds a table
-// (docs/internals/upstream.md), so we close it, add the tables to its manifest, and open it again.
+// This file writes sorted entries as finished tables of the last level. With commits, each entry would pass a log, a
+// skip list, a flush and a compaction for each level, which takes many times as long. Badger has no call that adds a
+// table (docs/internals/upstream.md), so we close it, add the tables to its manifest, and open it again.
 
 // loadDirName is where the tables are built. Badger would delete them in its own directory, or reuse their IDs.
 const loadDirName = "load"
@@ -120,8 +120,8 @@ func (l *Loader) Abort() error {
 	return os.RemoveAll(l.dir)
 }
 
-// Finish adds all entries at once, and returns the database that replaces the loader's. That one is closed, even after an
-// error. No table of its last level may overlap the entries, and nobody else may be using it.
+// Finish adds all entries at once, and returns the database that replaces the loader's. That one is closed, even after
+// an error. No table of its last level may overlap the entries, and nobody else may be using it.
 func (l *Loader) Finish() (*DB, error) {
 	err := errors.Join(l.endTable(), l.awaitTable(), l.db.Close())
 	if err == nil {

@@ -23,8 +23,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // This file verifies tables. Badger ignores one with a damaged index, and treats a damaged block as the end of its
 // table. Without these checks, keys could disappear, or old values could return, without an error.
 //
-// A table consists of blocks, the index, the length of the index (4 bytes), the checksum of the index, and the length of
-// this checksum (4 bytes). A block consists of entries, their checksum, and the length of the checksum (4 bytes).
+// A table consists of blocks, the index, the length of the index (4 bytes), the checksum of the index, and the length
+// of this checksum (4 bytes). A block consists of entries, their checksum, and the length of the checksum (4 bytes).
 
 // flushedMarks describes the newest commit in some tables.
 type flushedMarks struct {
