@@ -4,6 +4,10 @@ import (
 	"cmp"
 )
 
+// The last checks before a request is proposed: is there room for what it would add? For example, its user may have
+// reached the quota, or the disks may be nearly full. Only the proposing replica checks this. Execution must not,
+// because replicas execute unrelated commands in different orders, and would refuse different ones.
+
 // admit returns an error if the user of a request has no room for what the request would add to the state (rule
 // U7).
 func (n *Node) admit(r *Request) error {

@@ -8,9 +8,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The anchor and its deputies (rules P8, P9 and N9 of docs/internals/protocol). They are in the state beside the
-// members, and not among them, so that clients who change the members neither see nor drop them. Only a Reconfigure
-// that ends an epoch writes them, so all voters of the next epoch read the same.
+// The anchor is the voter that leads the writes of busy keys. It and its deputies send their votes to all voters, so
+// that such a write takes one round trip from any region. The core finds the best choice. This file proposes it, and
+// stores it (rules P8, P9 and N9 of docs/internals/protocol).
+//
+// The choice is in the state beside the members, and not among them, so that clients who change the members neither see
+// nor drop it. Only the command that ends an epoch writes it, so all voters of the next epoch read the same.
 
 // anchorKey is their key in epaxos.SpaceControl. Its value is the ID of the anchor, which may be 0, followed by those
 // of the deputies.

@@ -10,7 +10,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// What a save contains.
+// What a save contains. It always has the new log records, such as votes. Now and then, it also has the applied state:
+// the keys that commands have written since, and a mark for each of these commands. The keys can wait, because a
+// replica that crashes executes the unmarked commands again. So a key that is written many times is saved only once.
 
 // unsavedChanges contains the records and changes that have not been saved yet.
 type unsavedChanges struct {

@@ -9,6 +9,10 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
+// One goroutine does all the work of a replica, so a long backlog of commands must not keep it from voting. Each turn
+// therefore has a budget of work, time and bytes, and leaves the rest to the next one. The measured time is also
+// charged to the users who have caused it, so that the server knows whom to slow down under load.
+
 // unsavedEntryBytes is the size of an entry of state.Unsaved, which shares its key and its value.
 const unsavedEntryBytes = 72
 

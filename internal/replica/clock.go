@@ -9,7 +9,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The agreed time, and how far this replica may be behind (rules E6 and E7 of docs/internals/protocol).
+// A replica does not trust its own wall clock. It reads those of the other voters, and uses the time on which a
+// majority agrees. This file exchanges these readings, and dates each request with the result.
+//
+// The replies also say which instances each voter knows. From that, a replica learns how far it may be behind. If it
+// executes a write a minute late, it then knows that a minute of the TTL may have passed (rules E6 and E7 of
+// docs/internals/protocol).
 
 // lagCheck finds out until when this replica has executed all instances that another voter knows (rule E7).
 type lagCheck struct {

@@ -11,6 +11,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// Keeps the log short. Once all voters have executed a command, nobody needs its records, and the oldest log groups can
+// go. The log is only ever deleted from its beginning, so that a hole in it always means damage. If a few records that
+// are still needed hold back many obsolete groups, they are first written again at the end.
+
 // CompactionConfig configures when old log groups are deleted (rule K7 in docs/internals/protocol).
 type CompactionConfig struct {
 	// The oldest groups are deleted once GroupsMin of them are obsolete, or once these have BytesMin. A deletion saves a

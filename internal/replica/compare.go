@@ -10,7 +10,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Voters compare the checksums of their states at a snapshot (rule Q9 in docs/internals/protocol).
+// All replicas must reach the same state, but a bug or faulty memory could make one differ without any error. So the
+// voters regularly take a snapshot, and send each other its checksum. One that differs from a majority stops, instead
+// of serving wrong data (rule Q9 in docs/internals/protocol).
 
 // ErrDiverged means that a majority of the voters agrees on a state, and that this replica has another one.
 var ErrDiverged = errors.New("the state of this replica differs from that of the majority; replace the replica")

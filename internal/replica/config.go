@@ -13,6 +13,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// What a node gets from its caller: its identity, its store, its limits, and functions for all that it cannot do
+// itself, such as writing in the background. The server and the simulator supply different ones, and so run the same
+// node.
+
 // Config configures a node.
 type Config struct {
 	ID          epaxos.ReplicaID

@@ -8,8 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Control commands change the members, the users or the snapshots, or do work that the replicas have proposed
-// themselves. The state machine does not see them.
+// Executes control commands, which are for the service itself. They change the members, the users or the snapshots, or
+// do work that the replicas have proposed, such as deleting expired keys. They are ordered like any other command, so
+// all replicas execute them with the same result. The state machine does not see them.
 
 // executeControl executes a control request. All replicas reject an invalid request.
 func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.Result, error) {

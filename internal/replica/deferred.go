@@ -7,7 +7,10 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 )
 
-// Requests that need a larger budget, from their deferral until they are executed again (rule X12).
+// A request begins with a small budget of bytes that it may read and write. If it needs more, for example because it
+// reads a large value, all replicas undo it: it is deferred. Its leader then proposes it again with a larger budget,
+// but only a few such requests at a time. Otherwise, a burst of short requests could commit minutes of work, and all
+// others would wait for it (rule X12 of docs/internals/protocol).
 
 // accessOverheadBytes is the approximate memory for a deferred request per access, besides its payload and keys.
 const accessOverheadBytes = 128

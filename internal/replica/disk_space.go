@@ -11,7 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Quotas and nearly full disks (rules U9 and U10 of docs/internals/protocol).
+// Deleting data needs disk space, too, so a replica must refuse new data before its disk is full. This file turns the
+// free space into one of four levels, each of which allows less. Voters tell each other their levels, because all of
+// them must store what one accepts (rules U9 and U10 of docs/internals/protocol).
 
 var (
 	// ErrDiskLow means that the remaining disk space of this replica, or of a voter without which it has no quorum, is

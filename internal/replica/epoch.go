@@ -12,7 +12,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// The current epoch, and its beginning (rules M1 and M4 of docs/internals/protocol).
+// An epoch is the time between two changes of the members. Each has a new core and a new graph, so that votes of the
+// old members can never count for the new ones. This file has the data of the current epoch, and begins one: it finds
+// out whether this replica is a voter in it, and sets up all that depends on the members (rules M1 and M4 of
+// docs/internals/protocol).
 
 // Role is the role of a replica in its current epoch.
 type Role = epochs.Role

@@ -9,7 +9,12 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// The end of an epoch, and what is kept of it (rules M2 to M9 and M16 of docs/internals/protocol).
+// An epoch ends when a replica executes a valid Reconfigure, the command that contains the next members. The replica
+// saves its state, begins the next epoch, and proposes its unfinished commands again there. For a while, it keeps the
+// old decisions and this state for peers that are behind.
+//
+// A voter also ends an epoch without changing the members, to free what it has kept for a voter that is down. That is a
+// renewal (rules M2 to M9 and M16 of docs/internals/protocol).
 
 // markEpochEnd is markExecuted for a Reconfigure that ends the epoch. The rest of its component is never executed (rule
 // M3).

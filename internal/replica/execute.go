@@ -13,6 +13,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The last part of a turn. The graph puts the committed commands in order, the state executes them, and the requests of
+// this replica's clients get their answers. Then the reads and watches are served that have waited for these commands.
+// All of this stops when the turn has used up its budget, and continues in the next one.
+
 // Answer is the result of an executed proposal.
 type Answer struct {
 	Proposal epaxos.ProposalID

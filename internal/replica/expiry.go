@@ -10,7 +10,10 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/ttl"
 )
 
-// The deletes of expired keys, and the requests that wait for them (rules E4 and E8 of docs/internals/protocol).
+// Only a command deletes a key whose TTL has ended, so that all replicas agree on when it is gone. Until then, nobody
+// must use it: a login code must not stay valid just because its delete is behind a backlog. So a request for such a
+// key waits here, and the delete is proposed at once. Writes also wait here while the replica does not know the time
+// yet (rules E4 and E8 of docs/internals/protocol).
 
 // expiryWait is the state of a request that must not see overdue keys.
 type expiryWait struct {

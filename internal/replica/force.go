@@ -12,6 +12,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The last resort if most voters are lost for good: "epaxos force-new-cluster" turns the directory of one replica into
+// a new cluster. This file first finds out which commands that would lose, so that the operator can choose the best
+// directory. It then makes the replica the only member of a new lineage.
+
 // Survivor is a replica that continues alone after its cluster has permanently lost the quorum. It does not
 // communicate.
 type Survivor struct {

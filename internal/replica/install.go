@@ -10,6 +10,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// A replica that is new or far behind gets the state of a peer, instead of executing all that it has missed. When
+// package transfer has received all of it, this file saves it in one transaction. If it belongs to a later epoch, the
+// node then drops what it has in memory, and begins that epoch.
+
 // installReceived installs a state that has been received completely, if there is one. It is the last part of a turn,
 // and appends the answers to proposals that end because of this.
 func (n *Node) installReceived(answers []Answer) ([]Answer, error) {

@@ -8,9 +8,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A voter that is cut off from its quorum refuses requests with ErrIsolated (rule L16). Only replies to our own
-// messages show that a peer can be reached. Heartbeats and gossip do not: they also arrive over a link that only works
-// in one direction, and even a peer that cannot vote sends heartbeats.
+// A voter that is cut off from its quorum refuses requests, so that its clients can turn to another region. If it
+// proposed their writes, these could take effect hours later, and overwrite newer values (rule L16 of
+// docs/internals/protocol).
+//
+// Only replies to our own messages show that a peer can be reached. Heartbeats and gossip do not: they also arrive over
+// a link that only works in one direction, and even a peer that cannot vote sends heartbeats.
 
 // ErrIsolated is returned while no quorum has replied for Config.IsolationTimeout.
 var ErrIsolated = wire.RefuseForNow(wire.CodeIsolated, "the replica is cut off from a quorum")

@@ -6,7 +6,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Requests with an idempotency key (rules O11 to O14 of docs/internals/protocol).
+// A client can give a write an idempotency key, such as the ID of an order. If it sends the write again within an hour,
+// it gets the recorded result, and nothing happens twice. To delete such a record later, we must know its age. So this
+// file refuses the write while there is no agreed time, and proposes the deletes (rules O11 to O14 of
+// docs/internals/protocol).
 
 // ErrKeyNeedsTime means that a request with an idempotency key could not be dated.
 var ErrKeyNeedsTime = wire.RefuseForNow(wire.CodeUnavailable, "an idempotency key needs the time, but the clocks of a "+

@@ -8,7 +8,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The limits of a node. Packages calls, peers, epochs and transfer have their own.
+// The limits of a node stand together here, with their reasons, because many of them depend on each other. The packages
+// below this one have their own.
 
 // A turn.
 

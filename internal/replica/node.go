@@ -18,8 +18,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Node is one replica. It is not safe for concurrent use. This file has its inputs, which only change memory. Save and
-// Execute complete a turn.
+// Node contains all parts of a replica. This file has its main inputs: the writes of clients, the messages of peers,
+// and the time. They only change memory. Save and Execute then complete the turn, so that one sync serves many inputs.
+
+// Node is one replica. It is not safe for concurrent use.
 type Node struct {
 	config   Config
 	programs programs

@@ -8,7 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The messages and decisions of the core wait in the node until their records are saved.
+// A vote must not leave before it is on disk, or a crash could erase what a peer has counted. So the messages and
+// decisions of the core wait in the node until their records are saved. This file takes them from the core, and
+// releases them: the messages to the caller, and the decisions to Execute.
 
 // takeReady adds the output of the core to what the next save covers.
 func (n *Node) takeReady() {

@@ -6,7 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/admission"
 )
 
-// The pressure of the voters, by which the server limits restricted users (rule U8).
+// A voter is under pressure if it cannot keep up, for example with executing commands. It tells the others in its
+// gossip, because their clients cause its work as much as its own do. The servers then slow down restricted users until
+// the pressure ends (rule U8 of docs/internals/protocol).
 
 // pressureState holds the causes of pressure that no other part of the node remembers.
 type pressureState struct {

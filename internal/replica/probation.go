@@ -13,6 +13,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A replica whose disk was replaced with an old copy has forgotten votes, and cannot notice that by itself. So its
+// peers remember how far its log has reached, and tell it in their hello, the first message on a connection. After each
+// start, the replica is on probation: it does not vote until enough hellos have shown that nothing is missing (rule S8
+// of docs/internals/protocol).
+//
+// This file also checks the rest of a hello, such as whether the peer belongs to this cluster.
+
 // LogPosition returns the end of this replica's log. All peers remember it. States that were installed one after
 // another on probation count as one group, so that they cannot hide a lost vote (rule M10).
 func (n *Node) LogPosition() wire.LogPosition {

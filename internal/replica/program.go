@@ -9,7 +9,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Which state machine and commands the members must have (section Y of docs/internals/protocol).
+// An application can build its own program, with further commands or another state machine. A replica that runs the
+// wrong one would compute other results than its peers. So the state names the state machine of the cluster, and a
+// replica with another one stops (section Y of docs/internals/protocol).
 
 // programs compares the program of this replica with that of the cluster.
 type programs struct {

@@ -5,7 +5,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// How a request gets from Node.Propose to the core.
+// The last steps of a request on its way to the core: it is admitted, gets the keys that depend on the current state,
+// and is dated. The node also has requests of its own, for example to end a silent session. They take the same way, but
+// their IDs are marked, because no client waits for their results.
 
 // proposeNow passes a request to the core, if its user has room for it.
 func (n *Node) proposeNow(r *waitingRequest) error {

@@ -11,7 +11,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Reads that are not commands (section Q of docs/internals/protocol).
+// Most reads need no command and no write to a disk. They wait until this replica has executed enough, and then read
+// its state. What is enough depends on the consistency: for a stale read, nothing; for a session read, what its client
+// has seen before; for a linearizable one, what a majority knows (read_point.go).
+//
+// A read of a few keys runs within the turn. Larger ones get a pinned state, and run in another goroutine (section Q of
+// docs/internals/protocol).
 
 // ErrTooManyReads means that too many reads are waiting.
 var ErrTooManyReads = wire.RefuseForNow(wire.CodeOverloaded, "too many reads are under way; try again later")

@@ -8,8 +8,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A linearizable read requests a read point, and waits until this replica has executed up to it. If the attempt fails,
-// the read tries again or becomes a command (rules Q1 to Q3 and Q10 in docs/internals/protocol).
+// A linearizable read must see every write that was acknowledged before it began. So it asks a majority which commands
+// on its keys they know. That is its read point, and it waits until this replica has executed them.
+//
+// This is not always enough. For example, replicas execute the writes of two keys in different orders, so a read of
+// both fails if one changes meanwhile. It then tries again, or becomes a command (rules Q1 to Q3 and Q10 in
+// docs/internals/protocol).
 
 // attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
 // succeed, it proposes the read as a command instead, and returns the error of Propose.

@@ -9,6 +9,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// The reads that wait at this replica, and what each of them waits for. The queue also notes which counters were added
+// to meanwhile. Replicas execute additions in different orders, so a linearizable read of such a counter must begin
+// again.
+
 // readQueue contains the reads that are not commands and do not have a result yet.
 type readQueue struct {
 	waiting      []pendingRead                               // reads in the order in which they are checked

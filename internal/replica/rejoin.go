@@ -8,6 +8,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A voter that returns after an outage may need a while to execute what it has missed. Its clients would wait for as
+// long, although other replicas could serve them at once. So it repeatedly notes what its peers have executed. If it
+// cannot reach that point within a short time, it refuses requests until it can.
+
 // ErrCatchingUp is returned while a voter that rejoins is too far behind to serve requests soon (rule L18).
 var ErrCatchingUp = wire.RefuseForNow(wire.CodeUnavailable,
 	"the replica is catching up with the others: use another one")

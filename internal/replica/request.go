@@ -6,6 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A request as the server passes it to the node: the part that goes to the other replicas, and a description of the
+// keys that it uses. The server describes it beforehand, so that the event loop need not decode the payload.
+
 // Request is a write or a read, as Node.Propose and Node.Read take it.
 type Request struct {
 	Proposal epaxos.ProposalID

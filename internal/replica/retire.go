@@ -6,7 +6,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// A replica that was removed keeps running while the other members need it (rule M12 in docs/internals/protocol).
+// A replica that was removed must not stop at once. It may be the only one that knows the end of the old epoch, or has
+// the state with which the new one begins. This file says when the others no longer need it (rule M12 in
+// docs/internals/protocol).
 
 // NoteRemovalReportedBy records that a peer rejected this replica because it was removed.
 func (n *Node) NoteRemovalReportedBy(now time.Duration, by epaxos.ReplicaID) {

@@ -5,7 +5,9 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/peers"
 )
 
-// How a message gets from Node.Deliver to the part that handles it.
+// Passes each message of a peer to the part that handles it. Most are for the core. But replicas do not begin an epoch
+// at the same moment, so a message may belong to the next one, and must wait, or to the previous one, for which we only
+// report decisions. Clocks, checksums and state transfers have messages of their own.
 
 // step routes a message by its type and epoch: to the state transfer, the buffer for the next epoch, the previous
 // epoch, or the core.

@@ -9,7 +9,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// A save has three stages:
+// A replica must have its votes on disk before it sends them, but a sync takes milliseconds. So the write runs in
+// another goroutine, and the node continues meanwhile. A save has three stages:
 //
 //  1. Save puts the records since the last save into one batch (batch.go), and passes its write to Config.StartWrite.
 //     The messages and decisions that rely on these records wait (outputs.go).

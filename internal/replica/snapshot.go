@@ -12,6 +12,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// A snapshot lets a client read the state of one moment in many requests, for example for a backup. It is a command, so
+// all replicas agree on that moment. A replica that executes it saves its state, and has the store keep that readable.
+// This file does so, and serves the reads. Package snapshots decides how long the state is kept.
+
 // createsSnapshot reports whether a control request creates a snapshot.
 func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
 	if !f.IsControl() || f.EndsEpoch() {

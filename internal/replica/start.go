@@ -15,6 +15,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// Creates a node from what its last run has left in the store. The saved keys may be older than the log, so the node
+// replays the log: it restores its votes and decisions, and executes the commands that have no executed mark yet. The
+// node then begins on probation.
+
 // New creates a node and replays the log into a new core.
 func New(config Config) (*Node, error) {
 	if _, forcing, err := config.Store.Get(controlKey(forcingKey)); forcing || err != nil {

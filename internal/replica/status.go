@@ -11,6 +11,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// What the server can ask a node, apart from the answers to requests. It needs this for status reports and metrics, to
+// explain why a request was slow, and to estimate the cost of one before it starts.
+
 // Status is the state of a replica for operators.
 type Status struct {
 	Role             Role

@@ -10,6 +10,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// After a restore, machines of the old cluster may boot again, form a quorum, and acknowledge writes that the new
+// cluster never gets. So while a member is silent, the server asks who runs at its address. If that is the same member
+// in a later lineage, this replica stops for good.
+
 // ErrSuperseded means that a member has gone on to a later lineage of the cluster (rule J11).
 var ErrSuperseded = errors.New("the cluster has a later lineage")
 

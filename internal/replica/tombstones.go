@@ -11,9 +11,12 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// A deleted key leaves a tombstone with its version, which must be collected later (rules X8 and X9 in
-// docs/internals/protocol). The first voter that is neither suspected nor behind does this. If two replicas do it at
-// the same time, some work is repeated, but this is harmless.
+// A deleted key leaves a tombstone with its last version, so that it never gets the same version again. To keep
+// tombstones from piling up, a command raises the floor, above which all new keys begin. The tombstones up to the floor
+// are then useless, and further commands delete them (rules X8 and X9 in docs/internals/protocol).
+//
+// This file scans the tombstones in rounds, and proposes these commands. The first voter that is neither suspected nor
+// behind does so. If two do it at the same time, some work is repeated, but this is harmless.
 
 // ErrTooManyTombstones means that a request could add data, and that its user must first wait for the collection.
 var ErrTooManyTombstones = wire.RefuseForNow(wire.CodeOverloaded,

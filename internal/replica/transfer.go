@@ -6,7 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/transfer"
 )
 
-// The part of the node in state transfers. Package transfer moves the states, and install.go makes one the replica's.
+// What connects the node to package transfer, which copies the state to a member that is new or far behind. The node
+// passes it its messages and ticks, and shows it no more of itself than it needs. install.go makes a received state the
+// replica's own.
 
 type (
 	// TransferConfig configures the speed of state transfers.

@@ -8,7 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The rights of users (section U of docs/internals/protocol).
+// Checks the rights of users, and changes them. They are part of the replicated state, so this replica may lack the
+// newest ones, and a write is checked again when it executes. A change also ends what could outlive the old rights:
+// watches, and after the loss of a right the user's sessions and snapshots (section U of docs/internals/protocol).
 
 // CheckAdmin returns state.Forbidden if a user is not an administrator, according to the state that this replica has
 // executed.

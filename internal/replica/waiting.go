@@ -8,9 +8,12 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/calls"
 )
 
-// waitingRequests contains the commands that the node has accepted, but cannot pass to the core yet. Each waits for a
-// condition, is admitted again, and is then proposed. Each condition has its own queue, because it has its own order.
-// Cancelling a request, and ending all of them, is the same for all.
+// Some requests are accepted, but must not be proposed yet. For example, one of their keys has just expired, and its
+// delete must come first. The node keeps them here. They have no instance, so they can still be cancelled, or refused
+// if the replica loses its quorum.
+
+// waitingRequests contains the requests that wait. Each waits for a condition, is admitted again, and is then proposed.
+// Each condition has its own queue, because it has its own order.
 type waitingRequests struct {
 	byProposal map[epaxos.ProposalID]*waitingRequest
 

@@ -5,7 +5,9 @@ import (
 	"time"
 )
 
-// The limits for functions and places (rules Y7 and Y8).
+// The limits for functions and places. They bound how long one slow function of an application can delay the event
+// loop, its own client, and the other writers of its keys (rules Y7 and Y8).
+
 const (
 	// WaitMax is how long the event loop waits for a function, and after how much waiting a turn begins no further one. It
 	// is above the usual pauses of a busy machine, and far below the time after which peers suspect a replica.

@@ -2,7 +2,8 @@ package epochs
 
 import "time"
 
-// The limits and timeouts for the previous and the next epoch.
+// The limits and timeouts for the previous and the next epoch. They only affect how fast a replica catches up: one that
+// misses a message gets it again, or installs a state.
 
 // previousEpochRetention is how long the decisions of the previous epoch are kept, and messages are accepted from the
 // members that were removed with it. A member that is down for longer must install a state.

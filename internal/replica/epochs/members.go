@@ -8,6 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// The roles that a replica can have, and where the applied state contains the members. They are an ordinary entry, so
+// whoever receives a state also receives the members that belong to it.
+
 // Role is the role of a replica in its current epoch.
 type Role uint8
 

@@ -4,6 +4,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// Replicas begin an epoch at slightly different times, so the first messages of the new one can arrive too early.
+// Dropping them would be safe, but clients would then wait for a repetition after each change of the members. So we
+// keep them, up to a limit.
+
 // NextBuffer keeps messages of the next epoch from peers that have already begun it (rule M15).
 type NextBuffer struct {
 	epoch    epaxos.Epoch // the epoch of all messages

@@ -8,6 +8,10 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/peers"
 )
 
+// When this replica has begun an epoch, some peers may still be in the one before, and wait for decisions that only we
+// have. So we keep the old core for a while. It no longer votes, but tells them its decisions. That is much cheaper
+// than sending them a state.
+
 // Previous is what a replica keeps of the epoch before its own. It tells lagging peers that this epoch has ended, and
 // sends them its decisions.
 type Previous struct {

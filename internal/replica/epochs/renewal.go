@@ -7,10 +7,12 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/peers"
 )
 
-// Renewal decides when to propose a new epoch with the same members. A voter that is down or too slow keeps the others
-// from deleting commands and earlier states. A renewal frees them, and the absent voter must then catch up by a state
-// transfer. A renewal also frees disk space, and leaves a format level that is no longer served (rule M16 in
-// docs/internals/protocol).
+// No replica can delete a command before all voters have executed it, so one voter that is down would fill the memory
+// of the others. A renewal ends this: it begins a new epoch with the same members, and the commands of the old one can
+// go. The absent voter later catches up by a state transfer (rule M16 in docs/internals/protocol).
+
+// Renewal decides when to propose a renewal. Besides commands, that frees the earlier states that are kept for other
+// voters. It also leaves a format level that is no longer served.
 type Renewal struct {
 	peers       *peers.Set
 	retainBytes int

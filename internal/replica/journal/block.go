@@ -13,6 +13,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// Writes and reads the frame of a block, whose layout is in doc.go. The head and the body have separate checksums, so
+// that a search can trust a head without reading the much larger body.
+
 const (
 	blockVersion = 2
 	headerBytes  = 1 + 4*4

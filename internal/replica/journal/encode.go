@@ -11,7 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// How the instances of one save become blocks. This runs beside the event loop, while the store syncs its log.
+// Turns the changes of one save into blocks. With each change, it records who has made it and when, and the value
+// before it, because history shows these and an undo needs them. This runs beside the event loop, while the store syncs
+// its log.
 
 // batch is the work of one save.
 type batch struct {

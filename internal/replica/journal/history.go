@@ -11,7 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// History is a watch that begins at a time, tells more about each change, and continues behind a gap (rule H13).
+// Reads a page of history, as "epaxos history" shows it. That is a scan like the one for a watch, but it begins at a
+// time, and tells more about each change, such as its user and the old value. Where changes are missing, it reports the
+// gap, and continues behind it (rule H13).
 
 // History returns a page of history. The token is nil for the first one. through must be within End.
 func (r *Reader) History(

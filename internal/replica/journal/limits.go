@@ -1,5 +1,7 @@
 package journal
 
+// The sizes of blocks and buffers, and how much one request may read. None of them is part of the format.
+
 const (
 	// blockBytes is the size from which a block ends with its current instance. A page that ends within a block reads it
 	// again, and names its instances one by one in the token.

@@ -8,6 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Answers the poll of a watch from the files. That is for a client that was away for so long that its next changes have
+// left the memory. If the files lack them, too, the client must read the current values instead.
+
 // page limits a response. The first change always fits.
 type page struct{ count, countMax, bytes, bytesMax int }
 

@@ -14,6 +14,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The search that watches and history share. A token says which instances a client has received. The scan finds the
+// first block with others, visits their changes, and adds them to the token. It may only use a block if the token has
+// all that came before it. Otherwise, changes are missing, and it reports a gap instead of skipping them.
+
 // Reader reads the files up to a mark. It is immutable, so any goroutine may use it.
 type Reader struct {
 	Files      storage.Journal // nil if the replica keeps none

@@ -10,6 +10,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// Collects the changes of executed commands, and hands them to the save that marks these commands as executed. So after
+// a crash, each command is either in the files, or is executed again and added then.
+
 // Options configures a Writer.
 type Options struct {
 	Exclude    []string // prefixes of the keys that get no entries (rule H14)

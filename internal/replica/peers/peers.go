@@ -11,6 +11,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Each Peer has what one replica has last told us. The Set answers the questions that need all of them, such as "can we
+// reach a quorum?", "has our epoch ended elsewhere?" and "is it our turn to propose the work that one voter must do?".
+
 // Peer contains the state of a member, as far as it has been reported to this replica. There is also one for the
 // replica itself.
 type Peer struct {

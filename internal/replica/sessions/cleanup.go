@@ -8,8 +8,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The list of a lease keeps the keys that were deleted or put again without it (rule T2). An inspection removes them. A
-// few cheap puts can cause one that reads hundreds of keys on every replica, so the clean-ups are paced.
+// A lease has a list of the keys that were put with it. A key stays in this list when it is deleted, or put again
+// without the lease, so a lease whose keys come and go would become full (rule T2). This file notices that, and
+// proposes an inspection of the lease, which removes such keys. A few cheap puts can cause one that reads hundreds of
+// keys on every replica, so these clean-ups are paced.
+
 const (
 	// A list is cleaned up if it is half full, and contains at least detachedKeysMin keys that are no longer attached.
 	// Long keys count as several (bytesPerLoadUnit). In a full list, one detached key is enough.

@@ -9,6 +9,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Ends the sessions and leases whose clients have been silent for longer than their TTL. Each voter measures this with
+// its own clock, but only a command ends a session, so that all replicas agree. The first live voter proposes it. The
+// others wait a little longer, and only do so if that voter has failed to.
+
 // If thousands of sessions expire at once, they must not keep the replicas busy. So we limit the load of the expiries
 // that we have proposed. A unit is one key to delete.
 const (

@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// A heap of the sessions, by the time at which we propose their end. There can be tens of thousands, so a tick must
+// only look at the overdue ones. The queue also remembers which ends are in flight, so that their work can be limited.
+
 // expiryQueue is a heap of timers, with the earliest end first.
 type expiryQueue struct {
 	timers       []*sessionTimer

@@ -9,7 +9,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The records of idempotency keys: their limit, and the sweeps that delete them (rules O13 and O14).
+// The result of a write with an idempotency key is recorded for an hour, and no client can delete it. So this file
+// limits these records for each user, and plans the sweeps: commands that delete the old ones. The records are divided
+// into 256 shards, and a round of sweeps goes through one after the other (rules O13 and O14).
 
 const (
 	// KeyLifetime is how long an idempotency key counts. A longer time would lower the rate of writes that fits into

@@ -8,6 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Each lease has a list of its keys, which takes space besides the keys themselves, and also keeps deleted ones. A user
+// could thus fill the disk without reaching the quota. So we count the lists of each user, and limit them separately.
+
 // ListsExceedQuota reports whether a request can add to the lists of a user's leases, although they are too large (rule
 // U9). Lists also keep deleted keys (rule T2), so they may exceed the quota by the limit for recorded results.
 func (t *Tracker) ListsExceedQuota(u *wire.User, f epaxos.Footprint) bool {

@@ -6,6 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A purge erases the traces of some keys, also from recorded results and from the lists of leases. The Tracker counts
+// both for each user, so a purge passes through it.
+
 // ExecutePurge is state.State.Purge. The results and the keys of lists that it removes no longer count for their users.
 func (t *Tracker) ExecutePurge(instance epaxos.InstanceID, purge *wire.Purge) (next []byte, err error) {
 	var leases epaxos.Footprint

@@ -8,6 +8,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A session records the result of each request, so that a retry gets the same one. Only a checkpoint of its client
+// deletes these records. So that a client without checkpoints cannot fill the disks, we count the records of each user,
+// and refuse new requests above a limit.
+
 // RecordedResultBytesMax limits the recorded results in all sessions of one user (rule O10).
 const RecordedResultBytesMax = 128 << 20
 

@@ -16,6 +16,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// While a snapshot is pinned, the store cannot free anything that is overwritten. So the Registry limits how many there
+// are, how long they last, and how much may be written meanwhile. It remembers why it has dropped one, so that a client
+// that still reads it gets a useful error.
+
 // Config limits the states that can be kept for reads by a replica. Zero values mean the defaults.
 type Config struct {
 	CountMax int // number of snapshots; default DefaultMax

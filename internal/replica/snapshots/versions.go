@@ -2,6 +2,10 @@ package snapshots
 
 import "github.com/epaxos/epaxos/storage"
 
+// While an earlier state stays readable, the store keeps every later version of each key. Badger holds all versions of
+// one key in memory during a compaction, so a single busy counter could exhaust it. This file estimates how large the
+// versions of the busiest key have become, without a counter for each key.
+
 const (
 	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
 	versionCounters = 1024
@@ -13,7 +17,7 @@ const (
 )
 
 // VersionMeter measures how much the key that is overwritten most often adds to an earlier state. Badger keeps all
-// versions of a key in one table, and builds five tables at a time in memory, so each kept state must limit them.
+// versions of a key in one table, and builds five tables at a time.
 //
 // The meter counts the bytes for each hash of a key, and begins a new period when one counter is large. Its reading is
 // the sum of the largest counters of all periods. So no key has grown by more than the difference of two readings and

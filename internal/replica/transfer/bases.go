@@ -14,8 +14,11 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// The base of a member is an earlier state of this replica that the member includes. As long as the store keeps it, the
-// member only needs the changes since (rule M17 in docs/internals/protocol).
+// A voter that was down for a minute should not have to copy the whole state. So for each member, the store keeps an
+// earlier state that this member is known to include: its base. The member then only needs the changes since.
+//
+// A base keeps all that was overwritten after it on the disk. This file moves the bases forward while their members
+// keep up, and gives up those that cost too much (rule M17 in docs/internals/protocol).
 
 // savedState identifies a state in the store. The zero value is no state.
 type savedState struct {

@@ -14,7 +14,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// How a Receiver collects the chunks of a transfer.
+// How a Receiver collects the chunks of a transfer. They can arrive twice or out of order, so each names the key after
+// which it continues. The writes are staged: saved apart from the replica's own state, which stays intact until all
+// have arrived. If the disk has no room for them, the transfer ends early.
 
 // OnStateChunk keeps a chunk until SaveChunks gets to it. It ignores duplicates, and the chunks of other transfers.
 func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.StateChunk) {

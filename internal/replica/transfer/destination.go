@@ -6,6 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/peers"
 )
 
+// The Sender and the Bases remember some things about each peer, such as how far its transfer has come. Package peers
+// knows nothing of transfers, so we keep a list beside its own, and follow its changes.
+
 // destination is a peer, together with what this replica keeps in order to send it states.
 type destination struct {
 	*peers.Peer

@@ -13,6 +13,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The end of a transfer. Much can have changed while it ran, so we check that this replica still needs the state, and
+// that the members in it fit. The store then installs it at once, and only if the result has the checksum of the
+// source. If it has not, the next transfer copies the whole state.
+
 // Errors that wrap errNotInstallable explain why a received state cannot be used.
 var errNotInstallable = errors.New("the received state cannot be installed")
 

@@ -2,7 +2,8 @@ package transfer
 
 import "time"
 
-// The limits and timeouts of transfers.
+// The limits and timeouts of transfers. They let a transfer fill a long link, and replace a source that has failed, but
+// not one that is only slow.
 
 // The sender.
 

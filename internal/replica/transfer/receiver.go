@@ -11,6 +11,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The receiver drives a transfer. It decides when this replica needs a state: if it has none, if it is a learner, or if
+// it is a voter that is stuck in an epoch that has ended. It then chooses a source, asks again for lost chunks, and
+// turns to another source if that one stays silent.
+
 // Receiver fetches the state of a peer, or its changes. They are staged in the store until they are complete,
 // unless they are small. A learner regularly requests the changes since its last transfer.
 type Receiver struct {

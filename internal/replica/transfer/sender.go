@@ -12,6 +12,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The source of a transfer. It sends a peer only the changes if it still has a state that the peer includes, and
+// otherwise all keys. The chunks are read in another goroutine, because that can take seconds. A rate limits all
+// transfers together, and a window keeps each from overrunning its receiver.
+
 // Sender sends the applied state to peers that request it, at a limited rate.
 type Sender struct {
 	Env

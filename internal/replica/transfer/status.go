@@ -7,6 +7,9 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/epochs"
 )
 
+// A transfer of a large state can take hours. So operators can see how far it has come, how fast it is, and why the
+// last one has failed.
+
 // Status describes the incoming and outgoing state transfers.
 type Status struct {
 	Source          epaxos.ReplicaID // the sender of the current transfer, or 0

@@ -11,6 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// What the sender, the receiver and the bases share: their settings, the size of a chunk, and their view of the
+// replica. That view is a small interface, so a transfer can neither change the epoch nor disturb the core.
+
 // Replica is what transfers need from the replica that runs them.
 type Replica interface {
 	Role() epochs.Role

@@ -8,6 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Many keys can expire at once, so one command deletes a whole batch of them. Only a few batches are in flight at a
+// time. The keys that a request waits for have batches of their own, so that it does not wait for a backlog of others.
+
 const (
 	batchBytesMax = 32 << 10 // size of the keys in one command
 	batchesMax    = 8        // batches in flight for each purpose

@@ -7,6 +7,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// A replica that restarts must know how much of each TTL has passed, and only a wall clock can tell. But one wrong
+// clock must not expire keys early. So each voter reads the clocks of the others, and only uses a time on which a
+// majority agrees.
+
 const (
 	// ClockTolerance is the width of the interval that must contain the wall clocks of a majority. It includes the round
 	// trips in which they were read.

@@ -7,8 +7,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// After a start, the timers are read from the state over many ticks, in the order of their keys. A request waits for
-// the timers of its ranges (rule E8).
+// After a start, the timers must be read from the state. There can be millions, so this is spread over many ticks, in
+// the order of their keys. Meanwhile, a request for one key loads that timer at once, and one for a range waits until
+// its timers are loaded (rule E8).
 
 const timersLoadedPerTick = 4096
 

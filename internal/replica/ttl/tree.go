@@ -7,12 +7,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// We need to know both "which timer ends next?" and "has a key in this range expired?". A heap only answers the first.
+// So the timers form a balanced tree by key, in which each node also knows the earliest end below it.
+
 // never is later than the end of any TTL.
 const never = time.Duration(math.MaxInt64)
 
-// timer measures the TTL of one key. It is also a node of an AVL tree that is sorted by key. Each node knows the
-// earliest ends below it, so the overdue keys of a range are found without visiting any others. The nil timer is the
-// empty tree.
+// timer measures the TTL of one key. It is also a node of the AVL tree. The nil timer is the empty tree.
 type timer struct {
 	wire.Timer
 	expiresAt time.Duration

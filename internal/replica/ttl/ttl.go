@@ -13,6 +13,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A timer starts when this replica executes the write that sets a TTL, and runs on the monotonic clock. So it is never
+// early, and a step of the wall clock does not affect it. Only a replica that has restarted or is behind would be far
+// too late. It uses the agreed time to subtract the part of the TTL that it has missed.
+
 // Config configures the expiry of keys.
 type Config struct {
 	MemoryBytes int       // memory for timers; the default is DefaultBytes

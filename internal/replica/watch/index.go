@@ -7,8 +7,12 @@ import (
 	"strings"
 )
 
+// Thousands of polls can wait for a change, and each write must wake those that watch its key. Comparing it with all of
+// them would slow down every write. So the polls are in a tree of prefixes: a write of "users/7" does not visit a watch
+// of "orders/".
+
 // pollIndex finds the waiting polls whose ranges may contain a key. It is a radix tree of the common prefixes of their
-// ranges, so a write does not look at the watches of unrelated keys and prefixes. The zero value is empty.
+// ranges. The zero value is empty.
 type pollIndex struct {
 	prefix   string
 	polls    []*poll      // those with exactly this prefix; except at the root, it has one or there are two children

@@ -10,6 +10,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// The newest changes stay in memory, in the order of execution, so that most polls need no disk. Replicas execute in
+// different orders, so a client cannot name a position in this list. It names the set of instances that it has
+// received. To find where it must continue, the list is cut into segments, and each has the set of instances before it.
+
 // Recent contains the last executed instances and their changes. If its size limit is exceeded, it drops the oldest.
 //
 // Invariant: there is at least one segment. Each segment starts where the previous one ends, and contains the set of

@@ -6,6 +6,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Builds the response to one poll: the changes that its token lacks, or the current values for a new watch, and the
+// next token. That token must cover exactly what the client then has. With more, the client would miss changes, and
+// with less, it would get some twice. This is most difficult if a page ends within a command, or the token becomes too
+// large.
+
 const (
 	// TokenBytesMax limits the size of the tokens that a replica creates. Clients may extend them while a response is
 	// being processed. A gap in the executed instances takes about two bytes.

@@ -7,9 +7,11 @@ import (
 	"strings"
 )
 
-// Most changes in the recent changes can be those of another user. If each poll had to read them, a user with many
-// watches would use up its time, fall further behind, and read even more. So a search that has read changes in vain
-// adds them to segment.byKey, and later searches skip them. Writes pay nothing for this.
+// Finds the recent changes of the keys that a poll watches. Most changes can be those of another user. If each poll had
+// to read them, a user with many watches would use up its time, fall further behind, and read even more. So a search
+// that has read changes in vain adds them to a sorted index, segment.byKey, and later searches skip them. Writes pay
+// nothing for this.
+
 const (
 	// A search extends byKey if it has read this many changes in vain that are not in it. The last segment still
 	// grows, and each extension moves all of byKey.
