@@ -40,8 +40,9 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 // the votes of a slow disk would wait.
 func (n *Node) postponesState() bool {
 	const delayFactor, versionsUsedMin = 5, 1.0 / 16
-	mayWait := len(n.unsaved.executed) > 0 && n.compactor.plan == nil && n.diskLevel == spaceAmple &&
-		n.now-n.unsaved.stateSavedAt < delayFactor*n.config.WriteBackDelay
+	freesSpace := n.compactor.plan != nil || n.diskLevel != spaceAmple
+	wasSavedRecently := n.now-n.unsaved.stateSavedAt < delayFactor*n.config.WriteBackDelay
+	mayWait := len(n.unsaved.executed) > 0 && !freesSpace && wasSavedRecently
 	keepsVersions := max(n.bases.VersionsUsed(), n.snapshots.AdminVersionsUsed()) > versionsUsedMin
 	hasSlowDisk := n.isVoter() && n.epaxos.HasSlowDisk()
 	return mayWait && (keepsVersions || hasSlowDisk)
@@ -51,8 +52,9 @@ func (n *Node) postponesState() bool {
 // commands have to wait as well, so that the writes of a command are always in the same batch as its mark (rule S6).
 func (n *Node) buildBatch(withState bool) {
 	u := &n.unsaved
-	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.holdAction != storage.HoldKeep ||
-		u.releaseStates || n.diskLevel != spaceAmple)
+	changesState := len(u.executed) > 0 || u.holdAction != storage.HoldKeep
+	freesSpace := n.compactor.plan != nil || u.releaseStates || n.diskLevel != spaceAmple
+	withState = withState && (changesState || freesSpace)
 	u.dirty = len(u.executed) > 0 && !withState // dirtySince stays as it is for marks that are still unsaved
 	if u.recordCount == 0 && !withState {
 		return

@@ -45,7 +45,8 @@ func (n *Node) upToDateAt() time.Duration {
 func (n *Node) stepClock(p *peers.Peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.ClockQuery:
-		if reply, ok := n.clock.Answer(n.now, m); ok && !n.onProbation() && p.IsMember() && n.isVoter() {
+		mayReply := n.isVoter() && !n.onProbation() && p.IsMember()
+		if reply, ok := n.clock.Answer(n.now, m); ok && mayReply {
 			reply.Epoch, reply.HighestSlots = n.members.Epoch, n.core.HighestSlots()
 			n.send(p.Replica, reply)
 		}
@@ -63,7 +64,8 @@ func (n *Node) stepClock(p *peers.Peer, m epaxos.Message) bool {
 // startLagCheck starts the check for a voter with its reply, unless one is running.
 func (n *Node) startLagCheck(from epaxos.ReplicaID, m *epaxos.ClockReply) {
 	column, votes := n.membership.Column(from)
-	if !n.isVoter() || !votes || m.Epoch != n.members.Epoch || len(m.HighestSlots) != n.membership.N() {
+	isOfThisEpoch := m.Epoch == n.members.Epoch && len(m.HighestSlots) == n.membership.N()
+	if !n.isVoter() || !votes || !isOfThisEpoch {
 		return
 	}
 	if c := &n.lagChecks[column]; c.slots == nil {

@@ -69,8 +69,9 @@ func (n *Node) measureStorage() {
 // isReclaimUrgent reports whether freeing space matters more than the states that we keep for other members. At the
 // first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
 func (n *Node) isReclaimUrgent() bool {
-	return n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now) ||
-		n.isVoter() && n.peers.EpochSuperseded()
+	needsSpace := n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now)
+	isBehind := n.isVoter() && n.peers.EpochSuperseded()
+	return needsSpace || isBehind
 }
 
 // FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
@@ -85,7 +86,7 @@ func (n *Node) quorumDiskLevel() diskLevel {
 	var working [spaceCritical + 1]int
 	fullest := n.diskLevel
 	for _, p := range n.peers.All {
-		if !p.IsVoter || p.Replica == n.config.ID {
+		if !n.isOtherVoter(p) {
 			continue
 		}
 		fullest = max(fullest, diskLevel(p.DiskLevel))
@@ -102,6 +103,9 @@ func (n *Node) quorumDiskLevel() diskLevel {
 	}
 	return fullest
 }
+
+// isOtherVoter reports whether a peer votes in this epoch, and is not this replica itself.
+func (n *Node) isOtherVoter(p *peers.Peer) bool { return p.IsVoter && p.Replica != n.config.ID }
 
 // noteDiskReport records the gossip of a voter about its disk. Even a replica with a full disk, which ignores all else,
 // does this, so that it can tell its operator whether the others still work.
@@ -121,7 +125,7 @@ func (n *Node) isQuiet(p *peers.Peer) bool {
 // quietVoters returns the other voters whose gossip is overdue. Only a voter receives gossip.
 func (n *Node) quietVoters() (quiet []epaxos.ReplicaID) {
 	for _, p := range n.peers.All {
-		if n.isVoter() && p.IsVoter && p.Replica != n.config.ID && n.isQuiet(p) {
+		if n.isVoter() && n.isOtherVoter(p) && n.isQuiet(p) {
 			quiet = append(quiet, p.Replica)
 		}
 	}
@@ -134,7 +138,7 @@ func (n *Node) lowDisks() (low []epaxos.ReplicaID) {
 		low = append(low, n.config.ID)
 	}
 	for _, p := range n.peers.All {
-		if p.IsVoter && p.Replica != n.config.ID && diskLevel(p.DiskLevel) != spaceAmple {
+		if n.isOtherVoter(p) && diskLevel(p.DiskLevel) != spaceAmple {
 			low = append(low, p.Replica)
 		}
 	}

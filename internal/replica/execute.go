@@ -137,8 +137,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
 	n.pressure.backlogSince = cmp.Or(n.pressure.backlogSince, n.now)
 	for b := n.newBudget(); n.executes(); {
-		if max(n.state.UnsavedBytes(), n.journal.PendingBytes()/2) >= n.config.UnsavedBytesMax ||
-			n.state.UnsavedCount() >= n.config.UnsavedWritesMax {
+		if n.hasTooMuchUnsaved() {
 			n.workLeft = n.saves() && !n.Saving()
 			break
 		}
@@ -167,6 +166,12 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		b.lap() // its save is mainly for the writes of others
 	}
 	return answers, nil
+}
+
+// hasTooMuchUnsaved reports whether execution must pause until the state has been saved.
+func (n *Node) hasTooMuchUnsaved() bool {
+	bytes := max(n.state.UnsavedBytes(), n.journal.PendingBytes()/2)
+	return bytes >= n.config.UnsavedBytesMax || n.state.UnsavedCount() >= n.config.UnsavedWritesMax
 }
 
 // savesAtOnce reports whether the state must be saved right after a command, which may be nil: it ends the epoch (rule
@@ -298,7 +303,10 @@ func (n *Node) Busy() bool {
 	if n.Saving() {
 		return n.workLeft
 	}
-	return n.isVoter() && n.core.HasReady() || len(n.pendingReady.Messages)+len(n.pendingReady.Committed) > 0 ||
-		n.awaitsIdleStore || n.isEnding() && n.saves() ||
-		n.workLeft || n.stateReceiver.IsComplete() || n.stateSender.CanSend()
+	hasOutputs := n.isVoter() && n.core.HasReady() || len(n.pendingReady.Messages)+len(n.pendingReady.Committed) > 0
+	needsStore := n.awaitsIdleStore || n.isEnding() && n.saves()
+	if hasOutputs || needsStore || n.workLeft {
+		return true
+	}
+	return n.stateReceiver.IsComplete() || n.stateSender.CanSend()
 }

@@ -46,8 +46,7 @@ func (n *Node) trackIsolation() {
 		}
 	}
 	n.updateIsolation()
-	if n.quorumRepliedWithin(timeout/5) || n.now < i.nextProbeAt ||
-		!n.votes() {
+	if n.quorumRepliedWithin(timeout/5) || n.now < i.nextProbeAt || !n.votes() {
 		return
 	}
 	i.nextProbeAt = n.now + timeout/10

@@ -29,7 +29,11 @@ func (n *Node) watchFromFiles(user string, r wire.WatchRequest) func(*wire.Watch
 	}
 	return func(token *wire.WatchToken) watch.FileRead {
 		files := n.journalReader(user)
-		if files == nil || !files.Has(token) || token.Partial == nil && token.Delivered.Covers(&files.End.Executed) {
+		if files == nil {
+			return nil
+		}
+		hasAllSaved := token.Partial == nil && token.Delivered.Covers(&files.End.Executed)
+		if !files.Has(token) || hasAllSaved {
 			return nil // its next changes have left the memory, and are about to be saved
 		}
 		return func() ([]byte, error) { return wire.AppendWatchResult(nil, new(files.Watch(&r, *token))), nil }

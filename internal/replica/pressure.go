@@ -51,7 +51,7 @@ func (n *Node) ownPressure() admission.Cause {
 func (n *Node) Pressures() []admission.Report {
 	reports := []admission.Report{{Voter: n.config.ID, Cause: n.ownPressure(), IsSelf: true}}
 	for _, p := range n.peers.All {
-		if n.isVoter() && p.IsVoter && p.Replica != n.config.ID && !p.Suspected {
+		if n.isVoter() && n.isOtherVoter(p) && !p.Suspected {
 			reports = append(reports, admission.Report{Voter: p.Replica, Cause: admission.Cause(n.epaxos.Pressure(p.Replica))})
 		}
 	}

@@ -111,9 +111,14 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 // while the cluster works, an attacker cannot pose as a newcomer with a stolen certificate.
 func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
-	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.Find(h.Replica) != nil ||
-		h.Cluster != n.config.Cluster || h.LineageID != n.members.LineageID || m.Validate() != nil ||
-		n.now-n.peers.QuorumSeenAt < newcomerTimeout {
+	isInLaterEpoch := m != nil && m.Epoch > n.stateEpoch()
+	hasUnusedID := h.Replica >= n.members.NextReplica && n.peers.Find(h.Replica) == nil
+	isOfOurLineage := h.Cluster == n.config.Cluster && h.LineageID == n.members.LineageID
+	if !isInLaterEpoch || !hasUnusedID || !isOfOurLineage {
+		return
+	}
+	hasQuorum := n.now-n.peers.QuorumSeenAt < newcomerTimeout
+	if m.Validate() != nil || hasQuorum {
 		return
 	}
 	if len(n.peers.All) >= peersMax {
@@ -174,8 +179,8 @@ func (n *Node) validateHello(h *wire.Hello) error {
 // this requires a bug or an edited directory.
 func (e *epoch) checkSameMembers(h *wire.Hello) error {
 	own, theirs := e.members.Membership(), h.Members.Membership()
-	if !slices.Equal(own.Voters, theirs.Voters) || own.F != theirs.F || own.E != theirs.E ||
-		h.Members.Format != e.members.Format {
+	hasSameQuorums := slices.Equal(own.Voters, theirs.Voters) && own.F == theirs.F && own.E == theirs.E
+	if !hasSameQuorums || h.Members.Format != e.members.Format {
 		return fmt.Errorf("replica %d has the voters %v, f=%d, e=%d and format level %d, but this one %v, %d, %d and %d: "+
 			"replace one of the two, and report a bug", h.Replica, theirs.Voters, theirs.F, theirs.E, h.Members.Format,
 			own.Voters, own.F, own.E, e.members.Format)
@@ -226,7 +231,8 @@ func (n *Node) AwaitedVoters() (awaited []wire.Member) {
 	for _, m := range voters {
 		p := n.peers.Find(m.Replica)
 		isListed := slices.ContainsFunc(awaited, func(a wire.Member) bool { return a.Replica == m.Replica })
-		if m.Replica != n.config.ID && (p == nil || !p.HelloAccepted) && !isListed {
+		hasConfirmed := p != nil && p.HelloAccepted
+		if m.Replica != n.config.ID && !hasConfirmed && !isListed {
 			awaited = append(awaited, m)
 		}
 	}

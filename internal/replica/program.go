@@ -61,7 +61,8 @@ func (n *Node) checkProgram() error {
 func (n *Node) recordMachine() {
 	own := &n.programs.own
 	isPlain := own.Machine == wire.KeyValueMachine && len(own.Commands) == 0
-	if isPlain || n.proposedMachine || n.Program().Machine != "" || n.members.Format < wire.FormatMin {
+	mustRecord := !isPlain && !n.proposedMachine && n.Program().Machine == ""
+	if !mustRecord || n.members.Format < wire.FormatMin {
 		return
 	}
 	next := &wire.Program{Revision: n.Program().Revision + 1, Machine: own.Machine}

@@ -130,8 +130,9 @@ const (
 // checkRead finds out whether a read must still wait. It starts another attempt if one has failed.
 func (n *Node) checkRead(r *pendingRead) (Answer, readStep) {
 	answer, ready := n.prepareRead(r)
+	mayBeRefused := !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency
 	switch {
-	case !ready && n.Refusal() != nil && !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency:
+	case !ready && mayBeRefused && n.Refusal() != nil:
 		n.CancelRead(r.Proposal) // the next turn ends its query
 		return Answer{Proposal: r.Proposal, Aborted: true, Cause: n.Refusal()}, readAborted
 	case n.mustRepeat(r, ready):
@@ -158,16 +159,16 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 	if r.Consistency == wire.SnapshotConsistency {
 		return n.prepareSnapshotRead(r)
 	}
-	ready = r.hasReadPoint &&
-		(r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
+	needsNoCommands := r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token)
+	ready = r.hasReadPoint && (needsNoCommands || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
 	return Answer{Proposal: r.Proposal, Local: r.local}, ready && !n.readAwaitsExpiry(r)
 }
 
 // readAwaitsExpiry reports whether a read must wait for overdue keys to be deleted (rule E8). A read that is denied
 // shows no keys, and must cause no command (rule U2).
 func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
-	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly && !n.hasForbiddenKeys(r) &&
-		n.awaitsExpiry(r.Footprint, &r.expiry)
+	showsCurrentKeys := r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly
+	return showsCurrentKeys && !n.hasForbiddenKeys(r) && n.awaitsExpiry(r.Footprint, &r.expiry)
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added

@@ -62,8 +62,9 @@ func (n *Node) needsCommand(r *pendingRead) bool {
 	case n.epaxos.ReadsLocally(n.now, r.Footprint):
 		return conflicts && (r.attempts > 0 || n.Contended(&r.Request))
 	default:
+		cannotQuery := conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax
 		// If other leaders write the range, a query would often fail, and only add its round trip to those of the command.
-		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax || n.epaxos.IsContended(r.Footprint)
+		return cannotQuery || n.epaxos.IsContended(r.Footprint)
 	}
 }
 
@@ -92,7 +93,8 @@ func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 		if p := byProposal[r.Proposal]; p != nil {
 			r.hasReadPoint, r.local = true, p.Local
 			r.Token = wire.ReadToken{LineageID: n.members.LineageID, Epoch: n.members.Epoch, Deps: p.Deps}
-			r.invalidated = r.invalidated || !r.local && !r.denied && n.hasNewConflicts(r)
+			hasQueriedKeys := !r.local && !r.denied
+			r.invalidated = r.invalidated || hasQueriedKeys && n.hasNewConflicts(r)
 		}
 	}
 }
@@ -100,16 +102,19 @@ func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 // hasNewConflicts reports whether a read of several keys interferes with a known instance that was not executed when
 // the read began. Otherwise, its keys are still in the state of that moment (rule Q10).
 func (n *Node) hasNewConflicts(r *pendingRead) bool {
-	return r.showsOneMoment() &&
-		(r.executedAtStart == nil || !r.executedAtStart.CoversAll(n.epaxos.Conflicts(r.Footprint)))
+	if !r.showsOneMoment() {
+		return false
+	}
+	return r.executedAtStart == nil || !r.executedAtStart.CoversAll(n.epaxos.Conflicts(r.Footprint))
 }
 
 // mustRepeat reports whether the current attempt of a read has failed. ready is the result of prepareRead. A read that
 // is denied shows no state, so it only has to wait for its read point.
 func (n *Node) mustRepeat(r *pendingRead, ready bool) bool {
+	hasFailed := ready && (r.invalidated || n.hasNewConflicts(r))
 	// After a query, a read of several keys becomes a command anyway, so it does not wait for its read point.
-	failed := ready && (r.invalidated || n.hasNewConflicts(r)) || r.invalidated && r.showsOneMoment()
-	return failed && !n.isDenied(r)
+	willFail := r.invalidated && r.showsOneMoment()
+	return (hasFailed || willFail) && !n.isDenied(r)
 }
 
 func (n *Node) isDenied(r *pendingRead) bool {
@@ -131,8 +136,8 @@ const stalenessProbeInterval = 100 * time.Millisecond
 // commands up to this point have been executed, our state includes every write that was acknowledged before the
 // request.
 func (n *Node) probeStaleness() {
-	if n.reads.probingStaleness || n.reads.freshAsOf > 0 && n.now-n.reads.freshAsOf < stalenessProbeInterval ||
-		n.checkProposes() != nil {
+	knowsAge := n.reads.freshAsOf > 0 && n.now-n.reads.freshAsOf < stalenessProbeInterval
+	if n.reads.probingStaleness || knowsAge || n.checkProposes() != nil {
 		return
 	}
 	n.reads.probingStaleness = true

@@ -86,22 +86,26 @@ func (n *Node) saveReady() ([]epaxos.Envelope, error) {
 
 // checkSaveIsDue reports whether there is a reason to save now, and whether the applied state is to be included.
 func (n *Node) checkSaveIsDue() (due, withState bool) {
-	overdue := n.saves() && n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBackDelay ||
-		n.compactor.plan != nil
+	hasWaitedEnough := n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBackDelay
+	overdue := n.saves() && hasWaitedEnough || n.compactor.plan != nil
 	postponed := overdue && n.postponesState()
 	if postponed {
 		n.unsaved.dirtySince = n.now // otherwise, each turn would sync its records
 	}
-	large := n.saves() &&
-		(max(2*n.state.PendingBytes(), n.journal.PendingBytes()) >= n.config.UnsavedBytesMax ||
-			2*n.state.PendingCount() >= n.config.UnsavedWritesMax)
-	return n.pendingReady.MustSync || overdue || large || n.unsaved.pendingBatch != nil, overdue && !postponed || large
+	hasManyBytes := max(2*n.state.PendingBytes(), n.journal.PendingBytes()) >= n.config.UnsavedBytesMax
+	hasManyWrites := 2*n.state.PendingCount() >= n.config.UnsavedWritesMax
+	large := n.saves() && (hasManyBytes || hasManyWrites)
+	isAwaited := n.pendingReady.MustSync || n.unsaved.pendingBatch != nil
+	due = isAwaited || overdue || large
+	withState = overdue && !postponed || large
+	return due, withState
 }
 
 // mustWaitForDisk reports whether a save cannot run beside the node.
 func (n *Node) mustWaitForDisk() bool {
-	return n.config.StartWrite == nil || n.isDiskFull() || n.unsaved.pendingBatch != nil ||
-		n.awaitsIdleStore || n.isEnding() || n.stateReceiver.IsComplete()
+	repeatsSave := n.isDiskFull() || n.unsaved.pendingBatch != nil
+	needsIdleStore := n.awaitsIdleStore || n.isEnding() || n.stateReceiver.IsComplete()
+	return n.config.StartWrite == nil || repeatsSave || needsIdleStore
 }
 
 func (n *Node) startSave() {

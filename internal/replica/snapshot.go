@@ -81,8 +81,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 			}
 			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", snapshots.ErrGone, answer.SnapshotErr)
 		}
-	case n.fromEarlierEpoch(r.Token) || n.graph.IsExecuted(r.Snapshot) ||
-		n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps):
+	case n.hasPassedSnapshot(r):
 		answer.SnapshotErr = n.snapshots.DropReason(r.Snapshot)
 	case n.now-r.startedAt >= snapshotReadTimeout, n.CatchingUp():
 		answer.SnapshotErr = snapshots.ErrNotExecuted
@@ -90,6 +89,14 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 		return answer, false
 	}
 	return answer, true
+}
+
+// hasPassedSnapshot reports whether waiting can no longer bring the snapshot of a read to this replica.
+func (n *Node) hasPassedSnapshot(r *pendingRead) bool {
+	if n.fromEarlierEpoch(r.Token) {
+		return true
+	}
+	return n.graph.IsExecuted(r.Snapshot) || n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps)
 }
 
 // pinSnapshot saves and pins the state if the last command was a snapshot (rule Q6).

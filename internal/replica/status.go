@@ -148,8 +148,10 @@ func (n *Node) Proposed() []epaxos.Proposed { return n.proposedInstances }
 
 // Contended reports whether a request would wait for others on the same keys. The arguments are those of Propose.
 func (n *Node) Contended(r *Request) bool {
-	return n.isVoter() && n.epaxos.Contended(&r.Request, r.Footprint) ||
-		n.calls.HasPlaces() && n.waitsForPlace(&waitingRequest{Request: *r, progress: n.calls.Arrive()})
+	if n.isVoter() && n.epaxos.Contended(&r.Request, r.Footprint) {
+		return true
+	}
+	return n.calls.HasPlaces() && n.waitsForPlace(&waitingRequest{Request: *r, progress: n.calls.Arrive()})
 }
 
 // Queued returns the number of requests that wait because a limit has been reached.

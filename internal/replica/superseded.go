@@ -34,7 +34,8 @@ func (n *Node) NoteLineages(now time.Duration, reports []LineageReport) {
 	n.advanceClock(now)
 	members := &n.members // another member may know of a removal that we have missed
 	for _, r := range reports {
-		if r.Lineage == members.LineageID && r.Members != nil && r.Members.Epoch > members.Epoch && r.isOf(&n.members) {
+		hasNewerMembers := r.Lineage == members.LineageID && r.Members != nil && r.Members.Epoch > members.Epoch
+		if hasNewerMembers && r.isOf(&n.members) {
 			members = r.Members
 		}
 	}

@@ -53,8 +53,9 @@ func (n *Node) collectTombstones() error {
 		c.newFloor, c.nextRoundAt = nil, n.now+collectPause
 	}
 	if c.cursor == "" {
-		c.due = c.due || n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax) ||
-			n.needsSpaceOfTombstones(c.aboveFloorWeight+n.state.TombstoneWeightWritten()-c.weightAtStart)
+		hasManyNew := n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
+		uncollectedWeight := c.aboveFloorWeight + n.state.TombstoneWeightWritten() - c.weightAtStart
+		c.due = c.due || hasManyNew || n.needsSpaceOfTombstones(uncollectedWeight)
 		if !c.due || n.now < c.nextRoundAt || n.peers.OwnRank() > 0 {
 			return nil
 		}
@@ -73,7 +74,9 @@ func (n *Node) collectTombstones() error {
 	}
 	until := n.state.Work() + n.config.TurnWork // a step can skip many deleted entries, which counts for no user
 	for range stepsPerTickMax {
-		if stepped, err := n.collectStepIfDue(); !stepped || err != nil || c.cursor == "" || n.state.Work() >= until {
+		stepped, err := n.collectStepIfDue()
+		mayContinue := stepped && c.cursor != "" && n.state.Work() < until
+		if err != nil || !mayContinue {
 			return err
 		}
 	}

@@ -54,8 +54,8 @@ func (n *Node) stepTransfer(p *peers.Peer, m epaxos.Message) bool {
 
 // transferring reports whether regular ticks are required for a transfer.
 func (n *Node) transferring() bool {
-	return n.stateReceiver.IsReceiving() || n.role == Joining || n.role == Learner ||
-		n.peers.NewestEpoch() > n.members.Epoch || n.stateSender.HasChunksDue()
+	mayNeedState := n.role == Joining || n.role == Learner || n.peers.NewestEpoch() > n.members.Epoch
+	return mayNeedState || n.stateReceiver.IsReceiving() || n.stateSender.HasChunksDue()
 }
 
 // advanceTransfers saves the received chunks, and sends the next ones. Save calls it.

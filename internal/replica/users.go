@@ -64,7 +64,8 @@ func (n *Node) CheckSnapshotOwner(user string, id epaxos.InstanceID) error {
 		return err
 	}
 	_, owner, found := n.snapshots.Lookup(id)
-	if !u.Admin && (u.HasNoRights() || found && owner != user) {
+	isOfOtherUser := found && owner != user
+	if !u.Admin && (u.HasNoRights() || isOfOtherUser) {
 		return state.Forbidden
 	}
 	return nil

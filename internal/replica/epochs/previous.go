@@ -124,7 +124,8 @@ func (e *Previous) Release(epochAge time.Duration, needsMemory bool) {
 		return p.WasMember && p.Replica != e.peers.Self && p.Epoch < e.peers.Epoch
 	})
 	late := epochAge >= previousEpochRetention
-	if e.core != nil && (!behind || late || needsMemory) {
+	isWorthKeeping := behind && !late && !needsMemory
+	if e.core != nil && !isWorthKeeping {
 		e.Drop()
 	}
 	if late {

@@ -43,7 +43,8 @@ func (r *Renewal) IsDue(kept Retained) bool {
 	exceeded := kept.CommandBytes > limit || kept.CostlyStates
 	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.
 	due := exceeded && slices.ContainsFunc(kept.Executed, func(slot epaxos.Slot) bool { return slot > 0 })
-	return r.proposedIn != r.peers.Epoch && (due || kept.BlocksReclaim || kept.HasOldFormat)
+	isNeeded := due || kept.BlocksReclaim || kept.HasOldFormat
+	return isNeeded && r.proposedIn != r.peers.Epoch
 }
 
 // NoteProposed records that this voter has proposed a renewal. No other one is due in the same epoch.

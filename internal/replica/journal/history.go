@@ -133,7 +133,8 @@ func (r *Reader) executedBefore(unixMillis uint64) wire.InstanceSet {
 	}
 	for _, file := range r.filesFrom(func(b *block) bool { return b.After.UnixMillis < unixMillis }) {
 		for b, err := range blocksOf(r.Files, file) {
-			if err == nil && b.LineageID == r.LineageID && (!pass(&b.Before) || !pass(&b.After)) {
+			isUsable := err == nil && b.LineageID == r.LineageID
+			if isUsable && (!pass(&b.Before) || !pass(&b.After)) {
 				return executed
 			}
 		}

@@ -170,7 +170,7 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 // scanBlock visits the changes of a block that the token lacks, and adds them to it.
 func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 	for _, prefix := range b.Excluded {
-		if end := wire.PrefixEnd(prefix); (end == "" || s.from < end) && (s.end == "" || prefix < s.end) {
+		if s.overlaps(prefix) {
 			if err := s.onExcluded(prefix); err != nil {
 				return err
 			}
@@ -186,7 +186,8 @@ func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 	}
 	t := &s.token
 	entries = slices.DeleteFunc(entries, func(e entry) bool {
-		return t.Delivered.Has(e.instance) || partial != nil && (e.instance != *partial || e.Index < t.Partial.NextChange)
+		isOutsideRest := partial != nil && (e.instance != *partial || e.Index < t.Partial.NextChange)
+		return isOutsideRest || t.Delivered.Has(e.instance)
 	})
 	for i := range entries {
 		e := &entries[i]
@@ -207,6 +208,14 @@ func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 		t.Delivered.Merge(&b.After.Executed)
 	}
 	return nil
+}
+
+// overlaps reports whether a key with this prefix can be in [from, end).
+func (s *scan) overlaps(prefix string) bool {
+	prefixEnd := wire.PrefixEnd(prefix)
+	endsAfterFrom := prefixEnd == "" || s.from < prefixEnd
+	beginsBeforeEnd := s.end == "" || prefix < s.end
+	return endsAfterFrom && beginsBeforeEnd
 }
 
 func (s *scan) inRange(key []byte) bool {

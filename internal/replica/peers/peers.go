@@ -197,7 +197,8 @@ func (ps *Set) EpochSuperseded() bool {
 	}
 	left := 0
 	for _, p := range ps.All {
-		if p.IsVoter && (p.Replica == ps.Self || p.Epoch <= ps.Epoch && !p.Suspected) {
+		canStillVote := p.Epoch <= ps.Epoch && !p.Suspected
+		if p.IsVoter && (p.Replica == ps.Self || canStillVote) {
 			left++
 		}
 	}
@@ -208,7 +209,8 @@ func (ps *Set) EpochSuperseded() bool {
 // reached an epoch in which they are members.
 func (ps *Set) NotePosition(id epaxos.ReplicaID, incarnation uint64, position wire.LogPosition) {
 	p := ps.Find(id)
-	if p != nil && p.Kind != Newcomer && p.Incarnation == incarnation && position.Group > p.LogPosition.Group {
+	isKnown := p != nil && p.Kind != Newcomer && p.Incarnation == incarnation
+	if isKnown && position.Group > p.LogPosition.Group {
 		p.LogPosition, p.PositionUnsaved = position, true
 	}
 }
@@ -246,8 +248,11 @@ func (ps *Set) OwnRank() (rank int) {
 func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 	up := 0
 	for _, p := range ps.All {
-		helps := p.IsMember() && p.HelloAccepted && !p.Suspected && !p.LacksState
-		if p.Replica == ps.Self && p.IsVoter || helps && (p.IsVoter || joining) {
+		isReachable := p.HelloAccepted && !p.Suspected
+		helps := p.IsMember() && isReachable && !p.LacksState
+		isOwnVote := p.Replica == ps.Self && p.IsVoter
+		countsForQuorum := p.IsVoter || joining
+		if isOwnVote || helps && countsForQuorum {
 			up++
 		}
 		if p.Epoch >= ps.Epoch || p.InEpochAt == 0 || p.Replica == ps.Self {
@@ -266,16 +271,18 @@ func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 // for epochAge. These peers would drop them anyway, and need the bandwidth for a state transfer.
 func (ps *Set) DropUseless(messages []epaxos.Envelope, epochAge time.Duration) []epaxos.Envelope {
 	behind := func(p *Peer) bool {
-		return p.IsVoter && p.Replica != ps.Self && p.Epoch < ps.Epoch &&
-			(p.Epoch+1 < ps.Epoch || epochAge > epochSwitchTimeout)
+		isInEarlierEpoch := p.IsVoter && p.Replica != ps.Self && p.Epoch < ps.Epoch
+		mayFollowSoon := p.Epoch+1 >= ps.Epoch && epochAge <= epochSwitchTimeout
+		return isInEarlierEpoch && !mayFollowSoon
 	}
 	if ps.Epoch == 1 || !slices.ContainsFunc(ps.All, behind) {
 		return messages
 	}
 	return slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {
-		_, commit := e.Message.(epaxos.Commit)
-		p := ps.Find(e.To)
-		return p != nil && behind(p) && epaxos.EpochOf(e.Message) == ps.Epoch &&
-			(commit || epaxos.CommandOf(e.Message) != nil)
+		if p := ps.Find(e.To); p == nil || !behind(p) {
+			return false
+		}
+		_, isCommit := e.Message.(epaxos.Commit)
+		return epaxos.EpochOf(e.Message) == ps.Epoch && (isCommit || epaxos.CommandOf(e.Message) != nil)
 	})
 }

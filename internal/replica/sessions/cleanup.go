@@ -98,7 +98,9 @@ func (t *Tracker) cleanUpLease(now time.Duration, id epaxos.SessionID, propose P
 	}
 	count, keyBytes, err := t.state.CountDetached(t.machine, id)
 	isFull := session.KeyCount >= wire.LeaseKeysMax || session.KeyBytes+wire.KeyMax > wire.LeaseBytesMax
-	if err != nil || count == 0 || !isFull && max(count, keyBytes/bytesPerLoadUnit) < detachedKeysMin {
+	hasManyDetached := max(count, keyBytes/bytesPerLoadUnit) >= detachedKeysMin
+	isWorthIt := count != 0 && (isFull || hasManyDetached)
+	if err != nil || !isWorthIt {
 		return scanWork, err
 	}
 	wait := expiryRetryDelay

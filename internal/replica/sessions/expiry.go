@@ -31,7 +31,11 @@ const (
 // Replicas do this in the order of their rank, so that usually only one of them has to. It only visits the sessions
 // whose end it is proposing, however many are overdue, except after a start or a change of the rank.
 func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) error {
-	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
+	interval := scanInterval
+	if t.expiryNear {
+		interval = scanIntervalMin
+	}
+	if t.scannedAt > 0 && now-t.scannedAt < interval {
 		return nil
 	}
 	if started := t.scannedAt == 0; started || rank != t.rank {
@@ -64,7 +68,8 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 // nextOverdue returns the oldest overdue session whose queue has room, or nil.
 func (t *Tracker) nextOverdue(now time.Duration) (oldest *sessionTimer) {
 	for _, q := range [...]*expiryQueue{&t.small, &t.large} {
-		if q.loadInFlight < expiryLoadMax && q.endsBefore(now) && (oldest == nil || q.timers[0].precedes(oldest)) {
+		canEndOne := q.loadInFlight < expiryLoadMax && q.endsBefore(now)
+		if canEndOne && (oldest == nil || q.timers[0].precedes(oldest)) {
 			oldest = q.timers[0]
 		}
 	}

@@ -14,8 +14,8 @@ import (
 // ListsExceedQuota reports whether a request can add to the lists of a user's leases, although they are too large (rule
 // U9). Lists also keep deleted keys (rule T2), so they may exceed the quota by the limit for recorded results.
 func (t *Tracker) ListsExceedQuota(u *wire.User, f epaxos.Footprint) bool {
-	return u.Quota > 0 && uint64(max(t.listBytes[u.Name]-t.recordBytesMaxOf(u), 0)) >= u.Quota &&
-		slices.ContainsFunc(f, func(a epaxos.Access) bool { return !writtenSession(&a).IsZero() })
+	areTooLarge := u.Quota > 0 && uint64(max(t.listBytes[u.Name]-t.recordBytesMaxOf(u), 0)) >= u.Quota
+	return areTooLarge && slices.ContainsFunc(f, func(a epaxos.Access) bool { return !writtenSession(&a).IsZero() })
 }
 
 // writtenSession returns the session or lease that an access writes, or zero. This replica need not know it yet.

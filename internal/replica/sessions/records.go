@@ -82,7 +82,8 @@ func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 	if retry, err := t.state.IsRecorded(r); err != nil || retry { // a retry has its record already
 		return err
 	}
-	if (settles || r.Number == session.Floor) && (u.Admin || recorded < 2*limit) {
+	allowsCheckpoint := settles || r.Number == session.Floor
+	if allowsCheckpoint && (u.Admin || recorded < 2*limit) {
 		return nil
 	}
 	return fmt.Errorf("user %q: %w", r.User, ErrTooManyRecords)

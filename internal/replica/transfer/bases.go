@@ -197,29 +197,39 @@ func (b *Bases) Update(now time.Duration, isDiskCritical bool) {
 			p.base = savedState{}
 		case p.IsVoter && p.Epoch >= b.Peers.Epoch:
 			p.base = b.sharedBase
-		case b.garbageSince(p.base) > b.garbageMax(isDiskCritical), b.versionsUsed(p.base) > 1,
-			p.base.group < b.releaseBefore,
-			!p.IsVoter && !p.Suspected && now-p.outgoing.followedAt > followerTimeout:
+		case b.costsTooMuch(p.base, isDiskCritical), p.followsAnother(now):
 			p.base = savedState{}
 		}
 	}
+}
+
+// costsTooMuch reports whether a base takes too much disk space or memory, or keeps the store from freeing space.
+func (b *Bases) costsTooMuch(base savedState, isDiskCritical bool) bool {
+	keepsTooMuchGarbage := b.garbageSince(base) > b.garbageMax(isDiskCritical)
+	return keepsTooMuchGarbage || b.versionsUsed(base) > 1 || base.group < b.releaseBefore
+}
+
+// followsAnother reports whether the peer is a running learner that has not asked us for changes for a long time.
+func (p *destination) followsAnother(now time.Duration) bool {
+	return !p.IsVoter && !p.Suspected && now-p.outgoing.followedAt > followerTimeout
 }
 
 // NeedsRenewal reports whether a voter that is behind makes us keep a state that costs too much, or would get
 // one that is too large.
 func (b *Bases) NeedsRenewal(isDiskCritical bool) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
-	return b.garbageSince(base) > b.garbageMax(isDiskCritical) ||
-		b.versionsUsed(base) > 0.5 || // the rest is for its transfer
-		b.offersOversizedState()
+	hasTooMuchGarbage := b.garbageSince(base) > b.garbageMax(isDiskCritical)
+	hasTooManyVersions := b.versionsUsed(base) > 0.5 // the other half is for its transfer
+	return hasTooMuchGarbage || hasTooManyVersions || b.offersOversizedState()
 }
 
 // offersOversizedState reports whether a running voter would get a first state of the epoch that is much larger than
 // the current one. It may have no room for it, and an administrator may have deleted keys for this reason.
 func (b *Bases) offersOversizedState() bool {
 	current := b.Store.StateBytes()
-	return b.Store.Held() != 0 && b.Store.HeldBytes() > current+current/8+b.retainBytes/16 &&
-		slices.ContainsFunc(b.Peers.All, func(p *peers.Peer) bool { return p.IsVoter && p.IsBehind && !p.Suspected })
+	isOversized := b.Store.Held() != 0 && b.Store.HeldBytes() > current+current/8+b.retainBytes/16
+	needsIt := func(p *peers.Peer) bool { return p.IsVoter && p.IsBehind && !p.Suspected }
+	return isOversized && slices.ContainsFunc(b.Peers.All, needsIt)
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

@@ -55,8 +55,8 @@ func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.State
 // isSuperfluous reports whether a chunk belongs to another transfer, or to a part that we already have.
 func (in *incoming) isSuperfluous(c epaxos.StateChunk) bool {
 	at := &in.progress
-	return in.stateChosen() &&
-		(c.SinceGroup != at.SinceGroup || c.AtGroup != at.Origin.Group || bytes.Compare(c.AfterKey, at.LastKey) < 0)
+	isOfOtherTransfer := c.SinceGroup != at.SinceGroup || c.AtGroup != at.Origin.Group
+	return in.stateChosen() && (isOfOtherTransfer || bytes.Compare(c.AfterKey, at.LastKey) < 0)
 }
 
 // isValidChunk reports whether a chunk belongs to a state, and has its keys in ascending order.
@@ -77,9 +77,11 @@ func (r *Receiver) continues(c epaxos.StateChunk) bool {
 	if r.stateChosen() {
 		return !r.isSuperfluous(c) && bytes.Equal(c.AfterKey, at.LastKey)
 	}
+	isFirst := c.AfterKey == nil && c.Epoch != 0
 	// A late copy of an earlier first chunk must not take a learner back in time.
-	return c.AfterKey == nil && c.Epoch != 0 && !r.isObsolete(c.Epoch) && c.AtGroup >= at.SinceGroup &&
-		(c.SinceGroup == 0 || c.SinceGroup == at.SinceGroup || r.acceptsAnyBase())
+	isNewEnough := !r.isObsolete(c.Epoch) && c.AtGroup >= at.SinceGroup
+	hasUsableBase := c.SinceGroup == 0 || c.SinceGroup == at.SinceGroup || r.acceptsAnyBase()
+	return isFirst && isNewEnough && hasUsableBase
 }
 
 // SaveChunks takes the chunks that continue the transfer, stages them if there are enough, and acknowledges them. The
@@ -183,7 +185,8 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 
 // stageWrites moves the writes from memory to the store. A few changes stay in memory until they are installed.
 func (r *Receiver) stageWrites(now time.Duration) error {
-	last := r.progress.Complete && r.writeBytes > 0 && (r.hasStaged || r.progress.SinceGroup == 0)
+	mustStageAll := r.hasStaged || r.progress.SinceGroup == 0
+	last := r.progress.Complete && r.writeBytes > 0 && mustStageAll
 	if !last && r.writeBytes < stageChunks*r.chunkBytes {
 		return nil
 	}

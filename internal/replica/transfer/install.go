@@ -141,8 +141,8 @@ func (r *Receiver) checkInstallable(members *wire.Members, lineage epaxos.Lineag
 
 // saveReceived calls save, unless the store already contains the state.
 func (r *Receiver) saveReceived(s *Received, save func(*Received) error) error {
-	if r.hasStateOf(r.source) && r.progress.SinceGroup == r.progress.Origin.Group &&
-		r.Store.Checksum() == r.progress.Checksum {
+	isSameGroup := r.hasStateOf(r.source) && r.progress.SinceGroup == r.progress.Origin.Group
+	if isSameGroup && r.Store.Checksum() == r.progress.Checksum {
 		return nil // the source has saved nothing since the last round of this learner
 	}
 	if err := save(s); err != nil {

@@ -209,8 +209,8 @@ func (r *Receiver) beginTransfer(now time.Duration) {
 
 // followsAsLearner reports whether this replica is a learner that just needs the changes of this peer.
 func (r *Receiver) followsAsLearner(p *peers.Peer) bool {
-	return r.Replica.Role() == epochs.Learner && !r.needsFullState && r.hasStateOf(p.Replica) &&
-		r.origin.Incarnation == p.Incarnation
+	isOrigin := r.hasStateOf(p.Replica) && r.origin.Incarnation == p.Incarnation
+	return r.Replica.Role() == epochs.Learner && !r.needsFullState && isOrigin
 }
 
 // pickSource chooses the peer from which to request the state. A learner prefers the source of its current state.
@@ -236,10 +236,7 @@ func (r *Receiver) pickSource(now time.Duration) *peers.Peer {
 		if !p.Suspected {
 			w += 4
 		}
-		late := r.Replica.Role() == epochs.Learner && r.Peers.NewestEpoch() > r.Peers.Epoch &&
-			now-r.progressAt >= catchUpTimeoutMax
-		// A learner prefers its current source, unless it is late: that source may be stuck in the old epoch.
-		if !late && r.followsAsLearner(p) || late && p.Epoch > r.Peers.Epoch {
+		if r.prefersAsLearner(now, p) {
 			w += 2
 		}
 		if p.Replica == r.failedSource {
@@ -252,6 +249,16 @@ func (r *Receiver) pickSource(now time.Duration) *peers.Peer {
 	return best
 }
 
+// prefersAsLearner reports whether this replica is a learner that prefers a peer as its source. That is its current
+// one, unless the learner is late for a new epoch: its source may then be stuck in the old one.
+func (r *Receiver) prefersAsLearner(now time.Duration, p *peers.Peer) bool {
+	isBehind := r.Replica.Role() == epochs.Learner && r.Peers.NewestEpoch() > r.Peers.Epoch
+	if isBehind && now-r.progressAt >= catchUpTimeoutMax {
+		return p.Epoch > r.Peers.Epoch
+	}
+	return r.followsAsLearner(p)
+}
+
 // isPossibleSource reports whether a peer may have a state that we need. A learner must never copy from another
 // learner, since the two may then copy from each other.
 func (r *Receiver) isPossibleSource(p *peers.Peer) bool {
@@ -261,7 +268,8 @@ func (r *Receiver) isPossibleSource(p *peers.Peer) bool {
 	case r.Replica.Role() == epochs.Joining:
 		return p.Epoch > 0
 	case r.Replica.Role() == epochs.Learner:
-		return p.Epoch > r.Peers.Epoch || p.IsVoter && p.Epoch == r.Peers.Epoch && r.Replica.ProbationOver()
+		votesInOurEpoch := p.IsVoter && p.Epoch == r.Peers.Epoch
+		return p.Epoch > r.Peers.Epoch || votesInOurEpoch && r.Replica.ProbationOver()
 	default:
 		return p.Epoch > r.Peers.Epoch
 	}
@@ -280,7 +288,8 @@ func (r *Receiver) request(now time.Duration, repeat bool) {
 // only allows this if it cannot name a state of that source.
 func (r *Receiver) acceptsAnyBase() bool {
 	role := r.Replica.Role()
-	return !r.needsFullState && (role == epochs.Voter || role == epochs.Learner && !r.hasStateOf(r.source))
+	isLearnerWithNewSource := role == epochs.Learner && !r.hasStateOf(r.source)
+	return !r.needsFullState && (role == epochs.Voter || isLearnerWithNewSource)
 }
 
 // hasStateOf reports whether this learner has copied its state from a replica.

@@ -75,9 +75,10 @@ func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.S
 	p := s.bases.destinations.of(from)
 	o := &p.outgoing
 	o.followedAt = now
+	isReadingFirstChunk := o.isReading() && o.next.AfterKey == nil
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
-	case m.Repeat && m.AtGroup == 0 && o.isReading() && o.next.AfterKey == nil: // a newer target would start over
+	case m.Repeat && m.AtGroup == 0 && isReadingFirstChunk: // a newer target would start over
 	case m.AtGroup == 0 && s.mustWait(p, m): // it asks again
 	case m.AtGroup == 0:
 		o.continueWith(s.firstChunk(p, m))
@@ -93,7 +94,8 @@ func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.S
 // mustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by installing
 // the state it would give up the votes or the initial state that the voters of this epoch need to begin it.
 func (s *Sender) mustWait(p *destination, m *epaxos.StateRequest) bool {
-	return !p.IsVoter && m.Epoch > 0 && m.SinceGroup == 0 && !s.Peers.QuorumHasBegun()
+	mayHaveVoted := !p.IsVoter && m.Epoch > 0 && m.SinceGroup == 0
+	return mayHaveVoted && !s.Peers.QuorumHasBegun()
 }
 
 func (o *outgoing) continueWith(next epaxos.StateChunk) {
@@ -119,7 +121,8 @@ func (o *outgoing) acknowledge(key []byte) {
 // other member the newest one (rule M11).
 func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.StateChunk {
 	o, e := &p.outgoing, s.Peers.Epoch
-	if m.Epoch > e || p.IsVoter && (m.Epoch == e || s.Store.Held() == 0) {
+	hasNothingForVoter := p.IsVoter && (m.Epoch == e || s.Store.Held() == 0)
+	if m.Epoch > e || hasNothingForVoter {
 		return epaxos.StateChunk{Unavailable: true}
 	}
 	installed := m.SinceGroup == o.target.group || o.isEpochStart && m.Epoch >= o.target.epoch
@@ -269,7 +272,10 @@ func (s *Sender) HasLongTransfer(now time.Duration) (found bool) {
 			o.beganAt = o.sentAt // the transfer is over, and must not count again in the next epoch
 		}
 		took := o.sentAt - o.beganAt
-		found = found || took >= longTransferMin && now < o.sentAt+took && p.IsMember() && !p.Suspected
+		isLongAndRecent := took >= longTransferMin && now < o.sentAt+took
+		if isLongAndRecent && p.IsMember() && !p.Suspected {
+			found = true
+		}
 	}
 	return found
 }

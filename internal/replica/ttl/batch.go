@@ -26,6 +26,11 @@ type expiryBatch struct {
 	proposal epaxos.ProposalID // 0 until it is proposed
 }
 
+// takesMore reports whether the batch is neither proposed nor full.
+func (b *expiryBatch) takesMore() bool {
+	return b.proposal == 0 && len(b.timers) != wire.TimersMax && b.keyBytes < batchBytesMax
+}
+
 // batchPurpose separates the batches that must not wait for each other.
 type batchPurpose uint8
 
@@ -58,7 +63,7 @@ func (ts *Timers) addToBatch(purpose batchPurpose, t *timer) bool {
 			last, count = b, count+1
 		}
 	}
-	if last == nil || last.proposal != 0 || len(last.timers) == wire.TimersMax || last.keyBytes >= batchBytesMax {
+	if last == nil || !last.takesMore() {
 		if count >= batchesMax {
 			return false
 		}

@@ -101,7 +101,8 @@ func (c *AgreedClock) Start(now, arrivedAt, sentAt time.Duration) (start time.Du
 // 0 unless this clock is wrong.
 func (c *AgreedClock) Correction(now, arrivedAt, sentAt time.Duration) time.Duration {
 	earliest, latest, ok := c.Bounds(now)
-	if !ok || sentAt == 0 || earliest-(now-arrivedAt)-ClockTolerance <= sentAt && sentAt <= latest+ClockTolerance {
+	isPlausible := earliest-(now-arrivedAt)-ClockTolerance <= sentAt && sentAt <= latest+ClockTolerance
+	if !ok || sentAt == 0 || isPlausible {
 		return 0
 	}
 	agreed, _ := c.Now(now)
@@ -169,7 +170,9 @@ func (c *AgreedClock) NoteReply(now time.Duration, from epaxos.ReplicaID, reply 
 	voters []epaxos.ReplicaID,
 ) bool {
 	sentAt := reply.Query.SentAt
-	if c.process == 0 || reply.Query.Process != c.process || sentAt > now || now-sentAt > ClockTolerance {
+	isOurs := c.process != 0 && reply.Query.Process == c.process
+	isRecent := sentAt <= now && now-sentAt <= ClockTolerance
+	if !isOurs || !isRecent {
 		return false
 	}
 	c.readOwnClock(now)

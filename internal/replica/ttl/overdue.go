@@ -15,7 +15,8 @@ import (
 func (ts *Timers) ExpireOverdue(now, arrivedAt time.Duration, f epaxos.Footprint) (waits bool, err error) {
 	ts.noteAgreement(now)
 	settled := ts.Settled(now)
-	if ts.isLoaded && (ts.root == nil || settled && ts.root.earliestEnd(allTimers) > arrivedAt) {
+	noneIsOverdue := ts.root == nil || settled && ts.root.earliestEnd(allTimers) > arrivedAt
+	if ts.isLoaded && noneIsOverdue {
 		return false, nil
 	}
 	for i := range f {

@@ -63,7 +63,9 @@ func (s *segment) setBytes() (bytes int) {
 // otherwise displace the changes.
 func (s *segment) isFull(bytesMax int) bool {
 	count, setBytes := len(s.entries), s.setBytes()
-	return count >= segmentEntries && count*entryBytes >= setBytes || count > 0 && s.bytes-setBytes >= bytesMax
+	hasEnoughEntries := count >= segmentEntries && count*entryBytes >= setBytes
+	hasEnoughBytes := count > 0 && s.bytes-setBytes >= bytesMax
+	return hasEnoughEntries || hasEnoughBytes
 }
 
 // instanceOf returns the ID of an entry.
