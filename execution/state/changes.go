@@ -6,7 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The changes of keys, for watches and history (section H of docs/internals/protocol).
+// Records each change of a key while it is made, so that watches and history can show it later. For history, it also
+// records the origin: the request that has made the change, and the value before it. The replica takes both after each
+// command. They are not part of the replicated state (section H of docs/internals/protocol).
 
 // Source is the request that has made a change.
 type Source struct {

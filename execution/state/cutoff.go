@@ -9,12 +9,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Who may see which part of the past (rule H17 of docs/internals/protocol).
-//
-// The changes themselves are in the journal of each voter, which is not replicated. What hides them is: a voter that
-// was down gets the cutoffs with the state, and cannot lose them without it. There are two kinds. A purge hides the
-// earlier changes of some keys from everybody, and a new right shows its user only the later ones. Both are commands
+// Who may see which part of the past (rule H17 of docs/internals/protocol). A purge hides the earlier changes of some
+// keys from everybody, and a new right shows its user only the later ones. We call both a cutoff. They are commands
 // that interfere with everything, so each change is before or after them at all replicas.
+//
+// The changes themselves are in the journal of each voter, which is not replicated. But the cutoffs are in the state.
+// So a voter that was down during a purge learns of it when it catches up, and hides its own copy of these changes,
+// too.
 
 // Visibility tells which changes one user may see. It is immutable, so any goroutine may use it. A nil Visibility shows
 // everything.

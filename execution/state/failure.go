@@ -9,7 +9,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The failures of a state machine, which only end one request (rule X5 of docs/internals/protocol).
+// Tells two kinds of errors apart. If the state machine returns an error or panics, the same happens at all replicas,
+// so we only fail that request. Otherwise, one bad request would stop the whole cluster. If the store fails, only this
+// replica is affected, and it must stop, because its state would differ (rule X5 of docs/internals/protocol).
 
 // Failure is the error of a request that the state machine has refused, or that has run into one of its bugs. The
 // request has no effect on any replica. It matches Failed.

@@ -11,7 +11,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The index of an execution.Indexer (rule X19 of docs/internals/protocol). An entry in epaxos.SpaceIndex is
+// A state machine can sort the keys of a prefix by a number other than their names, such as the jobs of a queue by the
+// time at which they are due. This file keeps that index (rule X19 of docs/internals/protocol). An entry in
+// epaxos.SpaceIndex is
 //
 //	key    the prefix, the rank in eight bytes, and the rest of the indexed key
 //	value  the length of the prefix

@@ -10,8 +10,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Requests with an idempotency key (rules O11 to O14 of docs/internals/protocol). Their records are stored under the
-// zero session ID, which no session has. The first byte of the hash of a key selects one of 256 shards.
+// A request with an idempotency key is executed once, and a repetition gets the recorded result. Unlike a session, this
+// also works for a client that has restarted. Old records are deleted by a command, the sweep. It also raises a floor,
+// so that a very late copy cannot take effect again (rules O11 to O14 of docs/internals/protocol).
+//
+// The records are stored under the zero session ID, which no session has. The first byte of the hash of a key selects
+// one of 256 shards.
 //
 //	ZERO SHARD      the floor of the shard: a time before which requests are not executed any more
 //	ZERO HASH USER  the time of the request, the RevocationCount of its user, and its wire.SessionRecord

@@ -14,8 +14,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Machine is the only way from a replica to its state machine. It resolves the optional interfaces once. Each method
-// has the default for a machine that lacks one, and the fixed result for one that panics (rule X5). It is immutable.
+// The state machine may be code of an application. It need not implement the optional interfaces, such as that for
+// TTLs, and it may panic. All calls to it go through Machine, which deals with both in one place. A panic has a fixed
+// result, so that all replicas continue in the same way (rule X5).
+
+// Machine wraps a state machine. Each method has a default for a machine that lacks the interface. It is immutable.
 type Machine struct {
 	app execution.StateMachine
 

@@ -8,7 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The state names its state machine, and the commands that are enabled (section Y of docs/internals/protocol).
+// The state names the state machine that has written it, so that a replica with another program stops instead of
+// misreading it. Below format level 3, it also lists the commands that all replicas must have (section Y of
+// docs/internals/protocol).
 
 // ErrProgram means that this program cannot execute what its cluster has committed.
 var ErrProgram = errors.New("this program does not fit its cluster")

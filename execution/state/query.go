@@ -9,6 +9,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// A long read must not hold up the event loop, so it runs in another goroutine. That needs a state that does not
+// change: a pinned state of the store, plus a copy of the writes that were not saved yet. This file makes that copy, as
+// small as it can, and runs a read on the two.
+
 // Unsaved contains the writes that had not been saved at a certain time, sorted by key. It is immutable.
 type Unsaved []cacheEntry
 

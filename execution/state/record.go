@@ -8,8 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// What a session records about a request (rule O2). Failures are recorded as well. Otherwise, a later copy could
-// succeed after the client has received the failure.
+// Turns the result of a request into the record that its session keeps, and back into a result when a copy of the
+// request arrives (rule O2). Failures are recorded as well. Otherwise, a later copy could succeed after the client has
+// received the failure.
 
 // The result of a request that was not applied begins with one of these marks. It is empty if the request was forbidden
 // or settled.

@@ -7,6 +7,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// What can become of a request at its execution, and what its client is told. The difference that matters is whether
+// the request certainly had no effect, or whether another copy of it may have had one.
+
 // Status is the outcome of a request of a session.
 type Status uint8
 

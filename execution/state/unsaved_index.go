@@ -6,11 +6,14 @@ import (
 	"strings"
 )
 
-// unsavedIndex contains the unsaved writes in the order of their keys. It is only built when a read needs it.
+// A scan must merge the saved keys with the writes that are only in memory, so it needs these in the order of their
+// keys. Most turns have no scan, so they are only sorted when one needs them.
 //
 // No budget can count unsaved deletes, because each replica saves at other times (rule X11). So they must be cheap to
 // pass: a scan notes which writes form a run without other saved keys between them, and later scans skip the saved
 // versions of a run with one seek.
+
+// unsavedIndex contains the unsaved writes in the order of their keys.
 type unsavedIndex struct {
 	entries    []indexEntry
 	hasSaving  bool // whether entries contains State.saving

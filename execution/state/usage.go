@@ -8,11 +8,14 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A quota limits the bytes under the prefixes that a user may write (rule U9). This file counts them. After a start, it
+// reads these keys over many ticks, and from then on each write updates the counters. They are only kept in memory:
+// replicas use them to refuse new requests, but no result of a command depends on them.
+
 // KeyOverhead is the approximate disk space for a key without its name and value.
 const KeyOverhead = 32
 
-// usage counts the bytes under the prefixes that users with a quota may write (rule U9). It is only kept in memory,
-// and no result depends on it.
+// usage contains the counters of all users with a quota.
 type usage struct {
 	upToDate      bool // whether the counters match the current users and their prefixes
 	byPrefix      map[spacePrefix]*prefixUsage
