@@ -6,6 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Operators must be able to find out who has changed the users or the members, who has purged history, and whose
+// requests were denied. The replica that has received such a request logs it, with the user and the client.
+
 // audit logs a request that was denied, and one to change users or members, or to purge history. control is its
 // payload if it is a control request. A change that is logged may still have been refused by the cluster.
 func audit(log *slog.Logger, user, client string, kind wire.RequestKind, control []byte, code wire.Code) {

@@ -10,6 +10,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// Finds the keys that are written most often, which helps an operator to explain conflicts and queues. A counter for
+// each key would take too much memory, so there are only 64, and keys that are seldom written keep replacing each
+// other.
+
 // BusyKey is a key that the clients of a replica write often.
 type BusyKey struct {
 	Key  string  `json:"key"`        // shortened

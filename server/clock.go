@@ -6,6 +6,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A replica has two kinds of time. Timeouts use the monotonic time since its start, which never jumps. Where the date
+// matters, as for the revocation of a certificate, it uses the time on which a majority of the voters agrees. The node
+// computes that, and this file makes it available to other goroutines.
+
 // errNoAgreedTime refuses what must not rest on the clock of one machine.
 var errNoAgreedTime = wire.RefuseForNow(wire.CodeUnavailable,
 	"the clocks of a majority of the voters do not agree, or were not compared yet: "+

@@ -20,6 +20,9 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
+// The settings of a replica, for a program that embeds one. "epaxos serve" converts its file and flags to the same
+// Config, so both get the same defaults. This file also derives the settings of the node from it.
+
 // Config configures a replica. Start with DefaultConfig, or use Load to read it from a file. Dir and the three PEM
 // files are required. The name of the replica and its cluster are those in its certificate, and its ID is in Dir.
 type Config struct {

@@ -16,7 +16,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// What "epaxos slow" and "epaxos explain" show of a command.
+// Describes a command for "epaxos slow" and "epaxos explain": its keys, how long each phase has taken, and which votes
+// or other commands it has waited for. The commands of other users are described, too, so a viewer only sees the keys
+// that it may read itself.
 
 // viewer is the user for whom we describe commands.
 type viewer struct {

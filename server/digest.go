@@ -7,6 +7,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// A hash of the whole state, with which a test can check that replicas are equal. Unlike the checksum that voters
+// compare by themselves, it is computed from the data each time, so it does not rely on the code that it checks.
+
 // Digest identifies the state of a replica. If two replicas are Idle and have the same Executed prefixes, their states
 // must be equal.
 type Digest struct {

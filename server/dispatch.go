@@ -8,7 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// How a request gets from the queue to the node (rule U8).
+// How a request gets from the queue to the node. Users take turns in the queue, so that one with thousands of requests
+// does not delay the others. A turn only starts requests for a limited time, because peers wait for its votes, and each
+// user is charged for that time (rule U8 of docs/internals/protocol).
 
 // dispatchRequests queues new requests, and passes requests to the node until none may start or the turn gets long.
 func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {

@@ -12,6 +12,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The errors that a program which embeds a replica can test for, and how an error becomes the code in a response. A
+// client decides from that code whether it tries again.
+
 // ErrStopped means that the replica has stopped.
 var ErrStopped = errors.New("the replica has stopped")
 

@@ -19,6 +19,10 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
+// The steps of "epaxos force-new-cluster", which continues a cluster from one directory after most voters are lost for
+// good. That can lose acknowledged writes. So a Survivor first shows what it lacks, and asks whether another replica
+// has more, before it changes anything.
+
 // Survivor is the directory of a replica whose cluster has permanently lost its quorum.
 type Survivor struct {
 	Name        string

@@ -20,6 +20,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// The two ways to create a cluster. Form runs on the machine of an administrator, and turns empty replicas that wait in
+// Join into members, perhaps with a backup as their first state. Package forming has the protocol for that. Init writes
+// the directories of all members at once, for a cluster on one machine.
+
 // FormOptions configures Form. Endpoints and TLS are required.
 type FormOptions struct {
 	Endpoints []string    // host:port of one or more of the replicas

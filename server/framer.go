@@ -8,6 +8,10 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
+// Encodes the messages for peers. Short ones share a frame, because a turn can produce thousands. Each message is
+// sorted into a flow, by its kind and its user, and the transport keeps the flows apart. So a vote does not wait behind
+// a large command or a state transfer.
+
 const (
 	// smallCommandBytesMax is the size of the largest command in class transport.Small.
 	smallCommandBytesMax = 32 << 10

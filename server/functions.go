@@ -17,7 +17,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The goroutines in which the functions of commands run (rule Y8 of docs/internals/protocol).
+// The function of an application's command may be slow, or never return. So it runs in a worker goroutine, and the
+// event loop only waits briefly for it. Go cannot stop a goroutine. If a function hangs, we log its stack, and count it
+// until it ends. If too many of one command hang, the replica refuses that command (rule Y8 of
+// docs/internals/protocol).
 
 // functionRunner implements calls.Runner. It also runs the calls that only read, and keeps the troubles of each
 // command.

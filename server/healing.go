@@ -18,8 +18,11 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// What a member does for replicas that wait (section J of docs/internals/protocol). None of it runs on the event
-// loop.
+// How a running cluster takes in an empty replica, for example after a disk was lost. That replica announces itself to
+// the members, which remember it as a candidate. An administrator approves it, or a voter does if both allow that. When
+// it has caught up, the voters let it replace the silent member of its name (section J of docs/internals/protocol).
+//
+// This needs RPCs to other machines, so none of it runs on the event loop.
 
 // handleRPC implements transport.RPCHandler.
 func (s *Server) handleRPC(rpc *transport.IncomingRPC) []byte {

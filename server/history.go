@@ -10,7 +10,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// History, and the reads of the journal's files (rules H10 and H13 of docs/internals/protocol).
+// Requests for history, and polls of watches that are far behind, read the files of the journal. That waits for the
+// disk, so the node only returns a function, and it runs among the long reads. This file also reports the size, the age
+// and the gaps of the journal (rules H10 and H13 of docs/internals/protocol).
 
 // submitHistory passes a request for history, or to purge it, to the event loop.
 func (s *Server) submitHistory(req *request, r *gateway.Request) error {

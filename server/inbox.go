@@ -8,6 +8,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Only the event loop uses the node, so it needs no locks. All other goroutines put their inputs into the inbox: frames
+// of peers, requests of clients, and functions to run. Each turn takes everything that has arrived, so batches grow
+// with the load by themselves.
+
 // frame is a decoded frame from another replica.
 type frame struct {
 	from     epaxos.ReplicaID

@@ -10,7 +10,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// instruments holds the metrics that are updated when something happens, instead of being computed from the Status.
+// The metrics that are updated when something happens, such as the durations of requests. Those that can be computed
+// from the status are in metrics.go.
+
+// instruments holds these metrics. It is safe for concurrent use.
 type instruments struct {
 	latency         latencyHistograms
 	phases          phaseHistograms

@@ -2,6 +2,10 @@ package server
 
 import "github.com/epaxos/epaxos/internal/wire"
 
+// A replica that is cut off from its quorum refuses requests, so that clients can turn to another one instead of
+// waiting for their deadlines. The node does this for the requests that it has. This file does it for the others, such
+// as those that are still in the queue.
+
 // isolationFactor is the multiple of Timing.Suspect after which a replica without a quorum is isolated (rule L16). With
 // the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
 const isolationFactor = 5

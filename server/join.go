@@ -16,6 +16,10 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
+// What a replica does while its directory is empty. It must not form a cluster by itself: after a lost disk, that would
+// create a second one, or let it vote again under its old ID. So it gets a new incarnation, announces itself, and waits
+// until an administrator forms a cluster with it, or a running cluster adds it.
+
 // Join waits until the replica is a member of a cluster, so that it can be opened. If its directory already belongs to
 // a member, Join returns at once. If the directory is empty or missing, Join creates a new replica in it, which never
 // has the ID of an earlier one. That replica waits until Form includes it, or until the cluster at the addresses of

@@ -13,8 +13,9 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// The limits of a replica that do not belong to another package. They are static: nothing shrinks or is evicted while
-// it runs. Users share each one by the rule of share.Pool.
+// The limits of a replica that do not belong to another package, and how its memory is divided. They are static:
+// nothing shrinks or is evicted while it runs, so they must add up to less than the memory. Users share each one by the
+// rule of share.Pool.
 
 // Requests.
 const (

@@ -17,8 +17,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// To avoid delays in the event loop, we execute reads of ranges, of several keys and of snapshots in separate
-// goroutines, using an immutable state.
+// A read of a range, of many keys or of a snapshot can take seconds, and the event loop must keep voting meanwhile. So
+// such a read gets a pinned state, and runs in another goroutine. Each pinned state costs memory and disk space, so
+// only a limited number of these reads may run or wait, and users take turns.
 
 var (
 	errClientNotReading = wire.RefuseForNow(wire.CodeOverloaded, "the client does not read its responses")

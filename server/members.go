@@ -13,6 +13,10 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
+// The members change when the node executes a command. This file then tells the transport whom to connect to, and the
+// gateway which replicas to name to its clients. It also tells clients when this replica is a bad choice, and stops one
+// that was removed as soon as the others no longer need it.
+
 // publishedMembers is the membership that has been passed to the network and the clients. Only the event loop uses it.
 type publishedMembers struct {
 	members      wire.Members

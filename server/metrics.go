@@ -8,6 +8,9 @@ import (
 	"github.com/epaxos/epaxos/api"
 )
 
+// The metrics that are computed from the status, as one table. So Prometheus and "epaxos status" always show the same
+// numbers, and a scrape needs nothing from the event loop. The other metrics are in instruments.go.
+
 // Collector returns the metrics of the replica, which can be registered with Prometheus. They are listed in
 // docs/metrics.md. A scrape just reads the published status, so it does not disturb the replica.
 func (s *Server) Collector() prometheus.Collector { return collector{s} }

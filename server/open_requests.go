@@ -11,6 +11,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// The event loop keeps each request until it has responded. This file matches the answers of the node with them, and
+// ends those whose deadline has passed. A write that is already proposed stays open even then, because it may still
+// take effect.
+
 // openRequests contains the requests that the event loop has taken, until they are answered.
 type openRequests struct {
 	open              map[epaxos.ProposalID]*request

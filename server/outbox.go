@@ -8,7 +8,11 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// outbox encodes the messages of a turn into frames, each for one peer and flow.
+// Passes the messages of the node to the transport, and never waits for a peer. If a client writes one key after
+// another, each Commit is soon followed by the next PreAccept. The outbox then holds the Commit back for a moment, so
+// that the two share a packet.
+
+// outbox sends the messages of each turn.
 type outbox struct {
 	loop   *loop
 	host   *transport.Host // nil until the network is up

@@ -6,6 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Linux can tell how much processor time one thread has used, which pauses.go needs.
+
 const hasThreadUsage = true
 
 // readThreadUsage takes the time from a clock, because that of getrusage is only updated every few milliseconds.

@@ -2,8 +2,11 @@ package server
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// prefetch looks up the keys that a command writes, because its execution needs their old versions. The goroutine that
-// has received the command calls it while the replicas vote, so that the event loop need not wait for Badger.
+// Executing a write needs the old version of its key, and the event loop would have to wait while the store reads that.
+// But a command is known a round trip before it executes. So the goroutine that receives it has the store load its keys
+// meanwhile.
+
+// prefetch looks up the keys that a command writes. It may wait for the disk.
 func (s *Server) prefetch(f epaxos.Footprint) {
 	var key []byte
 	for i := range f {

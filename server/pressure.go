@@ -6,7 +6,9 @@ import (
 	"github.com/epaxos/epaxos/internal/admission"
 )
 
-// What the server adds to the pressure that the node knows, and how it reports the result (rule U8).
+// When a voter cannot keep up, all replicas lower the allowance: how much work each restricted user may cause. The node
+// knows most causes of such pressure. This file adds those that only the server sees, which are a full heap, long turns
+// and a full queue to a peer. It also reports who is slowed down (rule U8 of docs/internals/protocol).
 
 // updateAllowance adapts the allowance of restricted users to the pressure of the voters.
 func (l *loop) updateAllowance(now time.Duration) {

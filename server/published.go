@@ -2,6 +2,9 @@ package server
 
 import "sync/atomic"
 
+// Other goroutines often need a fact from the event loop, such as whether a user exists. Asking through the inbox would
+// take a turn, and would hang if the loop does. So the loop publishes such facts as immutable values.
+
 // published is what the event loop and the other goroutines tell each other without the inbox.
 type published struct {
 	// The event loop writes these.

@@ -11,6 +11,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// A request has one record from its arrival to its response, whatever it asks for. The goroutine that receives it fills
+// this in, and then hands it to the event loop. This file also turns the answer of the node into what matters most to a
+// client: whether the request has taken effect, has not, or may have.
+
 // requestKind is what a request asks for.
 type requestKind uint8
 

@@ -9,6 +9,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// A disk can damage data that nobody reads for months. If that went unnoticed, all copies could be damaged by the time
+// somebody needs one. So each replica keeps reading and verifying all that it has saved, slowly and in the background.
+
 // The scrub uses small steps, to avoid delays for clients. It aims to finish in half of Config.ScrubPeriod, because the
 // store may grow in the meantime.
 const (

@@ -11,7 +11,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Operations on sessions and leases (docs/internals/protocol, sections O and T).
+// Checks the operations on sessions and leases, such as opening or closing one, and passes them to the event loop. The
+// replica chooses the ID of a new session, so that nobody can guess or repeat it (sections O and T of
+// docs/internals/protocol).
 
 var errBusyLease = wire.RefuseForNow(wire.CodeOverloaded,
 	"the request had no effect, because clients keep attaching keys to the lease: try again")

@@ -11,6 +11,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Answers two questions of operators: "which writes were slow?" and "what is holding up this key?". For the first, a
+// replica keeps its slowest writes of the last minutes, because the cause is usually gone when somebody looks. For the
+// second, it lists the commands on the key that it has not executed.
+
 const (
 	slowLogMax        = 32              // writes that we keep for each period
 	slowLogPeriod     = 5 * time.Minute // the log covers the current period and the previous one

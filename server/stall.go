@@ -2,7 +2,11 @@ package server
 
 import "time"
 
-// stallMeter measures stalls of the event loop, in order to detect that this replica is slow (rule L12).
+// A replica with a slow disk or too little processor time still works, but delays each write that it leads. So the
+// event loop measures how long it has to wait for either. The replicas compare these times, and they and their clients
+// then avoid one that is much slower than the rest (rule L12 of docs/internals/protocol).
+
+// stallMeter measures how long the event loop waits for its disk or for a processor.
 type stallMeter struct {
 	lastGroup      uint64        // the last saved group of the log
 	tickDelay      time.Duration // the longest delay of a tick since then

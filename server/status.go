@@ -13,6 +13,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// Builds what "epaxos status", the metrics and the health checks show. The event loop publishes a new status twice per
+// second, and other goroutines only read that. So asking costs the loop nothing, and still works while it hangs.
+
 // Status describes a replica and its peers. It is at most half a second old.
 type Status = api.Status
 

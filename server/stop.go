@@ -8,6 +8,10 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
+// The ways in which a replica stops. Drain first sends its clients elsewhere. Close saves what is in memory. After an
+// error, nothing is saved, because the memory may be wrong. If the error shows lost or damaged data, the directory is
+// also marked, so that an automatic restart cannot bring it back into the cluster.
+
 // stopMode determines how a replica stops.
 type stopMode uint8
 

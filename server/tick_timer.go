@@ -2,9 +2,11 @@ package server
 
 import "time"
 
+// The node needs regular ticks for its timeouts. Under a light load, waking a thread for one costs more than the tick
+// itself. So a tick comes with an input if it can, and an idle replica ticks seldom.
+
 // tickTimer decides which turns of the event loop tick. While inputs keep arriving, the timer fires half an interval
-// late, and the first input after a whole interval brings the tick. Under a light load, waking a thread costs more than
-// the tick itself.
+// late, and the first input after a whole interval brings the tick.
 type tickTimer struct {
 	timer    *time.Timer
 	interval time.Duration

@@ -16,8 +16,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These errors reject a client's connection (rules U11 and U12 of docs/internals/protocol).
+// Decides whose connections a replica accepts, from a copy of the users that any goroutine can read. That copy may be
+// behind, because the user may just have been added at another replica. So before we turn an unknown user away or deny
+// a request, we catch up with a linearizable read (rules U2, U11 and U12 of docs/internals/protocol).
 
+// These errors reject a client's connection.
 var (
 	errNoUser  = fmt.Errorf("%w: its user does not exist; see \"epaxos access add\"", gateway.ErrForbidden)
 	errRevoked = fmt.Errorf("%w: it was revoked when its user was removed; issue a new one, on a machine whose "+

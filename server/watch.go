@@ -8,8 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Watches (docs/internals/protocol, section H). A client polls: its request stays open until something changes or
-// the wait ends. Since the position is stored in the token of the request, any replica can serve the next request.
+// A watch is a series of polls. Each stays open until a watched key changes, or its wait ends. Its token says which
+// changes the client has, so a replica remembers nothing between two polls, and any voter can serve the next one
+// (section H of docs/internals/protocol).
 
 const (
 	watchWaitDefault = 10 * time.Second

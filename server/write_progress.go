@@ -8,6 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/replica"
 )
 
+// Notes when a write ends each of its phases: waiting in the queue, being saved, collecting votes, and being executed.
+// The metrics and "epaxos slow" use these times to show where the time of a write goes.
+
 // writeProgress says how far a write has come, in the time of Server.now.
 type writeProgress struct {
 	arrivedAt  time.Duration

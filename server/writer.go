@@ -2,6 +2,9 @@ package server
 
 import "time"
 
+// A sync takes milliseconds, in which the event loop could serve reads and prepare the next save. So another goroutine
+// does the writing. If the disk hangs, the loop soon stops, too, so that peers notice it and continue without us.
+
 // writer runs the disk writes of the node, one at a time, so that the event loop can continue. Only the event loop may
 // use it.
 type writer struct {

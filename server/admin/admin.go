@@ -21,6 +21,10 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
+// An orchestrator asks two different questions. /livez only fails if a restart could help. /readyz also fails while the
+// replica should get no clients, for example without a quorum. Both only read the last published status, so they answer
+// even if the event loop hangs.
+
 // Options configures a handler.
 type Options struct {
 	// Details adds the paths that show names of keys, users and addresses. Only set it if the server listens on loopback

@@ -7,7 +7,10 @@ import (
 	"strings"
 )
 
-// The parts of the page. It is sent as one document, so that it works wherever its handler is mounted.
+// Serves the page that shows replicas in a browser. Its style and scripts are embedded in the program and sent as one
+// document, so that it needs no other server, and works wherever its handler is mounted.
+
+// The parts of the page.
 var (
 	//go:embed live.html
 	liveHTML string

@@ -15,6 +15,9 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
+// A cluster of real replicas in the process of a test, with real certificates, sockets and files. A test can stop,
+// crash and restart each of them, to see how an application copes.
+
 // Cluster runs replicas on the loopback interface, and stops them when the test ends. Its methods take the index of a
 // replica, which is at first its ID minus 1. Unless they return an error, they end the test if they fail. Calls that
 // start replicas must not run concurrently with other calls.

@@ -11,6 +11,9 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
+// On one machine, a round trip takes microseconds, which hides the conflicts and delays that an application will meet.
+// So a cluster can have regions, whose packets are delayed, and which a test can cut off.
+
 // connectTimeout ends a test whose replicas never connect. It is long enough for an overloaded machine.
 const connectTimeout = 2 * time.Minute
 

@@ -23,6 +23,9 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
+// The short ways to start a cluster, for tests that only need a client. Cluster is for those that also control
+// replicas.
+
 // Start starts a key-value cluster with one replica and returns a connected client.
 func Start(t testing.TB, options ...clients.Option) *clients.Client {
 	t.Helper()

@@ -10,6 +10,9 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
+// Replicas that begin with an empty directory, for tests that add a member or replace a lost disk. server.Join blocks
+// until the test has added such a replica, so it runs in a goroutine.
+
 // NewReplica creates the certificate and the configuration of a replica at a new address, and returns its index. Start
 // it with StartEmpty. In a cluster with n regions, replica i is in region i%n.
 func (c *Cluster) NewReplica(name string) int {
