@@ -41,7 +41,8 @@ func (m *Machine) indexEntryOf(key string, value []byte) execution.IndexEntry {
 	}
 	return panics.Or(execution.IndexEntry{}, func() execution.IndexEntry {
 		e, ok := m.indexer.IndexEntry(key, headOf(value))
-		if !ok || e.Key != key || !strings.HasPrefix(key, e.Prefix) || e.Rank > execution.IndexRankMax {
+		isValid := e.Key == key && strings.HasPrefix(key, e.Prefix) && e.Rank <= execution.IndexRankMax
+		if !ok || !isValid {
 			return execution.IndexEntry{}
 		}
 		return e

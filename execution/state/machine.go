@@ -226,7 +226,10 @@ func (m *Machine) expired(value []byte) (tombstone []byte, ok bool) {
 // replicaError returns an error of the state machine if it must stop the replica, and otherwise nil. A machine that
 // embeds kv.Machine may have written an invalid value itself, on all replicas, so that is no sign of damage.
 func (m *Machine) replicaError(err error) error {
-	if errors.Is(err, execution.ErrReplica) || err != nil && m.isBuiltin && m.builtin.IsDamage(err) {
+	if err == nil {
+		return nil
+	}
+	if errors.Is(err, execution.ErrReplica) || m.isBuiltin && m.builtin.IsDamage(err) {
 		return err
 	}
 	return nil

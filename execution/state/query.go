@@ -142,7 +142,8 @@ func (u Unsaved) positionsOf(footprint epaxos.Footprint) iter.Seq[int] {
 func (u Unsaved) visitCovered(a epaxos.Access, visit func(int) bool) bool {
 	first := sort.Search(len(u), func(i int) bool {
 		space := epaxos.Space(u[i].key[0])
-		return a.Mode == epaxos.Everything || space > a.Space || space == a.Space && u[i].key[1:] >= a.Key
+		isAtOrAfter := space > a.Space || space == a.Space && u[i].key[1:] >= a.Key
+		return a.Mode == epaxos.Everything || isAtOrAfter
 	})
 	for i := first; i < len(u) && covers(&a, epaxos.Space(u[i].key[0]), u[i].key[1:]); i++ {
 		if !visit(i) {
