@@ -46,7 +46,7 @@ type keyCount struct {
 func (b *busyKeyCounter) add(now time.Duration, f epaxos.Footprint) {
 	b.rotate(now)
 	for i := range f {
-		if a := &f[i]; a.Space == epaxos.SpaceState && !a.Range && a.Mode != epaxos.Read && a.Mode != epaxos.Everything {
+		if a := &f[i]; changesOneKey(a) {
 			b.countKey(a.Key)
 		}
 	}

@@ -39,7 +39,7 @@ func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wi
 	one := &query{call: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
 		began, err := time.Now(), errClientNotReading
-		if req.clientNotReading == nil || !req.clientNotReading() { // the deadline of a poll only limits its wait
+		if !req.hasLostClient() { // the deadline of a poll only limits its wait
 			reply.Result, err = read()
 		}
 		if err != nil {

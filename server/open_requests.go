@@ -107,7 +107,7 @@ func (l *loop) expireRequests(now time.Time) {
 	late := map[*request]bool{} // computed once, because clientNotReading can change at any time
 	for _, req := range l.requests.open {
 		isOverdue := !req.deadline.IsZero() && now.After(req.deadline)
-		if isOverdue || !req.isWrite() && req.clientNotReading != nil && req.clientNotReading() {
+		if isOverdue || !req.isWrite() && req.hasLostClient() {
 			late[req] = true
 		}
 	}

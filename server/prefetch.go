@@ -10,7 +10,7 @@ import "github.com/epaxos/epaxos/epaxos"
 func (s *Server) prefetch(f epaxos.Footprint) {
 	var key []byte
 	for i := range f {
-		if a := &f[i]; a.Space == epaxos.SpaceState && !a.Range && a.Mode != epaxos.Read && a.Mode != epaxos.Everything {
+		if a := &f[i]; changesOneKey(a) {
 			key = append(append(key[:0], byte(a.Space)), a.Key...)
 			s.store.Prefetch(key)
 		}

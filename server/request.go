@@ -80,8 +80,11 @@ func (req *request) refuse(err error) {
 }
 
 // abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
-func (req *request) abandoned() bool {
-	return req.overdue() || req.clientNotReading != nil && req.clientNotReading()
+func (req *request) abandoned() bool { return req.overdue() || req.hasLostClient() }
+
+// hasLostClient reports whether the client has left, or does not read its responses.
+func (req *request) hasLostClient() bool {
+	return req.clientNotReading != nil && req.clientNotReading()
 }
 
 func (req *request) overdue() bool { return !req.deadline.IsZero() && time.Now().After(req.deadline) }

@@ -74,8 +74,10 @@ func (s *Server) statusJSON(user string) []byte {
 
 func (l *loop) refreshStatus(now time.Duration) {
 	last := l.published.status.Load()
-	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || l.node.ProbationOver() != last.Admitted ||
-		l.node.Isolated() != last.Isolated || l.node.HasGrants() != last.HasGrants || l.node.CatchingUp() != last.Rejoining {
+	isOld := now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds()
+	readinessHasChanged := l.node.ProbationOver() != last.Admitted || l.node.CatchingUp() != last.Rejoining
+	contactHasChanged := l.node.Isolated() != last.Isolated || l.node.HasGrants() != last.HasGrants
+	if isOld || readinessHasChanged || contactHasChanged {
 		l.publishStatus()
 	}
 }
@@ -143,9 +145,9 @@ func (l *loop) publishStatus() {
 // logTransfer logs the beginning and the end of a transfer. It omits short ones, such as the rounds of a learner.
 func (l *loop) logTransfer(before, now *api.TransferStatus) {
 	wasRunning, isRunning := before.Progress() != "", now.Progress() != ""
-	same := wasRunning && isRunning && before.Source == now.Source && before.Rounds == now.Rounds
+	isSameTransfer := before.Source == now.Source && before.Rounds == now.Rounds
 	switch {
-	case same:
+	case wasRunning && isRunning && isSameTransfer:
 		return
 	case wasRunning && now.Rounds > before.Rounds:
 		l.log.Info("a state transfer has finished", "source", before.Source)
