@@ -27,8 +27,11 @@ func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dep
 // sharedCommandWith reports whether this round has sent the command to a voter, or has received the command from that
 // voter.
 func (o *round) sharedCommandWith(column int) bool {
-	return o.stage == preAccepting || o.quorum.has(column) ||
-		o.replies[column] != nil && o.replies[column].Value.Kind == Full
+	if o.stage == preAccepting || o.quorum.has(column) {
+		return true
+	}
+	reply := o.replies[column]
+	return reply != nil && reply.Value.Kind == Full
 }
 
 // accept records the vote of this replica.
@@ -45,7 +48,8 @@ func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependen
 
 func (r *Replica) onAccept(from int, m Accept) bool {
 	column, possible := r.columnOf(m.ID)
-	if !possible || !r.validVector(m.Deps) || !m.Value.isValid() || !r.ownsBallot(from, m.Ballot, column) {
+	isWellFormed := possible && r.validVector(m.Deps) && m.Value.isValid()
+	if !isWellFormed || !r.ownsBallot(from, m.Ballot, column) {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
@@ -77,7 +81,8 @@ func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
 		return false
 	}
 	round := in.round
-	if round == nil || round.stage != accepting || round.ballot != m.Ballot || round.votes.has(from) {
+	isForThisRound := round != nil && round.stage == accepting && round.ballot == m.Ballot
+	if !isForThisRound || round.votes.has(from) {
 		return true
 	}
 	if round.value.Kind == Full {
@@ -99,7 +104,10 @@ func (r *Replica) concludeAccept(in *instance) {
 
 // isComplete reports whether the value can be accepted without having to fetch the command.
 func (v Value) isComplete() bool {
-	return v.Kind == NoOp && v.Command == nil || v.Kind == Full && v.Command != nil
+	if v.Command == nil {
+		return v.Kind == NoOp
+	}
+	return v.Kind == Full
 }
 
 func (v Value) isValid() bool { return v.isComplete() || v == Value{Kind: Known} }

@@ -61,7 +61,8 @@ func (x *FootprintIndex) Allows(mode Mode, space Space, key string) bool {
 	first := max(0, min(x.lastAllowed, len(x.footprint)-linearSearchMax))
 	for i := first; i < min(first+linearSearchMax, len(x.footprint)) && x.sorted == nil; i++ {
 		b := &x.footprint[i]
-		if b.Mode == Everything || (b.Mode == mode || b.Mode == Write) && b.Space == space && b.overlaps(a) {
+		mayAllow := b.Space == space && (b.Mode == mode || b.Mode == Write)
+		if b.Mode == Everything || mayAllow && b.overlaps(a) {
 			x.lastAllowed = i
 			return true
 		}
@@ -70,7 +71,8 @@ func (x *FootprintIndex) Allows(mode Mode, space Space, key string) bool {
 		return false
 	}
 	x.Build()
-	return x.hasEverything || x.overlaps(Write, a) || mode != Write && x.overlaps(mode, a)
+	allowsAllModes := x.hasEverything || x.overlaps(Write, a)
+	return allowsAllModes || mode != Write && x.overlaps(mode, a)
 }
 
 // overlaps reports whether an access of the given mode has a key in common with a. The index must be built.
@@ -109,7 +111,8 @@ func (x *FootprintIndex) Build() {
 	slices.SortFunc(all, compareAccesses)
 	var last *Access
 	x.sorted = slices.DeleteFunc(all, func(a *Access) bool {
-		if last != nil && last.Space == a.Space && last.Mode == a.Mode && last.Range && last.includes(a) {
+		isOfSameKind := last != nil && last.Space == a.Space && last.Mode == a.Mode
+		if isOfSameKind && last.Range && last.includes(a) {
 			return true
 		}
 		last = a

@@ -48,7 +48,8 @@ func ParseInstanceID(text string) (InstanceID, error) {
 	replica, slot, _ := strings.Cut(rest, ".")
 	r, errReplica := strconv.ParseUint(replica, 10, 32)
 	n, errSlot := strconv.ParseUint(slot, 10, 64)
-	if errReplica != nil || errSlot != nil || r == 0 || n == 0 || id.Epoch == 0 {
+	hasZero := r == 0 || n == 0 || id.Epoch == 0
+	if errReplica != nil || errSlot != nil || hasZero {
 		return InstanceID{}, fmt.Errorf("instance %q: want REPLICA.SLOT or eEPOCH:REPLICA.SLOT", text)
 	}
 	id.Replica, id.Slot = ReplicaID(r), Slot(n)

@@ -77,8 +77,8 @@ func (in *instance) expand(v Value) (Value, bool) {
 // contradicts reports whether a Commit contradicts a value that this replica has accepted at the same or a higher
 // ballot. Since there is only one command per instance, the commands need not be compared.
 func (in *instance) contradicts(ballot Ballot, value Value, deps Dependencies) bool {
-	return in.phase == Accepted && !in.accepted.Less(ballot) &&
-		(in.noOp != (value.Kind == NoOp) || !in.deps.Equal(deps))
+	mustBeEqual := in.phase == Accepted && !in.accepted.Less(ballot)
+	return mustBeEqual && (in.noOp != (value.Kind == NoOp) || !in.deps.Equal(deps))
 }
 
 // roundStage is a step of an attempt to commit an instance.

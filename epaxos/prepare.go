@@ -41,7 +41,8 @@ func (r *Replica) OpenCommands(f Footprint, within Dependencies) (open []Decisio
 	}
 	for _, at := range r.index.Above(f, r.appliedPrefix) {
 		in := r.instances.at(at.Column, at.Slot)
-		if in == nil || in.executed || in.noOp || in.command == nil {
+		hasCommand := in != nil && in.command != nil && !in.noOp
+		if !hasCommand || in.executed {
 			continue
 		}
 		if within == nil || within.Covers(at.Column, at.Slot) {

@@ -50,8 +50,8 @@ func (r *Replica) isDrained(column int, sentAt time.Duration) bool {
 // messages pass in both directions.
 func (r *Replica) isResponsive(column int) bool {
 	p := &r.peers[column]
-	return !p.suspected && p.probes.roundTrips.count > 0 &&
-		r.now-p.probes.repliedAt < 2*r.timing.Resend+p.probes.roundTrips.longest()
+	hasEverReplied := p.probes.roundTrips.count > 0
+	return !p.suspected && hasEverReplied && r.now-p.probes.repliedAt < 2*r.timing.Resend+p.probes.roundTrips.longest()
 }
 
 // isInTransit reports whether a peer works, but messages from this time may still be in a queue to or from it.

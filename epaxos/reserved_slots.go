@@ -20,7 +20,8 @@ func (r *Replica) skipReservedSlots() {
 // mayBeLost reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
 func (r *Replica) mayBeLost(id InstanceID) bool {
 	column, possible := r.columnOf(id)
-	return possible && column == r.column && id.Slot <= r.skippedSlot && r.lookup(id) == nil
+	isOwnOldSlot := possible && column == r.column && id.Slot <= r.skippedSlot
+	return isOwnOldSlot && r.lookup(id) == nil
 }
 
 // addDependencies adds the interfering instances that this replica knows, and those that it may have forgotten.
@@ -66,8 +67,9 @@ func (r *Replica) oldInstances() iter.Seq[*instance] {
 // dependencies. Otherwise, the votes would always differ from them, and no command could take the fast path with this
 // voter.
 func (r *Replica) notePeerSkippedSlot(in *instance, from int, deps Dependencies) {
-	if slot := deps[from]; in.column == r.column && !in.initialDeps.Covers(from, slot) &&
-		r.appliedPrefix.Covers(from, slot) {
+	slot := deps[from]
+	isAddedByVoter := in.column == r.column && !in.initialDeps.Covers(from, slot)
+	if isAddedByVoter && r.appliedPrefix.Covers(from, slot) {
 		r.peers[from].skippedSlot = max(r.peers[from].skippedSlot, slot)
 	}
 }

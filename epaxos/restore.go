@@ -14,8 +14,8 @@ var ErrOtherMembers = errors.New("the log was written with other members")
 // Restore replays a saved record. It must be called for all records in the order in which they were saved, before any
 // other input.
 func (r *Replica) Restore(record Record) error {
-	column, votes := r.members.Column(record.ID.Replica)
-	if !votes || record.ID.Epoch != r.members.Epoch || record.ID.Slot == 0 || record.ID.Slot > peerNumberMax {
+	column, possible := r.columnOf(record.ID)
+	if !possible {
 		return fmt.Errorf("saved record of %v does not belong to a voter of epoch %d, %v: %w",
 			record.ID, r.members.Epoch, r.members.Voters, ErrOtherMembers)
 	}

@@ -42,8 +42,9 @@ func (r *Replica) isSure(in *instance) bool {
 // awaitsSureQuorum reports whether an instance with a fast quorum waits for a sure one. expected contains the voters
 // that have cast equal votes, or still may.
 func (r *Replica) awaitsSureQuorum(in *instance, expected columnSet) bool {
-	return !r.isSure(in) && r.members.hasSureQuorum(in.column, expected) &&
-		r.sure.lag < r.sure.saveTime && !in.isWaitingForReaders() && r.awaitVotes(in, sureWaitSaves*r.sure.saveTime)
+	mayBecomeSure := !r.isSure(in) && r.members.hasSureQuorum(in.column, expected)
+	isWaitingFaster := r.sure.lag < r.sure.saveTime && !in.isWaitingForReaders()
+	return mayBecomeSure && isWaitingFaster && r.awaitVotes(in, sureWaitSaves*r.sure.saveTime)
 }
 
 // countEqualVote counts a vote for an own instance. It may arrive after the commit, and then only serves to measure.

@@ -120,7 +120,8 @@ func (w *watermarks) truncationDone() bool {
 // isTruncated reports whether this replica has deleted the instance. This implies that every voter has executed it.
 func (r *Replica) isTruncated(id InstanceID) bool {
 	column, votes := r.members.Column(id.Replica)
-	return votes && id.Epoch == r.members.Epoch && id.Slot != 0 && r.dropped.Covers(column, id.Slot)
+	isOfThisEpoch := votes && id.Epoch == r.members.Epoch && id.Slot != 0
+	return isOfThisEpoch && r.dropped.Covers(column, id.Slot)
 }
 
 // isStable reports whether all voters have executed an instance of this epoch.
@@ -142,8 +143,8 @@ func (r *Replica) replyTruncated(from int, message Message) {
 // here as well. If it hasn't, our disk must have lost data, and we must stop voting. Since a single voter may be wrong,
 // this requires the same report from all unsuspected voters.
 func (r *Replica) onTruncated(from int, m Truncated) bool {
-	column, votes := r.members.Column(m.ID.Replica)
-	if !votes || m.ID.Epoch != r.members.Epoch || m.ID.Slot == 0 || m.ID.Slot > peerNumberMax {
+	column, possible := r.columnOf(m.ID)
+	if !possible {
 		return false
 	}
 	if !r.highestSlots.Covers(column, m.ID.Slot) {
