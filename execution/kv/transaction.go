@@ -57,8 +57,8 @@ func (e *executor) transaction(txn *wire.Op) wire.Result {
 func (e *executor) attachToLeases(ops []wire.Op) bool {
 	for i := range ops {
 		op := &ops[i]
-		if !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet &&
-			e.view.Attach(op.Lease, string(op.Key)) == execution.LeaseFull {
+		alwaysAttaches := !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet
+		if alwaysAttaches && e.view.Attach(op.Lease, string(op.Key)) == execution.LeaseFull {
 			return false
 		}
 	}
