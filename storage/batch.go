@@ -29,7 +29,9 @@ func (b Batch) Validate(bytesMax int, groups uint64) error {
 	if b.Hold > HoldNone {
 		return fmt.Errorf("%w: the value %d of Hold is invalid", ErrBatchTooLarge, b.Hold)
 	}
-	if b.Merge && b.Adopt || (b.Merge || b.Adopt) && len(b.Writes) > 0 {
+	usesStaged := b.Merge || b.Adopt
+	usesStagedTwice := b.Merge && b.Adopt
+	if usesStagedTwice || usesStaged && len(b.Writes) > 0 {
 		return fmt.Errorf("%w: a batch that uses the staged writes must not change the state otherwise", ErrBatchTooLarge)
 	}
 	if size := b.Bytes(); size > bytesMax {
@@ -55,8 +57,10 @@ func ValidateWrites(writes []Write) error {
 // ChangesState reports whether the batch contains more than its group. Otherwise, a store may complete it with the sync
 // of that group. So the bytes for the journal count, too: the group must not survive a crash without them (rule H9).
 func (b *Batch) ChangesState() bool {
-	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.KeepFrom > 0 || b.Adopt || b.Merge ||
-		b.CollectEagerly || b.Journal != nil
+	changesKeys := len(b.Writes) > 0 || b.Adopt || b.Merge
+	changesEarlierStates := b.Hold != HoldKeep || b.KeepFrom > 0
+	changesFiles := b.DropGroups > 0 || b.CollectEagerly || b.Journal != nil
+	return changesKeys || changesEarlierStates || changesFiles
 }
 
 // Clone returns a deep copy of the batch, which stays valid if the caller reuses its slices.

@@ -135,7 +135,8 @@ func (s *Store) findLiveValues(step *collectStep) (next segment.ScrubCursor, liv
 		}
 		return err
 	}
-	for atEnd := false; err == nil && !atEnd && step.bytes > 0 && step.work > 0; {
+	hasBudget := func() bool { return step.bytes > 0 && step.work > 0 }
+	for atEnd := false; err == nil && !atEnd && hasBudget(); {
 		next, atEnd, err = s.values.log.Scrub(next, collectWorkMin/4, func(at segment.Location, body []byte) error {
 			return eachValue(at, body, visit)
 		})

@@ -85,7 +85,8 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 		size -= len(storedKey[2:]) / paddingDivisor
 	}
 	isPointer = kind == kindPointer
-	if size < 0 || isPointer && size < pointerBytes || kind > kindDeletion {
+	isTooShort := size < 0 || isPointer && size < pointerBytes
+	if isTooShort || kind > kindDeletion {
 		return nil, false, fmt.Errorf("%w: the value of key %q is malformed", storage.ErrDamaged, storedKey[2:])
 	}
 	return value[:size], isPointer, nil

@@ -56,8 +56,8 @@ func (a commitAttempt) encode() []byte {
 }
 
 func parseAttempt(b []byte) (a commitAttempt, err error) {
-	if len(b) != attemptBytes ||
-		binary.BigEndian.Uint32(b[attemptBytes-4:]) != stateEntryCRC([]byte{prefixAttempt}, b[:attemptBytes-4]) {
+	const sumAt = attemptBytes - 4
+	if len(b) != attemptBytes || binary.BigEndian.Uint32(b[sumAt:]) != stateEntryCRC([]byte{prefixAttempt}, b[:sumAt]) {
 		return a, fmt.Errorf("%w: the record of a large change does not fit its checksum", storage.ErrDamaged)
 	}
 	if b[10] > 1 {

@@ -95,9 +95,10 @@ func (s *Store) openLog() (err error) {
 		return translateLogError(err)
 	}
 	tag, last := parseLogTag(s.log.LastTag()), s.log.Last()
+	stateFitsLog := tag.appliedGroup <= s.meta.appliedGroup && s.meta.appliedGroup <= last
+	lacksFinishedSave := tag.changesState && last == known && s.meta.appliedGroup < last
 	switch {
-	case s.meta.appliedGroup < tag.appliedGroup || s.meta.appliedGroup > last ||
-		tag.changesState && last == known && s.meta.appliedGroup < last:
+	case !stateFitsLog || lacksFinishedSave:
 		return fmt.Errorf("%w: the state is as of group %d, but the log ends at group %d, and says that group %d has "+
 			"changed the state", storage.ErrDamaged, s.meta.appliedGroup, last, tag.appliedGroup)
 	case tag.changesState && s.meta.appliedGroup < last: // the process died within Save

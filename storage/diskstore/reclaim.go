@@ -51,8 +51,8 @@ func (s *Store) shouldFlatten() bool {
 // rewrite the versions that these need, which flattenBytesMax does not count.
 func (s *Store) lacksRoomForKeptVersions() bool {
 	f := &s.flattener
-	return f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes &&
-		s.bytesAboveReserve() <= int64(s.flattenBytesMax()+s.keptBytesMax())
+	hasManyNewWrites := f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes
+	return hasManyNewWrites && s.bytesAboveReserve() <= int64(s.flattenBytesMax()+s.keptBytesMax())
 }
 
 // keptBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more

@@ -55,9 +55,10 @@ func (r stagedRecord) encode() []byte {
 }
 
 func parseStaged(key, value []byte) (r stagedRecord, err error) {
-	if len(key) != stagedKeyBytes || key[0] != prefixStaged || len(value) < stagedHeaderBytes ||
-		binary.BigEndian.Uint32(value) != crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value[4:]) ||
-		value[4] > 1 {
+	isComplete := len(key) == stagedKeyBytes && key[0] == prefixStaged && len(value) >= stagedHeaderBytes
+	keySum := crc32.Checksum(key, castagnoli)
+	fitsChecksum := isComplete && binary.BigEndian.Uint32(value) == crc32.Update(keySum, castagnoli, value[4:])
+	if !fitsChecksum || value[4] > 1 {
 		return r, fmt.Errorf("%w: the record of the staged state does not fit its checksum", storage.ErrDamaged)
 	}
 	return stagedRecord{

@@ -78,7 +78,8 @@ func (s *Store) readSummaries() (saved savedSummaries, found bool, err error) {
 // from different times.
 func (s *Store) shouldVerifyAtOpen() bool {
 	isSmall := s.db.FileBytes() <= uint64(verifyAtOpenMemTables*s.opts.MemTableBytes)
-	return s.db.MayLackTables() || (isSmall || s.isCopy) && !s.opts.opensUnverified
+	isWorthIt := (isSmall || s.isCopy) && !s.opts.opensUnverified
+	return s.db.MayLackTables() || isWorthIt
 }
 
 // computeSummaries verifies all tables, and reads all keys.

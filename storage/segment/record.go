@@ -141,8 +141,9 @@ func (r *reader) readHeader() error {
 
 // isNextRecord reports whether the header has the number, the previous sum and the key that are expected at p.
 func (r *reader) isNextRecord(p ScrubCursor) bool {
-	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0) &&
-		!(r.isLegacy && p.needsSecret)
+	continuesChain := r.previousSum == p.previousSum || p.previousSum == 0
+	lacksSecret := r.isLegacy && p.needsSecret
+	return r.number == p.number && continuesChain && !lacksSecret
 }
 
 // next reads the next record. If intact is true, the record is complete and continues the log, and its body is valid

@@ -37,8 +37,9 @@ func (db *DB) NoteReplaced(bytes int) {
 // while compactions lag, the missed steps come later. The result fits into a memory table, but not into a transaction.
 func (db *DB) Fillers(prefix byte, floor uint64, toleratedBytes int64) (fillers []storage.Write) {
 	c, memTableBytes := &db.fillers, db.opts.MemTableBytes
-	if c.dueBytes < rewriteFactor*memTableBytes ||
-		c.writtenBytes < memTablesPerStepMax*memTableBytes && db.CompactionsLag() {
+	isDue := c.dueBytes >= rewriteFactor*memTableBytes
+	mayWait := c.writtenBytes < memTablesPerStepMax*memTableBytes
+	if !isDue || mayWait && db.CompactionsLag() {
 		return nil
 	}
 	c.writtenBytes = 0

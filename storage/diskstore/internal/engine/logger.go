@@ -66,8 +66,12 @@ func (l *badgerLogger) err() error {
 // isFailure reports whether an error of Badger means more than that a compaction has found nothing to do, or has
 // not begun because another one has just changed the levels.
 func isFailure(err error) bool {
-	return err != nil && err.Error() != "Unable to fill tables" &&
-		!strings.HasPrefix(err.Error(), "there is a non-empty level")
+	if err == nil {
+		return false
+	}
+	foundNothing := err.Error() == "Unable to fill tables"
+	levelsHaveChanged := strings.HasPrefix(err.Error(), "there is a non-empty level")
+	return !foundNothing && !levelsHaveChanged
 }
 
 func formatMessage(format string, args []any) string {

@@ -271,7 +271,8 @@ func parseBadgerLogEntry(b []byte) (e badgerLogEntry, n int) {
 		at += size
 	}
 	key, value := fields[0], fields[1]
-	if key < keyVersionBytes || key > 1<<16 || value > uint64(len(b)) || uint64(at)+key+value+4 > uint64(len(b)) {
+	hasPossibleLengths := key >= keyVersionBytes && key <= 1<<16 && value <= uint64(len(b))
+	if !hasPossibleLengths || uint64(at)+key+value+4 > uint64(len(b)) {
 		return e, 0
 	}
 	end := at + int(key+value)

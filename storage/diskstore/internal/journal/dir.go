@@ -186,10 +186,16 @@ func (d *Dir) write(b []byte, now time.Time) (err error) {
 }
 
 func (d *Dir) mustEndFile(now time.Time) bool {
+	if d.out == nil {
+		return true
+	}
+	isFull := d.current.bytes >= min(fileBytesMax, d.options.BytesMax/filesMin) || d.appends >= fileAppendsMax
+	isOld := now.Sub(time.UnixMilli(int64(d.current.number))).Abs() >= d.options.AgeMax/filesMin
+	if isFull || isOld {
+		return true
+	}
 	var st unix.Stat_t
-	return d.out == nil || d.current.bytes >= min(fileBytesMax, d.options.BytesMax/filesMin) ||
-		d.appends >= fileAppendsMax || now.Sub(time.UnixMilli(int64(d.current.number))).Abs() >= d.options.AgeMax/filesMin ||
-		unix.Fstat(int(d.out.Fd()), &st) != nil || st.Nlink == 0 // it has been deleted
+	return unix.Fstat(int(d.out.Fd()), &st) != nil || st.Nlink == 0 // it has been deleted
 }
 
 func (d *Dir) endFile() {
@@ -203,8 +209,10 @@ func (d *Dir) endFile() {
 func (d *Dir) Keep(sequence uint64, path string) bool {
 	now := time.Now() // its age counts from now, because its values may just have been replaced
 	info, err := os.Stat(path)
-	if d.isShort.Load() || err != nil || os.Chtimes(path, now, now) != nil ||
-		os.Rename(path, d.path(valuesFormat, sequence)) != nil {
+	if d.isShort.Load() || err != nil {
+		return false
+	}
+	if os.Chtimes(path, now, now) != nil || os.Rename(path, d.path(valuesFormat, sequence)) != nil {
 		return false
 	}
 	d.put(&d.values, file{sequence, info.Size(), now})
