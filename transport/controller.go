@@ -112,6 +112,8 @@ func (c laneControl) next(s pathSample) laneControl {
 	}
 	tooSlow := c.lossMemory > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
 	settled := 4*s.connectedLanes >= 3*c.lanes // otherwise, we have not seen the effect of the last increase
+	needsMore := backlogged && settled && tooSlow
+	wouldGain := !delayed && base >= nearRTT && c.lossRatio() < lossRatioHigh
 	switch {
 	case full || c.lossRatio() > lossRatioMax:
 		c.lanes = max(1, c.lanes*3/4)
@@ -119,7 +121,7 @@ func (c laneControl) next(s pathSample) laneControl {
 		c.lanes = max(1, c.lanes/2)
 		c.quietIntervals = 0
 		c.limitBytesOut = 0
-	case backlogged && settled && !delayed && base >= nearRTT && tooSlow && c.lossRatio() < lossRatioHigh:
+	case needsMore && wouldGain:
 		c.lanes = min(2*c.lanes, LanesMax)
 		c.limitBytesOut = s.bytesOut
 		c.limitFromDelay = false
