@@ -149,7 +149,7 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 			next.Epoch = uint64(to.Epoch)
 			a.client.changedEpoch.Store(next.Epoch)
 			return next, nil
-		case r.lost != nil && r.Members.Epoch > to.Epoch && (!sameMembers(r.Members, from) || isReversible(&from, &to)):
+		case r.lost != nil && mayHaveBeenApplied(&from, &to, &r.Members):
 			return Members{}, r.lost // another change may have followed ours, or undone it
 		case r.Members.Epoch >= to.Epoch && sameMembers(r.Members, from):
 			to.Epoch = r.Members.Epoch + 1 // no earlier copy can take effect, because its epoch has ended (rule M1)
@@ -199,11 +199,17 @@ func sameMembers(a, b wire.Members) bool {
 	return bytes.Equal(wire.AppendMembers(nil, &a), wire.AppendMembers(nil, &b))
 }
 
+// mayHaveBeenApplied reports whether a change from one membership to another may have taken effect, although the
+// cluster now has other members than it should have led to.
+func mayHaveBeenApplied(from, to, now *wire.Members) bool {
+	return now.Epoch > to.Epoch && (!sameMembers(*now, *from) || isReversible(from, to))
+}
+
 // isReversible reports whether later changes can lead back from next to current. They cannot if a member was added or
 // removed, or the format level was raised (rule M1).
 func isReversible(current, next *wire.Members) bool {
-	return next.NextReplica == current.NextReplica && next.Format == current.Format &&
-		len(next.All()) == len(current.All())
+	hasSameReplicas := next.NextReplica == current.NextReplica && len(next.All()) == len(current.All())
+	return hasSameReplicas && next.Format == current.Format
 }
 
 // changeRefusedError returns the error of a change that has no effect.

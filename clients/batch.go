@@ -136,8 +136,10 @@ func (b *Batch) wait(r *batchRequest) ([]wire.Result, Reply, error) {
 }
 
 func isRefusedForContent(err error) bool {
-	return OutcomeOf(err) == NotApplied &&
-		(errors.Is(err, ErrInvalid) || errors.Is(err, ErrForbidden) || errors.Is(err, ErrQuota))
+	if OutcomeOf(err) != NotApplied {
+		return false
+	}
+	return errors.Is(err, ErrInvalid) || errors.Is(err, ErrForbidden) || errors.Is(err, ErrQuota)
 }
 
 func (b *Batch) flush() {

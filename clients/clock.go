@@ -54,8 +54,8 @@ func (a Admin) AgreedTime(ctx context.Context) (time.Time, error) {
 				return s.AgreedTime, nil
 			}
 		}
-		if slices.ContainsFunc(statuses, func(s *Status) bool { return s.Isolated }) &&
-			api.Diagnose(statuses...).Writes == api.WritesBlocked {
+		anyIsIsolated := slices.ContainsFunc(statuses, func(s *Status) bool { return s.Isolated })
+		if anyIsIsolated && api.Diagnose(statuses...).Writes == api.WritesBlocked {
 			return time.Time{}, &Error{
 				Code: CodeIsolated, Outcome: NotApplied, Retryable: true, Detail: "the voters have no quorum",
 			}

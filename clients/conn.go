@@ -162,8 +162,8 @@ func (cn *conn) writeLoop() {
 func (cn *conn) expectsMore() bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	return len(cn.inFlight)-cn.watchPollCount+len(cn.queue) >= clientproto.BusyRequests &&
-		len(cn.queue) < requestsPerPacket
+	isBusy := len(cn.inFlight)-cn.watchPollCount+len(cn.queue) >= clientproto.BusyRequests
+	return isBusy && len(cn.queue) < requestsPerPacket
 }
 
 // outgoingRequest is a request that was taken from the queue by the writer.

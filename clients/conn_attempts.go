@@ -84,7 +84,8 @@ func (p *connPool) progress() progress {
 		if !d.isSeed {
 			continue
 		}
-		now.allAnswered = now.allAnswered && (d.lookupErr != nil || d.addrs != nil && len(d.results) == len(d.addrs))
+		hasAllResults := d.addrs != nil && len(d.results) == len(d.addrs)
+		now.allAnswered = now.allAnswered && (d.lookupErr != nil || hasAllResults)
 		families := dial.ByFamily(d.addrs) // one name may stand for all replicas
 		seeds, addrsMax = seeds+1, max(addrsMax, len(families[0]), len(families[1]))
 	}
@@ -95,7 +96,9 @@ func (p *connPool) progress() progress {
 // isReply reports whether an attempt has failed although a replica has answered it.
 func isReply(err error) bool {
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
-	return ok && closed.Remote || isPermanent(err) || errors.Is(err, dial.ErrBusy) || errors.Is(err, errRevoked)
+	isClosedByReplica := ok && closed.Remote
+	isRefused := isPermanent(err) || errors.Is(err, dial.ErrBusy) || errors.Is(err, errRevoked)
+	return isClosedByReplica || isRefused
 }
 
 // dialErrors names each address that is not connected, with the cause.

@@ -67,8 +67,8 @@ func (p *connPool) isStandby(cn *conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r, current := p.selector.lookup(cn.hello.Replica), p.selector.lookup(p.selector.current)
-	return !used && r != nil && current != nil && r != current &&
-		current.distance()-min(r.rtt, r.lastRTT) < p.policy.Margin
+	isAnotherReplica := r != nil && current != nil && r != current
+	return !used && isAnotherReplica && current.distance()-min(r.rtt, r.lastRTT) < p.policy.Margin
 }
 
 func (p *connPool) scheduleProbe(health *connHealth, now time.Time) {
@@ -115,7 +115,8 @@ func (p *connPool) checkHealth(cn *conn, stats connStats, now time.Time) {
 	}
 	// Move the operations that another replica can serve, but only once. If there is no other replica, they stay, because
 	// resending them here only adds load.
-	reroute := (stalled || silent && !health.unresponsive) && p.selector.alternative(replica, now) != 0
+	hasFallenSilent := silent && !health.unresponsive
+	reroute := (stalled || hasFallenSilent) && p.selector.alternative(replica, now) != 0
 	health.unresponsive = silent && (health.unresponsive || reroute)
 	if reroute {
 		p.log.Warn("replica does not respond", "replica", replica, "probe", stats.probeAge, "open", stats.inFlightCount)

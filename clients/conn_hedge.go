@@ -81,8 +81,9 @@ func (h *hedger) trySpend() bool {
 // can serve it, and in about the usual time.
 func (f *Future) isHedgeable() bool {
 	r := &f.request
-	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.maintainsSession) &&
-		r.Replica == 0 && r.Snapshot.IsZero() && len(r.Payload) <= hedgeBytesMax
+	isOrdinary := f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.maintainsSession
+	suitsAnyReplica := r.Replica == 0 && r.Snapshot.IsZero()
+	return isOrdinary && suitsAnyReplica && len(r.Payload) <= hedgeBytesMax
 }
 
 // provesQuorum reports whether a successful response proves that the replica reaches a quorum.
@@ -91,8 +92,8 @@ func (f *Future) provesQuorum(response *wire.ClientResponse) bool {
 		return false
 	}
 	r := &f.request
-	return f.kind == wire.RequestCommand ||
-		f.kind == wire.RequestRead && r.Snapshot.IsZero() && r.Consistency != SessionConsistent && r.Consistency != Stale
+	isLinearizable := r.Snapshot.IsZero() && r.Consistency != SessionConsistent && r.Consistency != Stale
+	return f.kind == wire.RequestCommand || f.kind == wire.RequestRead && isLinearizable
 }
 
 // lateness returns how long the oldest operation has been waiting while the replica made no progress. It may return 0
@@ -142,7 +143,8 @@ func (cn *conn) takeHedgeable(hedger *hedger) []*Future {
 		return f.isHedgeable()
 	})
 	for id, f := range cn.inFlight {
-		if f.isHedgeable() && f.isIdempotent() && f.copiesSent.Load() == 1 && hedger.trySpend() && f.requeue() {
+		mayBeCopied := f.isHedgeable() && f.isIdempotent() && f.copiesSent.Load() == 1
+		if mayBeCopied && hedger.trySpend() && f.requeue() {
 			cn.removeInFlight(id, f.Future)
 			cn.hedgedAttempts[id] = f
 			movable = append(movable, f.Future)

@@ -78,8 +78,8 @@ func (rs reports) revoker(target certificate) string {
 func (rs reports) revoking(target certificate) (authors []certificate) {
 	for _, r := range rs {
 		claimed := wire.Members{Revocations: r.hello.Revocations}
-		if r.from != target && target.issuedAt < claimed.NotBefore(target.name) &&
-			!slices.ContainsFunc(authors, func(a certificate) bool { return a.name == r.from.name }) {
+		revokes := r.from != target && target.issuedAt < claimed.NotBefore(target.name)
+		if revokes && !slices.ContainsFunc(authors, func(a certificate) bool { return a.name == r.from.name }) {
 			authors = append(authors, r.from)
 		}
 	}

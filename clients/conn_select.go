@@ -239,7 +239,8 @@ func (s *selector) choose(now time.Time) ReplicaID {
 	var best *replicaHealth
 	for i := range s.replicas {
 		r := &s.replicas[i]
-		if r.learner || currentHealthy && r != current && (s.faultRank(r, now) > 0 || r.nearerStreak < s.policy.Rounds) {
+		mustBeBetter := currentHealthy && r != current
+		if r.learner || mustBeBetter && !s.isWorthMovingTo(r, now) {
 			continue
 		}
 		if best == nil || s.less(r, best, now) {
@@ -294,12 +295,20 @@ func (s *selector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
 	return replica
 }
 
+// isWorthMovingTo reports whether a replica is healthy, and has been clearly nearer than the current one for long
+// enough.
+func (s *selector) isWorthMovingTo(r *replicaHealth, now time.Time) bool {
+	hasFault := s.faultRank(r, now) > 0
+	return !hasFault && r.nearerStreak >= s.policy.Rounds
+}
+
 // fallback returns the best healthy voter that responds to operations and probes in time, or 0.
 func (s *selector) fallback(now time.Time) ReplicaID {
 	var best *replicaHealth
 	for i := range s.replicas {
 		r := &s.replicas[i]
-		if r.learner || r.late || r.probeAge > r.rtt+r.rtt/4+2*busyTickInterval || s.faultRank(r, now) > 0 {
+		isOverdue := r.late || r.probeAge > r.rtt+r.rtt/4+2*busyTickInterval
+		if r.learner || isOverdue || s.faultRank(r, now) > 0 {
 			continue
 		}
 		if best == nil || s.less(r, best, now) {
@@ -338,7 +347,8 @@ func (s *selector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time
 		if r.learner || slices.Contains(tried, r.replica) {
 			continue
 		}
-		if best == nil || best.replica == avoid || r.replica != avoid && s.less(r, best, now) {
+		anyIsBetter := best == nil || best.replica == avoid
+		if anyIsBetter || r.replica != avoid && s.less(r, best, now) {
 			best = r
 		}
 	}

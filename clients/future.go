@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -340,8 +341,8 @@ func (f *Future) newError(state uint32, code Code, detail string, causes []error
 			err.causes = append(err.causes, failed)
 		}
 	}
-	err.Retryable = err.Outcome == NotApplied && code != CodeInvalid && code != CodeClosed && code != CodeSnapshotGone &&
-		code != CodeForbidden
+	wouldFailAgain := slices.Contains([]Code{CodeInvalid, CodeClosed, CodeSnapshotGone, CodeForbidden}, code)
+	err.Retryable = err.Outcome == NotApplied && !wouldFailAgain
 	if refusal := f.lastRefusal.Load(); refusal != nil {
 		err.Detail += fmt.Sprintf(" (replica %d rejected an earlier attempt: %s: %s)",
 			refusal.Replica, refusal.Code, refusal.Detail)

@@ -107,7 +107,8 @@ func (c *Client) HistoryPage(ctx context.Context, span Span, since time.Time, to
 }
 
 func (c *Change) isBefore(t time.Time) bool {
-	return c.Type != EventExcluded && !c.Undated && c.Time.Before(t) && c.Until.Before(t)
+	hasTime := c.Type != EventExcluded && !c.Undated
+	return hasTime && c.Time.Before(t) && c.Until.Before(t)
 }
 
 // history reads the history of a span. It may begin before its time, and then leaves out nothing (rule H13).
@@ -236,8 +237,10 @@ func newChange(e *wire.HistoryChange, reply *Reply, id LineageID) Change {
 // changeCause returns why a key has changed. The files of format level 3 do not say so, but there only the end of a TTL
 // or a lease deletes such a key without a user.
 func changeCause(e *wire.HistoryChange) wire.Cause {
+	hasRecordedCause := e.Part.Size > 0
+	isDeleteWithoutUser := e.User == "" && e.Kind == wire.WatchDelete && e.Old != nil
 	switch {
-	case e.Part.Size > 0 || e.User != "" || e.Kind != wire.WatchDelete || e.Old == nil:
+	case hasRecordedCause || !isDeleteWithoutUser:
 		return e.Cause
 	case e.Old.Details.IsLeased:
 		return wire.CauseLease

@@ -144,7 +144,7 @@ func (p *Policy) validate() error {
 		return fmt.Errorf("policy: ratio %v: need 0 < ratio <= 1", p.Ratio)
 	case p.Margin < 0 || p.Rounds < 0:
 		return fmt.Errorf("policy: margin %v, rounds %d: neither may be negative", p.Margin, p.Rounds)
-	case p.SuspectAfter <= 0 || p.StallAfter <= 0 || p.AvoidFor <= 0 || p.HedgeAfter <= 0:
+	case min(p.SuspectAfter, p.StallAfter, p.AvoidFor, p.HedgeAfter) <= 0:
 		return fmt.Errorf("policy: suspect after %v, stall after %v, hold for %v, hedge after %v: all must be positive",
 			p.SuspectAfter, p.StallAfter, p.AvoidFor, p.HedgeAfter)
 	}

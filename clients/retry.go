@@ -103,7 +103,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 		return
 	}
 	// Only pollOtherReplicas names the replica of a poll, and it continues with the next one.
-	if c.isFinalRefusal(f, err) || f.isWatchPoll() && f.request.Replica != 0 && c.pool.isUnavailable(f.request.Replica) {
+	pollsOneReplica := f.isWatchPoll() && f.request.Replica != 0
+	if c.isFinalRefusal(f, err) || pollsOneReplica && c.pool.isUnavailable(f.request.Replica) {
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
@@ -116,7 +117,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 // classifyError determines the outcome of the request from the outcome of one copy, and decides whether to send another
 // copy.
 func (c *Client) classifyError(f *Future, err *Error) {
-	if err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget || err.Outcome == Applied {
+	isNeverApplied := err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget
+	if isNeverApplied || err.Outcome == Applied {
 		return
 	}
 	gone := err.Code == CodeSessionGone

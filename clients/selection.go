@@ -62,7 +62,8 @@ func (s *Selection) checkDecidable(c *Change, senders []senderRange) error {
 	}
 	usesTime := !s.Since.IsZero() || !s.Until.IsZero()
 	namesIt := s.Request != "" || slices.ContainsFunc(senders, func(r senderRange) bool { return r.names(c) })
-	if c.Undated && usesTime && !namesIt && s.has(c, senders) {
+	dependsOnTime := usesTime && !namesIt
+	if c.Undated && dependsOnTime && s.has(c, senders) {
 		return fmt.Errorf("%w: the clocks did not agree at request %s, so its time may be wrong: "+
 			"select by request, or by a sender with numbers", ErrHistoryGap, c.Request)
 	}
@@ -78,7 +79,8 @@ type senderRange struct {
 
 func (r senderRange) has(c *Change) bool {
 	d := c.details
-	return d != nil && d.sender == r.sender && r.first <= d.number && d.number <= r.last
+	isOfSender := d != nil && d.sender == r.sender
+	return isOfSender && r.first <= d.number && d.number <= r.last
 }
 
 // names reports whether the range has the request of a change, and not just its client.

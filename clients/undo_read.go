@@ -193,7 +193,8 @@ func numberOnly(v *HistoryValue) *HistoryValue {
 func isFinal(c Change) bool {
 	isLeased := func(v *HistoryValue) bool { return v != nil && v.Leased }
 	isJobStep := c.Command != wire.CommandDeleteRange && c.details.Undoes.IsZero() && isAttempt(c.Key)
-	return c.details.IsFinal || isJobStep || isLeased(c.Old) || isLeased(c.New) || isLeased(c.details.afterAdd)
+	hasLease := isLeased(c.Old) || isLeased(c.New) || isLeased(c.details.afterAdd)
+	return c.details.IsFinal || isJobStep || hasLease
 }
 
 // isAttempt reports whether a key is that of a job which a worker has taken.
@@ -265,7 +266,9 @@ func hasUnknownExpiry(v *HistoryValue) bool { return !v.Expires.IsZero() && v.Ex
 func (r *undoRecord) excludedInSpan() []string {
 	return slices.DeleteFunc(slices.Clone(r.history.excluded), func(prefix string) bool {
 		end := wire.PrefixEnd(prefix)
-		return end != "" && end <= r.span.From || r.span.End != "" && r.span.End <= prefix
+		isBeforeSpan := end != "" && end <= r.span.From
+		isAfterSpan := r.span.End != "" && r.span.End <= prefix
+		return isBeforeSpan || isAfterSpan
 	})
 }
 

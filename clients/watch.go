@@ -266,7 +266,9 @@ func (w *Watch) poll(ctx context.Context) error {
 		return err
 	}
 	if err != nil {
-		if e, ok := errors.AsType[*Error](err); w.isolated || ok && e.Retryable && ctx.Err() == nil {
+		e, ok := errors.AsType[*Error](err)
+		mayRetry := ok && e.Retryable && ctx.Err() == nil
+		if w.isolated || mayRetry {
 			return nil // the response is overdue: another replica may respond
 		}
 		return err

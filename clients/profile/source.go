@@ -59,8 +59,8 @@ func (s Source) Or(defaults Source) Source {
 
 // Equal reports whether all fields are equal.
 func (s Source) Equal(other Source) bool {
-	return s.File == other.File && slices.Equal(s.Endpoints, other.Endpoints) &&
-		s.CA == other.CA && s.Cert == other.Cert && s.Key == other.Key
+	hasSameCredentials := s.CA == other.CA && s.Cert == other.Cert && s.Key == other.Key
+	return s.File == other.File && slices.Equal(s.Endpoints, other.Endpoints) && hasSameCredentials
 }
 
 // ErrIncomplete means that a Source has neither a file nor all other fields.

@@ -117,7 +117,8 @@ func (o observer) leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		for first, before := true, (keyVersion{}); ; {
 			leader, seen, err := o.readLeader(ctx)
-			if err == nil && (first || seen != before) && !yield(leader, nil) {
+			isNews := first || seen != before
+			if err == nil && isNews && !yield(leader, nil) {
 				return
 			}
 			if err == nil {
