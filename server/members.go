@@ -63,9 +63,9 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 	before := f.peers
 	f.members = members
 	f.role = role
-	f.peers = nil
 	f.peersVersion = l.node.PeersVersion()
 	l.publishOffers()
+	f.peers = nil
 	for _, m := range l.node.Peers() {
 		if m.Replica == l.id {
 			continue

@@ -129,8 +129,6 @@ func (l *loop) slowWrites() []api.CommandInfo {
 // inFlight returns the commands on a key that this replica has not executed, slowest first.
 func (l *loop) inFlight(v *viewer, key string) []api.CommandInfo {
 	access := epaxos.Footprint{{Mode: epaxos.Write, Key: key}} // interferes with everything on this key
-	now := l.now()
-	all := []api.CommandInfo{}
 	leads := map[epaxos.InstanceID]*request{}
 	var queued *request // the oldest one
 	behind := 0
@@ -146,6 +144,8 @@ func (l *loop) inFlight(v *viewer, key string) []api.CommandInfo {
 			behind++
 		}
 	}
+	now := l.now()
+	all := []api.CommandInfo{}
 	if queued != nil {
 		one := l.describeRequest(now, queued, v)
 		one.Requests = behind

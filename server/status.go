@@ -101,10 +101,8 @@ func (l *loop) publishStatus() {
 		ExpiringKeys: n.ExpiringKeys,
 		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 		StateBytes: l.store.StateBytes(),
+		GroupFirst: n.FirstGroup, LogBytes: uint64(n.LogBytes), Collectable: n.ObsoleteGroups,
 	}
-	status.GroupFirst = n.FirstGroup
-	status.LogBytes = uint64(n.LogBytes)
-	status.Collectable = n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
 	status.Commands, status.Quotas = l.commandNames(), l.quotas()

@@ -146,7 +146,7 @@ func (q *queue) push(flow Flow, body []byte, spans ...wire.Span) bool {
 	if f := q.find(flow); f != nil {
 		f.tail.next = e
 		f.tail = e
-		f.bytes = f.bytes + e.bytes()
+		f.bytes += e.bytes()
 	} else {
 		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, bytes: e.bytes()})
 	}
@@ -272,9 +272,8 @@ func (q *queue) removeFlow(at int) {
 
 // nextFlow returns the index of the flow whose turn it is. The queue must not be empty.
 func (q *queue) nextFlow() int {
-	inTurn := -1
-	barrier := -1
-	oldest := uint64(math.MaxUint64)
+	inTurn, barrier := -1, -1        // indexes of flows
+	oldest := uint64(math.MaxUint64) // the number of the oldest frame in the flows that take turns
 	for i := range q.flows {
 		switch f := &q.flows[i]; {
 		case f.Class == Control:

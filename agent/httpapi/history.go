@@ -36,8 +36,6 @@ func readHistory(ctx context.Context, r *request) (_ any, err error) {
 		return nil, err
 	}
 	span := in.Span()
-	since := time.Time{}
-	token := ""
 	switch {
 	case in.Key != nil && (*in.Key == "" || in.Range != kvjson.Range{}):
 		return nil, invalidf("use either a key that is not empty, or prefix, from and to")
@@ -46,11 +44,13 @@ func readHistory(ctx context.Context, r *request) (_ any, err error) {
 	case in.Validate() != nil:
 		return nil, invalid(in.Validate())
 	}
+	var since time.Time
 	if in.Since != nil {
 		if since, err = time.Parse(time.RFC3339, *in.Since); err != nil {
 			return nil, invalidf("since is %.40q, but must be a time like 2026-05-04T13:30:00Z", *in.Since)
 		}
 	}
+	token := ""
 	if in.Token != nil {
 		token = *in.Token
 		if token == "" {

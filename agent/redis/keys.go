@@ -253,8 +253,8 @@ func flushKeys(r request) reply {
 // special. It only backtracks to the last star, so its time is at most quadratic.
 func matchGlob(pattern, name string) bool {
 	starred := false
-	afterStar := ""
-	skipped := ""
+	afterStar := "" // the pattern after the last star
+	skipped := ""   // the name without what this star matches so far
 	for name != "" {
 		if strings.HasPrefix(pattern, "*") {
 			pattern = pattern[1:]

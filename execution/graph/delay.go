@@ -32,7 +32,7 @@ func (d *Delay) beginWait(blocker epaxos.InstanceID, now time.Duration) *Delay {
 	}
 	if d.CurrentBlocker != blocker {
 		d.endWait(now)
-		d.WaitCount = d.WaitCount + 1
+		d.WaitCount++
 		d.CurrentBlocker = blocker
 		d.waitingSince = now
 	}

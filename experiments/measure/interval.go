@@ -37,7 +37,7 @@ func Mean(values []float64) float64 {
 func Margin(values []float64) float64 {
 	mean := Mean(values)
 	n := float64(len(values))
-	squares := 0.0
+	var squares float64
 	for _, v := range values {
 		squares += (v - mean) * (v - mean)
 	}

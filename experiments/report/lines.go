@@ -79,10 +79,8 @@ func (l *Lines) isVisible(s *Series, i int) bool {
 
 // scales returns the axes for all visible points.
 func (l *Lines) scales(left, right, bottom, top float64) (x, y scale) {
-	minX := math.Inf(1)
-	maxX := math.Inf(-1)
-	minY := math.Inf(1)
-	maxY := l.YMax
+	minX, maxX := math.Inf(1), math.Inf(-1)
+	minY, maxY := math.Inf(1), l.YMax
 	for _, s := range l.Series {
 		for i := range s.X {
 			if l.isVisible(&s, i) {
@@ -94,10 +92,8 @@ func (l *Lines) scales(left, right, bottom, top float64) (x, y scale) {
 		}
 	}
 	if minX > maxX {
-		minX = 1
-		maxX = 2
-		minY = 1
-		maxY = 2
+		minX, maxX = 1, 2
+		minY, maxY = 1, 2
 	}
 	y = linearScale(0, 1.06*maxY, bottom, top)
 	if l.LogY {

@@ -53,7 +53,7 @@ func (t Table) Profile() (p wan.Profile, notes []string, err error) {
 				notes = append(notes, fmt.Sprintf("the round trip between %q and %q takes 0 ms", p.Sites[j], p.Sites[i]))
 			}
 			p.RTT[i][j] = (low + high) / 2
-			p.RTT[j][i] = (low + high) / 2
+			p.RTT[j][i] = p.RTT[i][j]
 			difference = max(difference, high-low)
 		}
 	}

@@ -177,10 +177,12 @@ func (f earlierFormat) cutHeader(body []byte) (h *wire.SnapshotHeader, rest []by
 
 // A value begins with its version, which has these flags. The ID of a lease and an expiry follow.
 const (
-	deletedBit               = 1 << 63
-	leasedBit                = 1 << 62
-	expiryBit                = 1 << 61
-	versionBytes, leaseBytes = 8, 16
+	deletedBit = 1 << 63
+	leasedBit  = 1 << 62
+	expiryBit  = 1 << 61
+
+	versionBytes = 8
+	leaseBytes   = 16
 )
 
 // versionOf returns the version of a value with its flags, or 0 if it is not of the key-value machine.

@@ -41,7 +41,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 	existed = true
 	addrs := c.Endpoints
 	refusals := 0
-	state := ""
+	state := "" // the last text for Progress
 	for ctx.Err() == nil {
 		results := c.Sender.SendToAll(ctx, addrs, &Request{Kind: KindDescribe})
 		next, err := c.decide(ctx, &results, addrs)

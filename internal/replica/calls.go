@@ -41,11 +41,8 @@ func (n *Node) addEffects(d epaxos.Draft) *epaxos.Command {
 	command, err := n.calls.AddEffects(n.now, d, func(i int, command string) calls.Request {
 		r := n.waiting.byProposal[d.Proposals[i]]
 		if r == nil {
-			r = &waitingRequest{proposed: true, progress: n.calls.Arrive()}
-			r.Proposal = d.Proposals[i]
-			r.Footprint = d.Footprints[i]
-			r.Command = command
-			r.Grows = true
+			request := Request{Proposal: d.Proposals[i], Footprint: d.Footprints[i], Command: command, Grows: true}
+			r = &waitingRequest{Request: request, proposed: true, progress: n.calls.Arrive()}
 			n.waiting.byProposal[r.Proposal] = r
 		}
 		return r.forCalls()

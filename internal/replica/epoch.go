@@ -139,10 +139,8 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			core.SetPrepare(n.addEffects)
 		}
 		g := graph.New(e.membership)
-		e.core = core
-		e.order = g
-		e.epaxos = core
-		e.graph = g
+		e.core, e.epaxos = core, core
+		e.order, e.graph = g, g
 		if n.config.WrapCore != nil {
 			if e.core, e.order, err = n.config.WrapCore(core, g, n.state); err != nil {
 				return err

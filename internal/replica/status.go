@@ -59,14 +59,16 @@ func (n *Node) Status() Status {
 		OpenPolls: n.watches.OpenPolls() + len(n.histories.waiting), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.KeptBytes(),
 	}
-	s.Transfer.SentBytes, s.ClocksDisagree = n.stateSender.SentBytes(), n.isVoter() && n.clock.Disagree()
+	s.Transfer.SentBytes = n.stateSender.SentBytes()
+	s.ClocksDisagree = n.isVoter() && n.clock.Disagree()
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.isVoter() {
 		s.Anchoring = n.epaxos.Membership().Anchoring
 		s.HighestSlots = n.core.HighestSlots()
 		s.Stats = n.core.Stats()
 		s.Watermarks = n.epaxos.Watermarks()
-		s.PendingInstances, s.HasGrants = n.graph.Pending(), n.HasGrants()
+		s.PendingInstances = n.graph.Pending()
+		s.HasGrants = n.HasGrants()
 	}
 	c := &n.compactor
 	s.FirstGroup, s.LogBytes = s.LastGroup+1, c.logBytes

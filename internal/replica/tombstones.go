@@ -62,8 +62,8 @@ func (n *Node) collectTombstones() error {
 		c.due = false
 		c.tombstonesAtStart = n.state.TombstonesWritten()
 		c.aboveFloorCount = 0
-		c.highestVersion = nil
 		c.aboveFloorWeight = 0
+		c.highestVersion = nil
 		// Cancel those that are still queued, for lack of a quorum; this round proposes them again.
 		for _, id := range c.proposals {
 			n.core.Cancel(id)
@@ -139,9 +139,8 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 		return 0, false, err
 	}
 	from := c.cursor
-	seen := 0
-	size := 0
 	c.cursor = ""
+	seen, size := 0, 0
 	rest, err := n.state.ScanTombstones(from, func(key string, tombstone []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead
 		seen++

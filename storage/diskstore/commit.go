@@ -89,9 +89,9 @@ func (s *Store) encodeEntries(generation byte, writes []storage.Write, isStaged 
 	for i := range entries {
 		e := &entries[i]
 		start := len(b)
-		kind := byte(kindValue)
 		b = appendStateKey(b, generation, e.Key)
 		e.Key = slices.Clip(b[start:])
+		kind := byte(kindValue)
 		switch {
 		case e.Delete && !isStaged:
 			*e = deletionOf(e.Key)

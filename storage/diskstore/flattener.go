@@ -108,7 +108,7 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	if f.run != nil {
 		if f.run.finished && f.run.dueGroup == f.dueGroup {
 			f.peakBytes = 0
-			f.roundsLeft = f.roundsLeft - 1
+			f.roundsLeft--
 			f.hasSpan = false
 		}
 		f.run = nil

@@ -10,12 +10,12 @@ import (
 // requireSpaceForBatch is requireSpace for all that the save of a batch writes.
 func (s *Store) requireSpaceForBatch(batch *storage.Batch) error {
 	reserve := s.opts.FreeReserveBytes
-	bytes := batch.Bytes()
 	collected := s.values.collectedPrefixes
 	releases := batch.Hold == storage.HoldNone || batch.KeepFrom > s.meta.keptGroup && len(batch.Writes) == 0
 	if releases || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
 		reserve /= 2 // this batch helps to free old states, so it may use half of the reserve
 	}
+	bytes := batch.Bytes()
 	if batch.Merge {
 		// Staged keys skip the log, so they are written twice. Short ones take more than that in a table.
 		staged := s.stagedState.total

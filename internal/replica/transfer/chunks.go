@@ -178,8 +178,8 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 		r.writes, at.LastKey = append(r.writes, storage.Write(w)), w.Key
 		at.Bytes += uint64(len(w.Key) + len(w.Value))
 	}
-	r.writeBytes = r.writeBytes + chunkBytes(c)
-	r.keyCount = r.keyCount + uint64(len(c.Writes))
+	r.writeBytes += chunkBytes(c)
+	r.keyCount += uint64(len(c.Writes))
 	at.Complete = c.Last
 }
 

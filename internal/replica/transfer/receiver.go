@@ -99,7 +99,7 @@ func (r *Receiver) Restore() error {
 	}
 	note, err := wire.DecodeStagingProgress(body)
 	if err != nil { // the checksum was correct, so this is a wrong format and not damage
-		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
+		return fmt.Errorf("note of the staged state: %score: %score", storage.ErrFormat, err)
 	}
 	r.incoming = incoming{source: note.Origin.Replica, progress: note, hasStaged: true, bytesAtStart: note.Bytes}
 	return nil
@@ -217,33 +217,33 @@ func (r *Receiver) followsAsLearner(p *peers.Peer) bool {
 // Otherwise, we use the first peer that is not suspected, starting after our own ID or after the source that failed
 // last. Thus, different replicas use different sources.
 func (r *Receiver) pickSource(now time.Duration) *peers.Peer {
-	var best *peers.Peer
-	bestScore := 0
-	first := 0
-	behind := r.Peers.Self
+	startAfter := r.Peers.Self
 	if r.failedSource > 0 {
-		behind = r.failedSource
+		startAfter = r.failedSource
 	}
-	for first < len(r.Peers.All) && r.Peers.All[first].Replica <= behind {
+	first := 0
+	for first < len(r.Peers.All) && r.Peers.All[first].Replica <= startAfter {
 		first++
 	}
+	var best *peers.Peer
+	bestScore := 0
 	for i := range r.Peers.All {
 		p := r.Peers.All[(first+i)%len(r.Peers.All)]
 		if !r.isPossibleSource(p) {
 			continue
 		}
-		w := 1
+		score := 1
 		if !p.Suspected {
-			w += 4
+			score += 4
 		}
 		if r.prefersAsLearner(now, p) {
-			w += 2
+			score += 2
 		}
 		if p.Replica == r.failedSource {
-			w = 1
+			score = 1
 		}
-		if w > bestScore {
-			best, bestScore = p, w
+		if score > bestScore {
+			best, bestScore = p, score
 		}
 	}
 	return best

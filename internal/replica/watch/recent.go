@@ -90,8 +90,7 @@ func (s *segment) changesOf(i int) []execution.Change {
 // a span of small objects when all of them are garbage, so a separate key could keep a hundred times its size.
 func (s *segment) pack() {
 	changes := s.changes[s.packedCount:]
-	keyBytes := 0
-	valueBytes := 0
+	keyBytes, valueBytes := 0, 0
 	for i := range changes {
 		keyBytes += len(changes[i].Key)
 		if len(changes[i].Value) <= packedValueBytesMax {

@@ -158,7 +158,7 @@ func (b *meteredBuilder) addTable(table *lua.LTable, depth int) {
 	table.ForEach(func(key, _ lua.LValue) {
 		n, _ := key.(lua.LNumber)
 		length = max(length, int(n))
-		count = count + 1
+		count++
 		array = array && n >= 1 && n == lua.LNumber(int(n))
 	})
 	separator := ""

@@ -155,12 +155,12 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 	line := func(p *bench.Stats, whole bool) {
 		l := p.Summary()
 		fast := "-"
-		gap := "-"
-		rate := "-"
-		errors := "-"
 		if p.Commands > 0 {
 			fast = fmt.Sprintf("%.1f%%", 100*float64(p.FastCommands)/float64(p.Commands))
 		}
+		gap := "-"
+		rate := "-"
+		errors := "-"
 		if whole {
 			gap = cli.FormatMillis(p.LongestGap)
 			rate = fmt.Sprintf("%.1f", o.Rate(p))

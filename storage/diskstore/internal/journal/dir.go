@@ -174,9 +174,9 @@ func (d *Dir) write(b []byte, now time.Time) (err error) {
 		naming.Go(func() { nameErr = segment.SyncDir(d.options.Path) })
 	}
 	n, err := d.out.Write(b)
-	d.current.bytes = d.current.bytes + int64(n)
+	d.current.bytes += int64(n)
 	d.current.writtenAt = now
-	d.appends = d.appends + 1
+	d.appends++
 	d.put(&d.changes, d.current)
 	if err == nil {
 		err = segment.SyncData(d.out)
