@@ -49,7 +49,7 @@ type Status struct {
 	Sessions     int      `json:"sessions"`      // open sessions without leases
 	ExpiringKeys int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner
 	Leases       int      `json:"leases"`
-	JournalBytes int      `json:"journal_bytes"`
+	RecentBytes  int      `json:"journal_bytes"`
 	Malformed    uint64   `json:"malformed"`
 	Groups       uint64   `json:"groups"`
 	// These describe the changes on disk, which watches, history and undo read.

@@ -22,8 +22,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// watchCluster is a cluster with one state machine. Each replica has its own journal, and usually executes commands
-// immediately.
+// watchCluster is a cluster with one state machine. Each replica has its own recent changes, and usually executes
+// commands immediately.
 type watchCluster struct {
 	*fakeCluster
 	machine       *machine
@@ -32,7 +32,7 @@ type watchCluster struct {
 	changesBySlot [][]execution.Change // the changes of each command, indexed by slot - 1
 }
 
-// watchReplica is the journal of one replica.
+// watchReplica has the recent changes of one replica.
 type watchReplica struct {
 	cluster       *watchCluster
 	watches       *watch.Watches
@@ -56,7 +56,7 @@ func newWatchCluster(t *testing.T, rtts ...time.Duration) *watchCluster {
 	return wc
 }
 
-// restart replaces the journal with an empty one that begins after the slot behind.
+// restart clears the recent changes, which then begin after the slot behind.
 func (wr *watchReplica) restart(behind epaxos.Slot) {
 	wr.watches = watch.New(1<<20, 100)
 	executed := wire.InstanceSet{Epoch: 1}
@@ -68,7 +68,7 @@ func (wr *watchReplica) restart(behind epaxos.Slot) {
 	wr.execute()
 }
 
-// execute adds the commands that this replica has not executed yet to its journal, unless it is lagging.
+// execute adds the commands that this replica has not executed yet to its recent changes, unless it is lagging.
 func (wr *watchReplica) execute() {
 	for ; !wr.lagging && wr.executedCount < len(wr.cluster.changesBySlot); wr.executedCount++ {
 		wr.watches.Executed(1, epaxos.Slot(wr.executedCount)+1, wr.cluster.changesBySlot[wr.executedCount])
@@ -168,7 +168,7 @@ func (wc *watchCluster) put(key, value string) {
 		gateway.Request{Kind: wire.RequestCommand, Payload: wire.AppendOp(nil, &op)}, func(wire.ClientResponse) {})
 }
 
-// restartReplica restarts a replica. Its journal and its polls are then lost.
+// restartReplica restarts a replica. Its recent changes and its polls are then lost.
 func (wc *watchCluster) restartReplica(id epaxos.ReplicaID) {
 	wc.mu.Lock()
 	defer wc.mu.Unlock()

@@ -61,7 +61,7 @@ type Config struct {
 	PeerQueueBytes int   // bytes of commands that can be queued for each member
 	Watches        int   // maximum number of open watch requests; 0 means 16384
 	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/16
-	JournalBytes   int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/32
+	RecentBytes    int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/32
 	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
 	Timing         Timing
 	Journal        Journal
@@ -128,7 +128,7 @@ func fromSettings(s config.Config) Config {
 		CAFile: s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
 		Limits: limits, MemoryBytes: int64(s.Limits.Memory), ClientRequests: s.Limits.ClientRequests,
 		PeerQueueBytes: int(s.Limits.PeerQueueBytes), RequestKeys: s.Limits.RequestKeys,
-		Watches: s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
+		Watches: s.Limits.Watches, RecentBytes: int(s.Watch.RecentBytes),
 		TransferRate: int(s.Limits.TransferRate), ExpiryBytes: int(s.Limits.ExpiryBytes),
 		Timing: Timing{
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,
@@ -151,7 +151,7 @@ func (c *Config) nodeSettings() replica.Config {
 		WriteBackDelay: c.Timing.WriteBack, Trace: c.Trace, FormatMax: c.formatMax(), ComparePeriod: c.ComparePeriod,
 		Transfer:     replica.TransferConfig{BytesPerSecond: c.TransferRate},
 		Expiry:       ttl.Config{MemoryBytes: memory.timerBytes},
-		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: c.Watches},
+		Watches:      replica.WatchConfig{RecentBytes: memory.recentBytes, PollsMax: c.Watches},
 		RetainBytes:  memory.retainBytes,
 		Snapshots:    snapshots.Config{VersionBytesMax: memory.versionBytes, HashKey: newSecretHash()},
 		SessionsMax:  memory.sessionBytes / sessions.BytesEach,

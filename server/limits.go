@@ -64,7 +64,7 @@ type memoryLimits struct {
 	responseBytes   int // once each for unread responses and for the states of long reads
 	timerBytes      int // keys with a TTL
 	sessionBytes    int // once each for sessions and for leases
-	journalBytes    int // recent changes, which watches read
+	recentBytes     int // recent changes, which watches read
 	versionBytes    int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
 	connectionBytes int // connections of clients
 	windowBytes     int // the growth of their receive windows
@@ -76,7 +76,7 @@ type memoryLimits struct {
 func heapLimit(memoryBytes int64) int64 { return memoryBytes / 3 * 2 }
 
 func (m memoryLimits) sum() int {
-	return m.retainBytes + 2*m.requestBytes + 2*m.responseBytes + m.timerBytes + 2*m.sessionBytes + m.journalBytes +
+	return m.retainBytes + 2*m.requestBytes + 2*m.responseBytes + m.timerBytes + 2*m.sessionBytes + m.recentBytes +
 		m.versionBytes + m.connectionBytes + m.windowBytes + m.handshakeBytes
 }
 
@@ -99,7 +99,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		responseBytes:   part(32, 2*PayloadBytesMax, 128<<20),
 		timerBytes:      part(16, 0, cmp.Or(c.ExpiryBytes, ttl.DefaultBytes)),
 		sessionBytes:    part(64, 0, sessions.Max*sessions.BytesEach),
-		journalBytes:    part(32, 0, cmp.Or(c.JournalBytes, replica.JournalBytes)),
+		recentBytes:     part(32, 0, cmp.Or(c.RecentBytes, replica.RecentBytes)),
 		versionBytes:    part(32, 0, versionBytesMax),
 		connectionBytes: part(16, 0, gateway.DefaultConnsMax*gateway.ConnBytes),
 		windowBytes:     part(64, 0, 256<<20),

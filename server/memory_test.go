@@ -32,7 +32,7 @@ func TestHeapMatchesDocumentedSizes(t *testing.T) {
 	}
 	before := heap()
 	c := newCluster(t, 1)
-	c.Configure = func(config *server.Config) { config.MemoryBytes, config.JournalBytes = limit, 1<<30 }
+	c.Configure = func(config *server.Config) { config.MemoryBytes, config.RecentBytes = limit, 1<<30 }
 	c.StartAll()
 	var all sync.WaitGroup
 	for i := range writers {

@@ -162,7 +162,7 @@ var metrics = []metric{
 
 	gauge("watches", "Open watches.", singleValue(func(s *Status) int { return s.Watches })),
 	gauge("watch_journal_bytes", "Memory for recent changes, which watches read.",
-		singleValue(func(s *Status) int { return s.JournalBytes })),
+		singleValue(func(s *Status) int { return s.RecentBytes })),
 	gauge("journal_disk_bytes", "Size of the changes on disk, which watches, history and undo read.",
 		singleValue(func(s *Status) uint64 { return s.JournalDiskBytes })),
 	gauge("journal_age_seconds", "Age of the oldest change on disk.",

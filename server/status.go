@@ -97,7 +97,7 @@ func (l *loop) publishStatus() {
 		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: l.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: l.node.Queued(),
-		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
+		Watches: n.OpenPolls, RecentBytes: n.RecentBytes, Sessions: n.Sessions, Leases: n.Leases,
 		ExpiringKeys: n.ExpiringKeys,
 		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 		StateBytes: l.store.StateBytes(),

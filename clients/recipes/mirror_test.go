@@ -109,7 +109,7 @@ func TestMirrorShowsWholeTransactions(t *testing.T) {
 func TestMirrorThatFallsBehindReadsTheStateAgain(t *testing.T) {
 	t.Parallel()
 	cluster := servertest.NewCluster(t, 1)
-	cluster.Configure = func(config *server.Config) { config.JournalBytes = 64 << 10 }
+	cluster.Configure = func(config *server.Config) { config.RecentBytes = 64 << 10 }
 	cluster.StartAll()
 	var paused sync.Mutex
 	var mirror atomic.Pointer[recipes.Mirror]

@@ -58,7 +58,7 @@ type Limits struct {
 
 // Watch configures watches.
 type Watch struct {
-	JournalBytes Bytes `mapstructure:"journal_bytes"` // recent changes in memory
+	RecentBytes Bytes `mapstructure:"journal_bytes"` // recent changes in memory
 }
 
 // Journal limits the changes on disk.

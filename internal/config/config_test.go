@@ -57,7 +57,7 @@ log: {level: warn, format: json}
 		Join: []string{"a.example:7000", "b.example:7000", "c.example:7000"}, AutoReplace: true, AdminUser: "admin", FormatMax: 2,
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
 		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, RequestKeys: 4000, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 1, ExpiryBytes: 512 * MiB, Watches: 16384},
-		Watch:   Watch{JournalBytes: 16 * MiB},
+		Watch:   Watch{RecentBytes: 16 * MiB},
 		Journal: Journal{Bytes: GiB, Age: 24 * time.Hour},
 		Timing:  Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
 		Storage: Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour, ComparePeriod: 5 * time.Minute},

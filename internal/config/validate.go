@@ -22,7 +22,7 @@ const (
 	pathBytesMax      = 4096
 	peerQueueBytesMin = 1 * MiB // one frame between replicas
 	transferRateMin   = MiB     // the largest value must arrive before the receiver gives up
-	journalBytesMin   = 64 * KiB
+	recentBytesMin    = 64 * KiB
 	reserveBytesMin   = 64 * MiB
 	tickMin           = time.Millisecond
 	tickMax           = time.Second
@@ -131,7 +131,7 @@ func (c Config) checkLimits(ch *checker) {
 	ch.require(c.Limits.Memory == 0 || c.Limits.Memory >= MemoryMin, "limits.memory",
 		"%v is too small: must be 0 or at least %v", c.Limits.Memory, MemoryMin)
 	ch.requireBytesBetween("limits.expiry_bytes", c.Limits.ExpiryBytes, MiB, 64*GiB)
-	ch.requireBytesBetween("watch.journal_bytes", c.Watch.JournalBytes, journalBytesMin, 16*GiB)
+	ch.requireBytesBetween("watch.journal_bytes", c.Watch.RecentBytes, recentBytesMin, 16*GiB)
 	ch.require(c.Journal.Bytes == 0 || c.Journal.Bytes >= MiB, "journal.bytes",
 		"%v is too small: must be 0 or at least 1MiB", c.Journal.Bytes)
 	ch.require(c.Journal.Age >= time.Minute, "journal.age",

@@ -62,8 +62,8 @@ const queryBytesMax = 16 << 10
 // can try another replica.
 const snapshotReadTimeout = time.Second
 
-// JournalBytes is enough for about 90,000 small changes.
-const JournalBytes = 16 << 20
+// RecentBytes is the default of WatchConfig.RecentBytes. It is enough for about 90,000 small changes.
+const RecentBytes = 16 << 20
 
 // pollsMaxDefault is the default of WatchConfig.PollsMax. Each waiting poll takes memory, and a change may wake all.
 const pollsMaxDefault = 1 << 14

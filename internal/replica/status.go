@@ -41,7 +41,7 @@ type Status struct {
 	Transfer       TransferStatus
 	Snapshots      []snapshots.Status
 	OpenPolls      int // polls that wait for a change
-	JournalBytes   int // bytes of recent changes kept for watches
+	RecentBytes    int // bytes of recent changes kept for watches
 	Sessions       int // open sessions, not including leases
 	Leases         int
 	ExpiringKeys   int        // keys with a TTL
@@ -56,7 +56,7 @@ func (n *Node) Status() Status {
 		Executed: n.executedPrefix(), Transfer: n.stateReceiver.Status(n.now),
 		DiskLow: n.quorumDiskLevel() != spaceAmple, LowDisks: n.lowDisks(), QuietVoters: n.quietVoters(),
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
-		OpenPolls: n.watches.OpenPolls() + len(n.histories.waiting), JournalBytes: n.watches.Bytes(),
+		OpenPolls: n.watches.OpenPolls() + len(n.histories.waiting), RecentBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.KeptBytes(),
 	}
 	s.Transfer.SentBytes = n.stateSender.SentBytes()

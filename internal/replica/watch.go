@@ -19,8 +19,8 @@ import (
 
 // WatchConfig limits the resources for watches.
 type WatchConfig struct {
-	JournalBytes int // recent changes kept in memory, for watches that reconnect; 0 is 16 MiB
-	PollsMax     int // number of waiting polls; 0 is 16384
+	RecentBytes int // recent changes kept in memory, for watches that reconnect; 0 is 16 MiB
+	PollsMax    int // number of waiting polls; 0 is 16384
 }
 
 var (
@@ -38,10 +38,10 @@ type Poll struct {
 	ReadToken wire.ReadToken // for a new watch: its first result must include everything that this token covers
 }
 
-// initWatches creates the journal. It stays empty if the state machine does not report changes.
+// initWatches sets up the recent changes and the journal. They stay empty if the state machine does not report changes.
 func (n *Node) initWatches() {
 	w := n.config.Watches
-	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
+	n.watches = watch.New(cmp.Or(w.RecentBytes, RecentBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.journal.Options = journal.Options{Exclude: n.config.Journal.Exclude, BlockBytes: n.config.Journal.BlockBytes}
 	if files := n.config.Journal.Files; files != nil {
 		n.journal.Restart(0, wire.JournalMark{UnixMillis: journal.LastMillis(files)}) // for unixMillis
@@ -206,7 +206,7 @@ func (s watchSource) Visibility(user string) (*state.Visibility, error) {
 
 func (s watchSource) Work() uint64 { return s.n.state.Work() }
 
-// restartWatches clears the journal in memory, which continues after the last executed command. It returns aborted
+// restartWatches clears the recent changes, which continue after the last executed command. It returns aborted
 // answers for all waiting polls (rule H5).
 func (n *Node) restartWatches(answers []Answer) []Answer {
 	executed := wire.InstanceSet{Epoch: n.members.Epoch}
@@ -220,7 +220,7 @@ func (n *Node) restartWatches(answers []Answer) []Answer {
 	return n.histories.abortAll(appendAborted(n.watches.Restart(executed), answers))
 }
 
-// continueWatches continues the journal in the next epoch, provided that this replica is a voter in it.
+// continueWatches continues the recent changes in the next epoch, provided that this replica is a voter in it.
 func (n *Node) continueWatches(answers []Answer) []Answer {
 	if !n.isVoter() {
 		return n.restartWatches(answers)

@@ -285,7 +285,7 @@ func (r *modelReplica) restart() {
 	r.restartRecent()
 }
 
-// restartRecent starts a new journal. The open polls are aborted.
+// restartRecent clears the recent changes. The open polls are aborted.
 func (r *modelReplica) restartRecent() {
 	for _, id := range r.watches.Restart(r.executedSet()) {
 		r.polls[id].handleResponse(nil)

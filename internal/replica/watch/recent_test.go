@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// checkSizes compares the counters of recent changes with its contents and its limit.
+// checkSizes compares the counters of a Recent with its contents and its limit.
 func checkSizes(t *testing.T, j *Recent) {
 	total := 0
 	for _, s := range j.segments {
@@ -37,7 +37,7 @@ func heapInUse() int {
 	return int(stats.HeapInuse)
 }
 
-// The heap must not keep more than the recent changes counts, whatever was allocated next to its changes.
+// The heap must not keep more than a Recent counts, whatever was allocated next to its changes.
 func TestChangesDoNotFragmentTheHeap(t *testing.T) {
 	const bytesMax = 4 << 20
 	before := heapInUse()

@@ -21,8 +21,8 @@ const (
 )
 
 // fitsInToken reports whether a set is small enough for a token.
-func (j *Recent) fitsInToken(delivered *wire.InstanceSet) bool {
-	return delivered.EncodedBytes() <= j.tokenBytesMax
+func (r *Recent) fitsInToken(delivered *wire.InstanceSet) bool {
+	return delivered.EncodedBytes() <= r.tokenBytesMax
 }
 
 // pollOutcome is the next state of a poll.
@@ -53,7 +53,7 @@ type responseBuilder struct {
 
 // build computes the result. The token in the result must cover exactly the changes that the client has received.
 func (b *responseBuilder) build() pollOutcome {
-	p, j := b.poll, b.recent
+	p, recent := b.poll, b.recent
 	if p.CanBegin != nil && !p.CanBegin() {
 		return outcomeStall
 	}
@@ -83,16 +83,16 @@ func (b *responseBuilder) build() pollOutcome {
 		}
 	}
 	if p.position == 0 {
-		position, ok := j.locate(&token.Delivered)
+		position, ok := recent.locate(&token.Delivered)
 		if !ok {
 			return b.readFiles()
 		}
 		p.position = position
 	}
-	if p.position < j.segments[0].firstPosition {
+	if p.position < recent.segments[0].firstPosition {
 		return b.readFiles()
 	}
-	outcome := b.addChanges(j.nextPosition)
+	outcome := b.addChanges(recent.nextPosition)
 	if b.metHiddenChange { // rule H17
 		return b.resync()
 	}
@@ -145,7 +145,7 @@ func Resync(token wire.WatchToken, from string) wire.WatchResult {
 
 // addChanges adds the changes of the entries before a position.
 func (b *responseBuilder) addChanges(to uint64) pollOutcome {
-	p, j := b.poll, b.recent
+	p, recent := b.poll, b.recent
 	delivered := p.Token.Delivered.Clone()
 	if part := p.Token.Partial; part != nil {
 		// If the client has received only a part of an instance, we must return the rest of it first. This may overtake
@@ -160,8 +160,8 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	from := j.skipDelivered(p.position, to, &delivered)
-	j.visitKeys(from, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+	from := recent.skipDelivered(p.position, to, &delivered)
+	recent.visitKeys(from, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []execution.Change) bool {
 		if delivered.Has(id) {
 			return true
 		}
@@ -175,9 +175,9 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	switch {
 	case b.err != nil:
 		return outcomeStall
-	case stopped == j.nextPosition && p.Token.Cursor != nil:
+	case stopped == recent.nextPosition && p.Token.Cursor != nil:
 		return b.addCurrentValues(&delivered)
-	case len(b.result.Events) == 0 && stopped == j.nextPosition:
+	case len(b.result.Events) == 0 && stopped == recent.nextPosition:
 		if p.Token.Partial != nil { // the partial instance had no changes left, so the token now covers it
 			p.Token.Delivered, p.Token.Partial = delivered, nil
 		}

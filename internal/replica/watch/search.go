@@ -17,19 +17,19 @@ const (
 	// grows, and each extension moves all of byKey.
 	missesMin            = 16
 	lastSegmentMissesMin = 256
-	// sortedPerSearchMax keeps the first search of a large journal from taking ten times as long as reading it.
+	// sortedPerSearchMax keeps the first search of many changes from taking ten times as long as reading them.
 	sortedPerSearchMax = 4 << 10
 )
 
-// visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd). It uses j.marks, so
+// visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd). It uses r.marks, so
 // f must not call visitKeys.
-func (j *Recent) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
+func (r *Recent) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
 	sortBudget := sortedPerSearchMax
-	for i := j.segmentOf(from); i < len(j.segments) && j.segments[i].firstPosition < to; i++ {
-		s := &j.segments[i]
+	for i := r.segmentOf(from); i < len(r.segments) && r.segments[i].firstPosition < to; i++ {
+		s := &r.segments[i]
 		k, m := s.search(from), keyMatcher{segment: s, keyFrom: keyFrom, keyEnd: keyEnd}
 		if s.changesBefore(k) < len(s.byKey) {
-			m.marks = j.markMatches(s.lookup(keyFrom, keyEnd))
+			m.marks = r.markMatches(s.lookup(keyFrom, keyEnd))
 		}
 		for ; ; k++ {
 			match, ok := m.next(s.changesBefore(k))
@@ -43,22 +43,22 @@ func (j *Recent) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisit
 				return
 			}
 		}
-		if m.misses >= lastSegmentMissesMin || m.misses >= missesMin && i < len(j.segments)-1 {
+		if m.misses >= lastSegmentMissesMin || m.misses >= missesMin && i < len(r.segments)-1 {
 			sortBudget -= s.extendByKey(sortBudget)
 		}
 	}
 }
 
 // markMatches returns a slice that is 1 at the given indexes, and otherwise 0. It is valid until the next call.
-func (j *Recent) markMatches(indexes []uint32) []byte {
+func (r *Recent) markMatches(indexes []uint32) []byte {
 	if len(indexes) == 0 {
 		return nil
 	}
-	j.marks = append(j.marks[:0], make([]byte, slices.Max(indexes)+1)...)
+	r.marks = append(r.marks[:0], make([]byte, slices.Max(indexes)+1)...)
 	for _, i := range indexes {
-		j.marks[i] = 1
+		r.marks[i] = 1
 	}
-	return j.marks
+	return r.marks
 }
 
 // keyMatcher finds the changes of the keys in [keyFrom, keyEnd) in one segment.

@@ -16,7 +16,7 @@ import (
 func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
 	for seed := range uint64(8) {
 		random, w := rand.New(rand.NewPCG(seed, 0)), newTestWatches(1)
-		j := &w.recent
+		recent := &w.recent
 		randomKey := func() string {
 			return fmt.Sprint([]string{"a/", "a/", "a/", "z/", "z/", "v"}[random.IntN(6)], random.IntN(1000))
 		}
@@ -25,20 +25,20 @@ func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
 			for i := range changes {
 				changes[i] = putOf(randomKey(), 1000>>seed)[0]
 			}
-			j.add(1, slot+1, changes)
+			recent.add(1, slot+1, changes)
 
-			first, key := j.segments[0].firstPosition, randomKey()
-			from := first + random.Uint64N(j.nextPosition-first+1)
-			to := min(from+random.Uint64N(600), j.nextPosition)
+			first, key := recent.segments[0].firstPosition, randomKey()
+			from := first + random.Uint64N(recent.nextPosition-first+1)
+			to := min(from+random.Uint64N(600), recent.nextPosition)
 			end := []string{key + "\x00", key + "~", randomKey(), ""}[random.IntN(4)]
 			var want, got []string
-			j.visit(from, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+			recent.visit(from, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
 				if slices.ContainsFunc(changes, func(c execution.Change) bool { return inRange(c.Key, key, end) }) {
 					want = append(want, fmt.Sprint(position, id, len(changes)))
 				}
 				return true
 			})
-			j.visitKeys(from, to, key, end, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+			recent.visitKeys(from, to, key, end, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
 				got = append(got, fmt.Sprint(position, id, len(changes)))
 				return true
 			})
@@ -61,7 +61,7 @@ func floodedWatches(instances, keysEach int) *Watches {
 	return w
 }
 
-// The test replaces a key in each segment without telling the recent changes. Only a linear search finds it.
+// The test replaces a key in each segment without updating its index. Only a linear search finds it.
 func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 	for _, keysEach := range []int{1, 2000} {
 		w := floodedWatches(20_000/keysEach, keysEach)
