@@ -62,23 +62,24 @@ func (rs reports) newest() *wire.ServerHello {
 	return newest.hello
 }
 
-// revoker returns the name of a replica that revokes a certificate, or "". A removed replica may claim that the members
-// are revoked, so a claim does not count if more names revoke its author than its target. In a tie, both count.
+// revoker returns the name of a replica that revokes a certificate, or "". A removed replica may report that the
+// members are revoked, so a report does not count if more names revoke its author than its target. In a tie, both
+// count.
 func (rs reports) revoker(target certificate) string {
-	claims := rs.revoking(target)
-	for _, author := range claims {
-		if len(rs.revoking(author)) <= len(claims) {
+	authors := rs.revoking(target)
+	for _, author := range authors {
+		if len(rs.revoking(author)) <= len(authors) {
 			return author.name
 		}
 	}
 	return ""
 }
 
-// revoking returns the replicas that claim that a certificate is revoked, one for each name.
+// revoking returns the replicas that report that a certificate is revoked, one for each name.
 func (rs reports) revoking(target certificate) (authors []certificate) {
 	for _, r := range rs {
-		claimed := wire.Members{Revocations: r.hello.Revocations}
-		revokes := r.from != target && target.issuedAt < claimed.NotBefore(target.name)
+		reported := wire.Members{Revocations: r.hello.Revocations}
+		revokes := r.from != target && target.issuedAt < reported.NotBefore(target.name)
 		if revokes && !slices.ContainsFunc(authors, func(a certificate) bool { return a.name == r.from.name }) {
 			authors = append(authors, r.from)
 		}

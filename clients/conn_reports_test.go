@@ -39,7 +39,7 @@ func newSplitCluster(t *testing.T, thirdLineage epaxos.LineageID, rtts ...time.D
 	return splitCluster{w, clients.WithTLS(user.ClientConfig())}
 }
 
-// revoke makes a replica claim that the certificates of others are revoked.
+// revoke makes a replica report that the certificates of others are revoked.
 func (w splitCluster) revoke(by epaxos.ReplicaID, targets ...int) {
 	var all []wire.Revocation
 	for _, id := range targets {
@@ -55,7 +55,7 @@ func (w splitCluster) removeThird() {
 
 func TestRemovedReplicaCapturesNoClient(t *testing.T) {
 	for name, arrange := range map[string]func(splitCluster){
-		"it claims nothing":      func(splitCluster) {},
+		"it reports nothing":     func(splitCluster) {},
 		"it revokes the members": func(w splitCluster) { w.revoke(3, 1, 2) },
 		"a member is down":       func(w splitCluster) { w.replicas[2].socket.setPlugged(false) },
 		"it answers last":        func(w splitCluster) { w.revoke(3, 1, 2); w.setRTT(3, time.Second) },

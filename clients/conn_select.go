@@ -276,7 +276,7 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
-// reachesQuorum reports whether any voter responds and claims to have a quorum.
+// reachesQuorum reports whether any voter responds and reports that it has a quorum.
 func (s *selector) reachesQuorum(now time.Time) bool {
 	for i := range s.replicas {
 		if r := &s.replicas[i]; !r.learner && s.faultRank(r, now) <= rankCatchingUp {

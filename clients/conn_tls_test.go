@@ -108,7 +108,7 @@ func (w lineWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestReplicaCannotClaimTheIDOfAnotherName(t *testing.T) {
+func TestReplicaCannotUseTheIDOfAnotherName(t *testing.T) {
 	secrets, gate := serveSecurely(t)
 	user, err := secrets.Authority.IssueClient("tester", time.Now())
 	require.NoError(t, err)

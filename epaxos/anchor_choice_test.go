@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// claimants keeps the cluster busy for a time, and returns the replicas that then want another anchor.
-func (w *wanCluster) claimants(after time.Duration) (ids []int) {
+// nominators keeps the cluster busy for a time, and returns the replicas that then want another anchor.
+func (w *wanCluster) nominators(after time.Duration) (ids []int) {
 	for end := w.now + after; w.now < end; w.runFor(500 * time.Millisecond) {
 		w.write(1)
 	}
@@ -27,18 +27,18 @@ func (w *wanCluster) claimants(after time.Duration) (ids []int) {
 
 func TestN9BestHomeSoonBecomesTheFirstAnchor(t *testing.T) {
 	g := newGrantCluster(t, bentTopology)
-	require.Empty(t, g.claimants(2*time.Second))
-	require.Equal(t, []int{2}, g.claimants(2*time.Second))
+	require.Empty(t, g.nominators(2*time.Second))
+	require.Equal(t, []int{2}, g.nominators(2*time.Second))
 }
 
 func TestN9AnchorMovesAfterAMinuteWithoutFailures(t *testing.T) {
 	g := newGrantCluster(t, bentTopology, withAnchor(3))
-	require.Empty(t, g.claimants(40*time.Second))
+	require.Empty(t, g.nominators(40*time.Second))
 	g.suspect(1, 1)
-	require.Empty(t, g.claimants(time.Second))
+	require.Empty(t, g.nominators(time.Second))
 	g.replicas[1].Suspect(g.now, 1, false)
-	require.Empty(t, g.claimants(59*time.Second), "the minute begins again after a failure")
-	require.Equal(t, []int{2}, g.claimants(2*time.Second))
+	require.Empty(t, g.nominators(59*time.Second), "the minute begins again after a failure")
+	require.Equal(t, []int{2}, g.nominators(2*time.Second))
 }
 
 func TestN9NobodyIsNominated(t *testing.T) {
@@ -58,22 +58,22 @@ func TestN9NobodyIsNominated(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGrantCluster(t, test.trips, test.options...)
-			require.Empty(t, g.claimants(2*time.Second))
+			require.Empty(t, g.nominators(2*time.Second))
 			if test.down != 0 {
 				g.isolate(test.down)
 				g.suspect(0, test.down)
 				g.suspect(1, test.down)
 			}
-			require.Empty(t, g.claimants(65*time.Second), "violation of progress: a needless move pauses all writes")
+			require.Empty(t, g.nominators(65*time.Second), "violation of progress: a needless move pauses all writes")
 		})
 	}
 }
 
 func TestN9LoadDoesNotGiveOneSiteAnAnchor(t *testing.T) {
 	g := newGrantCluster(t, lineOfThree(1))
-	require.Empty(t, g.claimants(2*time.Second))
+	require.Empty(t, g.nominators(2*time.Second))
 	g.queueDelay = func(epaxos.Envelope) time.Duration { return 10 * time.Millisecond }
-	require.Empty(t, g.claimants(30*time.Second), "violation of progress: a needless move pauses all writes")
+	require.Empty(t, g.nominators(30*time.Second), "violation of progress: a needless move pauses all writes")
 }
 
 func TestN9OneLateProbeGivesNoAnchor(t *testing.T) {
@@ -104,7 +104,7 @@ func bestAnchoring(quorums quorumConfig, trips [][]int) epaxos.Anchoring {
 
 func TestN9FiveVotersChooseAnAnchorAndItsDeputy(t *testing.T) {
 	g := newGrantCluster(t, paperTopology)
-	require.Equal(t, []int{1}, g.claimants(6*time.Second))
+	require.Equal(t, []int{1}, g.nominators(6*time.Second))
 	require.Equal(t, &epaxos.Anchoring{Anchor: 1, Deputies: []epaxos.ReplicaID{4}}, g.replicas[0].DueAnchoring())
 }
 
@@ -180,10 +180,10 @@ func millisToFastQuorum(m epaxos.Membership, trips [][]int, leader, failed int) 
 // A change of the members can leave a choice that the voters would not make.
 func TestN9UnsuitableChoiceIsReplaced(t *testing.T) {
 	g := newGrantCluster(t, splitTopology, withAnchor(1, 2))
-	require.Empty(t, g.claimants(50*time.Second))
-	claimants := g.claimants(15 * time.Second)
-	require.Len(t, claimants, 1, "violation of progress: the three voters still wait for the other continent")
-	require.Equal(t, bestAnchoring(fiveVoters, splitTopology), *g.replicas[claimants[0]-1].DueAnchoring())
+	require.Empty(t, g.nominators(50*time.Second))
+	nominators := g.nominators(15 * time.Second)
+	require.Len(t, nominators, 1, "violation of progress: the three voters still wait for the other continent")
+	require.Equal(t, bestAnchoring(fiveVoters, splitTopology), *g.replicas[nominators[0]-1].DueAnchoring())
 }
 
 // Without the anchor and its deputy, all writes take the slow path, or wait for the slow one.
@@ -195,9 +195,9 @@ func TestN9AnchorIsGivenUpAfterTwoFailures(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := newBusyPaperCluster(t)
 			g.fail(1)
-			require.Empty(t, g.claimants(5*time.Second), "violation of progress: one failure pauses all writes")
+			require.Empty(t, g.nominators(5*time.Second), "violation of progress: one failure pauses all writes")
 			failDeputy(g)
-			require.Equal(t, []int{2}, g.claimants(4*time.Second), "violation of progress: nobody gives the anchor up")
+			require.Equal(t, []int{2}, g.nominators(4*time.Second), "violation of progress: nobody gives the anchor up")
 			require.Equal(t, &epaxos.Anchoring{}, g.replicas[1].DueAnchoring())
 		})
 	}
@@ -209,9 +209,9 @@ func TestN9OneVoterDoesNotGiveUpTheAnchor(t *testing.T) {
 	g := newBusyPaperCluster(t)
 	g.cutLink(2, 1)
 	g.cutLink(2, 4)
-	require.Empty(t, g.claimants(time.Second))
+	require.Empty(t, g.nominators(time.Second))
 	g.cutLink(4, 5)
 	for range 10 {
-		require.Empty(t, g.claimants(500*time.Millisecond), "violation of progress: a needless change pauses all writes")
+		require.Empty(t, g.nominators(500*time.Millisecond), "violation of progress: a needless change pauses all writes")
 	}
 }

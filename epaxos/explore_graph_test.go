@@ -211,7 +211,7 @@ func (c *localGraph) computeStep(l localID, in inputID) int32 {
 		c.violation, c.violatingInput = p.violation, []inputID{in}
 	}
 	from := c.localStates[l]
-	s := step{claims: p.claims}
+	s := step{quorumUses: p.quorumUses}
 	s.nextState = c.internState(p, localState{parent: l, lastInput: in, column: from.column, possibleEvents: from.possibleEvents})
 	for _, e := range p.sent {
 		s.sent = append(s.sent, c.internMessage(e))

@@ -29,24 +29,24 @@ func NewLineageID(now time.Duration, after LineageID, random uint64) LineageID {
 }
 
 // Began returns the second in which the lineage has begun, as a time since 1970.
-func (h LineageID) Began() time.Duration { return time.Duration(h>>32) * time.Second }
+func (id LineageID) Began() time.Duration { return time.Duration(id>>32) * time.Second }
 
 // VersionFloor returns the lowest version of a key in this lineage (rule J9). It is above all versions of earlier
 // lineages, because no cluster sustains two million changes of a key per second. It is below 2^53, so that JSON can
 // carry it.
-func (h LineageID) VersionFloor() uint64 { return uint64(h) >> lineageRandomBits }
+func (id LineageID) VersionFloor() uint64 { return uint64(id) >> lineageRandomBits }
 
 // String returns 16 hexadecimal digits.
-func (h LineageID) String() string { return fmt.Sprintf("%016x", uint64(h)) }
+func (id LineageID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 
-func (h LineageID) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+func (id LineageID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-func (h *LineageID) UnmarshalText(text []byte) error {
+func (id *LineageID) UnmarshalText(text []byte) error {
 	number, err := strconv.ParseUint(string(text), 16, 64)
 	if err != nil || len(text) != 16 {
 		return fmt.Errorf("%q: need 16 hexadecimal digits", text)
 	}
-	*h = LineageID(number)
+	*id = LineageID(number)
 	return nil
 }
 

@@ -35,7 +35,7 @@ func (s *Server) handleRPC(rpc *transport.IncomingRPC) []byte {
 	return response.Encode()
 }
 
-// serveRPC serves a rpc, and adds to the description what the caller may know.
+// serveRPC serves an RPC, and adds to the description what the caller may know.
 func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) error {
 	view := s.published.members.Load()
 	d.Forced = view.members.LineageID != d.Lineage

@@ -36,7 +36,7 @@ func (s *Server) enqueuePoll(req *request, r *gateway.Request) error {
 
 // startFileRead runs replica.Answer.Read as a long read, and then responds.
 func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wire.ClientResponse) {
-	one := &query{call: req, admin: l.published.isAdmin(req.ticket.User)}
+	one := &query{req: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
 		began, err := time.Now(), errClientNotReading
 		if !req.hasLostClient() { // the deadline of a poll only limits its wait

@@ -51,7 +51,7 @@ type pinnedUnsavedWrites struct {
 
 // query is a long read in a queryPool.
 type query struct {
-	call   *request
+	req    *request
 	admin  bool
 	run    func(state.Unsaved) (took time.Duration)
 	writes *pinnedUnsavedWrites
@@ -69,7 +69,7 @@ func newQueryPool(bytes int) *queryPool {
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
 // footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
 func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
-	user, admin := one.call.ticket.User, one.admin
+	user, admin := one.req.ticket.User, one.admin
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
@@ -99,24 +99,24 @@ func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
 
 // narrow returns the writes that the read needs, or all if these exceed narrowedBytesMax.
 func (q *query) narrow(unsaved state.Unsaved) state.Unsaved {
-	return unsaved.Narrow(q.call.Footprint, narrowedBytesMax)
+	return unsaved.Narrow(q.req.Footprint, narrowedBytesMax)
 }
 
 // startWaiting starts the reads that may run. mu must be held.
 func (q *queryPool) startWaiting() {
 	for {
-		next, ok := q.waiting.Pop(func(next *query) bool { return q.running.Room(next.call.ticket.User, next.admin) > 0 })
+		next, ok := q.waiting.Pop(func(next *query) bool { return q.running.Room(next.req.ticket.User, next.admin) > 0 })
 		if !ok {
 			return
 		}
-		q.running.Add(next.call.ticket.User, 1)
+		q.running.Add(next.req.ticket.User, 1)
 		go q.run(next)
 	}
 }
 
 // run runs a read, releases what it has held, and starts further ones.
 func (q *queryPool) run(one *query) {
-	user, writes := one.call.ticket.User, one.writes
+	user, writes := one.req.ticket.User, one.writes
 	took := one.run(writes.unsaved)
 
 	q.mu.Lock()
@@ -150,7 +150,7 @@ func (l *loop) startQuery(req *request, a *replica.Answer, reply wire.ClientResp
 	began := l.stopwatch()
 	snapshot, savedBefore := a.Snapshot, l.queries.savedBytes.Load()
 	findsPauses := !l.allowance.IsIdle() && req.Command == "" // the function of a command reads in another goroutine
-	one := &query{call: req, admin: l.published.isAdmin(req.ticket.User)}
+	one := &query{req: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {

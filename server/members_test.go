@@ -14,14 +14,14 @@ import (
 )
 
 // Rule N9: not even an administrator may choose the anchor.
-func wantClaimOfTheAnchorRefused(t *testing.T, s *server.Server) {
+func wantNominationOfTheAnchorRefused(t *testing.T, s *server.Server) {
 	next := wire.Members{Epoch: 5, Format: wire.Format, NextReplica: 5, Voters: []wire.Member{{Replica: 1, Incarnation: 1}}}
-	claim := wire.Control{Kind: wire.ControlReconfigure, Members: &next, Anchoring: &epaxos.Anchoring{Anchor: 1}}
+	nomination := wire.Control{Kind: wire.ControlReconfigure, Members: &next, Anchoring: &epaxos.Anchoring{Anchor: 1}}
 	answer := make(chan wire.ClientResponse, 1)
-	s.Proposer().Propose(gateway.Request{Kind: wire.RequestControl, User: wire.FirstUser, Payload: wire.AppendControl(nil, &claim)},
+	s.Proposer().Propose(gateway.Request{Kind: wire.RequestControl, User: wire.FirstUser, Payload: wire.AppendControl(nil, &nomination)},
 		func(a wire.ClientResponse) { answer <- a })
 	if a := <-answer; a.Code != wire.CodeInvalid || !strings.Contains(a.Detail, "only replicas may choose the anchor") {
-		t.Errorf("a claim of the anchor: %+v", a)
+		t.Errorf("a nomination of the anchor: %+v", a)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestMembershipChanges(t *testing.T) {
 	if after, err = client.Admin().UpdateMember(ctx, 4, after.Voters[3].Addr); err != nil || after.Epoch != 4 {
 		t.Errorf("%+v, %v", after, err)
 	}
-	wantClaimOfTheAnchorRefused(t, c.Servers[0])
+	wantNominationOfTheAnchorRefused(t, c.Servers[0])
 	alone := after.Clone()
 	alone.Voters = slices.Clone(alone.Voters[:1])
 	alone.SetFaultTolerance(-1, -1)

@@ -23,28 +23,28 @@ type openRequests struct {
 }
 
 // remove removes a request, and frees its place in its window. It returns nil if it is not open.
-func (c *openRequests) remove(id epaxos.ProposalID) *request {
-	req := c.open[id]
+func (o *openRequests) remove(id epaxos.ProposalID) *request {
+	req := o.open[id]
 	if req != nil {
-		delete(c.open, id)
+		delete(o.open, id)
 		req.ticket.Release()
 	}
 	return req
 }
 
 // refuse fails a request that was never proposed.
-func (c *openRequests) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
+func (o *openRequests) refuse(id epaxos.ProposalID, err error) { o.remove(id).refuse(err) }
 
 // isAwaited reports whether the client of a request is still waiting.
-func (c *openRequests) isAwaited(id epaxos.ProposalID) bool {
-	req := c.open[id]
+func (o *openRequests) isAwaited(id epaxos.ProposalID) bool {
+	req := o.open[id]
 	return req != nil && !req.abandoned()
 }
 
 // failAll fails all requests with an unknown outcome, because other replicas may still execute them.
-func (c *openRequests) failAll(err error) {
-	for id, req := range c.open {
-		delete(c.open, id)
+func (o *openRequests) failAll(err error) {
+	for id, req := range o.open {
+		delete(o.open, id)
 		req.done(wire.ClientResponse{Outcome: wire.OutcomeUnknown}, err)
 	}
 }
@@ -97,7 +97,7 @@ func (l *loop) respond(answers []replica.Answer) {
 	}
 }
 
-// expireRequests fails the requests that can be cancelled, if they are overdue, or only read for a client that has
+// expireRequests fails the requests that can be cancelled, if they are overdue, or are reads whose client has
 // left. All others stay open until they are executed, because we don't know their outcome before that.
 func (l *loop) expireRequests(now time.Time) {
 	if now.Sub(l.requests.lastExpiryCheckAt) < requestExpiryInterval && !l.requests.latePollsLeft {

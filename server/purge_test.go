@@ -135,7 +135,7 @@ func TestPurgeLeavesNoTraceInALaterBackup(t *testing.T) {
 }
 
 // Rule H18. The record of a request whose condition was false is like any other.
-func TestPurgedResultDoesNotClaimAWrite(t *testing.T) {
+func TestPurgedResultDoesNotReportAWrite(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), startCluster(t, 1)
 	admin := c.Dial(ctx)

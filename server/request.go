@@ -28,7 +28,7 @@ const (
 // inspection returns the encoded result of a request that only looks at the event loop.
 type inspection func(*loop) ([]byte, error)
 
-// request is what a client asks for, while the replica is processing.
+// request is what a client asks for, from its arrival until its response.
 type request struct {
 	replica.Request // enqueue sets its Proposal
 

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Any certificate of a replica can claim an unused ID, so these checks are all that protects a replica without a quorum
+// Any certificate of a replica can state an unused ID, so these checks are all that protects a replica without a quorum
 // (rules M13 and M18).
 func TestMayBeNewcomer(t *testing.T) {
 	now := time.Now()
@@ -20,7 +20,7 @@ func TestMayBeNewcomer(t *testing.T) {
 	require.NoError(t, err)
 	issuedAt := uint64(now.Unix())
 	for name, test := range map[string]struct {
-		claimed   wire.Member
+		stated    wire.Member
 		notBefore uint64
 		peers     []wire.Member
 		want      bool
@@ -32,7 +32,7 @@ func TestMayBeNewcomer(t *testing.T) {
 		"not in its own members":   {wire.Member{Replica: 8, Name: "paris"}, 0, nil, false},
 		"the ID of a known member": {wire.Member{Replica: 7, Name: "paris"}, 0, []wire.Member{{Replica: 7, Name: "rome"}}, false},
 	} {
-		hello := wire.Hello{Replica: 7, Members: &wire.Members{Voters: []wire.Member{test.claimed}}}
+		hello := wire.Hello{Replica: 7, Members: &wire.Members{Voters: []wire.Member{test.stated}}}
 		own := wire.Members{Revocations: []wire.Revocation{{Name: "paris", NotBefore: test.notBefore}}}
 		require.Equal(t, test.want, mayBeNewcomer(&hello, paris.Certificate(), &own, test.peers), name)
 	}

@@ -53,8 +53,8 @@ func (t *userTable) hasUnconfirmed() bool {
 	})
 }
 
-// publishUsers updates l.users and disconnects the clients that have lost their access. The event loop must call it
-// before it sends the answers of a turn. Otherwise, if a user was removed and added again, a client with the revoked
+// publishUsers updates the userTable and disconnects the clients that have lost their access. The event loop must call
+// it before it sends the answers of a turn. Otherwise, if a user was removed and added again, a client with the revoked
 // certificate could receive an answer that only the new user may see.
 func (l *loop) publishUsers() error {
 	all, err := l.node.TakeUsers()
@@ -100,7 +100,7 @@ func (p *published) isRestricted(user string) bool {
 	return u != nil && !u.Admin
 }
 
-// catchUpWithRights makes c a read that ends when this replica has executed all changes of rights that were
+// catchUpWithRights makes req a read that ends when this replica has executed all changes of rights that were
 // acknowledged before (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
 func (in *inbox) catchUpWithRights(req *request, user string) {
 	req.kind, req.ticket = kindRead, smallTicket(user, admission.Quorum)

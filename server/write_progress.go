@@ -39,7 +39,7 @@ func (l *loop) noteProposed(proposed, synced time.Duration) {
 }
 
 // recordWriteMetrics adds an answered write to the phase histograms, the busy keys and the slow log. It ignores other
-// calls.
+// requests.
 func (l *loop) recordWriteMetrics(req *request, a *replica.Answer, executed time.Duration) {
 	p := &req.progress
 	if a.Led.ID.IsZero() || !req.isWrite() {

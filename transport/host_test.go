@@ -243,7 +243,7 @@ func awaitError(t *testing.T, r *replica, peer epaxos.ReplicaID, text string) {
 func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	cluster := newTestCluster(t, 3)
 	one, three := cluster.startReplica(1, nil), cluster.startReplica(3, nil)
-	// The impostor has the certificate of replica 3, and claims to be replica 2.
+	// The impostor has the certificate of replica 3, and poses as replica 2.
 	impostor := cluster.startReplica(2, func(c *Config) {
 		cluster.identities.Members[1].Name = "n3"
 		c.Credential, c.Members = cluster.identities.Replicas[2], cluster.members()

@@ -17,7 +17,7 @@ import (
 )
 
 // An RPC is a connection with identity.RPCProtocol that carries one request and one response. Any replica or client of
-// the cluster can call a replica, whether or not either of them is a member.
+// the cluster can send one to a replica, whether or not either of them is a member.
 
 const (
 	// RPCDialTimeout limits the handshake of an RPC, without the lookup. Callers often wait for all replicas, including

@@ -19,7 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// openTestPort opens a port on loopback, and returns a function that calls it as a user.
+// openTestPort opens a port on loopback, and returns a function that sends it RPCs as a user.
 func openTestPort(t *testing.T, handle RPCHandler) func(user, request string) (string, error) {
 	send := openTestPortForReaders(t, handle)
 	return func(user, request string) (string, error) { return send(user, strings.NewReader(request)) }

@@ -120,11 +120,11 @@ func TestSharedValuesKeepTheirEvents(t *testing.T) {
 		`"value_base64": "` + strings.Repeat("/", 400) + `"`,
 	}
 	changes := f.watch("prefix=")
-	var steps []string
+	var ops []string
 	for _, field := range fields {
-		steps = append(steps, `{"op": "put", "key": "k", `+field+`}`)
+		ops = append(ops, `{"op": "put", "key": "k", `+field+`}`)
 	}
-	f.expect("txn", `{"then": [`+strings.Join(steps, ",")+`]}`, ``)
+	f.expect("txn", `{"then": [`+strings.Join(ops, ",")+`]}`, ``)
 	for i, field := range fields {
 		changes.expect(fmt.Sprintf(`"type": "put", "key": "k", "version": %d, %s`, i+1, field))
 	}

@@ -140,7 +140,7 @@ func (c *conn) execute(invocations []invocation) (*job, error) {
 	return j, newBatch(c.server, c.user, []*job{j}, false).execute()
 }
 
-// executeInvocation executes one invocation at once. No invocations must be pending.
+// executeInvocation executes one invocation at once. No others may be pending.
 func (c *conn) executeInvocation(inv invocation) (reply, error) {
 	j, err := c.execute([]invocation{inv})
 	if err != nil {

@@ -161,7 +161,7 @@ func TestSettledOutcomeIsFinal(t *testing.T) {
 	}
 }
 
-// After the end of a session, late copies of its requests must have no effect. Their result must not claim that no
+// After the end of a session, late copies of its requests must have no effect. Their result must not say that no
 // earlier copy had one (rule O4).
 func TestSessionEnds(t *testing.T) {
 	s := newSessionTest(t)

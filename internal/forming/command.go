@@ -135,7 +135,7 @@ func (c *Command) send(ctx context.Context, s step) Results {
 	if s.kind != KindPrepare || s.plan.Backup == "" {
 		return c.Sender.SendToAll(ctx, s.addrs, request)
 	}
-	return callEach(s.addrs, func(addr string) (*Response, error) {
+	return sendToEach(s.addrs, func(addr string) (*Response, error) {
 		file, err := os.Open(c.BackupFile)
 		if err != nil {
 			return &Response{Refusal: err.Error()}, nil

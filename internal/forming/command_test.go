@@ -158,13 +158,13 @@ func TestCandidateFindsMembersBehindASlowSharedName(t *testing.T) {
 
 func TestCandidateSaysWhyItReachesNobody(t *testing.T) {
 	dialtest.SetNames(t, 0, nil)
-	call := RPCSender(newFakeReplicas(t).send)
-	_, reason := call.Announce(t.Context(), []string{"a:1", "192.0.2.3:1", "192.0.2.9:1"}, Candidate{Incarnation: 3})
+	sender := RPCSender(newFakeReplicas(t).send)
+	_, reason := sender.Announce(t.Context(), []string{"a:1", "192.0.2.3:1", "192.0.2.9:1"}, Candidate{Incarnation: 3})
 	require.Contains(t, reason, "cannot reach 192.0.2.9:1 (no response), a:1 (look up a: no such host)")
 	require.NotContains(t, reason, "restore")
 }
 
-func TestCallTimeoutBeginsWithTheRequest(t *testing.T) {
+func TestResponseTimeoutBeginsWithTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lookupTime = 10 * time.Second
 		began := time.Now()
@@ -174,6 +174,6 @@ func TestCallTimeoutBeginsWithTheRequest(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}).SendToAll(t.Context(), []string{"a:1"}, &Request{Kind: KindDescribe})
-		require.Equal(t, lookupTime+callTimeout, time.Since(began)) // in virtual time
+		require.Equal(t, lookupTime+responseTimeout, time.Since(began)) // in virtual time
 	})
 }

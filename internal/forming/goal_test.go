@@ -290,7 +290,7 @@ func TestRevokedRespondersAreIgnored(t *testing.T) {
 	descriptions := map[string]Description{
 		"a:1": {Name: "a", Members: members}, "b:1": {Name: "thief", IssuedAt: 9}, "c:1": {Name: "thief", IssuedAt: 10},
 	}
-	results := callEach([]string{"a:1", "b:1", "c:1"}, func(addr string) (*Response, error) {
+	results := sendToEach([]string{"a:1", "b:1", "c:1"}, func(addr string) (*Response, error) {
 		return &Response{Description: descriptions[addr]}, nil
 	})
 	require.Equal(t, []string{"a:1", "c:1"}, results.Survey.addrs())

@@ -61,7 +61,7 @@ func TestAutoReplaceNeedsEvidence(t *testing.T) {
 		want    bool
 	}{
 		{"it has taken over the address", 5 * time.Second, "c:1", func(*Healer, Survey) {}, true},
-		{"it only claims the address", time.Minute, "c:1", func(_ *Healer, s Survey) { delete(s, "c:1") }, false},
+		{"it only names the address", time.Minute, "c:1", func(_ *Healer, s Survey) { delete(s, "c:1") }, false},
 		{"another address, short silence", time.Minute, "d:1", func(*Healer, Survey) {}, false},
 		{"another address, long silence", time.Hour, "d:1", func(*Healer, Survey) {}, true},
 		{"the voter does not allow it", time.Hour, "c:1", func(h *Healer, _ Survey) { h.AutoReplace = false }, false},

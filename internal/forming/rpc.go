@@ -136,7 +136,7 @@ func (r *Response) Encode() []byte {
 // RPCSender sends a request to the replica at an address, and returns its response. It must be safe for concurrent use.
 type RPCSender func(ctx context.Context, addr string, request io.Reader) (*transport.RPCResponse, error)
 
-// NewRPCSender returns a RPCSender that uses a new socket for each RPC, with the TLS configuration of a client or
+// NewRPCSender returns an RPCSender that uses a new socket for each RPC, with the TLS configuration of a client or
 // replica.
 func NewRPCSender(config *tls.Config) RPCSender {
 	return func(ctx context.Context, addr string, request io.Reader) (*transport.RPCResponse, error) {
@@ -144,8 +144,8 @@ func NewRPCSender(config *tls.Config) RPCSender {
 	}
 }
 
-// callTimeout is how long a replica has to respond to a request without a backup, once it is connected.
-const callTimeout = 3 * time.Second
+// responseTimeout is how long a replica has to respond to a request without a backup, once it is connected.
+const responseTimeout = 3 * time.Second
 
 // onRead is an empty reader that calls a function.
 type onRead func()
@@ -160,7 +160,7 @@ func (c RPCSender) send(ctx context.Context, addr string, r *Request, backup io.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if backup == nil { // the time begins when the request is sent, because the lookup alone may take longer
-		backup = onRead(func() { time.AfterFunc(callTimeout, cancel) })
+		backup = onRead(func() { time.AfterFunc(responseTimeout, cancel) })
 	}
 	line, _ := json.Marshal(r) // all fields can be encoded
 	request := io.MultiReader(bytes.NewReader(append(line, '\n')), backup)
@@ -198,16 +198,16 @@ func (r *Results) failure(addr string) string {
 
 // SendToAll sends a request to several addresses at the same time, and waits until each has responded or failed.
 func (c RPCSender) SendToAll(ctx context.Context, addrs []string, r *Request) Results {
-	return callEach(addrs, func(addr string) (*Response, error) { return c.send(ctx, addr, r, nil) })
+	return sendToEach(addrs, func(addr string) (*Response, error) { return c.send(ctx, addr, r, nil) })
 }
 
-func callEach(addrs []string, call func(addr string) (*Response, error)) Results {
+func sendToEach(addrs []string, send func(addr string) (*Response, error)) Results {
 	results := Results{Survey: Survey{}, Refusals: map[string]string{}, Errors: map[string]error{}}
 	var mu sync.Mutex
-	var calls sync.WaitGroup
+	var rpcs sync.WaitGroup
 	for _, addr := range sortedSet(addrs) {
-		calls.Go(func() {
-			response, err := call(addr)
+		rpcs.Go(func() {
+			response, err := send(addr)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -220,7 +220,7 @@ func callEach(addrs []string, call func(addr string) (*Response, error)) Results
 			}
 		})
 	}
-	calls.Wait()
+	rpcs.Wait()
 	results.dropRevoked()
 	return results
 }

@@ -30,7 +30,7 @@ type Members struct {
 	members       []Member         // sorted by replica ID
 }
 
-// These errors are returned for a replica of this cluster that is not the member that it claims to be.
+// These errors are returned for a replica of this cluster that is not the member that it says it is.
 var (
 	// ErrUnknownMember matches all of these errors. The replica may not be a member yet, may have been removed, or may be
 	// using the wrong certificate.

@@ -125,7 +125,7 @@ const firstStateBatchBytes = 512 << 10
 // newcomerTimeout is how long a replica tries to reach the known voters before it accepts newcomers.
 const newcomerTimeout = 5 * time.Second
 
-// peersMax limits the newcomers, because one certificate can claim any number of unused IDs. It leaves room for the
+// peersMax limits the newcomers, because one certificate can state any number of unused IDs. It leaves room for the
 // members of three epochs.
 const peersMax = 3 * (epaxos.VotersMax + wire.LearnersMax)
 

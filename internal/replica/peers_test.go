@@ -14,9 +14,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A single peer must not be able to stop a replica or keep it from working by making wrong claims about logs and epochs
-// (rules S8 and M8).
-func TestFalsePeerClaimsAreHarmless(t *testing.T) {
+// A single peer must not be able to stop a replica or keep it from working by making wrong reports about logs and
+// epochs (rules S8 and M8).
+func TestFalsePeerReportsAreHarmless(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(3, "before")
 	honest := c.nodes[2].Hello(1)
@@ -90,16 +90,16 @@ func newClusterWithFalseLearner(t *testing.T) *testCluster {
 	return c
 }
 
-// Rule M14: a claim of a later epoch must not make a replica the source of a state after its removal.
+// Rule M14: a report of a later epoch must not make a replica the source of a state after its removal.
 func TestRemovedReplicaIsNoSource(t *testing.T) {
-	for name, claimAge := range map[string]time.Duration{"not chosen yet": 0, "already chosen": 1500 * time.Millisecond} {
+	for name, reportAge := range map[string]time.Duration{"not chosen yet": 0, "already chosen": 1500 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			c := newClusterWithFalseLearner(t)
 			send := func(m epaxos.Message) { c.nodes[0].Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{m}) }
 			send(epaxos.Ended{Epoch: 1000})
-			c.runFor(claimAge)
+			c.runFor(reportAge)
 			send(epaxos.StateChunk{Epoch: 1000, AtGroup: 5, EpochStart: true, Writes: []epaxos.StateWrite{{Key: []byte{0, 1}}}})
-			require.Equal(t, claimAge > 0, c.nodes[0].Status().Transfer.Source == 4)
+			require.Equal(t, reportAge > 0, c.nodes[0].Status().Transfer.Source == 4)
 			c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
 			c.runFor(100 * time.Millisecond)
 			c.drop = func(e epaxos.Envelope) bool {
@@ -232,12 +232,12 @@ func TestJoinerKeepsTheMembersOfALaterEpoch(t *testing.T) {
 		"violation of durability: a newer position of the later member is ignored")
 }
 
-// Rule M13: a claim that was accepted without a quorum must not outlast its return.
+// Rule M13: a newcomer that was accepted without a quorum must not outlast its return.
 func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
 	c := newTestCluster(t, 3).withoutHomes()
 	c.putKeys(3, "before")
 	c.nodes = append(c.nodes, make([]*replica.Node, 96)...) // the newcomers never answer
-	claim := func(id epaxos.ReplicaID) error {
+	introduce := func(id epaxos.ReplicaID) error {
 		hello := c.nodes[1].Hello(1)
 		members := hello.Members.Clone()
 		members.Epoch++
@@ -255,13 +255,13 @@ func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
 		}
 	}
 	setQuorum(false)
-	require.NoError(t, claim(98))
-	require.NoError(t, claim(99))
+	require.NoError(t, introduce(98))
+	require.NoError(t, introduce(99))
 	c.runFor(1500 * time.Millisecond)
 	require.EqualValues(t, 98, c.nodes[0].Status().Transfer.Source)
 	setQuorum(true)
 	require.Len(t, c.nodes[0].Peers(), 3, "violation of integrity: the newcomers are still peers")
-	require.Error(t, claim(99))
+	require.Error(t, introduce(99))
 	require.Zero(t, c.nodes[0].Status().Transfer.Source)
 }
 

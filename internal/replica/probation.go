@@ -133,7 +133,7 @@ func (n *Node) addNewcomer(h *wire.Hello) {
 }
 
 // dropNewcomers drops the newcomers once a quorum of known members has been back for newcomerTimeout, because nothing
-// has confirmed their claims. A joining replica keeps them: a single member counts as its quorum, and the transport
+// has confirmed what they say. A joining replica keeps them: a single member counts as its quorum, and the transport
 // would take the dropped ones for removed.
 func (n *Node) dropNewcomers() {
 	if n.role != Joining && n.now-n.peers.QuorumMissedAt >= newcomerTimeout {

@@ -49,7 +49,7 @@ func (n *Node) step(p *peers.Peer, m epaxos.Message) {
 		if e == n.members.Epoch {
 			n.peers.NoteEpoch(p, e)
 			n.noteReply(p, m)
-			if p.LacksState && p.Epoch == e && isOfRunningEpoch(m) { // its claim of a later epoch was wrong
+			if p.LacksState && p.Epoch == e && isOfRunningEpoch(m) { // its report of a later epoch was wrong
 				p.LacksState = false
 			}
 		}

@@ -51,7 +51,7 @@ func TestLaggingReplicaInstallsState(t *testing.T) {
 }
 
 // The other replicas may have executed a proposal, even if its leader only receives the state at the end of the epoch.
-// The leader must not claim that the request did not take effect.
+// The leader must not report that the request did not take effect.
 func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(9, "before")

@@ -98,7 +98,7 @@ func FuzzDecodeValue(f *testing.F) {
 	c, _ := valueCodecOf[richValue](f)
 	valid, _ := c.Append(nil, &richValue{Children: make([]richValue, 2), Wide: []*[64]int64{nil, {}}})
 	f.Add(valid)
-	for i := range 40 { // each field claims to be a long slice, map or string
+	for i := range 40 { // each field announces a long slice, map or string
 		for _, header := range []string{"\xdc\xff\xff", "\xde\xff\xff", "\xdb\xff\xff\xff\xff", "\xd7\xff\xdf\xff\xff\xff\xff"} {
 			f.Add(append(valid[:i:i], header...))
 		}

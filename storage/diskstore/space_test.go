@@ -170,7 +170,7 @@ func stageRandom(t *testing.T, s *Store, partCount int) {
 	}
 }
 
-func TestCopyAndFlatteningDoNotClaimTheSameSpace(t *testing.T) {
+func TestCopyAndFlatteningDoNotCountOnTheSameSpace(t *testing.T) {
 	s := testStore(t, 1)
 	run := &flattenRun{done: make(chan struct{})}
 	s.flattener.run, s.flattener.quietPeriod = run, 0

@@ -63,8 +63,8 @@ func (e *Previous) sendEnded(now time.Duration, p *peers.Peer, decided bool) {
 	}
 }
 
-// Answer responds to a message of an earlier epoch by sending decisions or Ended. We must not vote in that epoch, claim
-// that an instance is unknown, or stay silent (rule M7).
+// Answer responds to a message of an earlier epoch by sending decisions or Ended. We must not vote in that epoch,
+// report that an instance is unknown, or stay silent (rule M7).
 func (e *Previous) Answer(now time.Duration, p *peers.Peer, m epaxos.Message) {
 	if p.Epoch >= e.peers.Epoch {
 		return // an old message; if we responded, two replicas could respond to each other forever

@@ -21,7 +21,7 @@ type Peer struct {
 	Kind             Kind
 	IsVoter          bool             // whether it is a voter in this epoch
 	WasMember        bool             // whether it was a member of the previous epoch
-	ReportsUsRemoved bool             // whether it claims that this replica was removed
+	ReportsUsRemoved bool             // whether it says that this replica was removed
 	HasDecisions     bool             // whether it can still send the decisions of the epoch before its own
 	LacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
 	Epoch            epaxos.Epoch     // the newest epoch that it has reported
@@ -48,7 +48,7 @@ const (
 	RemovedMember Kind = iota // it was a voter of the previous epoch, and is no member of this one
 	CurrentMember             // it is a member of this epoch
 	LaterMember               // we know that it is added in a later epoch; see BeginEpoch
-	Newcomer                  // it is unknown in this epoch, and claims to belong to a later one
+	Newcomer                  // it is unknown in this epoch, and says that it belongs to a later one
 )
 
 // IsMember reports whether the peer is a member of this epoch.
@@ -143,7 +143,7 @@ func (ps *Set) sort() {
 // DropRemoved drops the replicas that the last membership change removed.
 func (ps *Set) DropRemoved() { ps.dropFunc((*Peer).IsRemoved) }
 
-// DropNewcomers drops the replicas that only claim to belong to a later epoch.
+// DropNewcomers drops the replicas that belong to a later epoch only by their own word.
 func (ps *Set) DropNewcomers() { ps.dropFunc(func(p *Peer) bool { return p.Kind == Newcomer }) }
 
 func (ps *Set) dropFunc(drop func(*Peer) bool) {
@@ -153,7 +153,7 @@ func (ps *Set) dropFunc(drop func(*Peer) bool) {
 	}
 }
 
-// NoteEpoch records that a peer has reached an epoch. A removed replica takes no part in later epochs, so its claim is
+// NoteEpoch records that a peer has reached an epoch. A removed replica takes no part in later epochs, so its report is
 // capped at our epoch.
 func (ps *Set) NoteEpoch(p *Peer, e epaxos.Epoch) {
 	if p.IsRemoved() {

@@ -309,7 +309,7 @@ func (r *Receiver) retryChunk(now time.Duration) {
 	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
 		// It may be on probation, and wait for a state that it only gets after we have begun a later epoch (rule M11).
 		p.LacksState = p.LacksState || p.Epoch > r.Peers.Epoch && !r.stateChosen()
-		// Ignore the epoch that it has claimed until it repeats the claim. On probation, we give it no reason to do so.
+		// Ignore the epoch that it has reported until it repeats the report. On probation, we give it no reason to do so.
 		if r.Replica.ProbationOver() {
 			p.Epoch = min(p.Epoch, r.Peers.Epoch)
 		}

@@ -69,7 +69,7 @@ func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quoru
 }
 
 // withMembers connects, fetches the members, and calls f. If f fails after it has changed the members, the exit code
-// does not claim that nothing was changed.
+// does not say that nothing was changed.
 func (c *memberChange) withMembers(ctx context.Context, f func(context.Context) error) error {
 	if err := c.applyQuorumFlags(&clients.Members{}); err != nil { // check them before anything waits or changes
 		return err

@@ -124,7 +124,7 @@ type verifiedLogs struct {
 	bytes       int
 }
 
-// verifyBadgerLogHeaders checks that no log claims to be encrypted, including the value log. Otherwise, Badger would
+// verifyBadgerLogHeaders checks that no log is marked as encrypted, including the value log. Otherwise, Badger would
 // refuse to open it.
 func verifyBadgerLogHeaders(dir string) error {
 	return eachFile(dir, func(info os.FileInfo) error {
