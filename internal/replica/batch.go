@@ -24,8 +24,8 @@ type unsavedChanges struct {
 	stateSavedAt   time.Duration       // when the last batch with applied state was built
 	pendingBatch   *storage.Batch      // is being saved, or the disk was full; comes before everything else
 	buffer         []byte              // the buffer of the previous group, for reuse
-	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
-	holdAction     storage.HoldAction  // what the next group with applied state does with the held state
+	executedPrefix epaxos.Dependencies // the slots whose writes pendingBatch completes; nil if it has no state
+	holdAction     storage.HoldAction  // whether the next save of the state keeps it for joining voters
 	releaseStates  bool                // whether to save the state just so that the store can delete old states
 }
 
@@ -35,9 +35,9 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 	}
 }
 
-// postponesState reports whether the applied state waits for a later write-back. Each save adds a version of the hot
-// keys, so fewer saves give a transfer or a backup more time (rule M17). It also takes a second sync, for which
-// the votes of a slow disk would wait.
+// postponesState reports whether the changed keys are saved later than usual. There are two reasons. During a transfer
+// or a backup, the store keeps each saved version of a key, and their size is limited (rule M17). And saving keys takes
+// a second sync, for which the votes would wait on a slow disk.
 func (n *Node) postponesState() bool {
 	const delayFactor, versionsUsedMin = 5, 1.0 / 16
 	freesSpace := n.compactor.plan != nil || n.diskLevel != spaceAmple

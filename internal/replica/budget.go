@@ -107,8 +107,8 @@ func (n *Node) chargeUsers(c *epaxos.Command, took time.Duration) {
 	}
 }
 
-// charge subtracts the size of the results from bytesLeft, and that of each new copy of the unsaved writes.
-func (b *turnBudget) charge(answers []Answer) {
+// subtractAnswers subtracts the size of the results from bytesLeft, and that of each new copy of the unsaved writes.
+func (b *turnBudget) subtractAnswers(answers []Answer) {
 	for i := range answers {
 		a := &answers[i]
 		b.bytesLeft -= len(a.Result)

@@ -48,8 +48,8 @@ func TestCopiesOfUnsavedWritesEndTheTurn(t *testing.T) {
 	n := &Node{config: Config{TurnWork: TurnWork}}
 	n.state = state.New(nil)
 	b, half := n.newBudget(), make(state.Unsaved, turnResultBytesMax/unsavedEntryBytes/2+1)
-	b.charge([]Answer{{Unsaved: half}, {}, {Unsaved: half}})
+	b.subtractAnswers([]Answer{{Unsaved: half}, {}, {Unsaved: half}})
 	require.False(t, b.exhausted(), "a shared copy counts twice")
-	b.charge([]Answer{{Unsaved: slices.Clone(half)}})
+	b.subtractAnswers([]Answer{{Unsaved: slices.Clone(half)}})
 	require.True(t, b.exhausted())
 }

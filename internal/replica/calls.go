@@ -24,8 +24,8 @@ func (n *Node) initCalls() {
 	})
 }
 
-// forCalls returns a request as package calls sees it.
-func (r *waitingRequest) forCalls() calls.Request {
+// asCall returns a request as package calls sees it.
+func (r *waitingRequest) asCall() calls.Request {
 	return calls.Request{
 		Proposal:   r.Proposal,
 		Command:    r.Command,
@@ -45,23 +45,25 @@ func (n *Node) addEffects(d epaxos.Draft) *epaxos.Command {
 			r = &waitingRequest{Request: request, proposed: true, progress: n.calls.Arrive()}
 			n.waiting.byProposal[r.Proposal] = r
 		}
-		return r.forCalls()
+		return r.asCall()
 	})
 	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return command
 }
 
-// waitsForPlace reports whether a new request must wait for a call. Only writes can make a call stale.
+// waitsForPlace reports whether a new request must wait for an earlier call. Reads never do, because only writes can
+// change what the function of that call has seen.
 func (n *Node) waitsForPlace(r *waitingRequest) bool {
 	if !n.calls.HasPlaces() || !r.isForMachine() || r.Footprint.ReadsOnly() {
 		return false
 	}
-	return n.calls.MustWait(calls.Request{Footprint: r.Footprint, Progress: new(r.progress)}) // r stays on the stack
+	// A pointer into r would move all of r to the heap, for each request.
+	return n.calls.MustWait(calls.Request{Footprint: r.Footprint, Progress: new(r.progress)})
 }
 
 // retryCall lets a call wait for its next attempt, after one with these effects has not decided it.
 func (n *Node) retryCall(r *waitingRequest, effects []byte) {
-	if n.calls.PrepareRetry(r.forCalls(), effects) {
+	if n.calls.PrepareRetry(r.asCall(), effects) {
 		n.waiting.add(&n.waiting.forCalls, r)
 	} else {
 		n.waiting.deferred.release(r)
@@ -77,7 +79,7 @@ func (n *Node) proposeAfterCalls() {
 	w.forCalls = slices.DeleteFunc(w.forCalls, func(r *waitingRequest) bool {
 		switch {
 		case !w.has(r):
-		case n.calls.MustWait(r.forCalls()):
+		case n.calls.MustWait(r.asCall()):
 			return false
 		case !r.progress.IsRetry():
 			w.add(&w.forExpiry, r)
@@ -91,11 +93,12 @@ func (n *Node) proposeAfterCalls() {
 	})
 }
 
-// proposeRetry passes a call to the core again. After a first conflict, its keys are contended, so it goes to their
-// home. But a call stays here if it has a place or effects, or has been forwarded before (rule N2).
+// proposeRetry passes a call to the core again. After a first conflict, the core usually forwards it to the voter that
+// leads all writes of busy keys. But this replica leads it itself if it already holds back other writes for the call,
+// has the result of its slow function, or has got it from another replica (rule N2).
 func (n *Node) proposeRetry(r *waitingRequest) {
 	r.proposed = true
-	call := r.forCalls()
+	call := r.asCall()
 	stays := call.IsInternal || n.calls.MustStay(call)
 	if stays || n.core.Propose(n.now, r.Proposal, *r.replicated(), r.Footprint) != nil {
 		command := &epaxos.Command{Requests: []epaxos.Request{*r.replicated()}, Footprint: r.Footprint}
@@ -103,7 +106,7 @@ func (n *Node) proposeRetry(r *waitingRequest) {
 	}
 }
 
-// expirePlaces ends the places of leaders that have failed.
+// expirePlaces lets writes continue that wait for a call whose leader has failed.
 func (n *Node) expirePlaces() {
 	n.calls.ExpirePlaces(n.now, func(leader epaxos.ReplicaID) bool {
 		peer := n.peers.Find(leader)

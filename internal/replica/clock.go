@@ -16,7 +16,8 @@ import (
 // executes a write a minute late, it then knows that a minute of the TTL may have passed (rules E6 and E7 of
 // docs/internals/protocol).
 
-// lagCheck finds out until when this replica has executed all instances that another voter knows (rule E7).
+// lagCheck finds out how far this replica is behind another voter. It notes which instances that voter knew at some
+// time, and waits until they are executed here (rule E7).
 type lagCheck struct {
 	slots      epaxos.Dependencies // what we must execute next; nil if the check waits for a reply
 	queriedAt  time.Duration       // when we sent the query that has returned slots
@@ -41,8 +42,8 @@ func (n *Node) upToDateAt() time.Duration {
 	return times[len(times)-n.membership.SlowQuorum()]
 }
 
-// stepClock handles the messages of rule E6, and reports whether m is one of them.
-func (n *Node) stepClock(p *peers.Peer, m epaxos.Message) bool {
+// handleClockMessage handles a query for the time or its reply, and reports whether m is one of these.
+func (n *Node) handleClockMessage(p *peers.Peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.ClockQuery:
 		mayReply := n.isVoter() && !n.onProbation() && p.IsMember()
@@ -89,8 +90,9 @@ func (r *Request) sentAt() time.Duration {
 	return time.Duration(min(r.UnixMillis, uint64(epaxos.ClockTimeMax.Milliseconds()))) * time.Millisecond
 }
 
-// dated returns a request with its times. The start of its TTLs is an upper bound, so that none begins early. If the
-// clock of the client is wrong, so are its deadlines, and they are corrected.
+// dated returns a request with the current time, which history shows, and at which its TTLs begin. For the TTLs, we
+// round up, so that no key expires early. If the clock of the client is wrong, so are the deadlines in its request, and
+// they are corrected.
 func (n *Node) dated(r *waitingRequest) epaxos.Request {
 	request, sentAt := *r.replicated(), r.sentAt()
 	request.UnixMillis = 0

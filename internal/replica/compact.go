@@ -153,8 +153,8 @@ func (c *compactor) planTruncation(e *epoch) error {
 	}
 	floor := e.truncatedPrefix()
 	groups, bytes := c.obsoletePrefix(floor)
-	strays := groups == 0 && c.worthRewriting(floor)
-	if !strays && !c.worthTruncating(groups, bytes) {
+	rewrites := groups == 0 && c.worthRewriting(floor)
+	if !rewrites && !c.worthTruncating(groups, bytes) {
 		return nil
 	}
 	if len(e.executedAbovePrefix()) > executedAboveGapMax {
@@ -163,7 +163,7 @@ func (c *compactor) planTruncation(e *epoch) error {
 		// records and then delete nothing.
 		return nil
 	}
-	if strays {
+	if rewrites {
 		var err error
 		if groups, err = c.rewriteLiveRecords(e, floor); err != nil {
 			return fmt.Errorf("read the beginning of the log: %w", err)
@@ -182,7 +182,7 @@ var errStopIteration = errors.New("enough")
 // groups that are obsolete after that.
 func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (groups int, err error) {
 	last := c.segments[0].lastGroup
-	strays := map[epaxos.InstanceID]bool{}
+	rewritten := map[epaxos.InstanceID]bool{}
 	err = c.store.Groups(func(number uint64, body []byte) error {
 		if number > last {
 			return errStopIteration
@@ -191,15 +191,15 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 		if err != nil {
 			return fmt.Errorf("log group %d: %w", number, err)
 		}
-		if groups > 0 && len(strays)+len(group.Records) > rewriteRecordsMax {
+		if groups > 0 && len(rewritten)+len(group.Records) > rewriteRecordsMax {
 			return errStopIteration
 		}
 		groups++
 		for i := range group.Records {
 			id := group.Records[i].ID
 			column, _ := e.membership.Column(id.Replica)
-			if id.Epoch == e.members.Epoch && !floor.Covers(column, id.Slot) && !strays[id] {
-				strays[id] = true
+			if id.Epoch == e.members.Epoch && !floor.Covers(column, id.Slot) && !rewritten[id] {
+				rewritten[id] = true
 				e.epaxos.RewriteRecord(id)
 			}
 		}

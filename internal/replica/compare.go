@@ -51,8 +51,8 @@ func (n *Node) compareStates() error {
 		}
 		return nil // evaluate later: it may stop this replica, and our report must be sent before that
 	}
-	// Voters with a higher rank are due later. Every voter reports a checksum for each snapshot, which restarts its
-	// period. So as a rule, only the first live voter reaches its due time and proposes.
+	// Each live voter before this one makes it due later. Every voter reports a checksum for each snapshot, which restarts
+	// its period. So as a rule, only the first live voter reaches its due time and proposes.
 	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.OwnRank())*period/4
 	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkProposes() == nil {
 		n.core.Cancel(c.snapshotProposal)

@@ -71,7 +71,7 @@ func (n *Node) nextAttempt(id epaxos.ProposalID, c *epaxos.Command, i int) *wait
 	if !isSessionOp(r.replicated()) {
 		r.Description, _ = n.config.Machine.Describe(r.Payload) // it is pure, and has accepted this payload before
 	}
-	switch { // the retry must not interfere with the keys of other requests
+	switch { // the retry only gets its own keys, and not those of the requests with which it has shared a command
 	case len(c.Requests) == 1:
 		r.Footprint = c.Footprint
 	case !r.Session.IsZero():

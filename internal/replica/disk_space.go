@@ -49,7 +49,7 @@ func (n *Node) measureStorage() {
 	u := n.config.Store.Usage()
 	needed := max(n.FreeBytesMin(u), n.stateReceiver.NeededFreeBytes())
 	if files := n.config.Journal.Files; files != nil {
-		files.KeepFree(needed + reserve) // it gives way first (rule H12)
+		files.KeepFree(needed + reserve) // the journal shrinks before any write is refused (rule H12)
 	}
 	switch {
 	case u.FreeBytes >= needed:
@@ -66,8 +66,9 @@ func (n *Node) measureStorage() {
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
 }
 
-// isReclaimUrgent reports whether freeing space matters more than the states that we keep for other members. At the
-// first level, a transfer may end first. A voter that is behind may need the space of an aborted copy for the next one.
+// isReclaimUrgent reports whether freeing space matters more than the earlier states that we keep for other members. At
+// spaceLow, a running transfer may finish first. If this voter is behind, it may need the space of a transfer that it
+// has aborted for the next one.
 func (n *Node) isReclaimUrgent() bool {
 	needsSpace := n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now)
 	isBehind := n.isVoter() && n.peers.EpochSuperseded()
@@ -77,8 +78,9 @@ func (n *Node) isReclaimUrgent() bool {
 // FreeBytesMin returns the free disk space below which the node refuses new data, given the usage of its store.
 func (n *Node) FreeBytesMin(u storage.Usage) uint64 { return 2*n.config.ReserveBytes + u.HeadroomBytes }
 
-// quorumDiskLevel returns the level that applies to our proposals: that of the fullest disk in the best quorum of
-// working voters that includes itself. Without such a quorum, all voters count with their last reports.
+// quorumDiskLevel returns the level that applies to our proposals. They need this replica and enough others for a
+// quorum, so we take the working voters with the most space, and the fullest disk among them counts. Without a working
+// quorum, the fullest of all counts, by the last reports.
 func (n *Node) quorumDiskLevel() diskLevel {
 	if !n.isVoter() {
 		return n.diskLevel
@@ -90,7 +92,7 @@ func (n *Node) quorumDiskLevel() diskLevel {
 			continue
 		}
 		fullest = max(fullest, diskLevel(p.DiskLevel))
-		if !p.Suspected && !p.IsBehind && !n.isQuiet(p) {
+		if !p.Suspected && !p.IsBehind && !n.isGossipOverdue(p) {
 			working[p.DiskLevel]++
 		}
 	}
@@ -116,16 +118,16 @@ func (n *Node) noteDiskReport(p *peers.Peer, m epaxos.Message) {
 	}
 }
 
-// isQuiet reports whether the gossip of a voter is overdue. One with a full disk is not suspected, but sends none. We
-// tolerate the loss of one message.
-func (n *Node) isQuiet(p *peers.Peer) bool {
+// isGossipOverdue reports whether the gossip of a voter is overdue. One with a full disk is not suspected, but sends
+// none. We tolerate the loss of one message.
+func (n *Node) isGossipOverdue(p *peers.Peer) bool {
 	return p.GossipReceivedAt == 0 || n.now-p.GossipReceivedAt > n.epaxos.IdleGossipInterval()*5/2
 }
 
 // quietVoters returns the other voters whose gossip is overdue. Only a voter receives gossip.
 func (n *Node) quietVoters() (quiet []epaxos.ReplicaID) {
 	for _, p := range n.peers.All {
-		if n.isVoter() && n.isOtherVoter(p) && n.isQuiet(p) {
+		if n.isVoter() && n.isOtherVoter(p) && n.isGossipOverdue(p) {
 			quiet = append(quiet, p.Replica)
 		}
 	}

@@ -50,7 +50,7 @@ type epoch struct {
 	lastExecuted    []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
 	proposedMachine bool                // whether this replica has proposed to record its state machine
 	proposedAnchor  bool                // whether this replica has proposed another anchor, or none
-	isStarving      bool                // whether a command of this replica waits for a growing chain (rule X17)
+	isStarving      bool                // whether an own command keeps waiting for ever newer ones (rule X17)
 	lagChecks       []lagCheck          // by column
 	startedAt       time.Duration       // when this replica began the epoch, or restarted in it
 }
@@ -70,7 +70,7 @@ func (e *epoch) executedPrefix() epaxos.Dependencies {
 	return e.graph.Executed()
 }
 
-// restOfComponent returns what is left of a partly executed component.
+// restOfComponent returns the commands that are left if execution has stopped within a cycle of dependencies.
 func (e *epoch) restOfComponent() []epaxos.InstanceID {
 	if !e.isVoter() {
 		return nil

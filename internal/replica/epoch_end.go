@@ -16,8 +16,8 @@ import (
 // A voter also ends an epoch without changing the members, to free what it has kept for a voter that is down. That is a
 // renewal (rules M2 to M9 and M16 of docs/internals/protocol).
 
-// markEpochEnd is markExecuted for a Reconfigure that ends the epoch. The rest of its component is never executed (rule
-// M3).
+// markEpochEnd is markExecuted for a Reconfigure that ends the epoch. No further command of this epoch is executed, not
+// even one in the same cycle of dependencies (rule M3).
 func (n *Node) markEpochEnd() {
 	n.lastExecuted = n.graph.TakeExecuted()
 	n.addToJournal(n.lastExecuted...)
@@ -93,7 +93,7 @@ func (n *Node) retainedBytes() int {
 }
 
 // renewIfDue proposes a renewal if the commands or the old states that we keep for other voters exceed their limits.
-// It also raises a format level that is only replayed.
+// It also raises a format level that is so old that this program only replays it, and serves no writes at it.
 func (n *Node) renewIfDue() {
 	if !n.renewal.IsDue(epochs.Retained{
 		HasOldFormat: n.members.Format < wire.FormatMin,

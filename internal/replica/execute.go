@@ -132,7 +132,7 @@ func (n *Node) submitDecisions() {
 }
 
 // executeCommitted executes commands until there is none left, the turn has used up its budget, the epoch ends, or it
-// must wait for a save. It may stop within a component (rule X10).
+// must wait for a save. It may stop in the middle of a cycle of commands that depend on each other (rule X10).
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
 	n.pressure.backlogSince = cmp.Or(n.pressure.backlogSince, n.now)
@@ -159,11 +159,11 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			return answers, err
 		}
 		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
-		b.charge(answers[first:])
+		b.subtractAnswers(answers[first:])
 		if err := n.pinSnapshot(); err != nil {
 			return answers, err
 		}
-		b.lap() // its save is mainly for the writes of others
+		b.lap() // nobody pays for the save of a snapshot, which is mainly for the writes of others
 	}
 	return answers, nil
 }
@@ -195,7 +195,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	n.order.Pop()
 	n.calls.NoteExecuted(n.now, v.ID.Replica, v.Command, results)
 	n.addToJournal(v.ID)
-	if v.Command.Footprint.IsGlobal() { // it may be a cutoff (rule H17)
+	if v.Command.Footprint.IsGlobal() { // it may be a purge, which hides the changes before it (rule H17)
 		n.watches.EndSegment()
 		n.journal.EndBlock()
 	}

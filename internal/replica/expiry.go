@@ -117,7 +117,7 @@ func (n *Node) proposeAfterExpiry(budget turnBudget, answers []Answer) []Answer 
 	}
 	clear(w.forExpiry[len(left):])
 	w.forExpiry = left
-	if firstUnchecked > 0 { // as in serveReads
+	if firstUnchecked > 0 { // the next turn begins with those that this one has not checked
 		rotate(left, firstUnchecked)
 	}
 	return answers

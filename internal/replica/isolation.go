@@ -81,11 +81,12 @@ func (n *Node) noteReply(p *peers.Peer, m epaxos.Message) {
 func (n *Node) updateIsolation() {
 	timeout, i := n.config.IsolationTimeout, &n.isolation
 	i.suspends, i.isolated = !n.quorumRepliedWithin(2*timeout/5), !n.quorumRepliedWithin(timeout)
-	n.updateHold()
+	n.updateSuspension()
 }
 
-// updateHold keeps new requests in the queue while no quorum replies, or while a chain must end (rule X17).
-func (n *Node) updateHold() {
+// updateSuspension keeps new requests in the queue while no quorum replies. It also does while an own command keeps
+// waiting for ever newer ones, because further commands could prolong that (rule X17).
+func (n *Node) updateSuspension() {
 	if n.isVoter() {
 		n.epaxos.SuspendProposals(n.now, n.isolation.suspends || n.isStarving)
 	}
@@ -101,8 +102,8 @@ func (n *Node) quorumRepliedWithin(d time.Duration) bool {
 	return replied >= n.peers.QuorumSize
 }
 
-// refuseWaiting aborts the polls and the requests in the queue of the core, if there is a Refusal. serveReads aborts
-// the reads, and proposeWaiting the other requests.
+// refuseWaiting aborts the polls and the requests in the queue of the core, if this replica is cut off or far behind.
+// serveReads aborts the reads, and proposeWaiting the other requests.
 func (n *Node) refuseWaiting(answers []Answer) []Answer {
 	if n.Refusal() == nil || !n.isVoter() {
 		return answers

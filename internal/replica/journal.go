@@ -22,7 +22,8 @@ type JournalConfig struct {
 	OnDamage   func(error)     // is told, in any goroutine, when a read cannot use a file; may be nil
 }
 
-// watchFromFiles returns watch.Poll.FromFiles for a watch.
+// watchFromFiles returns the function with which a poll continues in the files if its next changes have left the
+// memory. It returns nil if this replica keeps no files.
 func (n *Node) watchFromFiles(user string, r wire.WatchRequest) func(*wire.WatchToken) watch.FileRead {
 	if n.config.Journal.Files == nil {
 		return nil
@@ -73,7 +74,8 @@ func (n *Node) addToJournal(ids ...epaxos.InstanceID) {
 	}
 }
 
-// takeJournal returns storage.Batch.Journal for the batch that saves the executed instances (rule H9).
+// takeJournal returns the function that encodes the changes since the last save, for storage.Batch.Journal. They must
+// be in the batch that marks their commands as executed (rule H9).
 func (n *Node) takeJournal() func(storage.Referrer) []byte {
 	var nextEpoch epaxos.Epoch
 	if n.isEnding() {

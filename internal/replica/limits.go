@@ -34,8 +34,8 @@ const UnsavedWritesMax = 8192
 // of the largest budget.
 const DeferredBudgetFactor = 4
 
-// quotaExcessMin is how far the results of jobs may exceed a small quota (rule U9). The requests that are in flight
-// when a user reaches it can already add several times as much.
+// quotaExcessMin is how far a user with a small quota may exceed it in order to finish jobs (rule U9). The requests
+// that are in flight when a user reaches it can already add several times as much.
 const quotaExcessMin = 16 << 20
 
 // Reads and watches.
@@ -46,7 +46,7 @@ const (
 	inlineReadBytesMax = 2 * wire.ReadResultMax // bytes read and returned
 )
 
-// turnReadBytesMax is the share.Budget for the results of the reads in one turn. A write takes several turns, so it is
+// turnReadBytesMax limits the results of the reads of all users in one turn. A write takes several turns, so it is
 // delayed by the reads of each of them.
 const turnReadBytesMax = 2 << 20
 
@@ -122,18 +122,19 @@ const firstStateBatchBytes = 512 << 10
 
 // Peers and pressure.
 
-// newcomerTimeout is how long a replica tries to reach the known voters before it accepts newcomers.
+// newcomerTimeout is how long a replica tries to reach the known voters before it accepts unknown ones, which say that
+// they are members of a later epoch.
 const newcomerTimeout = 5 * time.Second
 
-// peersMax limits the newcomers, because one certificate can state any number of unused IDs. It leaves room for the
-// members of three epochs.
+// peersMax limits the unknown replicas that we accept as members of a later epoch, because one certificate can state
+// any number of unused IDs. It leaves room for the members of three epochs.
 const peersMax = 3 * (epaxos.VotersMax + wire.LearnersMax)
 
 // rejoinLagMax is the time in which a voter that rejoins must execute what its peers have reported as executed.
 const rejoinLagMax = 250 * time.Millisecond
 
-// rejoinTimeout ends a rejoin this long after the voter has first missed a target. Otherwise, a user whose commands
-// keep the voter behind could make it refuse all others for any time.
+// rejoinTimeout ends a rejoin this long after the voter has first failed to catch up in time. Otherwise, a user whose
+// commands keep the voter behind could make it refuse all others for any time.
 const rejoinTimeout = 15 * time.Second
 
 const (

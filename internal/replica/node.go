@@ -46,13 +46,13 @@ type Node struct {
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	mustAbortWatches  bool              // whether the rights of a user have changed, so that watches must restart
 	usersChanged      bool              // whether TakeUsers has a new result
-	hasPurged         bool              // see TakePurged
+	hasPurged         bool              // whether a purge was executed since the last call of TakePurged
 	measuringUsage    bool              // whether state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
 	probationOver  bool  // whether a quorum has sent hellos that show no loss of data
 	hasCaughtUp    bool  // whether it has executed all that was committed before its start (rule H17)
-	awaitsLineages bool  // see Config.AsksForLineages
+	awaitsLineages bool  // whether NoteLineages is still to come; see Config.AsksForLineages
 	fatalErr       error // why this replica must stop
 	diskFullErr    error // the error of the last save while the disk is full; otherwise nil
 	diskLevel      diskLevel
@@ -83,7 +83,7 @@ type Node struct {
 	logPosition           wire.LogPosition  // our last signed position
 	probationGroups       groupRange        // the newest groups that have installed a state on probation
 	newestMembers         wire.Members      // of the newest epoch in the hello of a peer
-	positionMAC           hash.Hash         // see signPosition
+	positionMAC           hash.Hash         // reused by signPosition
 }
 
 // Propose submits a command. If an error is returned, it has not been proposed and never will be.
@@ -136,7 +136,7 @@ func (n *Node) Deliver(now time.Duration, from epaxos.ReplicaID, header wire.Fra
 	for _, m := range messages {
 		n.noteDiskReport(p, m)
 		if !n.isDiskFull() {
-			n.step(p, m)
+			n.route(p, m)
 		}
 	}
 }

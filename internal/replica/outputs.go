@@ -80,7 +80,8 @@ func (n *Node) releaseDecisions(ready *epaxos.Ready) {
 	ready.Led = nil
 }
 
-// releaseEarly continues what relies on no unsaved record, and returns its messages (rules S1, S9 and S12).
+// releaseEarly releases the outputs of the core that need not wait for a save, such as the queries of reads. It returns
+// their messages (rules S1, S9 and S12).
 func (n *Node) releaseEarly() []epaxos.Envelope {
 	if !n.isVoter() {
 		return nil

@@ -13,7 +13,7 @@ import (
 // pressureState holds the causes of pressure that no other part of the node remembers.
 type pressureState struct {
 	backlogSince  time.Duration   // since when each turn has left commands that it could execute, or 0
-	outside       admission.Cause // see SetPressure
+	outside       admission.Cause // the cause that the server has last reported
 	storeIsBehind bool
 	storePolledAt time.Duration
 }

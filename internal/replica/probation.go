@@ -21,7 +21,8 @@ import (
 // This file also checks the rest of a hello, such as whether the peer belongs to this cluster.
 
 // LogPosition returns the end of this replica's log. All peers remember it. States that were installed one after
-// another on probation count as one group, so that they cannot hide a lost vote (rule M10).
+// another on probation count as one group. Otherwise, a log that has lost a vote could grow back to the position that
+// peers remember, and nobody would notice (rule M10).
 func (n *Node) LogPosition() wire.LogPosition {
 	last := n.config.Store.LastGroup()
 	if last == n.probationGroups.last {
@@ -218,8 +219,9 @@ func (n *Node) maybeEndProbation() {
 	n.forwardSuspicions()
 }
 
-// AwaitedVoters returns the voters that have yet to confirm the log of a copy. Any of them may be the only one that
-// knows a vote of the original, and that may have voted in a later epoch than the copy has reached.
+// AwaitedVoters returns the voters whose hellos are still needed because this replica's files may be a copy. Any of
+// them may be the only one that knows a vote of the original, and that may have voted in a later epoch than the copy
+// has reached.
 func (n *Node) AwaitedVoters() (awaited []wire.Member) {
 	if n.config.ConfirmCopy == nil || n.probationOver {
 		return nil

@@ -52,7 +52,7 @@ func (n *Node) Read(now time.Duration, r Request) error {
 		n.probeStaleness()
 		pending.hasReadPoint = true
 	default:
-		pending.hasReadPoint = true // its token
+		pending.hasReadPoint = true // the token of a session read says what must be executed first
 	}
 	n.reads.waiting = append(n.reads.waiting, pending)
 	return nil
@@ -117,18 +117,18 @@ func rotate[T any](s []T, n int) {
 	slices.Reverse(s)
 }
 
-// readStep is what happens to a waiting read next.
-type readStep uint8
+// readProgress is what happens to a waiting read next.
+type readProgress uint8
 
 const (
-	readWaits   readStep = iota
-	readReady            // it is executed, which completes its answer
-	readAborted          // its answer is complete
-	readEnded            // it needs no answer here, because it has become a command or was a probe
+	readWaits   readProgress = iota
+	readReady                // it is executed, which completes its answer
+	readAborted              // its answer is complete
+	readEnded                // it needs no answer here, because it has become a command or was a probe
 )
 
 // checkRead finds out whether a read must still wait. It starts another attempt if one has failed.
-func (n *Node) checkRead(r *pendingRead) (Answer, readStep) {
+func (n *Node) checkRead(r *pendingRead) (Answer, readProgress) {
 	answer, ready := n.prepareRead(r)
 	mayBeRefused := !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency
 	switch {

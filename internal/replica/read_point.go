@@ -157,7 +157,7 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		case r.Consistency != wire.Linearizable:
 			waiting = append(waiting, r) // we have executed everything that its token covers
-		case n.isVoter() && r.Footprint.Size() <= queryBytesMax: // a larger read was local, and has no grants now
+		case n.isVoter() && r.Footprint.Size() <= queryBytesMax: // a larger one could only be served without a query
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
 			n.noteStart(&r)
 			n.requestReadPoint(&r)

@@ -9,9 +9,9 @@ import (
 // at the same moment, so a message may belong to the next one, and must wait, or to the previous one, for which we only
 // report decisions. Clocks, checksums and state transfers have messages of their own.
 
-// step routes a message by its type and epoch: to the state transfer, the buffer for the next epoch, the previous
+// route passes a message on by its type and epoch: to the state transfer, the buffer for the next epoch, the previous
 // epoch, or the core.
-func (n *Node) step(p *peers.Peer, m epaxos.Message) {
+func (n *Node) route(p *peers.Peer, m epaxos.Message) {
 	e := epaxos.EpochOf(m)
 	switch m := m.(type) {
 	case epaxos.Checksum:
@@ -31,7 +31,7 @@ func (n *Node) step(p *peers.Peer, m epaxos.Message) {
 		}
 	default:
 	}
-	if n.stepTransfer(p, m) || n.stepClock(p, m) {
+	if n.handleTransferMessage(p, m) || n.handleClockMessage(p, m) {
 		return
 	}
 	switch {
@@ -49,7 +49,7 @@ func (n *Node) step(p *peers.Peer, m epaxos.Message) {
 		if e == n.members.Epoch {
 			n.peers.NoteEpoch(p, e)
 			n.noteReply(p, m)
-			if p.LacksState && p.Epoch == e && isOfRunningEpoch(m) { // its report of a later epoch was wrong
+			if p.LacksState && p.Epoch == e && isOfRunningEpoch(m) { // so it is not in a later epoch after all
 				p.LacksState = false
 			}
 		}
@@ -71,7 +71,7 @@ func isOfRunningEpoch(m epaxos.Message) bool {
 func (n *Node) deliverBuffered() {
 	for _, e := range n.nextEpochBuffer.Take(n.members.Epoch) {
 		if p := n.peers.Find(e.From); p != nil && p.IsMember() {
-			n.step(p, e.Message)
+			n.route(p, e.Message)
 		}
 	}
 }

@@ -14,8 +14,8 @@ func TestMessagesOfNewcomersAreNotBuffered(t *testing.T) {
 	n := &Node{probationOver: true}
 	n.members.Epoch = 1
 	next := epaxos.ReadQuery{Epoch: 2}
-	n.step(&peers.Peer{Replica: 2, Kind: peers.CurrentMember}, next)
+	n.route(&peers.Peer{Replica: 2, Kind: peers.CurrentMember}, next)
 	require.Len(t, n.nextEpochBuffer.Take(2), 1)
-	n.step(&peers.Peer{Replica: 4, Kind: peers.Newcomer}, next)
+	n.route(&peers.Peer{Replica: 4, Kind: peers.Newcomer}, next)
 	require.Empty(t, n.nextEpochBuffer.Take(2), "violation of durability: the message of a newcomer is kept")
 }

@@ -30,7 +30,7 @@ type runningSave struct {
 	batch       storage.Batch
 	err         error // of the write, which sets it
 	beganAt     time.Duration
-	groupBefore uint64            // pinned, so that long reads can begin
+	groupBefore uint64            // the last saved group; its state stays readable for long reads
 	waiting     epaxos.Ready      // the outputs that rely on the batch
 	postponed   []epaxos.Envelope // received messages of transfers
 }
@@ -138,7 +138,7 @@ func (n *Node) Saved(now time.Duration) ([]epaxos.Envelope, error) {
 	}
 	for _, e := range s.postponed {
 		if p := n.peers.Find(e.From); p != nil {
-			n.step(p, e.Message)
+			n.route(p, e.Message)
 		}
 	}
 	return n.release(&s.waiting), nil

@@ -191,7 +191,7 @@ func (n *Node) openState() {
 	n.sessions.SetState(n.state)
 	n.calls.SetState(n.state)
 	c := &n.tombstoneCollector
-	*c = tombstoneCollector{due: true, proposals: c.proposals, lastRaise: c.lastRaise} // counters restart
+	*c = tombstoneCollector{due: true, proposals: c.proposals, lastRaise: c.lastRaise} // the rest starts anew
 	n.usersChanged = true
 	n.timers = ttl.NewTimers(n.config.Expiry, n.state, n.clock)
 	n.state.OnTimer(func(t wire.Timer) { n.timers.Update(n.now, t) })

@@ -58,7 +58,7 @@ func (n *Node) tickVoter() {
 	n.reportPressure()
 	n.epaxos.SetDiskLevel(uint8(n.diskLevel))
 	n.isStarving = n.graph.Starves(n.config.ID)
-	n.updateHold()
+	n.updateSuspension()
 	n.core.Tick(n.now)
 	n.waiting.deferred.needsCheck = true // the queue of the core may have room again
 

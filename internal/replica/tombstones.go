@@ -119,7 +119,7 @@ func (n *Node) collectStepIfDue() (stepped bool, err error) {
 		c.earlyWeight += max(weight, collectKeysPerStep)
 		return true, err
 	}
-	isAwaited, err := n.anyUserAwaitsCollection() // such a user no longer pays for early steps
+	isAwaited, err := n.anyUserAwaitsCollection() // such a user deletes little, and so causes no early steps
 	switch {
 	case isAwaited && !deletes:
 		c.nextStepAt = n.now + 1 // the next tick, because only this replica has any work

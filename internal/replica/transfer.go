@@ -36,8 +36,8 @@ func (n *Node) initTransfers() {
 	n.stateReceiver = transfer.NewReceiver(n.bases, c.Transfer, c.Incarnation, c.ReserveBytes)
 }
 
-// stepTransfer processes a message of a state transfer. It returns false for all other messages.
-func (n *Node) stepTransfer(p *peers.Peer, m epaxos.Message) bool {
+// handleTransferMessage processes a message of a state transfer. It returns false for all other messages.
+func (n *Node) handleTransferMessage(p *peers.Peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.StateRequest:
 		n.peers.NoteEpoch(p, m.Epoch)

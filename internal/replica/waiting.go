@@ -100,8 +100,9 @@ func (n *Node) proposeWaiting(answers []Answer) []Answer {
 	return answers
 }
 
-// refuse removes a waiting request, and appends an answer with the reason. A home drops a forwarded request silently.
-// Its sender then leads a copy (rule N4), and answers the client when it refuses that copy.
+// refuse removes a waiting request, and appends an answer with the reason. A request that another replica has forwarded
+// gets no answer here. That replica then proposes it itself (rule N4), and answers the client if it must refuse it,
+// too.
 func (n *Node) refuse(r *Request, reason error, answers []Answer) []Answer {
 	n.waiting.remove(r.Proposal)
 	if r.Proposal&internalProposal == 0 {

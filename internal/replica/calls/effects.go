@@ -110,7 +110,8 @@ func (d *draft) hasOtherLeader(call Request, request *epaxos.Request) bool {
 	return call.IsInternal && !d.core.HasForwarded(request)
 }
 
-// encode encodes effects, with a place if the call needs one (rule Y7).
+// encode encodes effects. If the call is slow or has lost against other writes before, they ask all replicas to hold
+// back later writes of its keys (rule Y7).
 func (d *draft) encode(call Request, effects wire.Effects) []byte {
 	if call.wasStale || effects.Ending == wire.EndRunning || d.HasPlace(call.Proposal) {
 		effects.Place = placeOf(call.Proposal)
@@ -141,7 +142,7 @@ func (d *draft) effectsOf(call Request, request *epaxos.Request, budget int) (_ 
 	d.err = cmp.Or(d.err, err)
 	postponed := wire.Effects{Ending: wire.EndPostponed}
 	switch {
-	case isRecorded: // replicas return the record
+	case isRecorded: // a copy has been executed, so all replicas return its result, and ignore these effects
 		return postponed, false
 	case d.isStuck(call.Command):
 		return wire.Effects{Ending: wire.EndDeclined, Text: StuckText}, false

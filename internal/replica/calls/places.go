@@ -8,13 +8,14 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A call that was stale twice, or whose function is slow, keeps its place: all replicas hold back later writes of its
-// keys until it is decided (rule Y7). Otherwise, constant writers could starve it. Places only delay proposals.
+// If other writes change what a function has read, its call must be repeated. A call to which that has happened twice,
+// or whose function is slow, keeps its place, as in a line: all replicas hold back later writes of its keys until it is
+// decided (rule Y7). Otherwise, constant writers could starve it. Places only delay proposals.
 
 // place is a call of any leader whose last attempt has not decided it.
 type place struct {
 	leader    epaxos.ReplicaID
-	call      uint64 // wire.Effects.Place
+	call      uint64 // identifies the call at its leader, see placeOf
 	number    uint64 // counts from 1, in the order in which this replica has executed the attempts
 	keys      epaxos.FootprintIndex
 	isRunning bool
@@ -27,7 +28,7 @@ type placeList struct {
 	count uint64   // the number of the newest place that there has been
 }
 
-// placeOf returns wire.Effects.Place for a call.
+// placeOf returns the number that identifies the place of a call at its leader. It is never 0, which means no place.
 func placeOf(id epaxos.ProposalID) uint64 { return uint64(id) + 1 }
 
 func (l *placeList) isEmpty() bool { return len(l.line) == 0 }

@@ -46,7 +46,7 @@ type Tracker struct {
 	waited    time.Duration              // how long this turn has waited for functions
 	slowRuns  []*run
 	places    placeList
-	hasNews   bool // see TakeNews
+	hasNews   bool // whether a waiting request may be able to continue, see TakeNews
 }
 
 // Request is a write on its way to an instance. It need not be a call, because places hold back all writes.
@@ -88,7 +88,7 @@ func (t *Tracker) BeginEpoch(now time.Duration, core Core) {
 	t.dropPlaces(now, func(*place) bool { return true })
 }
 
-// Arrive returns the progress of a request that arrives now. It comes after all places that there are.
+// Arrive returns the progress of a request that arrives now. It comes after all calls that already have a place.
 func (t *Tracker) Arrive() Progress { return Progress{placesBefore: t.places.count} }
 
 // MustWait reports whether a write must not be proposed yet.

@@ -58,7 +58,8 @@ func (b batch) encode(values storage.Referrer) []byte {
 	return blocks
 }
 
-// addInstance adds the changes of an instance, one part of a request after the other (rule H16).
+// addInstance adds the changes of an instance, one part after the other. A part consists of the changes of a request
+// that an undo must take back together (rule H16).
 func (b *batch) addInstance(in *instance) {
 	var listed *state.Origin // has the request of the last entry
 	for begin, end := 0, 0; begin < len(in.changes); begin = end {

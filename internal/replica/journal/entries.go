@@ -18,7 +18,7 @@ type entry struct {
 	source   *wire.Source
 }
 
-// listEntry adds an entry to the list of a head. Its key is announced as one byte longer, so that 0 is free.
+// listEntry adds an entry to the list of a head. The length of its key is stored plus one, because 0 marks a request.
 func listEntry(list []byte, key string, recordBytes int) []byte {
 	list = append(binary.AppendUvarint(list, uint64(len(key))+1), key...)
 	return binary.AppendUvarint(list, uint64(recordBytes))
@@ -29,15 +29,15 @@ func listRequest(list []byte, recordBytes int) []byte {
 	return binary.AppendUvarint(append(list, 0), uint64(recordBytes))
 }
 
-// listed is an item in the list of a head.
-type listed struct {
+// headItem is an item in the list of a head.
+type headItem struct {
 	isRequest   bool
 	key         []byte
 	recordBytes uint64
 }
 
-// cutListed returns the first item of a list, and the rest of it.
-func (b *block) cutListed(list []byte) (item listed, rest []byte, ok bool) {
+// cutHeadItem returns the first item of a list, and the rest of it.
+func (b *block) cutHeadItem(list []byte) (item headItem, rest []byte, ok bool) {
 	keyBytes, n := binary.Uvarint(list)
 	if b.version > 1 {
 		item.isRequest = keyBytes == 0
@@ -57,7 +57,7 @@ func (b *block) entries(isWanted func(key []byte) bool) (found []entry, err erro
 	var request *wire.JournalRequest // of the next entries; nil until one of them is wanted
 	var requestBegin, requestEnd uint64
 	for list, end := b.Keys, uint64(0); len(list) > 0; {
-		item, rest, ok := b.cutListed(list)
+		item, rest, ok := b.cutHeadItem(list)
 		if !ok || item.recordBytes > uint64(b.body.length)-end {
 			return nil, errDamaged
 		}

@@ -23,7 +23,7 @@ type Reader struct {
 	Files      storage.Journal // nil if the replica keeps none
 	Machine    *state.Machine
 	LineageID  epaxos.LineageID
-	End        wire.JournalMark  // see Writer.Saved
+	End        wire.JournalMark  // how far the files were written when the read began
 	Visibility *state.Visibility // of the user who reads
 	IsRestored bool              // whether the lineage has begun with a backup
 	OnDamage   func(error)       // is told why a read has found a gap, if a file is the reason; may be nil
@@ -137,7 +137,7 @@ func (s *scan) scanFiles() {
 func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 	for b, err := range blocksOf(s.Files, file) {
 		switch {
-		case errors.Is(err, storage.ErrGone): // the journal is full
+		case errors.Is(err, storage.ErrGone): // it has just been deleted to make room
 			return true
 		case err != nil:
 			s.damage = fmt.Errorf("file %d: %w", file, err)
@@ -191,7 +191,7 @@ func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 	})
 	for i := range entries {
 		e := &entries[i]
-		if err := s.pass(e, b); err != nil {
+		if err := s.visitIfVisible(e, b); err != nil {
 			return err
 		}
 		s.hasMoved, t.Partial = true, nil
@@ -222,8 +222,8 @@ func (s *scan) inRange(key []byte) bool {
 	return string(key) >= s.from && (s.end == "" || string(key) < s.end)
 }
 
-// pass visits a change of a block, unless the user must not see it (rule H17).
-func (s *scan) pass(e *entry, b *block) error {
+// visitIfVisible visits a change of a block, unless the user must not see it (rule H17).
+func (s *scan) visitIfVisible(e *entry, b *block) error {
 	switch {
 	case !s.Visibility.Hides(string(e.key), &b.Before.Executed):
 		return s.visit(e)

@@ -32,7 +32,7 @@ type Writer struct {
 	buffers      buffers // belong to the save that is running
 }
 
-// buffers are reused, or they would be a tenth of all garbage.
+// buffers contains the memory that one save leaves to the next. Without this, it would be a tenth of all garbage.
 type buffers struct{ blocks, keys, body []byte }
 
 // instance is an executed instance of the epoch of Writer.taken.
@@ -61,7 +61,8 @@ func (w *Writer) Add(id epaxos.InstanceID, changes []execution.Change, origins [
 	w.pending = append(w.pending, instance{id: id, changes: changes[:len(origins)], origins: origins})
 }
 
-// EndBlock makes the instances so far precede all later ones for state.Visibility.Hides.
+// EndBlock makes the next instance begin a new block. Readers can then tell the changes before a purge from those after
+// it.
 func (w *Writer) EndBlock() {
 	if n := len(w.pending); n > 0 {
 		w.pending[n-1].endsBlock = true

@@ -28,8 +28,9 @@ const (
 )
 
 // ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest first.
-// Replicas do this in the order of their rank, so that usually only one of them has to. It only visits the sessions
-// whose end it is proposing, however many are overdue, except after a start or a change of the rank.
+// rank is the number of live voters before this one. Each delays it a little, so usually only the first has to do it.
+// It only visits the sessions whose end it is proposing, however many are overdue, except after a start or a change of
+// the rank.
 func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) error {
 	interval := scanInterval
 	if t.expiryNear {

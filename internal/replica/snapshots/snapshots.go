@@ -79,7 +79,7 @@ var (
 
 // Registry contains the snapshots that this replica keeps.
 //
-// Invariant: the store has one pin for each element of pinned.
+// Invariant: the store has one pin for each element of pinnedSnapshots.
 type Registry struct {
 	config           Config
 	store            storage.Store

@@ -56,8 +56,9 @@ func NewBases(env Env, versions *snapshots.VersionMeter, retainBytes uint64) *Ba
 	return &Bases{Env: env, destinations: destinationSet{peers: env.Peers}, versions: versions, retainBytes: retainBytes}
 }
 
-// TrackReclaim sets releaseBefore. garbageSince cannot show this need: the store frees deleted data by rewriting what
-// is left, and any earlier state keeps the originals.
+// TrackReclaim gives up the earlier states that keep a nearly full store from freeing space for too long. They may have
+// little garbage, and still be in the way: the store frees deleted data by rewriting what is left, and any earlier
+// state keeps the originals.
 func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 	if !isUrgent {
 		b.awaitedGroup, b.releaseBefore = 0, 0
@@ -68,7 +69,7 @@ func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 	}
 }
 
-// EpochBlocksReclaim reports whether only a renewal can release the states before releaseBefore.
+// EpochBlocksReclaim reports whether freeing space must wait for a state that we keep until this epoch ends.
 func (b *Bases) EpochBlocksReclaim() bool {
 	oldest := cmp.Or(b.Store.Held(), b.sharedBase.group, b.candidate.group)
 	return oldest != 0 && oldest < b.releaseBefore

@@ -30,7 +30,8 @@ const (
 // chunkReadTimeout is the time after which we assume that a read hangs, and let the receiver try another source.
 const chunkReadTimeout = 5 * time.Minute
 
-// longTransferMin is the duration from which a transfer is a cause of pressure.
+// longTransferMin is the duration from which a transfer slows down restricted users, so that it can overtake their
+// writes.
 const longTransferMin = time.Second
 
 // The receiver.

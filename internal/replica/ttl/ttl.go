@@ -55,7 +55,7 @@ type Timers struct {
 
 	batches       []*expiryBatch
 	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
-	progress      uint64        // see Progress
+	progress      uint64        // grows whenever a waiting request may get further
 }
 
 // NewTimers returns an empty set of timers. Tick loads those of the state.

@@ -93,7 +93,7 @@ func (b *responseBuilder) build() pollOutcome {
 		return b.readFiles()
 	}
 	outcome := b.addChanges(recent.nextPosition)
-	if b.metHiddenChange { // rule H17
+	if b.metHiddenChange { // it was purged, or is older than the right of the user (rule H17)
 		return b.resync()
 	}
 	return outcome
