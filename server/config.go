@@ -62,7 +62,7 @@ type Config struct {
 	Watches        int   // maximum number of open watch requests; 0 means 16384
 	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/16
 	RecentBytes    int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/32
-	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
+	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 256 MiB
 	Timing         Timing
 	Journal        Journal
 

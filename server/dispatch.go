@@ -50,7 +50,7 @@ func (l *loop) start(now time.Duration, req *request) {
 	case req.kind == kindRead:
 		err = l.node.Read(now, req.Request)
 	case req.kind == kindPoll:
-		req.ticket.Release() // waiting costs nothing
+		req.ticket.Release() // a poll that waits must not keep its user from starting other requests
 		err = l.startPoll(now, req)
 	case req.kind == kindInspection:
 		var result []byte

@@ -36,7 +36,7 @@ func (s *Server) enqueuePoll(req *request, r *gateway.Request) error {
 
 // startFileRead runs replica.Answer.Read as a long read, and then responds.
 func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wire.ClientResponse) {
-	one := &query{req: req, admin: l.published.isAdmin(req.ticket.User)}
+	one := &longRead{req: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
 		began, err := time.Now(), errClientNotReading
 		if !req.hasLostClient() { // the deadline of a poll only limits its wait
@@ -49,7 +49,7 @@ func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wi
 		}
 		return time.Since(began)
 	}
-	if !l.queries.add(one, nil) {
+	if !l.longReads.add(one, nil) {
 		req.refuse(replica.ErrTooManyReads)
 	}
 }

@@ -11,8 +11,8 @@ import "github.com/epaxos/epaxos/internal/wire"
 const isolationFactor = 5
 
 // refuseWaiting refuses the requests that a node which is isolated or catching up cannot refuse itself. These are the
-// open commands that only read, and the requests that wait in the queue. The latter would not reach the node, because
-// the windows are full of requests that cannot end.
+// open commands that only read, and the requests that wait in the queue. The latter would never reach the node: a user
+// may only have so many requests in flight, and those cannot end without a quorum.
 func (l *loop) refuseWaiting() {
 	refusal := l.node.Refusal()
 	if refusal == nil || l.node.DiskFull() != nil {

@@ -32,14 +32,15 @@ const (
 const (
 	// inboxBytesMax limits the frames that wait for a turn. Above it, the transport blocks, which slows down the senders.
 	inboxBytesMax = 16 << 20
-	// besideSaveBytesMax limits the frames that the loop processes during one save, because their records wait in memory.
-	besideSaveBytesMax = inboxBytesMax / 4
-	// besideSaveTimeMax is how long the loop continues during one save. A replica whose disk hangs must fall silent, or
+	// duringSaveBytesMax limits the frames that the loop processes during one save, because their records wait in memory.
+	duringSaveBytesMax = inboxBytesMax / 4
+	// duringSaveTimeMax is how long the loop continues during one save. A replica whose disk hangs must fall silent, or
 	// its answers to reads would keep peers and clients waiting for its votes (rule L11).
-	besideSaveTimeMax = 250 * time.Millisecond
+	duringSaveTimeMax = 250 * time.Millisecond
 	// dispatchTimeMax limits the part of a turn that starts or ends requests, so that peers get their votes.
 	dispatchTimeMax = 10 * time.Millisecond
-	// longTurn is the duration of a turn, without its sync, that counts as pressure. A write waits for about six turns.
+	// longTurn is the duration of a turn, without its sync, from which restricted users are slowed down. A write waits for
+	// about six turns.
 	longTurn = 30 * time.Millisecond
 	// requestExpiryInterval is the time between two checks of all deadlines.
 	requestExpiryInterval = 100 * time.Millisecond
@@ -49,8 +50,8 @@ const (
 
 // Long reads.
 const (
-	runningQueriesMax = 8       // further ones wait
-	queriesMax        = 1 << 10 // that run or wait; each of them pins a state
+	runningLongReadsMax = 8       // further ones wait
+	longReadsMax        = 1 << 10 // that run or wait; each of them pins a state
 	// pinnedDiskBytesMax is how much may be saved while a read waits and runs. Its state keeps all of that on the disk.
 	pinnedDiskBytesMax = snapshots.DefaultBytes
 	// narrowedBytesMax limits the unsaved writes that are copied for one read.

@@ -29,13 +29,14 @@ var (
 		"the replica installed another state during the read: try again")
 )
 
-// queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
-type queryPool struct {
+// longReadPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent
+// use.
+type longReadPool struct {
 	pinnedStateBytes int           // memory that we count for a pinned state, without its unsaved writes
 	savedBytes       atomic.Uint64 // replica.Node.SavedBytes after the last turn
 
 	mu      sync.Mutex
-	waiting share.Queue[*query]
+	waiting share.Queue[*longRead]
 	running *share.Pool
 	memory  *share.Pool
 	pinned  map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
@@ -45,21 +46,21 @@ type queryPool struct {
 // pinnedUnsavedWrites is a copy of the unsaved writes that reads of a user share.
 type pinnedUnsavedWrites struct {
 	unsaved   state.Unsaved
-	bytes     int // what it counts in queryPool.memory until its last read ends
+	bytes     int // what it counts in longReadPool.memory until its last read ends
 	readCount int
 }
 
-// query is a long read in a queryPool.
-type query struct {
+// longRead is a long read in a longReadPool.
+type longRead struct {
 	req    *request
 	admin  bool
 	run    func(state.Unsaved) (took time.Duration)
 	writes *pinnedUnsavedWrites
 }
 
-func newQueryPool(bytes int) *queryPool {
-	return &queryPool{
-		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
+func newLongReadPool(bytes int) *longReadPool {
+	return &longReadPool{
+		pinnedStateBytes: bytes / longReadsMax, running: share.NewPool(runningLongReadsMax), memory: share.NewPool(bytes),
 		pinned: map[string][]*pinnedUnsavedWrites{}, spent: map[string]time.Duration{},
 	}
 }
@@ -68,7 +69,7 @@ func newQueryPool(bytes int) *queryPool {
 //
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
 // footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
-func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
+func (q *longReadPool) add(one *longRead, unsaved state.Unsaved) bool {
 	user, admin := one.req.ticket.User, one.admin
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,14 +99,14 @@ func (q *queryPool) add(one *query, unsaved state.Unsaved) bool {
 }
 
 // narrow returns the writes that the read needs, or all if these exceed narrowedBytesMax.
-func (q *query) narrow(unsaved state.Unsaved) state.Unsaved {
+func (q *longRead) narrow(unsaved state.Unsaved) state.Unsaved {
 	return unsaved.Narrow(q.req.Footprint, narrowedBytesMax)
 }
 
 // startWaiting starts the reads that may run. mu must be held.
-func (q *queryPool) startWaiting() {
+func (q *longReadPool) startWaiting() {
 	for {
-		next, ok := q.waiting.Pop(func(next *query) bool { return q.running.Room(next.req.ticket.User, next.admin) > 0 })
+		next, ok := q.waiting.Pop(func(next *longRead) bool { return q.running.Room(next.req.ticket.User, next.admin) > 0 })
 		if !ok {
 			return
 		}
@@ -115,7 +116,7 @@ func (q *queryPool) startWaiting() {
 }
 
 // run runs a read, releases what it has held, and starts further ones.
-func (q *queryPool) run(one *query) {
+func (q *longReadPool) run(one *longRead) {
 	user, writes := one.req.ticket.User, one.writes
 	took := one.run(writes.unsaved)
 
@@ -136,7 +137,7 @@ func (q *queryPool) run(one *query) {
 }
 
 // takeSpent returns how long the reads of each user have run since the last call.
-func (q *queryPool) takeSpent() map[string]time.Duration {
+func (q *longReadPool) takeSpent() map[string]time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	spent := maps.Clone(q.spent)
@@ -144,19 +145,19 @@ func (q *queryPool) takeSpent() map[string]time.Duration {
 	return spent
 }
 
-// startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
+// startLongRead runs a long read in the longReadPool, on the state that the node has pinned in a, and then responds. It
 // refuses the request if the user has no room in the pool.
-func (l *loop) startQuery(req *request, a *replica.Answer, reply wire.ClientResponse) {
+func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientResponse) {
 	began := l.stopwatch()
-	snapshot, savedBefore := a.Snapshot, l.queries.savedBytes.Load()
+	snapshot, savedBefore := a.Snapshot, l.longReads.savedBytes.Load()
 	findsPauses := !l.allowance.IsIdle() && req.Command == "" // the function of a command reads in another goroutine
-	one := &query{req: req, admin: l.published.isAdmin(req.ticket.User)}
+	one := &longRead{req: req, admin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {
 			case req.abandoned():
 				return errClientNotReading
-			case l.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
+			case l.longReads.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
 				return errReadTooSlow
 			}
 			return nil
@@ -170,13 +171,13 @@ func (l *loop) startQuery(req *request, a *replica.Answer, reply wire.ClientResp
 		if err != nil {
 			l.logFailure(req, err)
 			// A failure may show the state, so it has a token, too.
-			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, queryError(err, req))
+			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, longReadError(err, req))
 		} else {
 			req.done(reply, nil)
 		}
 		return reader.finish()
 	}
-	if !l.queries.add(one, a.Unsaved) {
+	if !l.longReads.add(one, a.Unsaved) {
 		snapshot.Close()
 		req.refuse(replica.ErrTooManyReads)
 	}
@@ -193,8 +194,8 @@ func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, req *request)
 	return state.Query(saved, unsaved, l.machine, req.Footprint, req.Payload)
 }
 
-// queryError converts the error of a long read to the error for the client.
-func queryError(err error, req *request) error {
+// longReadError converts the error of a long read to the error for the client.
+func longReadError(err error, req *request) error {
 	switch {
 	case errors.Is(err, state.Failed):
 		return err

@@ -42,11 +42,11 @@ const removedGracePeriod = 3 * time.Second
 // publishMembers passes changes of the members to the network and the clients.
 func (l *loop) publishMembers(now time.Duration) {
 	members, role := l.node.Members()
-	f := &l.publishedMembers
-	if members.Epoch == f.members.Epoch && role == f.role && l.node.PeersVersion() == f.peersVersion {
+	current := &l.publishedMembers
+	if members.Epoch == current.members.Epoch && role == current.role && l.node.PeersVersion() == current.peersVersion {
 		return
 	}
-	if f.members.Epoch != members.Epoch {
+	if current.members.Epoch != members.Epoch {
 		l.log.Info("members", "epoch", members.Epoch, "voters", idsOf(members.Voters),
 			"learners", idsOf(members.Learners), "f", members.F, "e", members.E, "role", role)
 	}
@@ -59,13 +59,13 @@ func (l *loop) publishMembers(now time.Duration) {
 
 // updatePublishedMembers copies the current members and peers of the node to l.publishedMembers.
 func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, role replica.Role) {
-	f := &l.publishedMembers
-	before := f.peers
-	f.members = members
-	f.role = role
-	f.peersVersion = l.node.PeersVersion()
+	current := &l.publishedMembers
+	before := current.peers
+	current.members = members
+	current.role = role
+	current.peersVersion = l.node.PeersVersion()
 	l.publishOffers()
-	f.peers = nil
+	current.peers = nil
 	for _, m := range l.node.Peers() {
 		if m.Replica == l.id {
 			continue
@@ -75,10 +75,10 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 			p = before[i]
 		}
 		p.notBefore = notBeforeOf(&m, &members, p.notBefore)
-		f.peers = append(f.peers, p)
+		current.peers = append(current.peers, p)
 	}
-	shared := *f
-	shared.peers = slices.Clone(f.peers)
+	shared := *current
+	shared.peers = slices.Clone(current.peers)
 	l.published.members.Store(&shared)
 }
 
@@ -124,22 +124,22 @@ func (l *loop) redirectsClients() bool {
 
 // publishHealth notifies the clients whether this replica is catching up, is cut off from a quorum, or is slow.
 func (l *loop) publishHealth() {
-	f := &l.publishedMembers
+	current := &l.publishedMembers
 	if l.outbox.host == nil {
 		return
 	}
 	l.gateway.SetCatchingUp(l.node.CatchingUp())
-	if f.role != replica.Voter {
+	if current.role != replica.Voter {
 		l.gateway.SetIsolated(false) // it may have been isolated as a voter
 		return
 	}
 	reached := 0
-	for i := range f.members.Voters {
-		if id := f.members.Voters[i].Replica; id == l.id || !l.outbox.host.Suspected(id) {
+	for i := range current.members.Voters {
+		if id := current.members.Voters[i].Replica; id == l.id || !l.outbox.host.Suspected(id) {
 			reached++
 		}
 	}
-	membership := f.members.Membership()
+	membership := current.members.Membership()
 	l.gateway.SetIsolated(reached < membership.SlowQuorum() || l.node.Isolated())
 	l.gateway.SetSlowness(l.node.Slowness(l.id))
 }
@@ -147,19 +147,19 @@ func (l *loop) publishHealth() {
 // peerIdentities returns the replicas that this one communicates with. If a removed replica has the same address as a
 // member, only the member is included.
 func (l *loop) peerIdentities() (*identity.Members, error) {
-	f := &l.publishedMembers
+	current := &l.publishedMembers
 	var all []identity.Member
 	add := func(m wire.Member) {
 		first, _, _ := l.dir.Record.Plan.Members.Find(m.Replica)
 		one := identity.Member{
 			Replica: m.Replica, Name: m.Name, Incarnation: m.Incarnation, Addr: m.Addr, FallbackAddr: first.Addr,
 		}
-		if i := slices.IndexFunc(f.peers, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
-			one.NotBefore, one.FallbackAddr = f.peers[i].notBefore, cmp.Or(f.peers[i].foundAt, first.Addr)
+		if i := slices.IndexFunc(current.peers, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
+			one.NotBefore, one.FallbackAddr = current.peers[i].notBefore, cmp.Or(current.peers[i].foundAt, first.Addr)
 		}
 		all = append(all, one)
 	}
-	for _, m := range f.members.All() {
+	for _, m := range current.members.All() {
 		add(m)
 	}
 	for _, m := range l.node.Peers() {
@@ -170,26 +170,26 @@ func (l *loop) peerIdentities() (*identity.Members, error) {
 		}
 	}
 	members, err := identity.NewMembers(l.dir.Identity.Cluster, all)
-	if err != nil || f.role == replica.Joining {
+	if err != nil || current.role == replica.Joining {
 		return members, err // a joining replica does not know the epoch
 	}
-	return members.InEpoch(f.members.Epoch, f.members.NextReplica), nil
+	return members.InEpoch(current.members.Epoch, current.members.NextReplica), nil
 }
 
 // checkShutdownAfterRemoval returns an error if the replica was removed and the other replicas have not needed it for a
 // while.
 func (l *loop) checkShutdownAfterRemoval(now time.Duration) error {
-	f := &l.publishedMembers
+	current := &l.publishedMembers
 	switch {
 	case !l.node.MayRetire():
-		f.unneededSince = 0
-	case f.unneededSince == 0:
-		f.unneededSince = max(now, 1)
-	case now-f.unneededSince < removedGracePeriod:
-	case f.role == replica.Removed:
-		return fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, f.members.Epoch)
+		current.unneededSince = 0
+	case current.unneededSince == 0:
+		current.unneededSince = max(now, 1)
+	case now-current.unneededSince < removedGracePeriod:
+	case current.role == replica.Removed:
+		return fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, current.members.Epoch)
 	default:
-		return fmt.Errorf("%w: %w", ErrRemoved, f.removalErr)
+		return fmt.Errorf("%w: %w", ErrRemoved, current.removalErr)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ type openRequests struct {
 	latePollsLeft     bool      // whether expireRequests has left polls for the next tick
 }
 
-// remove removes a request, and frees its place in its window. It returns nil if it is not open.
+// remove removes a request, which makes room for another one of its user. It returns nil if it is not open.
 func (o *openRequests) remove(id epaxos.ProposalID) *request {
 	req := o.open[id]
 	if req != nil {
@@ -50,7 +50,7 @@ func (o *openRequests) failAll(err error) {
 }
 
 // respond returns the results of a turn to the clients. All answers that have a read token share one encoding of it. An
-// answer with a pinned state goes to startQuery.
+// answer with a pinned state goes to startLongRead.
 func (l *loop) respond(answers []replica.Answer) {
 	var token []byte
 	executed := l.now()
@@ -83,7 +83,7 @@ func (l *loop) respond(answers []replica.Answer) {
 			reply.AgeMicros = l.ageOf(a)
 		}
 		if a.Snapshot != nil {
-			l.startQuery(req, a, reply)
+			l.startLongRead(req, a, reply)
 			continue
 		}
 		if a.Read != nil {

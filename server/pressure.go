@@ -30,7 +30,7 @@ func (l *loop) updateAllowance(now time.Duration) {
 
 // pressures returns the pressure of the voters. It also charges the long reads since the last call.
 func (l *loop) pressures() []admission.Report {
-	for user, took := range l.queries.takeSpent() {
+	for user, took := range l.longReads.takeSpent() {
 		l.allowance.Charge(user, took)
 	}
 	l.node.SetPressure(l.ownPressure())

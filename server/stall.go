@@ -16,18 +16,18 @@ type stallMeter struct {
 // reportStall tells the node how long a turn took until its sync ended, or how late a tick was if that is longer, and
 // updates longStallCount. It skips turns that saved nothing.
 func (l *loop) reportStall(began, saved time.Duration) {
-	p, group := &l.stallMeter, l.store.LastGroup()
-	if group == p.lastGroup {
+	meter, group := &l.stallMeter, l.store.LastGroup()
+	if group == meter.lastGroup {
 		return
 	}
-	stall := max(saved-began, p.tickDelay)
-	p.lastGroup, p.tickDelay = group, 0
+	stall := max(saved-began, meter.tickDelay)
+	meter.lastGroup, meter.tickDelay = group, 0
 	l.node.NoteStall(saved, stall)
 	switch slowness := l.node.Slowness(l.id); {
 	case slowness == 0:
-		p.longStallCount = 0
+		meter.longStallCount = 0
 	case stall >= slowness/4:
-		p.longStallCount++
+		meter.longStallCount++
 	}
 }
 

@@ -22,8 +22,8 @@ func (s *Server) hangTime() time.Duration {
 	return age
 }
 
-// watchLoop logs where the event loop and its writer are when it begins to hang, and why writes are refused.
-func (s *Server) watchLoop(ctx context.Context) {
+// runWatchdog logs where the event loop and its writer are when it begins to hang, and why writes are refused.
+func (s *Server) runWatchdog(ctx context.Context) {
 	diagnoses := diagnosisLog{log: s.log}
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

@@ -22,17 +22,17 @@ type writeProgress struct {
 
 // noteProposed notes which writes were proposed in this turn, and that their records are on disk.
 func (l *loop) noteProposed(proposed, synced time.Duration) {
-	for _, b := range l.node.Proposed() {
-		for _, id := range b.Proposals {
+	for _, instance := range l.node.Proposed() {
+		for _, id := range instance.Proposals {
 			req := l.requests.open[id]
 			if req == nil || req.kind != kindCommand {
 				continue
 			}
-			req.progress.instance = b.ID
+			req.progress.instance = instance.ID
 			if req.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
 				req.progress.proposedAt = proposed
 				req.progress.syncedAt = synced
-				req.progress.delayedBy = b.Limit
+				req.progress.delayedBy = instance.Limit
 			}
 		}
 	}

@@ -40,7 +40,7 @@ func (w *writer) start(write func()) {
 // the write is so slow that the loop must not continue beside it.
 func (w *writer) poll(now time.Duration, frameBytes int) bool {
 	w.frameBytes += frameBytes
-	if w.frameBytes >= besideSaveBytesMax || now-w.beganAt >= besideSaveTimeMax {
+	if w.frameBytes >= duringSaveBytesMax || now-w.beganAt >= duringSaveTimeMax {
 		w.wait()
 		return true
 	}
