@@ -90,7 +90,7 @@ func (s *State) keyedResult(m *Machine, request attempt, u *wire.User, c *cacheE
 // keyedRevocationCount returns how often the user of a record had lost a right when it was written.
 func keyedRevocationCount(body []byte) uint64 { return binary.BigEndian.Uint64(body[8:]) }
 
-// ShardFloor returns the floor of a shard, or 0.
+// ShardFloor returns the time before which the requests of a shard are no longer executed, or 0.
 func (s *State) ShardFloor(shard uint8) (unixMillis uint64, err error) {
 	body, _, err := s.Get(epaxos.SpaceSession, wire.ShardKey(shard))
 	return leadingTime(body), err
