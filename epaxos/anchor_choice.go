@@ -72,7 +72,8 @@ func (r *Replica) hasFarVoter(probesMin int) bool {
 	return false
 }
 
-// anchoringBlocksFastPath reports whether only rule P9 keeps the healthy voters from the fast path.
+// anchoringBlocksFastPath reports whether enough voters are healthy for a fast quorum, but have none, because two of
+// the anchor and its deputies have failed (rule P9).
 func (r *Replica) anchoringBlocksFastPath() bool {
 	working := r.connectedVoters() &^ r.slowVoters()
 	return !r.members.lacksAtMostOne(working) && r.healthyVoters().count() >= r.members.FastQuorum()

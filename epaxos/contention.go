@@ -33,7 +33,8 @@ func (r *Replica) IsContended(f Footprint) bool {
 	return r.indexHasRecentCommand(f) || r.recentWrites.hasAny(f, r.now) && r.isCheapToForward(f)
 }
 
-// isCheapToForward reports whether open votes can commit a write at the home. Local readers usually prevent that.
+// isCheapToForward reports whether a forwarded write still takes one round trip. For that, the home must be the anchor,
+// and no local reader must have to learn of the write first.
 func (r *Replica) isCheapToForward(f Footprint) bool {
 	return r.members.isAnchor(r.home) && r.grants.ranges.affectedReaders(f) == 0
 }

@@ -311,7 +311,8 @@ func (r *Replica) expireReaderWaits() {
 	r.grants.waiting = slices.DeleteFunc(r.grants.waiting, func(in *instance) bool { return !in.isWaitingForReaders() })
 }
 
-// noteDrained ends the lateness of a local reader that has returned an ordered probe in time (rule B9).
+// noteDrained lets a local reader that has delayed writes get grants again. Its timely reply to an ordered probe shows
+// that it has worked off its queue (rule B9).
 func (r *Replica) noteDrained(column int, sentAt time.Duration) {
 	if p := &r.peers[column].grants; sentAt >= p.lateSince && r.now-sentAt < r.timing.ReadGrant/2 {
 		p.late = false
