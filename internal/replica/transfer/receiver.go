@@ -99,7 +99,7 @@ func (r *Receiver) Restore() error {
 	}
 	note, err := wire.DecodeStagingProgress(body)
 	if err != nil { // the checksum was correct, so this is a wrong format and not damage
-		return fmt.Errorf("note of the staged state: %score: %score", storage.ErrFormat, err)
+		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
 	r.incoming = incoming{source: note.Origin.Replica, progress: note, hasStaged: true, bytesAtStart: note.Bytes}
 	return nil
