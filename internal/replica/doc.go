@@ -52,6 +52,8 @@
 //	mode.go         what the node may do at the moment
 //	request.go      Request
 //	propose.go      a request goes to the core, if admit.go finds room for it
+//	features.go     requests that need a higher format level are refused
+//	keyed.go        requests with an idempotency key
 //	waiting.go      requests that cannot go to the core yet
 //	save.go         Save and Saved: the stages of a save
 //	batch.go        records, applied state and executed marks become a log group
@@ -64,9 +66,11 @@
 //
 // Requests that need not be commands:
 //
-//	read*.go        reads: their queue, read points and tokens
+//	read.go         reads, which wait in read_queue.go
+//	read_point.go   what a linearizable read must wait for
+//	read_token.go   what a session read must wait for
 //	snapshot.go     reads of an earlier state
-//	watch.go        watches
+//	watch.go        watches, and the recent changes in memory
 //	journal.go      the files of the journal
 //	history.go      requests for history, which wait for these files
 //	users.go        the rights of users
@@ -84,7 +88,8 @@
 // When a replica accepts less work:
 //
 //	pressure.go     why voters are under pressure
-//	disk_space.go   quotas and nearly full disks
+//	disk_space.go   nearly full disks
+//	quota.go        the quotas of users
 //	isolation.go    a voter that is cut off from its quorum
 //	rejoin.go       a voter that is far behind
 //
