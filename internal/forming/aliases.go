@@ -17,7 +17,7 @@ import (
 const (
 	// shortListMax is the longest join list that gets further checks, because its cluster would tolerate no failure.
 	shortListMax = 2
-	// balancerProbeCount is how often a short list is asked again, to notice a load balancer. Each call has a new port.
+	// balancerProbeCount is how often a short list is asked again, to notice a load balancer. Each RPC has a new port.
 	balancerProbeCount = 8
 )
 
@@ -85,7 +85,7 @@ func (c RPCSender) checkOneReplica(
 func (c RPCSender) describeEachAddress(ctx context.Context, entries []string) Results {
 	var all []string
 	for _, entry := range entries {
-		if addrs, _ := dial.Lookup(ctx, entry); len(addrs) > 1 { // the call to the entry has reported an error
+		if addrs, _ := dial.Lookup(ctx, entry); len(addrs) > 1 { // the RPC to the entry has reported an error
 			all = append(all, addrTexts(addrs)...)
 		}
 	}

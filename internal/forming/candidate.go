@@ -18,11 +18,11 @@ import (
 // Candidate is a waiting replica that has announced itself to a member.
 type Candidate struct {
 	Incarnation uint64 `json:"incarnation"`
-	Addr        string `json:"addr,omitempty"` // if it is empty, the member uses the address that the call comes from
+	Addr        string `json:"addr,omitempty"` // if it is empty, the member uses the address that the RPC comes from
 	AutoReplace bool   `json:"auto_replace,omitempty"`
 	FormatMax   uint32 `json:"format_max"`
-	// CallTime is how long its last calls have taken, including their lookups. It determines when the next ones follow.
-	CallTime time.Duration `json:"call_time,omitempty"`
+	// RPCTime is how long its last RPCs have taken, including their lookups. It determines when the next ones follow.
+	RPCTime time.Duration `json:"call_time,omitempty"`
 
 	// The member takes these fields from the certificate.
 	Name     string `json:"-"`
@@ -47,7 +47,7 @@ func (c RPCSender) Announce(ctx context.Context, join []string, self Candidate) 
 			first = each
 		}
 	}
-	self.CallTime = time.Since(began)
+	self.RPCTime = time.Since(began)
 	if err := first.Survey.CheckSameLineage(); err != nil {
 		return nil, err.Error()
 	}
@@ -103,9 +103,9 @@ func (r *Results) noMemberReason() string {
 		"repair the network. For a new cluster, then run \"epaxos form\""
 }
 
-// TTL returns how long a member must remember the candidate: longer than its round of two calls and a pause.
+// TTL returns how long a member must remember the candidate: longer than its round of two RPCs and a pause.
 func (c *Candidate) TTL(pause time.Duration) time.Duration {
-	return 2*min(max(c.CallTime, transport.RPCDialTimeout), dial.LookupTimeout) + 4*pause
+	return 2*min(max(c.RPCTime, transport.RPCDialTimeout), dial.LookupTimeout) + 4*pause
 }
 
 func (d *Description) isRestoring() bool { return d.Prepared != nil && d.Prepared.Backup != "" }
@@ -131,6 +131,7 @@ type Candidates struct {
 	all []announcement
 }
 
+// announcement is a candidate that a member remembers until expiresAt.
 type announcement struct {
 	Candidate
 	expiresAt time.Time

@@ -107,7 +107,7 @@ func TestLearnerReplacesVoterWhenItHasCaughtUp(t *testing.T) {
 	require.False(t, h.HasWork())
 }
 
-// Behind a published port, the learner is added at the address that its packets come from, where nobody can call it.
+// Behind a published port, the learner is added at the address that its packets come from, where nobody can reach it.
 func TestLearnerMovesToTheAddressAtWhichItResponds(t *testing.T) {
 	h, s := newHealer(time.Hour, "c:7400")
 	apply(t, h, s)

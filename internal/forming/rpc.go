@@ -31,7 +31,7 @@ const (
 	KindAnnounce Kind = "announce" // tells a member about Request.Candidate
 )
 
-// Request is a call to a replica. It is sent as one line of JSON.
+// Request is what an RPC asks of a replica. It is sent as one line of JSON.
 type Request struct {
 	Kind      Kind       `json:"kind"`
 	Plan      *Plan      `json:"plan,omitempty"`
@@ -59,7 +59,7 @@ type Description struct {
 	FormatMax   uint32   `json:"format_max"`
 
 	Prepared   *Plan   `json:"prepared,omitempty"`   // the plan that a waiting replica has prepared
-	Superseded []*Plan `json:"superseded,omitempty"` // as in Record
+	Superseded []*Plan `json:"superseded,omitempty"` // earlier prepared plans that may have started without it
 
 	// The remaining fields are zero while the replica waits.
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
