@@ -106,6 +106,7 @@ func (m *Monitor) Observe(_ context.Context, kind clients.Kind) func(clients.Rep
 	return m.record
 }
 
+// record adds a finished request to the metrics for latency and failures.
 func (m *Monitor) record(r clients.Report) {
 	m.latency.WithLabelValues(r.Kind.String()).Observe(r.Took.Seconds())
 	if e, ok := errors.AsType[*clients.Error](r.Err); ok {

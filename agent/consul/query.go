@@ -41,7 +41,7 @@ const (
 type answer struct {
 	body  []byte // nil if nothing was found
 	index uint64
-	age   time.Duration // see clients.Reply.Age
+	age   time.Duration // how old the result of a stale read may be
 }
 
 // serveQuery responds to a query. If the program already has the current index, it first waits for a change.

@@ -26,6 +26,7 @@ func (t *transaction) readGuarded(key string) clients.Result {
 	return t.fetched[key]
 }
 
+// stage returns a key as the earlier operations of the transaction have left it. It reads the key on its first use.
 func (t *transaction) stage(key string) *stagedEntry {
 	d := t.staged[key]
 	if d != nil {

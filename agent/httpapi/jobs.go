@@ -56,15 +56,18 @@ func (r *reason) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// taken is the response to job/take.
 type taken struct {
 	Job *kvjson.Job `json:"job,omitempty" doc:"Missing if no job was due."`
 }
 
+// extended is the response to job/extend.
 type extended struct {
 	Succeeded bool   `json:"succeeded" doc:"False if the attempt was over."`
 	Receipt   string `json:"receipt,omitempty" doc:"The same as in the request."`
 }
 
+// repeated is the response to job/repeat.
 type repeated struct {
 	Succeeded bool      `json:"succeeded" doc:"False if this period already had its job."`
 	Next      time.Time `json:"next" doc:"When the next period begins."`

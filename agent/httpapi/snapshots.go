@@ -11,6 +11,7 @@ type snapshot struct {
 	Snapshot string `json:"snapshot"`
 }
 
+// released is the response to snapshot/release.
 type released struct {
 	Succeeded bool `json:"succeeded" doc:"False if a replica has not responded. It keeps the snapshot until its TTL ends."`
 }

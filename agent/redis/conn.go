@@ -121,7 +121,7 @@ func (c *conn) serve() {
 		if err == nil {
 			c.midCommand = true
 			args, err = readCommand(in, func() { c.commandArgCount++ })
-			c.commandArgCount = 0 // see reserveArgs
+			c.commandArgCount = 0 // from here on, reserveArgs counts the memory of the arguments
 		}
 		if f, ok := errors.AsType[respError](err); ok {
 			c.pendingInvocations, refused = append(c.pendingInvocations, replyInvocation(f)), true

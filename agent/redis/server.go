@@ -88,7 +88,7 @@ type userState struct {
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
-	longCompilation  sync.Mutex // see newScript
+	longCompilation  sync.Mutex // held while a long script is compiled, which takes much memory
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {

@@ -100,7 +100,7 @@ func (v *view) head(key string) *entry {
 	r, known := v.snapshot[key]
 	if !known {
 		v.hasMissingKeys = true
-		v.guess()
+		v.noteGuess()
 	}
 	v.entries[key] = &entry{
 		version: r.Version, found: r.Found, value: r.Value, omitted: r.Omitted, expiry: expiry{at: r.Expires, keep: true},
@@ -112,12 +112,13 @@ func (v *view) get(key string) *entry {
 	e := v.head(key)
 	if e.omitted {
 		e.omitted, v.omittedKeys = false, append(v.omittedKeys, key)
-		v.guess()
+		v.noteGuess()
 	}
 	return e
 }
 
-func (v *view) guess() {
+// noteGuess is called when the view assumes something about a key that it has not read. An exact view fails instead.
+func (v *view) noteGuess() {
 	if v.exact {
 		v.err = errIncomplete
 	}

@@ -188,6 +188,8 @@ func padLoop(node any) {
 	}
 }
 
+// rewrite returns what replaces a node of the syntax tree. For example, a .. b becomes a call of hookConcat, so that
+// the sandbox controls the operation.
 func rewrite(node any) any {
 	switch n := node.(type) {
 	case *ast.NumberExpr:

@@ -28,7 +28,7 @@ const (
 	fieldBytes       = 128                 // price of an entry in the map of a table
 	stackBytes       = 16 * stackValuesMax // price of a stack, whose growth we cannot see
 	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
-	stringCopies     = 4                   // see reserveCopies
+	stringCopies     = 4                   // how many copies of a string an error message can hold
 	freeStringBytes  = 64 << 10            // the length of a string whose copies need no reservation
 )
 
@@ -42,7 +42,7 @@ type Interpreter struct {
 	pcallDepth     int
 	sparseTables   map[*lua.LTable]bool // tables whose arrays may contain nil
 	reserve        func(bytes int) bool
-	reservedLength int   // see reserveCopies
+	reservedLength int   // bytes beyond freeStringBytes that a string may have without reserving more memory
 	abortErr       error // why the script was aborted, or nil
 }
 
