@@ -28,7 +28,7 @@ type connPool struct {
 	quicDialer   dial.Dialer
 	dialProgress chan struct{}        // signals to awaitReplicas that a lookup or an attempt has a result
 	current      atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
-	formatLevel  atomic.Uint32        // see Client.FormatLevel
+	formatLevel  atomic.Uint32        // the lowest format level that a connected replica reports for the cluster
 	clockError   atomic.Int64         // by the last hello or probe; see Client.ClockError
 
 	// mu must be locked before the mu of a conn. Neither of them is held while an operation is being finished.

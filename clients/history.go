@@ -50,7 +50,7 @@ type changeDetails struct {
 	cause               wire.Cause
 	sender, number      uint64
 	isReadOnly          bool          // whether this client's user may not write the key
-	beforeAdd, afterAdd *HistoryValue // see wire.HistoryChange
+	beforeAdd, afterAdd *HistoryValue // for EventAdd: the values around it at one replica; nil if unknown
 }
 
 // HistoryValue is a value that a key has had.
