@@ -201,7 +201,8 @@ func newLocalReadsJSON(members *clients.Members, all []cli.ReplicaStatus) localR
 			reader := localReaderJSON{Replica: id, Name: member.Name}
 			if i := slices.IndexFunc(all, func(r cli.ReplicaStatus) bool { return r.Replica == id && r.Reachable }); i >= 0 {
 				s := all[i].Status
-				reader.Reachable, reader.HasGrants = true, s.HasGrants && s.Members.Epoch == members.Epoch // rule B8
+				reader.Reachable = true
+				reader.HasGrants = s.HasGrants && s.Members.Epoch == members.Epoch // grants end with their epoch (rule B8)
 			}
 			prefix.Readers = append(prefix.Readers, reader)
 		}
