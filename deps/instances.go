@@ -113,6 +113,7 @@ func (l *slotList) insert(slot epaxos.Slot) {
 	}
 }
 
+// raise raises the list's column of into to the last slot of the list, unless its instances commute with mode.
 func (l *slotList) raise(mode epaxos.Mode, into epaxos.Dependencies) {
 	if l.last > 0 && l.last > into[l.column] && !l.mode.CommutesWith(mode) {
 		into[l.column] = l.last

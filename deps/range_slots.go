@@ -102,7 +102,7 @@ func (m *rangeSlots) splitAt(key string) {
 	chunk, at := m.find(key)
 	c := m.chunks[chunk]
 	if c.intervals[at].start == key {
-		c.intervals[at].start = key // see spaceIndex.insert
+		c.intervals[at].start = key // equal, but the old string would keep a truncated command in memory
 		return
 	}
 	c.intervals = slices.Insert(c.intervals, at+1, interval{key, c.intervals[at].slot})
