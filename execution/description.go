@@ -8,8 +8,8 @@ type Description struct {
 	Footprint  epaxos.Footprint
 	Operations int    // how many comparisons and operations it executes at most; 0 if that is unknown
 	Command    string // the ID of the application's command that it calls, if any
-	Grows      bool   // see Grower
-	SetsTTL    bool   // see Expirer
+	Grows      bool   // whether it can make the state larger, see Grower
+	SetsTTL    bool   // whether it gives a key a time to live, see Expirer
 
 	OnlyMovesJobs bool // whether it only grows the state by the reasons of jobs, so that no quota applies
 

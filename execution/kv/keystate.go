@@ -49,7 +49,7 @@ type keyState struct {
 	claim     uint64           // rank of the claim; 0 if there is none
 	job       jobState
 	expiry    expiry
-	isLock    bool // see wire.Expiry.IsLock
+	isLock    bool // whether the key is a lock, whose changes cannot be undone
 }
 
 // parseKeyState decodes a saved value. The result shares its memory.
