@@ -15,6 +15,7 @@ type Allowance struct {
 	accounts     map[string]*account // of the active users
 }
 
+// account is how much time one user may still spend.
 type account struct {
 	balance      time.Duration // negative for a debt
 	isRestricted bool
@@ -43,18 +44,19 @@ func (a *Allowance) Charge(user string, took time.Duration) {
 	}
 	one := a.accounts[user]
 	if one == nil {
-		one = &account{balance: a.times(1), isRestricted: a.isRestricted(user)}
+		one = &account{balance: a.earnedIn(1), isRestricted: a.isRestricted(user)}
 		a.accounts[user] = one
 	}
 	one.activeAt = a.now
 	if one.isRestricted && a.perStep < AllowanceMax {
-		one.balance = max(one.balance-took, -a.times(owedSteps))
+		one.balance = max(one.balance-took, -a.earnedIn(owedSteps))
 	}
 }
 
 func (a *Allowance) pay(user string, cost int) { a.Charge(user, time.Duration(cost)*Unit) }
 
-func (a *Allowance) times(steps int) time.Duration { return time.Duration(steps*a.perStep) * Unit }
+// earnedIn returns the time that a user is granted in a number of steps.
+func (a *Allowance) earnedIn(steps int) time.Duration { return time.Duration(steps*a.perStep) * Unit }
 
 // InDebt reports whether the requests of a user must wait.
 func (a *Allowance) InDebt(user string) bool {
@@ -91,10 +93,10 @@ func (a *Allowance) Step(now time.Duration, f int, reports func() []Report) (was
 	}
 	//lint:ordered each entry is handled independently
 	for user, one := range a.accounts {
-		one.balance = min(max(one.balance, -a.times(owedSteps))+a.times(1), a.times(savedSteps))
+		one.balance = min(max(one.balance, -a.earnedIn(owedSteps))+a.earnedIn(1), a.earnedIn(savedSteps))
 		one.isRestricted = a.isRestricted(user)
 		if !one.isRestricted || a.perStep == AllowanceMax {
-			one.balance = a.times(1)
+			one.balance = a.earnedIn(1)
 		}
 		if now-one.activeAt > activePeriod && one.balance >= 0 {
 			delete(a.accounts, user)
