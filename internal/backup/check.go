@@ -41,6 +41,7 @@ func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err
 	return info, err
 }
 
+// checker checks the parts of a backup one by one, and remembers what it has found out about their values.
 type checker struct {
 	otherMachine bool
 	valueErr     error // about the first value that the key-value machine cannot decode
