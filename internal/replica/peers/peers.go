@@ -120,7 +120,7 @@ func (ps *Set) BeginEpoch(members *wire.Members, m *epaxos.Membership) {
 		case p.Kind == CurrentMember && (wasVoter || p.Replica == ps.Self):
 			p.Kind = RemovedMember
 			p.WasMember = true
-			p.Epoch = min(p.Epoch, ps.Epoch) // as in NoteEpoch
+			p.Epoch = min(p.Epoch, ps.Epoch) // a removed replica takes no part in later epochs
 		default:
 			continue
 		}

@@ -34,7 +34,7 @@ type Bases struct {
 	Env
 	destinations destinationSet
 	versions     *snapshots.VersionMeter
-	retainBytes  uint64 // see replica.Config.RetainBytes
+	retainBytes  uint64 // limit of the memory for commands that some voter has not executed
 
 	writtenBytes  uint64     // size of all saved writes, since an arbitrary time
 	writtenGroup  uint64     // the last group that may have changed a key

@@ -21,9 +21,9 @@ type Replica interface {
 	Send(to epaxos.ReplicaID, m epaxos.Message)
 
 	// These may only be called while the role is epochs.Voter.
-	Executed() epaxos.Dependencies        // see graph.Graph.Executed
-	HighestExecuted() epaxos.Dependencies // see graph.Graph.HighestExecuted
-	Stable() epaxos.Dependencies          // see epaxos.Replica.Stable
+	Executed() epaxos.Dependencies        // for each column, the slot up to which all instances are executed
+	HighestExecuted() epaxos.Dependencies // for each column, the highest executed slot
+	Stable() epaxos.Dependencies          // for each column, the slot up to which all voters have executed and saved
 }
 
 // Env connects transfers to a replica.
