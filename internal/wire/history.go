@@ -16,7 +16,7 @@ type HistoryRequest struct {
 // HistoryResult is the response to a HistoryRequest.
 type HistoryResult struct {
 	Changes  []HistoryChange
-	Excluded []string // see JournalHead
+	Excluded []string // prefixes of keys that have changed, but whose changes are not kept
 	Gap      *HistoryGap
 	Token    []byte // continues after the changes, and after the gap
 	More     bool
@@ -48,14 +48,14 @@ type HistoryValue struct {
 	Value   []byte
 	Version uint64
 	Details ValueDetails
-	IsLock  bool // see Expiry.IsLock
+	IsLock  bool // whether the key is a lock, see Expiry.IsLock
 }
 
 // ValueDetails is what history tells about a value, besides its bytes.
 type ValueDetails struct {
 	IsGone    bool // whether the bytes are no longer kept
 	IsLeased  bool
-	ExpiresAt uint64 // see Result.ExpiresAt
+	ExpiresAt uint64 // end of the TTL in Unix milliseconds; 0 if there is none
 }
 
 // AppendHistoryRequest appends a request for history.

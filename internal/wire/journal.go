@@ -41,7 +41,7 @@ type Source struct {
 	User       string
 	Cause      Cause
 	Command    string // the name of a typed command, or that of execution.Label
-	Sender     uint64 // see SenderOf
+	Sender     uint64 // the public name of the request's session, see SenderOf
 	Number     uint64 // of the request in its session
 }
 
