@@ -40,7 +40,7 @@ type longReadPool struct {
 	running *share.Pool
 	memory  *share.Pool
 	pinned  map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
-	spent   map[string]time.Duration          // see takeSpent
+	spent   map[string]time.Duration          // how long each user's reads have run since takeSpent
 }
 
 // pinnedUnsavedWrites is a copy of the unsaved writes that reads of a user share.
