@@ -83,7 +83,7 @@ func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 // collectStep is the budget for one step of collectValues, which ends when either part is used up.
 type collectStep struct {
 	bytes int // in the value log; the live values of a step are in memory at the same time
-	work  int // see collectWork
+	work  int // its time, as the number of bytes that could be copied instead
 }
 
 // collectBudget returns the step that may follow the save of a batch. It depends on the new values, and not on what

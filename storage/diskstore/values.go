@@ -29,7 +29,7 @@ type valueLog struct {
 	// recordWorkMax limits the collectWork of a record with several values. collectValues takes whole records, but each
 	// record needs a sync, so they must not be small either.
 	recordWorkMax       int
-	waitingCopyBytesMax int64 // see waitingCopySegments
+	waitingCopyBytesMax int64 // limit for copied values whose originals an old state still needs
 
 	collectFrom       segment.ScrubCursor // where collectValues continues
 	excessWork        int                 // by which earlier steps have exceeded their budgets to finish a record

@@ -14,7 +14,7 @@ import (
 func catchPanic(action string, call func() error) (err error) {
 	defer func() {
 		r := recover()
-		if damage, ok := r.(error); ok && errors.Is(damage, storage.ErrDamaged) { // see abandonRead
+		if damage, ok := r.(error); ok && errors.Is(damage, storage.ErrDamaged) { // abandonRead has met a damaged block
 			err = damage
 		} else if r != nil {
 			err = fmt.Errorf("%w: %s: %v", storage.ErrDamaged, action, r)

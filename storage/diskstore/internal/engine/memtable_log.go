@@ -118,7 +118,7 @@ func readUnlessTruncated(path string) ([]byte, error) {
 
 type verifiedLogs struct {
 	lastVersion uint64   // the highest version in the logs, 0 if they are empty
-	commits     []uint64 // see scannedLog
+	commits     []uint64 // the numbers of the commits in the logs, see commit_numbers.go
 	tornLog     string   // the newest log, if it ends at a record that cannot be read
 	fileCount   int
 	bytes       int

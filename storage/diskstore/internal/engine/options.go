@@ -41,7 +41,7 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	if o.MemoryBytes > 0 && o.MemoryBytes < largeTablesMemoryMin {
 		b.TableSizeMultiplier = 1
 	}
-	b.NumCompactors = 0 // see setCompactors
+	b.NumCompactors = 0 // setCompactors starts them once the database is open
 	b.NumGoroutines = 1
 	// This is the highest threshold that Badger allows. No value may reach it, because Badger just logs an error if it
 	// fails to sync its own value log.
