@@ -121,7 +121,7 @@ func (l *lane) writeLoop() error {
 	usedAt := host.clock()
 	for {
 		var ready <-chan struct{}
-		if s.uses(l.number) {
+		if s.usesLane(l.number) {
 			ready, usedAt = s.peer.queue.ready, host.clock()
 		} else if host.clock()-usedAt > unusedLaneTimeout {
 			return errLaneUnused

@@ -40,7 +40,7 @@ func (p *peer) receive(conn *quic.Conn, g incomingHello) error {
 	if err != nil {
 		return err
 	}
-	defer r.leave(g.lane)
+	defer r.endLane(g.lane)
 	defer closeWhenDone(r.ctx, conn)()
 	if g.lane > 0 {
 		defer p.host.limitWindow(conn)()
@@ -102,7 +102,7 @@ func (p *peer) joinGroup(h hello) (*receiver, error) {
 	return r, nil
 }
 
-func (r *receiver) leave(lane int) {
+func (r *receiver) endLane(lane int) {
 	defer r.running.Done()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -160,7 +160,7 @@ func (r *receiver) serveFrames(conn *quic.Conn, g incomingHello) error {
 		}
 		switch kind {
 		case frameHeartbeat:
-			err = echo(g.stream, body)
+			err = echoHeartbeat(g.stream, body)
 		case frameBarrier:
 			err = r.awaitBarrier(conn.Context(), body)
 		case frameCompressed:
@@ -176,7 +176,7 @@ func (r *receiver) serveFrames(conn *quic.Conn, g incomingHello) error {
 	}
 }
 
-func echo(stream *quic.Stream, heartbeat []byte) error {
+func echoHeartbeat(stream *quic.Stream, heartbeat []byte) error {
 	if len(heartbeat) != heartbeatBytes {
 		return protocolError{fmt.Sprintf("heartbeat of %d bytes", len(heartbeat))}
 	}

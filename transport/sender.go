@@ -48,7 +48,8 @@ func newSender(p *peer, addr *net.UDPAddr) *sender {
 	return s
 }
 
-func (s *sender) uses(lane int) bool { return lane < int(s.usedLanes.Load()) }
+// usesLane reports whether a lane is among those that currently carry data.
+func (s *sender) usesLane(lane int) bool { return lane < int(s.usedLanes.Load()) }
 
 // run runs the group until all its lanes have ended, and returns the reason.
 func (s *sender) run(first *lane) error {
