@@ -15,8 +15,9 @@ var _ storage.Loadable = (*Store)(nil)
 
 // Load implements storage.Loadable.
 func (s *Store) Load() (storage.Loader, error) {
-	isNew := s.LastGroup() == 0 && s.state == summary{} && s.stagedState.record.seq == 0
-	if err := s.checkRunning(); err != nil || !isNew {
+	isEmpty := s.LastGroup() == 0 && s.state == summary{} && s.stagedState.record.seq == 0
+	hasUndoneBatch := s.attempt != commitAttempt{} // its deletions would hide the loaded keys
+	if err := s.checkRunning(); err != nil || !isEmpty || hasUndoneBatch {
 		return nil, err
 	}
 	tables, err := s.db.NewLoader(lastVersion(0))

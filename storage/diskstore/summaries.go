@@ -61,7 +61,10 @@ func (s *Store) loadSummaries() error {
 	}
 	s.state, s.held = saved.state, saved.held
 	s.retention.RestoreChecksums(s.state.checksum, s.held.checksum)
-	return s.compareChecksumsWithLog()
+	if err := s.compareChecksumsWithLog(); err != nil || !s.verifiedAtOpen {
+		return err
+	}
+	return s.db.NoteKeysVerified()
 }
 
 // readSummaries returns the saved summaries, unless an earlier program has changed the state since.

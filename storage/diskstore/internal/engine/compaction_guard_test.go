@@ -3,6 +3,7 @@ package engine
 import (
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -97,4 +98,24 @@ func TestInputsOfAnUnlistedCompactionAreNoticed(t *testing.T) {
 		must(t, os.WriteFile(table.NewFilename(id, dir), nil, 0o600))
 		require.Equal(t, want, hasInputsOfUnlistedCompaction(dir), "table %d", id)
 	}
+}
+
+// Badger deletes the inputs while it opens, and the process may end before it has read the keys.
+func TestKeysStayUnverifiedUntilAStartHasReadThem(t *testing.T) {
+	db := newDB(t)
+	commitNewKeys(t, db)
+	must(t, db.Close())
+	dir := db.opts.Dir
+	header, records, err := readManifestRecords(filepath.Join(dir, ManifestFileName))
+	must(t, err)
+	must(t, writeManifest(dir, header, records)) // as a single record, like a replacement
+	must(t, os.WriteFile(table.NewFilename(0, dir), nil, 0o600))
+	o := db.opts
+	o.IsNew = false
+	db = mustOpen(t, o)
+	require.NoFileExists(t, table.NewFilename(0, dir))
+	db = reopen(t, db)
+	require.True(t, db.MayLackTables(), "violation of integrity: the second start trusts the tables")
+	must(t, db.NoteKeysVerified())
+	require.False(t, reopen(t, db).MayLackTables())
 }

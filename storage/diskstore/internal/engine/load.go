@@ -36,11 +36,10 @@ type Loader struct {
 	written    chan error // holds the result of the last table, once that is durable
 }
 
-// NewLoader returns a loader whose entries have a version. It removes what an interrupted one has left. The caller must
-// call Finish or Abort.
+// NewLoader returns a loader whose entries have a version. The caller must call Finish or Abort.
 func (db *DB) NewLoader(version uint64) (*Loader, error) {
 	dir := filepath.Join(db.opts.Dir, loadDirName)
-	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("storage: begin to load: %w", err)
 	}
 	o := db.badger.Opts()

@@ -21,7 +21,14 @@ func (db *DB) repair() error {
 	if err := checkBadgerStopped(db.dir); err != nil {
 		return err
 	}
-	db.mayLackTables = !o.IsNew && hasInputsOfUnlistedCompaction(o.Dir)
+	if !o.IsNew {
+		if err := db.findUnverifiedCompaction(); err != nil {
+			return err
+		}
+	}
+	if err := os.RemoveAll(filepath.Join(o.Dir, loadDirName)); err != nil {
+		return fmt.Errorf("storage: remove the tables of an interrupted load: %w", err)
+	}
 	if !o.IsNew && db.checkReserve() != nil {
 		if err := removeUncommittedTables(*o, db.log); err != nil {
 			return err
