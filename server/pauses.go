@@ -16,7 +16,7 @@ const pauseMin = 500 * time.Microsecond
 // threadUsage is what the thread of a goroutine has used.
 type threadUsage struct {
 	processorTime time.Duration
-	diskWaits     int64 // reads of mapped files that were not in memory
+	diskWaits     int64 // grows with each read of a file that was not in memory
 }
 
 // pauseMeter finds the pauses of one goroutine, by comparing the time that passes with that of its thread. Its zero

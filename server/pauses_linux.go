@@ -19,6 +19,6 @@ func readThreadUsage() threadUsage {
 	_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage)
 	return threadUsage{
 		processorTime: time.Duration(clock.Nano()),
-		diskWaits:     int64(usage.Majflt), //nolint:unconvert // it has 32 bits on some systems
+		diskWaits:     int64(usage.Majflt + usage.Inblock), //nolint:unconvert // it has 32 bits on some systems
 	}
 }
