@@ -37,8 +37,8 @@ const (
 	referenceKeys = 100_000
 	// sizeRounds is how often a comparison is repeated. The clusters take turns.
 	sizeRounds = 5
-	// partPrefix is that of a sixteenth of the keys.
-	partPrefix = sizePrefix + "0"
+	// partPrefix is that of one key in 256.
+	partPrefix = sizePrefix + "00"
 )
 
 // sizeDrill has a large cluster, and a small one with the same settings.
