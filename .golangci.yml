@@ -52,6 +52,7 @@ linters:
             - github.com/epaxos/epaxos/internal/share
             - github.com/epaxos/epaxos/internal/steps
             - github.com/epaxos/epaxos/internal/wire
+            - github.com/epaxos/epaxos/storage$ # only interfaces, such as the Reader of execution/state
         no-users: # agreement and ordering never schedule by user
           files: ["${base-path}/epaxos/**", "${base-path}/deps/**", "${base-path}/execution/graph/**"]
           deny:

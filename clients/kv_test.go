@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // kvProposer is a key-value machine without replication.
@@ -24,14 +25,9 @@ type kvProposer struct {
 	state *state.State
 }
 
-func newKVProposer() *kvProposer { return &kvProposer{state: state.New(emptyStore{})} }
-
-// emptyStore is an empty disk.
-type emptyStore struct{}
-
-func (emptyStore) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
-
-func (emptyStore) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
+func newKVProposer() *kvProposer {
+	return &kvProposer{state: state.New(memstore.New(memstore.Options{}))}
+}
 
 func (p *kvProposer) Propose(request gateway.Request, done func(wire.ClientResponse)) {
 	footprint, err := kv.Machine{}.Footprint(request.Payload)

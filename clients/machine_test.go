@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // machine is a model of a cluster: a state machine that executes one request after the other. The replicas of a test
@@ -25,7 +26,7 @@ type machine struct {
 func newMachine() *machine { return newMachineInLineage(0) }
 
 func newMachineInLineage(lineage epaxos.LineageID) *machine {
-	m := &machine{state: state.New(emptyStore{}), lineageID: lineage}
+	m := &machine{state: state.New(memstore.New(memstore.Options{})), lineageID: lineage}
 	m.state.SetLineage(lineage)
 	return m
 }

@@ -80,7 +80,7 @@ func (wr *watchReplica) Event(c *execution.Change) (execution.Event, bool, error
 }
 
 func (wr *watchReplica) Scan(from, to string, visit func(key string, value []byte) bool) (string, error) {
-	return "", wr.cluster.machine.state.Scan(epaxos.SpaceState, from, to, visit)
+	return wr.cluster.machine.state.Scan(state.Scan{Space: epaxos.SpaceState, From: from, To: to}, visit)
 }
 
 func (wr *watchReplica) Visibility(string) (*state.Visibility, error) { return nil, nil }

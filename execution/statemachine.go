@@ -156,6 +156,12 @@ const (
 	LeaseFull
 )
 
+// Range selects the keys in [From, To) for View.ScanRange, in ascending order. If To is empty, there is no upper bound.
+type Range struct {
+	From, To  string
+	HeadsOnly bool // read at most the first HeadBytes of each value; values then do not count towards the budget
+}
+
 // View is the state that can be read and changed by a request. It includes the writes of all earlier requests. It is
 // only valid during the call to Apply. The following accesses are errors: a key outside of the footprint, a write if
 // the mode is Read, and anything except Merge if the mode is Add. They end Apply with a panic, and the request
@@ -178,12 +184,11 @@ type View interface {
 	// receives. Tombstones are collected later. The greatest of them then stands for all keys without a value, including
 	// those that never existed.
 	DeleteWithTombstone(key string, tombstone []byte)
-	// Scan visits the keys in [from, to) in ascending order, until visit returns false. If to is empty, there is no
-	// upper bound. The footprint must contain a single range that includes all of [from, to). Values are only valid
-	// during the call to visit, which must not use the view.
+	// ScanRange visits the keys of a range, until visit returns false. The footprint must contain a single range that
+	// includes all of it. Values are only valid during the call to visit, which must not use the view.
+	ScanRange(r Range, visit func(key string, value []byte) bool)
+	// Scan is short for ScanRange(Range{From: from, To: to}, visit).
 	Scan(from, to string, visit func(key string, value []byte) bool)
-	// ScanHeads is like Scan, but reads at most the first HeadBytes of each value.
-	ScanHeads(from, to string, visit func(key string, head []byte) bool)
 	// ScanIndex visits the entries of an Indexer that have the Prefix of from, in their order and beginning at from,
 	// until visit returns false. The footprint must contain a single range with all keys that have this prefix.
 	ScanIndex(from IndexEntry, visit func(IndexEntry) bool)

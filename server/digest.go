@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // A hash of the whole state, with which a test can check that replicas are equal. Unlike the checksum that voters
@@ -37,7 +38,7 @@ func (s *Server) Digest() (Digest, error) {
 			hash.Write(length[:])
 			hash.Write(b)
 		}
-		err = l.store.Scan(nil, nil, func(key, value []byte) error {
+		err = storage.ScanValues(l.store, nil, nil, func(key, value []byte) error {
 			add(key)
 			add(value)
 			return nil

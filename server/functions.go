@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/replica/calls"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // The function of an application's command may be slow, or never return. So it runs in a worker goroutine, and the
@@ -158,7 +159,7 @@ func (f *slowFunction) noteEnded() {
 
 // read is state.Query for a call, whose function may hang. The node does not know of it, so the deadline is here.
 func (r *functionRunner) read(
-	saved state.Reader, unsaved state.Unsaved, m *state.Machine, req *request,
+	saved storage.Reader, unsaved state.Unsaved, m *state.Machine, req *request,
 ) ([]byte, error) {
 	query := state.ForecastOf(saved, unsaved, m, req.Footprint, r.NewMutex())
 	defer query.Close()

@@ -184,7 +184,7 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 	l.charge(req.ticket.User, l.stopwatch()-began)
 }
 
-func (l *loop) readFrom(saved state.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
+func (l *loop) readFrom(saved storage.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
 	if req.isSnapshotPart {
 		return l.readSnapshotPart(saved, req.Payload)
 	}

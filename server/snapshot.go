@@ -7,14 +7,16 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
-// Snapshots and the parts of backups (rules Q5 and Q6).
+// The requests that name a snapshot: to keep it longer, and to read a part of it for a backup (rules Q5 and Q6). A
+// backup can be far larger than a response, so a client asks for one part after another, each time with the last key
+// that it has. The replica keeps nothing between two parts.
 
 // parseSnapshotID decodes a snapshot ID and returns the instance that created the snapshot. It fails if the snapshot
 // belongs to another lineage.
@@ -73,7 +75,7 @@ var errPartFull = errors.New("the part is full")
 
 // readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information
 // about the cluster.
-func (l *loop) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
+func (l *loop) readSnapshotPart(state storage.Reader, after []byte) ([]byte, error) {
 	part, bytes := wire.SnapshotPart{Last: true}, 0
 	var from []byte
 	if len(after) > 0 {
@@ -85,7 +87,7 @@ func (l *loop) readSnapshotPart(state state.Reader, after []byte) ([]byte, error
 		}
 		part.Header = &wire.SnapshotHeader{Cluster: l.dir.Identity.Cluster, Members: members}
 	}
-	err := state.Scan(from, nil, func(key, value []byte) error {
+	err := storage.ScanValues(state, from, nil, func(key, value []byte) error {
 		size := len(key) + len(value)
 		if bytes > 0 && bytes+size > snapshotPartBytes {
 			part.Last = false

@@ -7,6 +7,10 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// A long read runs beside the event loop, and competes with it for processors. Go only preempts a goroutine after about
+// 10 ms, which would delay each write by as much. So the read gives up its processor by itself, and on these occasions
+// also finds out whether its client has left.
+
 // yieldingReader reads a state for a long read. It regularly lets other goroutines run, and checks whether it must end.
 type yieldingReader struct {
 	storage.Snapshot
@@ -22,11 +26,7 @@ type yieldingReader struct {
 }
 
 func newYieldingReader(snapshot storage.Snapshot, check func() error) *yieldingReader {
-	r := &yieldingReader{Snapshot: snapshot, check: check, gosched: runtime.Gosched, resumedAt: time.Now()}
-	if s, ok := snapshot.(storage.YieldingSnapshot); ok {
-		s.SetYield(r.yield)
-	}
-	return r
+	return &yieldingReader{Snapshot: snapshot, check: check, gosched: runtime.Gosched, resumedAt: time.Now()}
 }
 
 // findPauses makes the time of the read exclude its pauses. The same goroutine must read, and call finish.
@@ -88,7 +88,7 @@ func (r *yieldingReader) beginKey() error {
 	return r.yield()
 }
 
-// Head implements storage.HeadReader. Every read of a key begins with it.
+// Head implements storage.Reader. Every read of a key begins with it.
 func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
 	if err := r.beginKey(); err != nil {
 		return nil, 0, false, err
@@ -98,30 +98,17 @@ func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, er
 	return head, size, found, err
 }
 
-// Scan implements state.Reader.
-func (r *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
+// Scan implements storage.Reader. It also yields while the store skips deleted keys.
+func (r *yieldingReader) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
 	if err := r.beginKey(); err != nil {
-		return err
+		return storage.ScanResult{}, err
 	}
-	return r.Snapshot.Scan(from, to, func(key, value []byte) error {
+	scan.Yield = r.yield
+	return r.Snapshot.Scan(scan, func(e storage.Entry) error {
 		if err := r.beginKey(); err != nil {
 			return err
 		}
-		r.keysLeft -= (len(key) + len(value)) / bytesPerKey
-		return visit(key, value)
-	})
-}
-
-// ScanHeads implements storage.HeadReader.
-func (r *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	if err := r.beginKey(); err != nil {
-		return err
-	}
-	return r.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		if err := r.beginKey(); err != nil {
-			return err
-		}
-		r.keysLeft -= (len(key) + size) / bytesPerKey
-		return visit(key, head, size, load)
+		r.keysLeft -= (len(e.Key) + e.Size) / bytesPerKey
+		return visit(e)
 	})
 }

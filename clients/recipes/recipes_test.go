@@ -14,6 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -626,7 +627,7 @@ func TestNamesUsedOnceLeaveNoKeys(t *testing.T) {
 		saved := 0
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		err := s.node.State().Scan(epaxos.SpaceState, "", "", func(string, []byte) bool { saved++; return true })
+		_, err := s.node.State().Scan(state.Scan{Space: epaxos.SpaceState}, func(string, []byte) bool { saved++; return true })
 		if err != nil || saved > 32 {
 			t.Errorf("%d keys are saved: %v", saved, err)
 		}

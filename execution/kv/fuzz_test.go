@@ -8,6 +8,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
@@ -76,7 +77,7 @@ func FuzzKV(f *testing.F) {
 		}
 		var before [][]byte
 		for range 2 {
-			st := state.New(emptyReader{})
+			st := state.New(memstore.New(memstore.Options{}))
 			var results [][]byte
 			for _, request := range command.Requests {
 				result, err := st.Run(state.NewMachine(kv.Machine{}), command.Footprint, request.Payload)
@@ -95,10 +96,3 @@ func FuzzKV(f *testing.F) {
 		}
 	})
 }
-
-// emptyReader is a saved state without any keys.
-type emptyReader struct{}
-
-func (emptyReader) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
-
-func (emptyReader) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }

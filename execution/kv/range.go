@@ -1,12 +1,12 @@
 package kv
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -28,14 +28,10 @@ const (
 // copyBufferBytes is how much memory we allocate at once for copies of keys and values.
 const copyBufferBytes = 32 << 10
 
-// scan visits the keys in [from, end) in ascending order, until visit returns false. If the request has read too many
-// keys, the next key is returned. Otherwise, scan returns nil. The values are incomplete unless values is set.
-func (e *executor) scan(from, end []byte, values bool, visit func(key string, rec keyState) bool) (next []byte) {
-	scan := e.view.ScanHeads
-	if values {
-		scan = e.view.Scan
-	}
-	scan(string(from), string(end), func(key string, saved []byte) bool {
+// scan visits the keys of a range, until visit returns false. If the request has read too many keys, the next key is
+// returned. Otherwise, scan returns nil.
+func (e *executor) scan(r execution.Range, visit func(key string, rec keyState) bool) (next []byte) {
+	e.view.ScanRange(r, func(key string, saved []byte) bool {
 		if e.scanKeysLeft == 0 {
 			next = []byte(key)
 			return false
@@ -51,6 +47,12 @@ func (e *executor) scan(from, end []byte, values bool, visit func(key string, re
 	return next
 }
 
+// rangeOf returns the keys that an operation scans.
+func rangeOf(op *wire.Op) execution.Range {
+	needsValues := op.Kind == wire.OpRange && op.Options == 0
+	return execution.Range{From: string(op.Key), To: string(op.End), HeadsOnly: !needsValues}
+}
+
 func (e *executor) countScannedKey(key string) {
 	e.scanKeysLeft = max(0, e.scanKeysLeft-1-len(key)/scanKeyBytes)
 }
@@ -58,10 +60,10 @@ func (e *executor) countScannedKey(key string) {
 // scanFolders is like scan for the range of op, but only visits the first key of each folder. What it returns is never
 // inside a folder that it has visited.
 func (e *executor) scanFolders(op *wire.Op, visit func(key string, rec keyState) bool) (next []byte) {
-	for from := op.Key; ; {
+	for r := rangeOf(op); ; {
 		folder, steps := "", 0
 		inFolder := func(key string) bool { return folder != "" && strings.HasPrefix(key, folder) }
-		next = e.scan(from, op.End, op.Options == 0, func(key string, rec keyState) bool {
+		next = e.scan(r, func(key string, rec keyState) bool {
 			if inFolder(key) {
 				steps++
 				return steps < folderStepsMax
@@ -72,13 +74,13 @@ func (e *executor) scanFolders(op *wire.Op, visit func(key string, rec keyState)
 		if steps < folderStepsMax && !inFolder(string(next)) {
 			return next
 		}
-		from = []byte(wire.PrefixEnd(folder))
-		if len(from) == 0 || len(op.End) > 0 && bytes.Compare(from, op.End) >= 0 {
+		r.From = wire.PrefixEnd(folder)
+		if r.From == "" || r.To != "" && r.From >= r.To {
 			return nil
 		}
 		e.scanKeysLeft = max(0, e.scanKeysLeft-seekKeys)
 		if e.scanKeysLeft == 0 {
-			return from
+			return []byte(r.From)
 		}
 	}
 }
@@ -160,7 +162,7 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 	}
 	var deletions []deletion
 	var firstOmitted []byte
-	next := e.scan(op.Key, op.End, false, func(key string, rec keyState) bool {
+	next := e.scan(rangeOf(op), func(key string, rec keyState) bool {
 		size := 2*len(key) + deleteOverheadBytes
 		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.grownBytes+size > wire.GrowthBytesMax {
 			firstOmitted = []byte(key)
@@ -183,7 +185,8 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 // evaluateCount compares the number of keys in a range. It stops as soon as the result is certain.
 func (e *executor) evaluateCount(c *wire.Compare) (holds, known bool) {
 	var count uint64
-	next := e.scan(c.Key, c.End, false, func(string, keyState) bool {
+	keys := execution.Range{From: string(c.Key), To: string(c.End), HeadsOnly: true}
+	next := e.scan(keys, func(string, keyState) bool {
 		count++
 		return count <= c.Version
 	})

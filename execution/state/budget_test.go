@@ -30,9 +30,11 @@ func (c *countingStore) Get(key []byte) ([]byte, bool, error) {
 	return c.Store.Get(key)
 }
 
-func (c *countingStore) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	return c.Store.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		return visit(key, head, size, func() ([]byte, error) { c.loadCount++; return load() })
+func (c *countingStore) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
+	return c.Store.Scan(scan, func(e storage.Entry) error {
+		load := e.Load
+		e.Load = func() ([]byte, error) { c.loadCount++; return load() }
+		return visit(e)
 	})
 }
 

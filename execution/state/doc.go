@@ -11,6 +11,6 @@
 //   - A request only accesses keys in the footprint of its command. Otherwise it fails, and is undone.
 //   - Reads see all earlier writes, whether they are saved or not.
 //
-// This package does not use clocks, goroutines, locks or I/O. It reads the store through Reader, and the caller must
-// save the writes.
+// This package does not use clocks, goroutines, locks or I/O. It reads the store through storage.Reader, and the caller
+// must save the writes.
 package state

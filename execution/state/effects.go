@@ -8,8 +8,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// All replicas check and apply what the function of a call has done at its leader (rule Y5 of
-// docs/internals/protocol). None of this uses code of the application.
+// How all replicas execute a call. Only its leader has run the function, and has recorded its reads and writes as
+// steps. Each replica takes these steps again. If they return what the leader has seen, the writes stay. Otherwise,
+// they are undone, and the leader tries again (rule Y5 of docs/internals/protocol). None of this uses code of the
+// application, so no function can make replicas differ.
 
 // executeEffects is executeIfPermitted for a call from format level 3 on. The rights are those for its steps: the
 // replica that has accepted the call has checked those for all its keys.

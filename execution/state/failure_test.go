@@ -79,11 +79,11 @@ func TestBugOfTheMachineFailsOneRequest(t *testing.T) {
 
 type panickingStore struct{ *fakeStore }
 
-func (s panickingStore) Get(key []byte) ([]byte, bool, error) {
+func (s panickingStore) Head(key []byte) ([]byte, int, bool, error) {
 	if string(key[1:]) == "bad" {
 		panic("in the store")
 	}
-	return s.fakeStore.Get(key)
+	return s.fakeStore.Head(key)
 }
 
 // Other replicas may execute these requests, so this one must not go on without them.

@@ -7,7 +7,12 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
+
+// What the leader of a call expects the state to be when the call is executed. Only the leader runs the function, and
+// it cannot wait for the requests before the call without losing a round trip. So it executes them in advance, on a
+// second State that reads through to the applied one.
 
 // Forecast is the applied state together with requests that are not executed yet. The leader of a call runs its
 // function on it (rule Y6 of docs/internals/protocol). It is never saved, and a wrong one only costs another attempt.
@@ -29,7 +34,7 @@ type Mutex interface {
 // Forecast returns a forecast without requests.
 func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 	f := &Forecast{machine: m, base: baseReader{mu: mu, state: s}}
-	f.state = newState(&f.base)
+	f.state = New(&f.base)
 	f.state.LimitCache(0)
 	f.state.budgets = s.budgets
 	f.state.format = s.format
@@ -38,7 +43,7 @@ func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 }
 
 // ForecastOf returns a forecast for an immutable state, as Query takes it.
-func ForecastOf(saved Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, mu Mutex) *Forecast {
+func ForecastOf(saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, mu Mutex) *Forecast {
 	return stateOf(saved, unsaved, footprint).Forecast(m, mu)
 }
 
@@ -91,7 +96,7 @@ func (f *Forecast) Run(r *epaxos.Request, footprint epaxos.Footprint, budget int
 
 // Detach lets the forecast read a copy of the applied state from now on. pin returns that copy, as for Query. The
 // applied state may be used by pin, and again after it. After an error, the forecast is closed.
-func (f *Forecast) Detach(footprint epaxos.Footprint, pin func() (Reader, Unsaved, error)) error {
+func (f *Forecast) Detach(footprint epaxos.Footprint, pin func() (storage.Reader, Unsaved, error)) error {
 	f.base.mu.Lock()
 	defer f.base.mu.Unlock()
 	f.base.state = nil
@@ -111,7 +116,7 @@ func (f *Forecast) Close() {
 
 var errForecastClosed = errors.New("the replica has stopped waiting for the function")
 
-// baseReader is a headReader for the state below a forecast.
+// baseReader is a storage.Reader for the state below a forecast.
 type baseReader struct {
 	mu    Mutex
 	state *State // nil after Close
@@ -147,15 +152,17 @@ func (r *baseReader) Head(key []byte) (head []byte, size int, found bool, err er
 	return head, size, found, err
 }
 
-// ScanHeads only scans one space, as State does. So the end is either in that space, or the beginning of the next.
-func (r *baseReader) ScanHeads(from, to []byte, visit headVisitor) error {
-	return r.use(func(s *State) (err error) {
-		key := []byte{from[0]}
-		scanErr := s.scanHeads(epaxos.Space(from[0]), string(from[1:]), string(to[1:]), func(e scanEntry) bool {
+// Scan only scans one space, as State does. The state below counts the entries as its own work.
+func (r *baseReader) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
+	err = r.use(func(s *State) error {
+		var visitErr, scanErr error
+		key := []byte{scan.From[0]}
+		result.Rest, scanErr = s.scanMerged(scan, func(e scanEntry) bool {
 			key = append(key[:1], e.key...)
-			err = visit(key, e.head, e.valueSize, e.load)
-			return err == nil
+			visitErr = visit(storage.Entry{Key: key, Head: e.head, Size: e.valueSize, Load: e.load})
+			return visitErr == nil
 		})
-		return cmp.Or(scanErr, err)
+		return cmp.Or(scanErr, visitErr)
 	})
+	return result, err
 }

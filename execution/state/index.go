@@ -86,7 +86,8 @@ func (v *view) ScanIndex(from execution.IndexEntry, visit func(execution.IndexEn
 		return
 	}
 	ownValue := string(indexValue(prefix))
-	v.scanSpace(epaxos.SpaceIndex, indexKey(from), prefix+"\x01", func(e scanEntry) bool {
+	entries := Scan{Space: epaxos.SpaceIndex, From: indexKey(from), To: prefix + "\x01"}
+	v.scanWithinBudget(entries, func(e scanEntry) bool {
 		if string(e.head) != ownValue {
 			return true
 		}

@@ -122,7 +122,8 @@ func isSwept(sweep *wire.Sweep, record []byte) bool {
 func (s *State) PlanSweep(sweep *wire.Sweep) (deletes bool, err error) {
 	from, end := sweepRange(sweep)
 	seen, next := 0, ""
-	rest, err := s.scanHeadsPart(epaxos.SpaceSession, from, end, new(skipsPerPart), func(e scanEntry) bool {
+	records := Scan{Space: epaxos.SpaceSession, From: from, To: end, InParts: true}
+	rest, err := s.scanEntries(records, func(e scanEntry) bool {
 		seen++
 		if seen > sweepRecordsMax {
 			next = e.key
@@ -151,7 +152,7 @@ func (s *State) Sweep(sweep *wire.Sweep, deleted func(key string, valueBytes int
 	}
 	var keys []string
 	from, end := sweepRange(sweep)
-	err = s.scanHeads(epaxos.SpaceSession, from, end, func(e scanEntry) bool {
+	_, err = s.scanEntries(Scan{Space: epaxos.SpaceSession, From: from, To: end}, func(e scanEntry) bool {
 		if isSwept(sweep, e.head) {
 			keys = append(keys, e.key)
 			deleted(e.key, e.valueSize)

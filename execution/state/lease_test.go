@@ -16,6 +16,8 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 func (s *sessionTest) do(op wire.Op) wire.Result {
@@ -67,29 +69,31 @@ func (s *sessionTest) attachedKeys(lease epaxos.SessionID) []string {
 // storedKeys returns all keys that the state has for a session.
 func (s *sessionTest) storedKeys(id epaxos.SessionID) (keys []string) {
 	s.t.Helper()
-	require.NoError(s.t, s.state.Scan(epaxos.SpaceSession, id.Key(), wire.PrefixEnd(id.Key()), func(key string, _ []byte) bool {
+	scan := state.Scan{Space: epaxos.SpaceSession, From: id.Key(), To: wire.PrefixEnd(id.Key())}
+	_, err := s.state.Scan(scan, func(key string, _ []byte) bool {
 		keys = append(keys, key)
 		return true
-	}))
+	})
+	require.NoError(s.t, err)
 	return keys
 }
 
 // scanRecorder is an empty store that records the range of the last scan, without its space.
 type scanRecorder struct {
-	emptyReader
+	storage.Reader
 	from, to string
 }
 
-func (r *scanRecorder) Scan(from, to []byte, _ func(key, value []byte) error) error {
+func (r *scanRecorder) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
 	if r.from == "" { // a scan may continue after unsaved writes
-		r.from, r.to = string(from[1:]), string(to[1:])
+		r.from, r.to = string(scan.From[1:]), string(scan.To[1:])
 	}
-	return nil
+	return r.Reader.Scan(scan, visit)
 }
 
 // Rule T2. A store must skip all keys that a range has ever had, until it compacts them.
 func TestListOfALeaseLeavesItsDeletedEntriesBehind(t *testing.T) {
-	store, written := &scanRecorder{}, map[string]bool{}
+	store, written := &scanRecorder{Reader: memstore.New(memstore.Options{})}, map[string]bool{}
 	s := &sessionTest{t: t, state: state.New(store)}
 	lease, kept := s.grantLease(), []string{"a", "z"}
 	for round := range 1100 { // until the last byte of the generation has overflowed

@@ -59,7 +59,7 @@ func (s *State) Purge(
 // nextKeys returns as many keys of a range as one step may examine, and the position after them if there are more.
 func (p *purgeStep) nextKeys(space epaxos.Space, from, end string) (keys []string, next []byte, err error) {
 	size := 0
-	err = p.scanHeads(space, from, end, func(e scanEntry) bool {
+	_, err = p.scanEntries(Scan{Space: space, From: from, To: end}, func(e scanEntry) bool {
 		if len(keys) == purgeEntriesMax || size >= purgeBytesMax {
 			next = append([]byte{byte(space)}, e.key...)
 			return false

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // A long read must not hold up the event loop, so it runs in another goroutine. That needs a state that does not
@@ -68,13 +69,13 @@ func (u Unsaved) Bytes() (bytes int) {
 // machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax, and
 // a *Failure if it fails.
 func Query(
-	saved Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, payload []byte,
+	saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, payload []byte,
 ) (result []byte, err error) {
 	return stateOf(saved, unsaved, footprint).Run(m, footprint, payload)
 }
 
 // stateOf returns a state in which a footprint can be read.
-func stateOf(saved Reader, unsaved Unsaved, footprint epaxos.Footprint) *State {
+func stateOf(saved storage.Reader, unsaved Unsaved, footprint epaxos.Footprint) *State {
 	s := New(saved)
 	s.LimitCache(0) // several queries run at a time
 	for i, used := range unsaved.usedBy(footprint) {

@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -28,15 +29,7 @@ type sessionTest struct {
 }
 
 func newSessionTest(t *testing.T) *sessionTest {
-	return &sessionTest{t: t, state: state.New(emptyReader{})}
-}
-
-// emptyReader is an empty store.
-type emptyReader struct{}
-
-func (emptyReader) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
-func (emptyReader) Scan(_, _ []byte, _ func(key, value []byte) error) error {
-	return nil
+	return &sessionTest{t: t, state: state.New(memstore.New(memstore.Options{}))}
 }
 
 func (s *sessionTest) execute(id epaxos.InstanceID, command *epaxos.Command) state.Result {
@@ -316,7 +309,7 @@ func TestSessionsHoldNoKeys(t *testing.T) {
 
 // The footprint of a command can have more keys than its only request, see takeUnfinished in package epaxos.
 func TestOnlyTheKeysOfTheRequestNeedRights(t *testing.T) {
-	s := state.New(emptyReader{})
+	s := state.New(memstore.New(memstore.Options{}))
 	_, err := s.SetUser(epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}, &wire.User{Name: "eve", Write: []string{"e/"}})
 	require.NoError(t, err)
 	footprint := epaxos.Footprint{{Mode: epaxos.Write, Key: "a"}, {Mode: epaxos.Write, Key: "e/1"}}
@@ -333,7 +326,7 @@ func TestOnlyTheKeysOfTheRequestNeedRights(t *testing.T) {
 // TestRequestsUseCurrentRights changes rights, and checks that each request is executed with the rights at its
 // position.
 func TestRequestsUseCurrentRights(t *testing.T) {
-	s := state.New(emptyReader{})
+	s := state.New(memstore.New(memstore.Options{}))
 	put := func(user, key string) state.Status {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("x")})
 		footprint, err := kv.Machine{}.Footprint(payload)

@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/storage"
 )
 
 type fakeStore struct {
@@ -29,26 +30,31 @@ func (m *fakeStore) Get(key []byte) ([]byte, bool, error) {
 	return []byte(value), found, m.err
 }
 
-func (m *fakeStore) Scan(from, to []byte, visit func(key, value []byte) error) error {
+func (m *fakeStore) Head(key []byte) ([]byte, int, bool, error) {
+	value, found, err := m.Get(key)
+	return value, len(value), found, err
+}
+
+func (m *fakeStore) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
 	if m.err != nil {
-		return m.err
+		return result, m.err
 	}
 	var keys []string
 	for key := range m.values {
-		if key >= string(from) && (to == nil || key < string(to)) {
+		if key >= string(scan.From) && key < string(scan.To) {
 			keys = append(keys, key)
 		}
 	}
 	slices.Sort(keys)
 	for _, key := range keys {
 		k, v := []byte(key), []byte(m.values[key])
-		if err := visit(k, v); err != nil {
-			return err
+		if err := visit(storage.Entry{Key: k, Head: v, Size: len(v)}); err != nil {
+			return result, err
 		}
 		clear(k) // the slices are only valid during the call
 		clear(v)
 	}
-	return nil
+	return result, nil
 }
 
 func (m *fakeStore) save(writes []Write) {
@@ -421,7 +427,7 @@ func TestScanIncludesUnsavedWrites(t *testing.T) {
 		to := rapid.SampledFrom(append(keys, "")).Draw(t, "to")
 		enough := rapid.IntRange(1, len(keys)).Draw(t, "enough")
 		var got, want []string
-		err := s.Scan(epaxos.SpaceState, from, to, func(key string, value []byte) bool {
+		_, err := s.Scan(Scan{Space: epaxos.SpaceState, From: from, To: to}, func(key string, value []byte) bool {
 			got = append(got, fmt.Sprintf("%x=%x", key, value))
 			return len(got) < enough
 		})
@@ -477,22 +483,16 @@ func (nonMerger) Apply(view execution.View, _ []byte) ([]byte, error) {
 }
 
 // skippingStore is a store in which each scan skips many deleted keys.
-type skippingStore struct {
-	wholeValueReader
-	entries uint64
-}
+type skippingStore struct{ storage.Reader }
 
-func (s *skippingStore) ScanHeads(from, to []byte, visit headVisitor) error {
-	s.entries += 1000
-	return s.wholeValueReader.ScanHeads(from, to, visit)
+func (skippingStore) Scan(storage.Scan, storage.Visitor) (storage.ScanResult, error) {
+	return storage.ScanResult{EntryCount: 1000}, nil
 }
-
-func (s *skippingStore) ScannedEntries() uint64 { return s.entries }
 
 func TestDeletedKeysCountAsWork(t *testing.T) {
-	s := New(&skippingStore{wholeValueReader: wholeValueReader{newFakeStore()}})
+	s := New(skippingStore{newFakeStore()})
 	for range 2 {
-		require.NoError(t, s.Scan(epaxos.SpaceState, "", "", func(string, []byte) bool { return true }))
+		scanKeys(t, s, "", "", 1)
 	}
 	require.EqualValues(t, 2*(scanWork+1000), s.Work())
 }

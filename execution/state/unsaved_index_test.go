@@ -10,14 +10,16 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // scanKeys returns at most limit keys of a range.
 func scanKeys(t require.TestingT, s *State, from, to string, limit int) (keys []string) {
-	require.NoError(t, s.Scan(epaxos.SpaceState, from, to, func(key string, _ []byte) bool {
+	_, err := s.Scan(Scan{Space: epaxos.SpaceState, From: from, To: to}, func(key string, _ []byte) bool {
 		keys = append(keys, key)
 		return len(keys) < limit
-	}))
+	})
+	require.NoError(t, err)
 	return keys
 }
 
@@ -139,31 +141,31 @@ func TestScansSkipShortRunsOfUnsavedDeletes(t *testing.T) {
 
 // countingStore counts the keys that its scans visit.
 type countingStore struct {
-	Reader
+	storage.Reader
 	visited int
 }
 
-func (s *countingStore) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	return s.Reader.Scan(from, to, func(key, value []byte) error {
+func (s *countingStore) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
+	return s.Reader.Scan(scan, func(e storage.Entry) error {
 		s.visited++
-		return visit(key, value)
+		return visit(e)
 	})
 }
 
-// stoppingStore ends each scan in parts at the key "m", as if it had passed too many deleted keys.
-type stoppingStore struct{ wholeValueReader }
+// stoppingStore ends each scan at the key "m", as if it had passed too many deleted keys.
+type stoppingStore struct{ storage.Reader }
 
-func (stoppingStore) ScanHeadsPart(_, _ []byte, _ *int, _ headVisitor) ([]byte, error) {
-	return []byte{byte(epaxos.SpaceState), 'm'}, nil
+func (stoppingStore) Scan(storage.Scan, storage.Visitor) (storage.ScanResult, error) {
+	return storage.ScanResult{Rest: []byte{byte(epaxos.SpaceState), 'm'}}, nil
 }
 
 // Rule X14.
 func TestStoppedScanHasTheUnsavedKeysBeforeItsRest(t *testing.T) {
-	s := New(stoppingStore{wholeValueReader{newFakeStore()}})
+	s := New(stoppingStore{newFakeStore()})
 	s.Put(epaxos.SpaceState, "a", nil)
 	s.Put(epaxos.SpaceState, "z", nil)
 	var keys []string
-	rest, err := s.ScanPart(epaxos.SpaceState, "", "", func(key string, _ []byte) bool {
+	rest, err := s.Scan(Scan{Space: epaxos.SpaceState, InParts: true}, func(key string, _ []byte) bool {
 		keys = append(keys, key)
 		return true
 	})

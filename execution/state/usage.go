@@ -99,14 +99,14 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 // measurePrefix extends a counter until it is complete, Work reaches a limit, or the scan is interrupted.
 func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
 	p.complete = true
-	rest, err := s.scanHeadsPart(p.space, p.nextKey, wire.PrefixEnd(p.prefix), new(skipsPerPart),
-		func(e scanEntry) bool {
-			p.size += storedSize(p.space, e.key, e.valueSize, true)
-			if s.work >= workLimit {
-				p.nextKey, p.complete = e.key+"\x00", false
-			}
-			return p.complete
-		})
+	uncounted := Scan{Space: p.space, From: p.nextKey, To: wire.PrefixEnd(p.prefix), InParts: true}
+	rest, err := s.scanEntries(uncounted, func(e scanEntry) bool {
+		p.size += storedSize(p.space, e.key, e.valueSize, true)
+		if s.work >= workLimit {
+			p.nextKey, p.complete = e.key+"\x00", false
+		}
+		return p.complete
+	})
 	if rest != "" {
 		p.nextKey, p.complete = rest, false
 	}

@@ -10,16 +10,12 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
-
-type emptyReader struct{}
-
-func (emptyReader) Get([]byte) ([]byte, bool, error)                  { return nil, false, nil }
-func (emptyReader) Scan(_, _ []byte, _ func(_, _ []byte) error) error { return nil }
 
 // The usage must be exact even if keys change before, behind and at the position that the measurement has reached.
 func TestUsageIsExact(t *testing.T) {
-	s, random := New(emptyReader{}), rand.New(rand.NewPCG(1, 1))
+	s, random := New(memstore.New(memstore.Options{})), rand.New(rand.NewPCG(1, 1))
 	sizes, want := map[string]int64{}, int64(0)
 	for step := range 2000 {
 		key, value, put := fmt.Sprint(random.IntN(400)), make([]byte, random.IntN(100)), random.IntN(3) > 0
@@ -44,7 +40,7 @@ func TestUsageIsExact(t *testing.T) {
 }
 
 func TestTombstoneUsageIsExact(t *testing.T) {
-	s, random := New(emptyReader{}), rand.New(rand.NewPCG(1, 1))
+	s, random := New(memstore.New(memstore.Options{})), rand.New(rand.NewPCG(1, 1))
 	for step := range 4000 {
 		key, version := fmt.Sprintf("%d%0*d", random.IntN(3), 60*random.IntN(4), random.IntN(40)), fmt.Appendf(nil, "%04d", step)
 		s.beginUndo()
@@ -67,10 +63,11 @@ func TestTombstoneUsageIsExact(t *testing.T) {
 		require.NoError(t, err)
 	}
 	var want uint64
-	require.NoError(t, s.Scan(epaxos.SpaceTombstones, "1", "2", func(key string, _ []byte) bool {
+	_, err := s.Scan(Scan{Space: epaxos.SpaceTombstones, From: "1", To: "2"}, func(key string, _ []byte) bool {
 		want += TombstoneWeight(key)
 		return true
-	}))
+	})
+	require.NoError(t, err)
 	require.NotZero(t, want)
 	require.Equal(t, want, s.TombstoneUsage("u"))
 }

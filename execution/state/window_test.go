@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 type mapStore map[string][]byte
@@ -22,20 +23,25 @@ func (s mapStore) Get(key []byte) ([]byte, bool, error) {
 	return bytes.Clone(value), found, nil
 }
 
-func (s mapStore) Scan(from, to []byte, visit func(key, value []byte) error) error {
+func (s mapStore) Head(key []byte) ([]byte, int, bool, error) {
+	value, found, err := s.Get(key)
+	return value, len(value), found, err
+}
+
+func (s mapStore) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
 	var keys []string
 	for key := range s {
-		if key >= string(from) && (to == nil || key < string(to)) {
+		if key >= string(scan.From) && key < string(scan.To) {
 			keys = append(keys, key)
 		}
 	}
 	slices.Sort(keys)
 	for _, key := range keys {
-		if err := visit([]byte(key), s[key]); err != nil {
-			return err
+		if err := visit(storage.Entry{Key: []byte(key), Head: s[key], Size: len(s[key])}); err != nil {
+			return result, err
 		}
 	}
-	return nil
+	return result, nil
 }
 
 // saveWrites saves the pending writes of a state.

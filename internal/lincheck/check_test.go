@@ -39,8 +39,12 @@ func (s store) DeleteWithTombstone(key string, value []byte) {
 }
 
 func (s store) Scan(from, to string, visit func(key string, value []byte) bool) {
+	s.ScanRange(execution.Range{From: from, To: to}, visit)
+}
+
+func (s store) ScanRange(r execution.Range, visit func(key string, value []byte) bool) {
 	for _, key := range slices.Sorted(maps.Keys(s)) {
-		if key < tombstonePrefix && inRange(key, []byte(from), []byte(to)) && !visit(key, s[key]) {
+		if key < tombstonePrefix && inRange(key, []byte(r.From), []byte(r.To)) && !visit(key, s[key]) {
 			return
 		}
 	}
@@ -51,9 +55,8 @@ func (s store) Head(key string) ([]byte, int, bool) {
 	return value, len(value), found
 }
 
-func (s store) ScanHeads(from, to string, visit func(string, []byte) bool) { s.Scan(from, to, visit) }
-func (s store) RequestTime() time.Duration                                 { return 0 }
-func (s store) Remaining() int                                             { return execution.RequestBytesMax }
+func (s store) RequestTime() time.Duration { return 0 }
+func (s store) Remaining() int             { return execution.RequestBytesMax }
 
 func (s store) Merge(key string, operand []byte) bool {
 	value, found := s.Get(key)

@@ -131,11 +131,11 @@ func (s *nullStore) Get(key []byte) ([]byte, bool, error) {
 	return value, found, nil
 }
 
-func (s *nullStore) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
+func (s *nullStore) Scan(storage.Scan, storage.Visitor) (storage.ScanResult, error) {
+	return storage.ScanResult{}, nil
+}
 
 func (s *nullStore) Groups(func(uint64, []byte) error) error { return nil }
-
-func (s *nullStore) ScanHeads([]byte, []byte, storage.HeadVisitor) error { return nil }
 
 func (s *nullStore) Head(key []byte) ([]byte, int, bool, error) {
 	value, found := s.state[string(key)]

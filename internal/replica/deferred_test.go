@@ -294,11 +294,12 @@ type stuckScanStore struct {
 	prefix string       // of the keys at which they begin
 }
 
-func (s *stuckScanStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
-	if s.stuck && from[0] == byte(s.space) && strings.HasPrefix(string(from[1:]), s.prefix) {
-		return append(slices.Clone(from), 0), nil
+func (s *stuckScanStore) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
+	from := scan.From
+	if s.stuck && scan.SkipsLeft != nil && from[0] == byte(s.space) && strings.HasPrefix(string(from[1:]), s.prefix) {
+		return storage.ScanResult{Rest: append(slices.Clone(from), 0)}, nil
 	}
-	return nil, s.ScanHeads(from, to, visit)
+	return s.Store.Scan(scan, visit)
 }
 
 // Rule X14: a watch gets the state in further pages if its scan skips many deleted keys.
@@ -320,19 +321,19 @@ func TestWatchContinuesALongScanInTheNextPage(t *testing.T) {
 // singleStepStore ends each partial scan after one key, and after an empty part before it.
 type singleStepStore struct{ storage.Store }
 
-func (s singleStepStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) (rest []byte, err error) {
+func (s singleStepStore) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
 	errPartEnds := errors.New("the part ends")
-	err = s.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		if string(key) == string(from) {
-			return visit(key, head, size, load)
+	_, err = s.Store.Scan(scan, func(e storage.Entry) error {
+		if scan.SkipsLeft == nil || string(e.Key) == string(scan.From) {
+			return visit(e)
 		}
-		rest = slices.Clone(key)
+		result.Rest = slices.Clone(e.Key)
 		return errPartEnds
 	})
-	if rest != nil {
+	if result.Rest != nil {
 		err = nil
 	}
-	return rest, err
+	return result, err
 }
 
 // Rule X14: the scans of the service continue where they were interrupted.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
-	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/replica/epochs"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
@@ -103,7 +102,7 @@ func (n *Node) savedMembers() (wire.Members, error) {
 }
 
 // MembersAt returns the members in a saved state, or those of the first epoch if it does not contain any.
-func MembersAt(s state.Reader, first wire.Members) (wire.Members, error) {
+func MembersAt(s storage.Reader, first wire.Members) (wire.Members, error) {
 	return epochs.MembersAt(s, first)
 }
 

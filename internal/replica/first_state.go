@@ -170,7 +170,7 @@ func (r *versionRaiser) raiseStored() error {
 	for _, space := range []epaxos.Space{epaxos.SpaceState, epaxos.SpaceTombstones} {
 		for from := []byte{byte(space)}; from != nil; {
 			var next []byte
-			err := r.store.Scan(from, []byte{byte(space) + 1}, func(key, value []byte) error {
+			err := storage.ScanValues(r.store, from, []byte{byte(space) + 1}, func(key, value []byte) error {
 				if r.bytes >= firstStateBatchBytes {
 					next = bytes.Clone(key)
 					return errFull

@@ -44,7 +44,7 @@ func dumpSnapshot(t *testing.T, past storage.Snapshot) string {
 	t.Helper()
 	defer past.Close()
 	var all strings.Builder
-	err := past.Scan(nil, nil, func(key, value []byte) error {
+	err := storage.ScanValues(past, nil, nil, func(key, value []byte) error {
 		fmt.Fprintf(&all, "%q=%q;", key, value)
 		return nil
 	})

@@ -20,7 +20,8 @@ import (
 // countTombstones counts the tombstones in a replica's state.
 func (c *testCluster) countTombstones(i int) (count int) {
 	c.t.Helper()
-	err := c.nodes[i].State().Scan(epaxos.SpaceTombstones, "\x00", "", func(string, []byte) bool { count++; return true })
+	tombstones := state.Scan{Space: epaxos.SpaceTombstones, From: "\x00"}
+	_, err := c.nodes[i].State().Scan(tombstones, func(string, []byte) bool { count++; return true })
 	require.NoError(c.t, err)
 	return count
 }
@@ -193,21 +194,21 @@ func TestShortKeysDoNotSpeedUpTheCollectionOfLongOnes(t *testing.T) {
 // longRestStore ends each partial scan after its first key, at a position that is longer than any key.
 type longRestStore struct{ storage.Store }
 
-func (s longRestStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) (rest []byte, err error) {
+func (s longRestStore) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
 	errPartEnds := errors.New("the part ends")
-	err = s.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		if err := visit(key, head, size, load); err != nil {
+	_, err = s.Store.Scan(scan, func(e storage.Entry) error {
+		if err := visit(e); err != nil || scan.SkipsLeft == nil {
 			return err
 		}
-		if next := append(slices.Clone(key), make([]byte, wire.KeyMax+1)...); to == nil || string(next) < string(to) {
-			rest = next
+		if next := append(slices.Clone(e.Key), make([]byte, wire.KeyMax+1)...); string(next) < string(scan.To) {
+			result.Rest = next
 		}
 		return errPartEnds
 	})
 	if errors.Is(err, errPartEnds) {
 		err = nil
 	}
-	return rest, err
+	return result, err
 }
 
 // The fillers of diskstore can be longer than the bounds of a command.
@@ -255,14 +256,12 @@ type costlyScanStore struct {
 	scans uint64
 }
 
-func (s *costlyScanStore) ScannedEntries() uint64 { return s.scans * state.TurnWork }
-
-func (s *costlyScanStore) ScanHeadsPart(from, _ []byte, _ *int, _ storage.HeadVisitor) (rest []byte, _ error) {
-	if from[0] != byte(epaxos.SpaceTombstones) {
-		return nil, nil
+func (s *costlyScanStore) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
+	if scan.SkipsLeft == nil || scan.From[0] != byte(epaxos.SpaceTombstones) {
+		return s.Store.Scan(scan, visit)
 	}
 	s.scans++
-	return append(slices.Clone(from), 0), nil
+	return storage.ScanResult{Rest: append(slices.Clone(scan.From), 0), EntryCount: state.TurnWork}, nil
 }
 
 // Deleting one key over and over pays for steps, whatever they cost.

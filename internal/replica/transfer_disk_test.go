@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
@@ -58,7 +59,7 @@ func (d *diskReplica) checkSameStateAs(other int) {
 	}
 	want := dumpStore(d.t, d.stores[other])
 	at := 0
-	err := d.disk.Scan(nil, nil, func(key, value []byte) error {
+	err := storage.ScanValues(d.disk, nil, nil, func(key, value []byte) error {
 		if at >= len(want) || want[at] != fmt.Sprintf("%q=%x", key, value) {
 			return fmt.Errorf("key %d is %q", at, key)
 		}

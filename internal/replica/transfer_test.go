@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
@@ -65,7 +66,7 @@ func (c *testCluster) checkSameState(stores ...int) {
 
 func dumpStore(t *testing.T, s *memstore.Store) (all []string) {
 	t.Helper()
-	err := s.Scan(nil, nil, func(key, value []byte) error {
+	err := storage.ScanValues(s, nil, nil, func(key, value []byte) error {
 		all = append(all, fmt.Sprintf("%q=%x", key, value))
 		return nil
 	})

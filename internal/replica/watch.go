@@ -197,7 +197,8 @@ func (s watchSource) Event(c *execution.Change) (execution.Event, bool, error) {
 }
 
 func (s watchSource) Scan(from, to string, visit func(key string, value []byte) bool) (string, error) {
-	return s.n.state.ScanPart(epaxos.SpaceState, from, to, visit)
+	scan := state.Scan{Space: epaxos.SpaceState, From: from, To: to, InParts: true}
+	return s.n.state.Scan(scan, visit)
 }
 
 func (s watchSource) Visibility(user string) (*state.Visibility, error) {

@@ -10,6 +10,7 @@ import (
 	"hash"
 	"time"
 
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -18,7 +19,7 @@ type Store interface {
 	Get(key string) (value []byte, version uint64, err error)
 	Put(key string, value []byte, ttl time.Duration) error
 	Delete(key string) (found bool, err error)
-	Scan(from, to string, visit func(key string, value []byte) bool) error
+	ScanRange(r execution.Range, visit func(key string, value []byte) bool) error
 }
 
 // Stepper takes steps on a store.
@@ -62,7 +63,8 @@ func (s *Stepper) Take(step *wire.Step, visit func(key string, value []byte)) (n
 }
 
 func (s *Stepper) scan(step *wire.Step, visit func(key string, value []byte)) (count uint64, err error) {
-	err = s.store.Scan(step.Key, step.End, func(key string, value []byte) bool {
+	keys := execution.Range{From: step.Key, To: step.End}
+	err = s.store.ScanRange(keys, func(key string, value []byte) bool {
 		s.add([]byte(key))
 		s.add(value)
 		visit(key, value)

@@ -168,7 +168,7 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 		wantChanges(t, b, 0, pinned, want)
 	}
 	since := map[string]string{}
-	err := b.Scan(nil, nil, func(key, value []byte) error { since[string(key)] = string(value); return nil })
+	err := storage.ScanValues(b, nil, nil, func(key, value []byte) error { since[string(key)] = string(value); return nil })
 	require.NoError(t, err)
 	for i := 0; i < 200; i += 2 {
 		since[fmt.Sprintf("key %03d", i)] = "deleted"
@@ -337,7 +337,7 @@ func TestFailedCompactionLosesNothing(t *testing.T) {
 	_, _, pointer := b.pointerOf([]byte("any"))
 	for name, err := range map[string]error{
 		"Get": get, "Snapshot.Get": pastGet, "pointerOf": pointer,
-		"Scan": b.Scan(nil, nil, visit), "Snapshot.Scan": past.Scan(nil, nil, visit), "ScanStaged": b.ScanStaged(nil, visit),
+		"Scan": storage.ScanValues(b, nil, nil, visit), "Snapshot.Scan": storage.ScanValues(past, nil, nil, visit), "ScanStaged": b.ScanStaged(nil, visit),
 		"Changes": b.Changes(0, last, nil, func(storage.Write) error { return nil }), "Save": b.Save(storage.Batch{}),
 	} {
 		if err == nil {

@@ -130,7 +130,7 @@ func (h expectedContent) checkState(s storage.Store) error {
 		}
 	}
 	seen := 0
-	err := s.Scan(nil, nil, func(key, value []byte) error {
+	err := storage.ScanValues(s, nil, nil, func(key, value []byte) error {
 		seen++
 		if h.state[string(key)] != string(value) {
 			return fmt.Errorf("wrong data: a scan returns %q for key %s", value, key)

@@ -113,11 +113,11 @@ func TestRunsOfAnOldStateAreIgnored(t *testing.T) {
 // The result of a scan must not depend on the runs that earlier scans of any state have found.
 func TestScansMatchAModel(t *testing.T) {
 	type reader struct {
-		scan  func(from, to []byte, visit func(key, value []byte) error) error
+		storage.Reader
 		state map[string]bool
 	}
 	s, r := testStore(t, 0), rand.New(rand.NewPCG(1, 2))
-	readers := []reader{{s.Scan, map[string]bool{}}}
+	readers := []reader{{s, map[string]bool{}}}
 	key := func() string { return fmt.Sprintf("%02d\x00", r.IntN(30))[:r.IntN(4)] }
 	for range 3000 {
 		switch n := r.IntN(30); {
@@ -125,7 +125,7 @@ func TestScansMatchAModel(t *testing.T) {
 			past, err := s.At(s.LastGroup())
 			require.NoError(t, err)
 			defer past.Close()
-			readers = append(readers[:min(len(readers), 1+r.IntN(4))], reader{past.Scan, maps.Clone(readers[0].state)})
+			readers = append(readers[:min(len(readers), 1+r.IntN(4))], reader{past, maps.Clone(readers[0].state)})
 		case n < 10:
 			w := storage.Write{Key: []byte(key()), Delete: r.IntN(4) > 0}
 			mustSave(t, s, storage.Batch{Writes: []storage.Write{w}})
@@ -138,7 +138,7 @@ func TestScansMatchAModel(t *testing.T) {
 					want = append(want, k)
 				}
 			}
-			must(t, reader.scan([]byte(from), []byte(to), func(k, _ []byte) error { got = append(got, string(k)); return nil }))
+			must(t, storage.ScanValues(reader, []byte(from), []byte(to), func(k, _ []byte) error { got = append(got, string(k)); return nil }))
 			require.Equal(t, want, got, "violation of integrity")
 		}
 	}
@@ -176,22 +176,25 @@ func saveKeys(t *testing.T, s *Store, prefix string, count int, deleting bool) {
 	mustSave(t, s, batch)
 }
 
-func scanAll(t *testing.T, from storage.HeadReader) {
-	require.NoError(t, from.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error { return nil }))
+func ignoreEntry(storage.Entry) error { return nil }
+
+// mustScan returns how many entries a scan reads.
+func mustScan(t *testing.T, r storage.Reader, scan storage.Scan) int {
+	result, err := r.Scan(scan, ignoreEntry)
+	require.NoError(t, err)
+	return result.EntryCount
 }
 
+func scanAll(t *testing.T, r storage.Reader) { mustScan(t, r, storage.Scan{}) }
+
 // entriesOfScan returns how many entries a scan of the whole state reads.
-func entriesOfScan(t *testing.T, s *Store) int {
-	before := s.ScannedEntries()
-	scanAll(t, s)
-	return int(s.ScannedEntries() - before)
-}
+func entriesOfScan(t *testing.T, s *Store) int { return mustScan(t, s, storage.Scan{}) }
 
 // yieldsOfScans returns how often two scans of a whole snapshot yield.
 func yieldsOfScans(t *testing.T, past storage.Snapshot) (count int) {
-	past.(storage.YieldingSnapshot).SetYield(func() error { count++; return nil })
-	scanAll(t, past)
-	scanAll(t, past)
+	scan := storage.Scan{Yield: func() error { count++; return nil }}
+	mustScan(t, past, scan)
+	mustScan(t, past, scan)
 	return count
 }
 
@@ -210,8 +213,7 @@ func TestDeletedKeysAreReadOnce(t *testing.T) {
 
 func TestScanStopsAtTheEndOfItsRange(t *testing.T) {
 	s := storeWithRuns(t, 1, 1000)
-	must(t, s.Scan(nil, ascendingKey(10), func(_, _ []byte) error { return nil }))
-	require.EqualValues(t, entriesPerSeek+11, s.ScannedEntries(), "violation of progress")
+	require.Equal(t, entriesPerSeek+11, mustScan(t, s, storage.Scan{To: ascendingKey(10)}), "violation of progress")
 }
 
 func TestLongDeletedKeysCountMore(t *testing.T) {
@@ -287,9 +289,7 @@ func TestCancelledScansMakeProgress(t *testing.T) {
 	cancelled, attempts := errors.New("cancelled"), 0
 	for err := cancelled; errors.Is(err, cancelled); attempts++ {
 		require.Less(t, attempts, 20, "violation of progress: each scan begins anew")
-		past := openSnapshot(t, s)
-		past.(storage.YieldingSnapshot).SetYield(func() error { return cancelled })
-		err = past.Scan(nil, nil, func(_, _ []byte) error { return nil })
+		_, err = openSnapshot(t, s).Scan(storage.Scan{Yield: func() error { return cancelled }}, ignoreEntry)
 	}
 	require.Greater(t, attempts, 10, "violation of boundedness: a cancelled scan continues")
 }
@@ -298,21 +298,21 @@ func TestScanInPartsVisitsEachKeyOnce(t *testing.T) {
 	for _, skipsMax := range []int{0, 100, 1000} {
 		s := storeWithRuns(t, 10, 300)
 		var got, want []string
-		collect := func(keys *[]string) storage.HeadVisitor {
-			return func(key, _ []byte, _ int, _ func() ([]byte, error)) error {
-				*keys = append(*keys, string(key))
+		collect := func(keys *[]string) storage.Visitor {
+			return func(e storage.Entry) error {
+				*keys = append(*keys, string(e.Key))
 				return nil
 			}
 		}
 		for from := []byte{}; from != nil; {
-			before, skipsLeft := s.ScannedEntries(), skipsMax
-			rest, err := s.ScanHeadsPart(from, nil, &skipsLeft, collect(&got))
+			result, err := s.Scan(storage.Scan{From: from, SkipsLeft: new(skipsMax)}, collect(&got))
 			require.NoError(t, err)
-			require.True(t, rest == nil || string(rest) > string(from), "violation of progress")
-			require.Less(t, int(s.ScannedEntries()-before), skipsMax+2*entriesPerSeek, "violation of boundedness")
-			from = rest
+			require.True(t, result.Rest == nil || string(result.Rest) > string(from), "violation of progress")
+			require.Less(t, result.EntryCount, skipsMax+2*entriesPerSeek, "violation of boundedness")
+			from = result.Rest
 		}
-		require.NoError(t, s.ScanHeads(nil, nil, collect(&want)))
+		_, err := s.Scan(storage.Scan{}, collect(&want))
+		require.NoError(t, err)
 		require.Len(t, want, 10)
 		require.Equal(t, want, got, "violation of integrity")
 	}

@@ -146,7 +146,7 @@ func TestFillersChangeNoState(t *testing.T) {
 		wantChanges(t, s, 0, at, state)
 		wantChanges(t, s, since, at, changes)
 		scanned := map[string]string{}
-		require.NoError(t, s.Scan(nil, nil, func(key, value []byte) error {
+		require.NoError(t, storage.ScanValues(s, nil, nil, func(key, value []byte) error {
 			scanned[string(key)] = string(value)
 			return nil
 		}))
@@ -185,15 +185,11 @@ func TestScansCountFillersByTheirSize(t *testing.T) {
 	older, err := s.At(s.Pin())
 	require.NoError(t, err)
 	defer older.Close()
-	yields := 0
-	older.(storage.YieldingSnapshot).SetYield(func() error { yields++; return nil })
 	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("k"), Value: []byte("w")}}})
 	const entriesPerFiller = 16
 	for range entriesPerYield / entriesPerFiller {
 		must(t, s.commit(s.stagingVersion(), []storage.Write{filler(s, "a", entriesPerFiller*fillerBytesPerEntry)}))
 	}
-	skip := func(_, _ []byte) error { return nil }
-	must(t, s.Scan(nil, nil, skip), older.Scan(nil, nil, skip))
-	require.Greater(t, s.ScannedEntries(), uint64(entriesPerYield))
-	require.Positive(t, yields, "fillers that are newer than the scan do not count")
+	require.Greater(t, entriesOfScan(t, s), entriesPerYield)
+	require.Positive(t, yieldsOfScans(t, older), "fillers that are newer than the scan do not count")
 }

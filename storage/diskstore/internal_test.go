@@ -201,7 +201,7 @@ func TestReadsDetectChangedValue(t *testing.T) {
 	if _, _, err := b.Get([]byte("k")); !errors.Is(err, storage.ErrDamaged) || !strings.Contains(err.Error(), `"k"`) {
 		t.Errorf("get: %v", err)
 	}
-	if err := b.Scan(nil, nil, func(_, _ []byte) error { return nil }); !errors.Is(err, storage.ErrDamaged) {
+	if err := storage.ScanValues(b, nil, nil, func(_, _ []byte) error { return nil }); !errors.Is(err, storage.ErrDamaged) {
 		t.Errorf("scan: %v", err)
 	}
 }
@@ -215,7 +215,7 @@ func TestOtherGenerationsAreInvisible(t *testing.T) {
 	if _, found, err := b.Get([]byte("other")); found || err != nil {
 		t.Errorf("get: %v, %v", found, err)
 	}
-	if err := b.Scan(nil, nil, func(key, _ []byte) error {
+	if err := storage.ScanValues(b, nil, nil, func(key, _ []byte) error {
 		if string(key) != "k" {
 			return fmt.Errorf("key %q", key)
 		}
@@ -257,7 +257,7 @@ func TestFailureIsFinal(t *testing.T) {
 			for action, err := range map[string]error{
 				"save":   b.Save(storage.Batch{}),
 				"get":    getErr,
-				"scan":   b.Scan(nil, nil, nil),
+				"scan":   storage.ScanValues(b, nil, nil, nil),
 				"groups": b.Groups(nil),
 			} {
 				if err == nil || !strings.Contains(err.Error(), "earlier failure") {

@@ -39,7 +39,7 @@ func wantLargeBatch(t *testing.T, s storage.Store, number int) {
 		t.Fatalf("violation of durability: the last group is %.20q, %v", group, err)
 	}
 	keys := 0
-	err = s.Scan(nil, nil, func(key, value []byte) error {
+	err = storage.ScanValues(s, nil, nil, func(key, value []byte) error {
 		keys++
 		if !strings.HasPrefix(string(value), fmt.Sprint(number, " ")) {
 			return fmt.Errorf("key %s is %.20q", key, value)

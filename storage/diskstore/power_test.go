@@ -154,14 +154,16 @@ func (m storeModel) save(b storage.Batch) storeModel {
 	return m
 }
 
-func scanToMap(scan func(from, to []byte, visit func(key, value []byte) error) error) (map[string]string, error) {
+func scanToMap(r storage.Reader) (map[string]string, error) {
 	got := map[string]string{}
-	err := scan(nil, nil, func(key, value []byte) error { got[string(key)] = string(value); return nil })
+	err := storage.ScanValues(r, nil, nil, func(key, value []byte) error { got[string(key)] = string(value); return nil })
 	return got, err
 }
 
 func stagedKeys(b *Store) (map[string]string, error) {
-	return scanToMap(func(_, _ []byte, visit func(key, value []byte) error) error { return b.ScanStaged(nil, visit) })
+	got := map[string]string{}
+	err := b.ScanStaged(nil, func(key, value []byte) error { got[string(key)] = string(value); return nil })
+	return got, err
 }
 
 func (m storeModel) check(b *Store) error {
@@ -188,7 +190,7 @@ func (m storeModel) check(b *Store) error {
 			return err
 		}
 		defer past.Close()
-		if was, err := scanToMap(past.Scan); err != nil || !maps.Equal(was, m.heldState) {
+		if was, err := scanToMap(past); err != nil || !maps.Equal(was, m.heldState) {
 			return fmt.Errorf("held state of %d keys, want %d: %v", len(was), len(m.heldState), err)
 		}
 	}
@@ -211,7 +213,7 @@ func (m storeModel) check(b *Store) error {
 }
 
 func (m storeModel) checkState(b *Store) error {
-	state, err := scanToMap(b.Scan)
+	state, err := scanToMap(b)
 	if err != nil || !maps.Equal(state, m.state) {
 		return fmt.Errorf("state of %d keys, want %d: %v", len(state), len(m.state), err)
 	}

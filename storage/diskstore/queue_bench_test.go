@@ -64,17 +64,17 @@ func BenchmarkQueue(b *testing.B) {
 }
 
 // popItems deletes the first ten items that a reader has in a queue.
-func popItems(b *testing.B, s *diskstore.Store, reader storage.HeadReader, queue int) {
+func popItems(b *testing.B, s *diskstore.Store, reader storage.Reader, queue int) {
 	var batch storage.Batch
 	errEnough := errors.New("enough")
-	err := reader.ScanHeads(fmt.Appendf(nil, "%04d/", queue), fmt.Appendf(nil, "%04d0", queue),
-		func(key, _ []byte, _ int, _ func() ([]byte, error)) error {
-			batch.Writes = append(batch.Writes, storage.Write{Key: append([]byte{}, key...), Delete: true})
-			if len(batch.Writes) == 10 {
-				return errEnough
-			}
-			return nil
-		})
+	scan := storage.Scan{From: fmt.Appendf(nil, "%04d/", queue), To: fmt.Appendf(nil, "%04d0", queue)}
+	_, err := reader.Scan(scan, func(e storage.Entry) error {
+		batch.Writes = append(batch.Writes, storage.Write{Key: append([]byte{}, e.Key...), Delete: true})
+		if len(batch.Writes) == 10 {
+			return errEnough
+		}
+		return nil
+	})
 	if err != errEnough {
 		require.NoError(b, err)
 	}

@@ -18,13 +18,13 @@ func (s *Store) loadStored(buffer, storedKey []byte) (stored []byte, found bool,
 	return stored, found, err
 }
 
-// Get implements storage.Store.
+// Get implements storage.Reader.
 func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
 	value, _, found, err = s.getValuePrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
-// Head implements storage.HeadReader.
+// Head implements storage.Reader.
 func (s *Store) Head(key []byte) ([]byte, int, bool, error) {
 	return s.getValuePrefix(key, storage.HeadBytes)
 }
@@ -56,44 +56,26 @@ func (s *Store) Prefetch(key []byte) {
 	}
 }
 
-// Scan implements storage.Store.
-func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	return s.ScanHeads(from, to, loadValues(visit))
-}
-
-// ScanHeads implements storage.HeadReader.
-func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	_, err := s.ScanHeadsPart(from, to, nil, visit)
-	return err
-}
-
-// ScanHeadsPart is like ScanHeads, but subtracts the entries that it reads without visiting them from skipsLeft, unless
-// that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all
-// keys before rest, which is above from and below to. Otherwise, rest is nil.
-func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) (rest []byte, err error) {
+// Scan implements storage.Reader.
+func (s *Store) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
 	if err := s.readers.err(); err != nil {
-		return nil, err
+		return storage.ScanResult{}, err
 	}
 	group := s.lastGroup.Load() // first, because the iterator may or may not show a later one
 	prefix := appendStateKey(nil, byte(s.generation.Load()), nil)
 	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
 	if err != nil {
-		return nil, err
+		return storage.ScanResult{}, err
 	}
 	defer it.Close()
-	scan := scanner{
-		it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
-		values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,
+	scanner := scanner{
+		scan: scan, it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
+		values: valueReader{log: s.values.log},
 	}
-	err = scan.visitRange(from, to, visit)
-	s.deletedRuns.add(group, scan.foundRuns)
-	s.scannedEntries += uint64(scan.entryCount)
-	return scan.rest, err
+	err = scanner.visitRange(visit)
+	s.deletedRuns.add(group, scanner.foundRuns)
+	return scanner.result, err
 }
-
-// ScannedEntries returns how many entries Scan and ScanHeads have read, including deleted keys and old versions. A seek
-// counts as several.
-func (s *Store) ScannedEntries() uint64 { return s.scannedEntries }
 
 // iterate visits the newest keys and values with a prefix, beginning with first.
 func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
@@ -103,16 +85,4 @@ func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) erro
 	}
 	defer it.Close()
 	return it.Walk(first, func(e *storage.Write) error { return visit(e.Key, e.Value) })
-}
-
-// loadValues returns a HeadVisitor that passes whole values to visit.
-func loadValues(visit func(key, value []byte) error) storage.HeadVisitor {
-	return func(key, value []byte, size int, load func() ([]byte, error)) (err error) {
-		if len(value) < size {
-			if value, err = load(); err != nil {
-				return err
-			}
-		}
-		return visit(key, value)
-	}
 }

@@ -23,7 +23,7 @@ func TestReadWhileSaving(t *testing.T) {
 	}
 	check := func(oldest, newest int) {
 		scanned := map[int][]byte{}
-		require.NoError(t, s.Scan([]byte("k"), []byte("l"), func(key, value []byte) error {
+		require.NoError(t, storage.ScanValues(s, []byte("k"), []byte("l"), func(key, value []byte) error {
 			scanned[int(key[1])] = bytes.Clone(value)
 			return nil
 		}))

@@ -18,22 +18,20 @@ var runEntriesMin = entriesPerSeek
 // Since Badger reads two keys ahead, it would even do so within known runs and beyond the end of the range. For the
 // same reasons, it must also return the versions that are newer than the state.
 type scanner struct {
+	scan      storage.Scan
 	it        *engine.Iterator
 	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
 	knownRuns runList
-	yield     func() error // see storage.YieldingSnapshot; may be nil
-	skipsLeft *int         // see Store.ScanHeadsPart; may be nil
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error
 
-	rest             []byte // where the scan has stopped for lack of skipsLeft, or nil
-	yieldErr         error  // the first error of yield
-	position         []byte // all keys before it are done
-	entryCount       int    // all entries that the scan has read, and entriesPerSeek for each seek
-	entryCountAtOpen int    // entryCount at the last call of reopen
+	result           storage.ScanResult // a seek counts as entriesPerSeek entries
+	yieldErr         error              // the first error of Yield
+	position         []byte             // all keys before it are done
+	entryCountAtOpen int                // result.EntryCount at the last call of reopen
 
 	runFrom        []byte // no key exists in [runFrom, position)
 	runEntries     int    // the entries that this run would have saved: deleted keys, other versions and seeks
@@ -42,25 +40,25 @@ type scanner struct {
 	foundRunsBytes int
 }
 
-// visitRange visits the keys in [from, to), ascending.
-func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
-	s.position, s.runFrom = slices.Clone(from), slices.Clone(from)
+// visitRange visits the keys of the scan.
+func (s *scanner) visitRange(visit storage.Visitor) error {
+	s.position, s.runFrom = slices.Clone(s.scan.From), slices.Clone(s.scan.From)
 	defer s.endRun() // also after an error, so that the next scan gets further
 	for {
 		if i, found := find(s.knownRuns, s.position); found {
 			s.position = append(s.position[:0], s.knownRuns[i].to...)
 		}
-		if to != nil && bytes.Compare(s.position, to) >= 0 {
+		if s.isBeyondRange(s.position) {
 			return nil
 		}
 		if s.isReopenDue() {
 			if err := s.reopen(); err != nil {
 				return err
 			}
-			s.entryCountAtOpen = s.entryCount
+			s.entryCountAtOpen = s.result.EntryCount
 		}
 		s.countEntries(entriesPerSeek)
-		needsSeek, err := s.visitUntilSeek(from, to, visit)
+		needsSeek, err := s.visitUntilSeek(visit)
 		if err != nil || !needsSeek {
 			return err
 		}
@@ -73,7 +71,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 }
 
 // visitUntilSeek visits keys until it is faster to seek or time to reopen, and reports whether that is why it stopped.
-func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
+func (s *scanner) visitUntilSeek(visit storage.Visitor) (needsSeek bool, err error) {
 	versions, start := 0, slices.Concat(s.prefix, s.position)
 	var storedKey, storedValue []byte
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
@@ -96,12 +94,12 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			s.runEntries += entries
 			versions++
 			return seekIf(versions >= seekVersionsMin)
-		case to != nil && bytes.Compare(key, to) >= 0:
+		case s.isBeyondRange(key):
 			return engine.ErrStop
 		case s.yieldErr != nil:
 			return s.yieldErr
-		case s.skipsLeft != nil && *s.skipsLeft < 0 && bytes.Compare(key, from) > 0:
-			s.rest = slices.Clone(key)
+		case s.isOutOfSkips() && bytes.Compare(key, s.scan.From) > 0:
+			s.result.Rest = slices.Clone(key)
 			return engine.ErrStop
 		case s.isReopenDue() && bytes.Compare(e.Key, start) > 0: // seeking start again could loop forever
 			s.position = append(s.position[:0], key...)
@@ -126,27 +124,33 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 		if err != nil {
 			return err
 		}
-		return visit(key, head, size, load)
+		return visit(storage.Entry{Key: key, Head: head, Size: size, Load: load})
 	})
 	return needsSeek, err
 }
 
+func (s *scanner) isBeyondRange(key []byte) bool {
+	return s.scan.To != nil && bytes.Compare(key, s.scan.To) >= 0
+}
+
+func (s *scanner) isOutOfSkips() bool { return s.scan.SkipsLeft != nil && *s.scan.SkipsLeft < 0 }
+
 func (s *scanner) isReopenDue() bool {
-	return s.reopen != nil && s.entryCount-s.entryCountAtOpen >= entriesPerIterator
+	return s.reopen != nil && s.result.EntryCount-s.entryCountAtOpen >= entriesPerIterator
 }
 
 func (s *scanner) addSkipsLeft(n int) {
-	if s.skipsLeft != nil {
-		*s.skipsLeft += n
+	if s.scan.SkipsLeft != nil {
+		*s.scan.SkipsLeft += n
 	}
 }
 
 // countEntries counts entries as read, and yields regularly.
 func (s *scanner) countEntries(n int) {
 	s.addSkipsLeft(-n)
-	s.entryCount += n
-	if s.yield != nil && s.entryCount%entriesPerYield < n {
-		s.yieldErr = cmp.Or(s.yieldErr, s.yield())
+	s.result.EntryCount += n
+	if s.scan.Yield != nil && s.result.EntryCount%entriesPerYield < n {
+		s.yieldErr = cmp.Or(s.yieldErr, s.scan.Yield())
 	}
 }
 

@@ -15,15 +15,7 @@ type snapshot struct {
 	group       uint64
 	generation  byte    // generation of the state keys at this group
 	deletedRuns runList // those that the store knew when the snapshot was opened, and those that it has found since
-	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
-	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
-	yield func() error
 }
-
-var _ storage.YieldingSnapshot = (*snapshot)(nil)
-
-// SetYield implements storage.YieldingSnapshot.
-func (snap *snapshot) SetYield(yield func() error) { snap.yield = yield }
 
 // At implements storage.Versions.
 func (s *Store) At(group uint64) (storage.Snapshot, error) {
@@ -34,10 +26,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	if err := s.retention.PinAt(group); err != nil {
 		return nil, err
 	}
-	p := &snapshot{
-		store: s, group: group, deletedRuns: s.deletedRuns.at(group),
-		yield: func() error { runtime.Gosched(); return nil },
-	}
+	p := &snapshot{store: s, group: group, deletedRuns: s.deletedRuns.at(group)}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
 		p.generation = generation
 		return nil
@@ -49,13 +38,13 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	return p, nil
 }
 
-// Get implements storage.Snapshot.
+// Get implements storage.Reader.
 func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
 	value, _, found, err = snap.getValuePrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
-// Head implements storage.HeadReader.
+// Head implements storage.Reader.
 func (snap *snapshot) Head(key []byte) ([]byte, int, bool, error) {
 	return snap.getValuePrefix(key, storage.HeadBytes)
 }
@@ -79,56 +68,66 @@ func (snap *snapshot) getValuePrefix(key []byte, n int) (value []byte, size int,
 	return value, size, true, nil
 }
 
-// Scan implements storage.Snapshot.
-func (snap *snapshot) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	return snap.ScanHeads(from, to, loadValues(visit))
-}
-
-// ScanHeads implements storage.HeadReader.
-func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+// Scan implements storage.Reader. It always yields, because its caller gets no chance to let other goroutines run while
+// it skips deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
+func (snap *snapshot) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResult, error) {
 	s := snap.store
 	if err := s.readers.enter(); err != nil {
-		return err
+		return storage.ScanResult{}, err
 	}
 	defer s.readers.leave()
-	it, prefix, err := s.newStateIterator(engine.Newest, 0, snap.group, true) // see scanner
+	if scan.Yield == nil {
+		scan.Yield = yieldProcessor
+	}
+	it, prefix, err := snap.newIterator()
 	if err != nil {
-		return err
+		return storage.ScanResult{}, err
 	}
-	scan := scanner{
-		it: it, version: lastVersion(snap.group), prefix: prefix, knownRuns: snap.deletedRuns,
-		values: valueReader{log: s.values.log}, yield: snap.yield,
+	scanner := scanner{
+		scan: scan, it: it, version: lastVersion(snap.group), prefix: prefix, knownRuns: snap.deletedRuns,
+		values: valueReader{log: s.values.log},
 	}
-	defer func() { scan.it.Close() }()
-	scan.reopen = func() error {
+	defer func() { scanner.it.Close() }()
+	scanner.reopen = func() error {
 		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
 			return err
 		}
-		next, _, err := s.newStateIterator(engine.Newest, 0, snap.group, true)
+		next, _, err := snap.newIterator()
 		if err == nil {
-			scan.it.Close()
-			scan.it = next
+			scanner.it.Close()
+			scanner.it = next
 		}
 		return err
 	}
-	err = scan.visitRange(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+	err = scanner.visitRange(func(e storage.Entry) error {
 		if err := s.readers.err(); err != nil {
 			return err
 		}
-		if len(head) == size {
-			return visit(key, head, size, load)
+		if len(e.Head) < e.Size {
+			load := e.Load
+			e.Load = func() ([]byte, error) {
+				value, err := load()
+				return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
+			}
 		}
-		return visit(key, head, size, func() ([]byte, error) {
-			value, err := load()
-			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
-		})
+		return visit(e)
 	})
-	snap.deletedRuns = snap.deletedRuns.union(scan.foundRuns) // a transaction can scan the same range many times
-	s.deletedRuns.add(snap.group, scan.foundRuns)
+	snap.deletedRuns = snap.deletedRuns.union(scanner.foundRuns) // a transaction can scan the same range many times
+	s.deletedRuns.add(snap.group, scanner.foundRuns)
 	if errors.Is(err, storage.ErrDamaged) {
-		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
+		err = cmp.Or(s.retention.CheckAvailable(snap.group), err)
 	}
-	return err
+	return scanner.result, err
+}
+
+// newIterator returns an iterator as a scanner needs it, and the prefix of its keys.
+func (snap *snapshot) newIterator() (it *engine.Iterator, prefix []byte, err error) {
+	return snap.store.newStateIterator(engine.Newest, 0, snap.group, true)
+}
+
+func yieldProcessor() error {
+	runtime.Gosched()
+	return nil
 }
 
 // Close implements storage.Snapshot.

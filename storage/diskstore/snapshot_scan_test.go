@@ -49,7 +49,7 @@ func TestLongScanReleasesFlushedMemoryTables(t *testing.T) {
 		return os.IsNotExist(err)
 	}
 
-	require.NoError(t, past.Scan(nil, nil, func(_, value []byte) error {
+	require.NoError(t, storage.ScanValues(past, nil, nil, func(_, value []byte) error {
 		got = append(got, string(value))
 		switch {
 		case len(got) <= 100: // more than all memory tables can hold

@@ -81,7 +81,7 @@ func checkWorkload(b *Store) error {
 			}
 		}
 	}
-	err := b.Scan(nil, nil, func(key, value []byte) error {
+	err := storage.ScanValues(b, nil, nil, func(key, value []byte) error {
 		got, _, err := b.Get(key)
 		if err == nil && !(bytes.Equal(got, value) && bytes.Equal(got, want[string(key)])) {
 			return fmt.Errorf("%w: key %s", errWrongData, key)

@@ -194,30 +194,13 @@ func (s *Store) write(number uint64, w storage.Write) {
 	}
 }
 
-// Get implements storage.Store.
+// Get implements storage.Reader.
 func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
 	if err := s.checkRunning(); err != nil {
 		return nil, false, err
 	}
 	value, found = s.state[string(key)]
 	return bytes.Clone(value), found, nil
-}
-
-// Scan implements storage.Store.
-func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	if err := s.checkRunning(); err != nil {
-		return err
-	}
-	at, _ := slices.BinarySearch(s.keys, string(from))
-	for _, key := range s.keys[at:] {
-		if to != nil && key >= string(to) {
-			return nil
-		}
-		if err := visit([]byte(key), bytes.Clone(s.state[key])); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // Checksum implements storage.Store. It reads the whole state.

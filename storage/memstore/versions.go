@@ -106,7 +106,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	return &snapshot{store: s, group: group}, nil
 }
 
-// Get implements storage.Snapshot.
+// Get implements storage.Reader.
 func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
 	s := snap.store
 	s.mu.Lock()
@@ -125,16 +125,6 @@ func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
 		}
 	}
 	return bytes.Clone(value), found, nil
-}
-
-// Scan implements storage.Snapshot.
-func (snap *snapshot) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	return snap.store.Changes(0, snap.group, nil, func(w storage.Write) error {
-		if bytes.Compare(w.Key, from) < 0 || to != nil && bytes.Compare(w.Key, to) >= 0 {
-			return nil
-		}
-		return visit(w.Key, w.Value)
-	})
 }
 
 // Close implements storage.Snapshot.

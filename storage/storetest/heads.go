@@ -23,16 +23,16 @@ func testHeads(t *testing.T, f Factory) {
 			t.Errorf("%s has %d bytes and the head %q", key, size, head)
 		}
 	}
-	for _, state := range []storage.HeadReader{s, snapshot} {
+	for _, state := range []storage.Reader{s, snapshot} {
 		visited := 0
-		err := state.ScanHeads(nil, nil, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		_, err := state.Scan(storage.Scan{}, func(e storage.Entry) error {
 			visited++
-			check(key, head, size)
-			if value, err := load(); err != nil || string(value) != values[string(key)] {
-				t.Errorf("load %s: %d bytes, %v", key, len(value), err)
+			check(e.Key, e.Head, e.Size)
+			if value, err := e.Value(); err != nil || string(value) != values[string(e.Key)] {
+				t.Errorf("load %s: %d bytes, %v", e.Key, len(value), err)
 			}
-			head, size, _, err := state.Head(key)
-			check(key, head, size)
+			head, size, _, err := state.Head(e.Key)
+			check(e.Key, head, size)
 			return err
 		})
 		if _, _, found, _ := state.Head([]byte("missing")); err != nil || found || visited != len(values) {

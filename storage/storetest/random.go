@@ -182,7 +182,7 @@ func (m *versionsModel) saveRandom(t *testing.T, s storage.Store, r *rand.Rand) 
 func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 	t.Helper()
 	scanned := map[string]string{}
-	err := p.Scan([]byte("k1"), []byte("k3"), func(key, value []byte) error {
+	err := storage.ScanValues(p, []byte("k1"), []byte("k3"), func(key, value []byte) error {
 		scanned[string(key)] = string(value)
 		return nil
 	})

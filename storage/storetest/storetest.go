@@ -145,7 +145,7 @@ func readState(t *testing.T, s storage.Store, from, to string) []string {
 		bound = []byte(to)
 	}
 	var got []string
-	err := s.Scan([]byte(from), bound, func(key, value []byte) error {
+	err := storage.ScanValues(s, []byte(from), bound, func(key, value []byte) error {
 		got = append(got, fmt.Sprintf("%s=%s", key, value))
 		return nil
 	})
@@ -233,7 +233,8 @@ func testScan(t *testing.T, f Factory) {
 	wantStrings(t, "reversed range", readState(t, s, "d", "a"))
 	wantStrings(t, "open end", readState(t, s, "d", ""), "d=5", "\xff=6", "\xff\xff=7")
 	wantStrings(t, "behind the last key", readState(t, s, "\xff\xff\xff", ""))
-	if err := s.Scan(nil, []byte{}, func(_, _ []byte) error { return errors.New("visited") }); err != nil {
+	_, err := s.Scan(storage.Scan{To: []byte{}}, func(storage.Entry) error { return errors.New("visited") })
+	if err != nil {
 		t.Fatalf("a scan up to the empty key, which is before all keys: %v", err)
 	}
 }
@@ -256,7 +257,8 @@ func testVisitError(t *testing.T, f Factory) {
 		t.Fatalf("groups: %v after %d visits, want the visitor's error after 2", err, visits)
 	}
 	visits = 0
-	if err := s.Scan(nil, nil, func(_, _ []byte) error { return visit() }); !errors.Is(err, errStop) || visits != 2 {
+	_, err := s.Scan(storage.Scan{}, func(storage.Entry) error { return visit() })
+	if !errors.Is(err, errStop) || visits != 2 {
 		t.Fatalf("scan: %v after %d visits, want the visitor's error after 2", err, visits)
 	}
 	save(t, s, "the store goes on")
@@ -425,7 +427,7 @@ func testClosed(t *testing.T, f Factory) {
 	for act, err := range map[string]error{
 		"save":    s.Save(storage.Batch{}),
 		"get":     getErr,
-		"scan":    s.Scan(nil, nil, func(_, _ []byte) error { return nil }),
+		"scan":    storage.ScanValues(s, nil, nil, func(_, _ []byte) error { return nil }),
 		"groups":  s.Groups(func(uint64, []byte) error { return nil }),
 		"changes": s.Changes(0, 1, nil, func(storage.Write) error { return nil }),
 		"scrub":   scrubError,
@@ -447,7 +449,7 @@ func testNestedReads(t *testing.T, f Factory) {
 	save(t, s, "2", set("c", "3"))
 	visits := 0
 	err := s.Groups(func(number uint64, _ []byte) error {
-		return s.Scan(nil, nil, func(key, value []byte) error {
+		return storage.ScanValues(s, nil, nil, func(key, value []byte) error {
 			visits++
 			wantValue(t, s, string(key), string(value))
 			return nil

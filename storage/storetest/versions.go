@@ -94,7 +94,7 @@ func testSnapshot(t *testing.T, f Factory) {
 		if to == "" {
 			bound = nil
 		}
-		err := p.Scan([]byte(from), bound, func(key, value []byte) error {
+		err := storage.ScanValues(p, []byte(from), bound, func(key, value []byte) error {
 			got = append(got, fmt.Sprintf("%s=%s", key, value))
 			return nil
 		})
@@ -119,7 +119,7 @@ func testSnapshot(t *testing.T, f Factory) {
 		t.Fatalf("violation of durability: aa is %q, %v, %v, want nothing", value, found, err)
 	}
 	errStop := errors.New("enough")
-	if err := again.Scan(nil, nil, func(_, _ []byte) error { return errStop }); !errors.Is(err, errStop) {
+	if _, err := again.Scan(storage.Scan{}, func(storage.Entry) error { return errStop }); !errors.Is(err, errStop) {
 		t.Fatalf("the error of visit is returned as %v", err)
 	}
 	again.Close()

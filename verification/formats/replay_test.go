@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
@@ -22,7 +23,7 @@ func TestLogsHaveUnexecutedRequests(t *testing.T) {
 		for name, want := range map[string]map[string]int{"n1": all, "n2": all, "n3": {}} {
 			store := openStore(t, f, name)
 			require.Equal(t, want, countUnexecuted(t, store), name)
-			require.NoError(t, store.Scan(nil, nil, func(key, _ []byte) error {
+			require.NoError(t, storage.ScanValues(store, nil, nil, func(key, _ []byte) error {
 				require.NotRegexp(t, "replay/(book|stamp|then)", string(key), name)
 				return nil
 			}))

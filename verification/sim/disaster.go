@@ -122,7 +122,9 @@ func restore(backup *memstore.Store, lineage epaxos.LineageID) (*memstore.Store,
 	store := memstore.New(memstore.Options{})
 	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), lineage,
 		replica.FirstAccess{Admin: wire.FirstUser})
-	err := backup.Scan(nil, nil, func(key, value []byte) error { return first.Add(bytes.Clone(key), bytes.Clone(value)) })
+	err := storage.ScanValues(backup, nil, nil, func(key, value []byte) error {
+		return first.Add(bytes.Clone(key), bytes.Clone(value))
+	})
 	return store, errors.Join(err, first.Finish())
 }
 
@@ -132,7 +134,7 @@ func versionRange(store *memstore.Store) (least, most uint64) {
 	if floor, found, _ := store.Get([]byte{byte(epaxos.SpaceTombstones)}); found {
 		least = version(floor)
 	}
-	_ = store.Scan(nil, nil, func(key, value []byte) error { // never fails in memory
+	_ = storage.ScanValues(store, nil, nil, func(key, value []byte) error { // never fails in memory
 		if space := epaxos.Space(key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
 			least, most = min(least, version(value)), max(most, version(value))
 		}

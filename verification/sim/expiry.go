@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/replica/ttl"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // In some runs, the keys that begin with deletableKey also expire (docs/internals/protocol, section E). For the
@@ -186,7 +187,8 @@ func (v singleValueView) Label(execution.Label)     {}
 
 // expiringKey returns a key that still has to expire on a replica, or an empty string.
 func (h *host) expiringKey() (key string) {
-	_ = h.disk.Store.Scan([]byte{byte(epaxos.SpaceTimers)}, nil, func(stored, _ []byte) error { // never fails in memory
+	timers := []byte{byte(epaxos.SpaceTimers)}
+	_ = storage.ScanValues(h.disk.Store, timers, nil, func(stored, _ []byte) error { // never fails in memory
 		key = string(stored[1:])
 		return nil
 	})

@@ -145,7 +145,7 @@ func onlyReleasesStates(batch *storage.Batch) bool {
 func dumpState(d *disk) []byte {
 	var out []byte
 	//nolint:errcheck // neither the visitor nor a memory store returns an error
-	d.Store.Scan(nil, nil, func(key, value []byte) error {
+	storage.ScanValues(d.Store, nil, nil, func(key, value []byte) error {
 		out = fmt.Appendf(out, "%q=%q ", key, value)
 		return nil
 	})

@@ -99,7 +99,7 @@ func (sim *simulator) checkKeyedLimit(i int, r *epaxos.Request, err error) {
 
 func keyedBytesByUser(st *state.State) map[string]int {
 	byUser := map[string]int{}
-	_ = st.Scan(epaxos.SpaceSession, "", "", func(key string, value []byte) bool { // a memory store does not fail
+	_, _ = st.Scan(state.Scan{Space: epaxos.SpaceSession}, func(key string, value []byte) bool { // never fails in memory
 		if user, size, ok := state.KeyedRecordOwner(key, len(value)); ok {
 			byUser[user] += size
 		}

@@ -38,7 +38,7 @@ func (c *checker) checkLearnerState(host int, e epaxos.Epoch, batch *storage.Bat
 	if h.keys == nil || batch == nil || batch.Adopt || batch.Merge {
 		*h = stateHash{keys: map[string]uint64{}}
 		//nolint:errcheck // neither the visitor nor a memory store returns an error
-		d.Store.Scan(nil, nil, func(key, value []byte) error {
+		storage.ScanValues(d.Store, nil, nil, func(key, value []byte) error {
 			h.set(key, value)
 			return nil
 		})

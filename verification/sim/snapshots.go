@@ -82,9 +82,10 @@ func (c *checker) checkChecksum(m epaxos.Checksum) *Violation {
 }
 
 // stateFingerprint returns the fingerprint of a saved state of the state machine.
-func stateFingerprint(saved state.Reader) (state fingerprint) {
+func stateFingerprint(saved storage.Reader) (state fingerprint) {
+	from, to := []byte{byte(epaxos.SpaceState)}, []byte{byte(epaxos.SpaceState) + 1}
 	//nolint:errcheck // neither the visitor nor a memory store returns an error
-	saved.Scan([]byte{byte(epaxos.SpaceState)}, []byte{byte(epaxos.SpaceState) + 1}, func(key, value []byte) error {
+	storage.ScanValues(saved, from, to, func(key, value []byte) error {
 		state.addBytes(key[1:])
 		state.addBytes(value)
 		return nil
@@ -101,7 +102,7 @@ func (c *checker) checkSnapshot(host int, snapshot *graph.Vertex) {
 	}
 	at, f := snapshot.ID, snapshot.Command.Footprint
 	var now fingerprint
-	err := h.node.State().Scan(epaxos.SpaceState, "", "", func(key string, value []byte) bool {
+	_, err := h.node.State().Scan(state.Scan{Space: epaxos.SpaceState}, func(key string, value []byte) bool {
 		if f[0].Mode == epaxos.Everything || f.Includes(epaxos.Footprint{{Key: key}}) {
 			now.addBytes([]byte(key))
 			now.addBytes(value)

@@ -163,10 +163,12 @@ func (t *tenantWorkload) checkQuota(i int, request *epaxos.Request, refused bool
 	complete, err := st.MeasureUsage(0)
 	var stored uint64
 	for _, prefix := range u.Write {
-		err = errors.Join(err, st.Scan(epaxos.SpaceState, prefix, wire.PrefixEnd(prefix), func(k string, v []byte) bool {
+		keys := state.Scan{Space: epaxos.SpaceState, From: prefix, To: wire.PrefixEnd(prefix)}
+		_, scanErr := st.Scan(keys, func(k string, v []byte) bool {
 			stored += uint64(state.KeyOverhead + len(k) + len(v))
 			return true
-		}))
+		})
+		err = errors.Join(err, scanErr)
 	}
 	if err == nil && (refused && stored < u.Quota || complete && u.Quota > 0 && st.Usage(user) != stored) {
 		t.sim.failf("boundedness", "r%d counts %d bytes for %s, but stores %d", replicaOf(i), counted, user, stored)

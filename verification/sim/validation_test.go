@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // These tests prove that invalid configurations, records and requests are rejected, and that a state machine cannot
@@ -139,8 +140,15 @@ func (r mapReader) Get(key []byte) ([]byte, bool, error) {
 	return value, found, nil
 }
 
-// Scan implements state.Reader. The tests do not use it.
-func (mapReader) Scan([]byte, []byte, func(key, value []byte) error) error { return errReader }
+func (r mapReader) Head(key []byte) ([]byte, int, bool, error) {
+	value, found, err := r.Get(key)
+	return value, len(value), found, err
+}
+
+// Scan implements storage.Reader. The tests do not use it.
+func (mapReader) Scan(storage.Scan, storage.Visitor) (storage.ScanResult, error) {
+	return storage.ScanResult{}, errReader
+}
 
 // footprintViolator is a state machine that ignores its footprint.
 type footprintViolator struct {

@@ -83,7 +83,7 @@ func (t *Tracker) runFunction(
 
 // pinState lets a slow function continue on a copy of the applied state, which is about to change.
 func (t *Tracker) pinState(r *run, footprint epaxos.Footprint) error {
-	return r.forecast.Detach(footprint, func() (state.Reader, state.Unsaved, error) {
+	return r.forecast.Detach(footprint, func() (storage.Reader, state.Unsaved, error) {
 		pinned, err := t.config.PinSaved()
 		if err != nil {
 			return nil, nil, fmt.Errorf("pin the state for a call: %w", err)

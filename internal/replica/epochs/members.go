@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // The roles that a replica can have, and where the applied state contains the members. They are an ordinary entry, so
@@ -42,7 +42,7 @@ const MembersKey = "members"
 func StoredMembersKey() []byte { return append([]byte{byte(epaxos.SpaceControl)}, MembersKey...) }
 
 // MembersAt returns the members in a saved state, or those of the first epoch if it does not contain any.
-func MembersAt(state state.Reader, first wire.Members) (wire.Members, error) {
+func MembersAt(state storage.Reader, first wire.Members) (wire.Members, error) {
 	body, found, err := state.Get(StoredMembersKey())
 	if err != nil || !found {
 		return first, err

@@ -13,15 +13,10 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-type emptyReader struct{}
-
-func (emptyReader) Get([]byte) ([]byte, bool, error)                  { return nil, false, nil }
-func (emptyReader) Scan(_, _ []byte, _ func(_, _ []byte) error) error { return nil }
-
 // A user can let 100,000 sessions end at once, and only a few hundred are proposed at a time.
 func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 	const count, perScan = 20_000, expiryLoadMax / expiryLoadMin
-	tracker := &Tracker{state: state.New(emptyReader{}), open: map[epaxos.SessionID]*sessionTimer{}, scannedAt: 1}
+	tracker := &Tracker{state: state.New(memstore.New(memstore.Options{})), open: map[epaxos.SessionID]*sessionTimer{}, scannedAt: 1}
 	var want []epaxos.SessionID
 	for i := range count {
 		timer := &sessionTimer{user: "user", ttl: time.Duration(i), expiryLoad: expiryLoadMin}
@@ -57,7 +52,7 @@ type trackerTest struct {
 
 func newTrackerTest(t *testing.T) trackerTest {
 	tt := trackerTest{NewTracker(nil, 0, 0, 0), t}
-	tt.SetState(state.New(emptyReader{}))
+	tt.SetState(state.New(memstore.New(memstore.Options{})))
 	tt.BeginEpoch(0, 3)
 	tt.load()
 	return tt

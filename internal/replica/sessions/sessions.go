@@ -144,7 +144,8 @@ func (t *Tracker) Load(store storage.Store) error {
 	t.keyedBytes = map[string]int{}
 	t.cleanUps = cleanUps{}
 	var last *sessionTimer // the records of a session follow its key
-	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
+	_, err := store.Scan(storage.Scan{From: from, To: to}, func(e storage.Entry) error {
+		key, size := e.Key, e.Size
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
 			err := t.updateSession(0, id, wire.SessionOpen)
 			last = t.open[id]
@@ -156,6 +157,7 @@ func (t *Tracker) Load(store storage.Store) error {
 		t.addRecordedBytes(last, state.RecordedBytes(key[1:], size))
 		return nil
 	})
+	return err
 }
 
 // Admit returns an error if an operation on a session is malformed, or exceeds the user's share of sessions or leases.

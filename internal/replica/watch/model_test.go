@@ -19,6 +19,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -63,11 +64,6 @@ type modelStats struct{ events, resyncs, partialResponses, stateEvents, stalls, 
 
 const modelReplicas = 3
 
-type emptyStore struct{}
-
-func (emptyStore) Get([]byte) ([]byte, bool, error)                        { return nil, false, nil }
-func (emptyStore) Scan(_, _ []byte, _ func(key, value []byte) error) error { return nil }
-
 // modelReplica executes the instances in its own order.
 type modelReplica struct {
 	model      *model
@@ -94,7 +90,7 @@ func (r *modelReplica) Scan(from, to string, visit func(key string, value []byte
 	if key := r.model.keys[r.model.IntN(len(r.model.keys))]; from < key && (to == "" || key < to) {
 		rest, to = key, key
 	}
-	err = r.state.Scan(epaxos.SpaceState, from, to, func(key string, value []byte) bool {
+	_, err = r.state.Scan(state.Scan{Space: epaxos.SpaceState, From: from, To: to}, func(key string, value []byte) bool {
 		if !visit(key, value) {
 			rest = ""
 			return false
@@ -130,7 +126,7 @@ func newModel(t *testing.T, seed uint64) *model {
 }
 
 func newState() *state.State {
-	s := state.New(emptyStore{})
+	s := state.New(memstore.New(memstore.Options{}))
 	s.RecordChanges()
 	return s
 }

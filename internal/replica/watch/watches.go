@@ -10,6 +10,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// The open polls of a replica. Thousands may be open, and a turn has little time for them. So a poll is only examined
+// when it may have an answer: it is runnable, waits for a change in its range, or is stalled until the replica has
+// executed or saved more. This file moves polls between these states, and response.go builds their answers.
+
 // ErrTooManyPolls means that too many polls are already open.
 var ErrTooManyPolls = wire.RefuseForNow(wire.CodeOverloaded,
 	"too many watches wait at this replica: use another, or try again later")

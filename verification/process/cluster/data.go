@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/epaxos/epaxos/internal/forming"
+	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
@@ -76,7 +77,7 @@ func (r *Replica) State() (State, error) {
 		return nil, fmt.Errorf("read the state of replica %d: %w", r.ID, err)
 	}
 	state := State{}
-	err = store.Scan(nil, nil, func(key, value []byte) error {
+	err = storage.ScanValues(store, nil, nil, func(key, value []byte) error {
 		state[string(key)] = sha256.Sum256(value)
 		return nil
 	})
