@@ -204,7 +204,7 @@ func (r *versionRaiser) save(hold storage.HoldAction) error {
 	if hold != storage.HoldKeep {
 		batch.KeepFrom = r.store.LastGroup() + 1
 	}
-	r.writes, r.bytes = r.writes[:0], 0
+	r.writes, r.bytes = nil, 0
 	if r.loader != nil {
 		return r.loader.Add(batch.Writes)
 	}
