@@ -159,9 +159,9 @@ func (f *slowFunction) noteEnded() {
 
 // read is state.Query for a call, whose function may hang. The node does not know of it, so the deadline is here.
 func (r *functionRunner) read(
-	saved storage.Reader, unsaved state.Unsaved, m *state.Machine, req *request,
+	saved storage.Reader, unsaved state.Unsaved, m *state.Machine, format uint32, req *request,
 ) ([]byte, error) {
-	query := state.ForecastOf(saved, unsaved, m, req.Footprint, r.NewMutex())
+	query := state.ForecastOf(saved, unsaved, m, req.Footprint, format, r.NewMutex())
 	defer query.Close()
 	var result []byte
 	err := state.CallFailure(req.Command, calls.ExitedText) // unless the function returns

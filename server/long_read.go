@@ -189,7 +189,7 @@ func (l *loop) readFrom(saved storage.Reader, unsaved state.Unsaved, req *reques
 		return l.readSnapshotPart(saved, req.Payload)
 	}
 	if req.Command != "" {
-		return l.functions.read(saved, unsaved, l.machine, req)
+		return l.functions.read(saved, unsaved, l.machine, l.published.status.Load().Members.Format, req)
 	}
 	return state.Query(saved, unsaved, l.machine, req.Footprint, req.Payload)
 }

@@ -42,9 +42,13 @@ func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 	return f
 }
 
-// ForecastOf returns a forecast for an immutable state, as Query takes it.
-func ForecastOf(saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, mu Mutex) *Forecast {
-	return stateOf(saved, unsaved, footprint).Forecast(m, mu)
+// ForecastOf returns a forecast for an immutable state, as Query takes it. format is the level of the cluster.
+func ForecastOf(
+	saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, format uint32, mu Mutex,
+) *Forecast {
+	s := stateOf(saved, unsaved, footprint)
+	s.format = format
+	return s.Forecast(m, mu)
 }
 
 // Read is Query, but can be ended by Close.
