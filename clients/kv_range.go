@@ -28,6 +28,7 @@ type Page struct {
 	Pairs []Pair
 	Count int // number of keys read, counted or deleted
 	// Next is the first key that was not processed because of a limit, or empty. To continue, set Span.From to it.
+	// With Reverse, it is the end of the keys that are left, usually the last key of the page: set Span.End to it.
 	Next string
 
 	Replica ReplicaID     // which replica led the command
@@ -71,6 +72,12 @@ func FirstKeyPerFolder(prefix, separator string) RangeOption {
 // CountOnly returns only the number of keys, in Page.Count.
 func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeCount }) }
 
+// Reverse reads the keys in descending order. The span stays the same, with From below End. With Limit(10), a page has
+// the ten greatest keys, such as the newest entries of a feed.
+//
+// It needs format level 4, and cannot be combined with FirstKeyPerFolder.
+func Reverse() RangeOption { return opOption(func(op *wire.Op) { op.Reverse = true }) }
+
 func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOption) wire.Op {
 	op := wire.Op{Kind: kind, Key: []byte(span.From), End: []byte(span.End)}
 	for _, option := range options {
@@ -79,9 +86,9 @@ func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOptio
 	return op
 }
 
-// Range reads the keys of a span in ascending order. The page is linearizable: it shows the range at one moment
-// between the call and its return. A page ends after the given Limit, after 1,280 KiB of keys and values, or after
-// 16,384 keys. Page.Next then contains the key to continue with.
+// Range reads the keys of a span in ascending order, unless it has the option Reverse. The page is linearizable: it
+// shows the range at one moment between the call and its return. A page ends after the given Limit, after 1,280 KiB of
+// keys and values, or after 16,384 keys. Page.Next then says where to continue.
 //
 // A range interferes with all writes in the whole span, even beyond the limit. Thus, use narrow spans if there are many
 // writes by other clients.
@@ -96,9 +103,10 @@ func (c *Client) Range(ctx context.Context, span Span, options ...RangeOption) (
 // visible in part. To read all pages at one moment, use a Snapshot. The iteration ends after an error. Limit applies to
 // each page, not to the whole iteration. CountOnly does not yield anything.
 func (c *Client) Scan(ctx context.Context, span Span, options ...RangeOption) iter.Seq2[Pair, error] {
+	isReverse := rangeOp(wire.OpRange, span, new(Request), options).Reverse
 	return func(yield func(Pair, error) bool) {
-		for {
-			page, err := c.Range(ctx, span, options...)
+		for rest := span; ; {
+			page, err := c.Range(ctx, rest, options...)
 			if err != nil {
 				yield(Pair{}, err)
 				return
@@ -111,7 +119,11 @@ func (c *Client) Scan(ctx context.Context, span Span, options ...RangeOption) it
 			if !page.More() {
 				return
 			}
-			span.From = page.Next
+			if isReverse {
+				rest.End = page.Next
+			} else {
+				rest.From = page.Next
+			}
 		}
 	}
 }

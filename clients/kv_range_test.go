@@ -63,6 +63,9 @@ func TestRange(t *testing.T) {
 			{read(clients.Prefix("q/"), clients.Limit(1)), "1 q/0=0@1 next q/1"},
 			{read(clients.Span{From: "q/2"}, clients.KeysOnly()), "2 q/2=@1 q/3=@1"},
 			{read(clients.Span{}, clients.CountOnly()), "4"},
+			{read(clients.Prefix("q/"), clients.Reverse(), clients.Limit(2)), "2 q/3=3@1 q/2=2@1 next q/2"},
+			{read(clients.Span{End: "q/2"}, clients.Reverse(), clients.KeysOnly()), "2 q/1=@1 q/0=@1"},
+			{read(clients.Span{}, clients.Reverse(), clients.CountOnly(), clients.Limit(3)), "3 next q/1"},
 			{func() (clients.Page, error) { return c.DeleteRange(ctx, clients.Span{From: "q/", End: "q/2"}) }, "2"},
 			{read(clients.Span{}, clients.Limit(-1)), "2 q/2=2@1 q/3=3@1"},
 		} {
@@ -86,8 +89,8 @@ func TestScan(t *testing.T) {
 			_, err := c.Put(ctx, fmt.Sprint(i), nil)
 			require.NoError(t, err)
 		}
-		keys := func(enough int) (text string) {
-			for pair, err := range c.Scan(ctx, clients.Span{}, clients.Limit(2), clients.KeysOnly()) {
+		keys := func(enough int, options ...clients.RangeOption) (text string) {
+			for pair, err := range c.Scan(ctx, clients.Span{}, append(options, clients.Limit(2), clients.KeysOnly())...) {
 				require.NoError(t, err)
 				text += pair.Key
 				if len(text) == enough {
@@ -99,6 +102,7 @@ func TestScan(t *testing.T) {
 		if got := keys(0); got != "01234" {
 			t.Errorf("got %s", got)
 		}
+		require.Equal(t, "43210", keys(0, clients.Reverse()))
 		if got := keys(3); got != "012" {
 			t.Errorf("got %s after a break", got)
 		}

@@ -45,6 +45,12 @@ func ReadFrom(prefix, first string) Keys { return Keys{}.ReadFrom(prefix, first)
 // WriteFrom is WritePrefix without the keys before first, see Tx.ScanFrom.
 func WriteFrom(prefix, first string) Keys { return Keys{}.WriteFrom(prefix, first) }
 
+// ReadBefore is ReadPrefix for the keys before end, see Tx.ScanReverseBefore.
+func ReadBefore(prefix, end string) Keys { return Keys{}.ReadBefore(prefix, end) }
+
+// WriteBefore is WritePrefix for the keys before end, see Tx.ScanReverseBefore.
+func WriteBefore(prefix, end string) Keys { return Keys{}.WriteBefore(prefix, end) }
+
 // Read adds keys that may be read.
 func (k Keys) Read(keys ...string) Keys { return k.withKeys(epaxos.Read, keys) }
 
@@ -65,6 +71,16 @@ func (k Keys) ReadFrom(prefix, first string) Keys {
 // WriteFrom is WritePrefix without the keys before first.
 func (k Keys) WriteFrom(prefix, first string) Keys {
 	return k.with(rangeFrom(epaxos.Write, prefix, first))
+}
+
+// ReadBefore is ReadPrefix for the keys before end. An empty end means all keys.
+func (k Keys) ReadBefore(prefix, end string) Keys {
+	return k.with(rangeBefore(epaxos.Read, prefix, end))
+}
+
+// WriteBefore is WritePrefix for the keys before end. An empty end means all keys.
+func (k Keys) WriteBefore(prefix, end string) Keys {
+	return k.with(rangeBefore(epaxos.Write, prefix, end))
 }
 
 // WithTime allows Tx.Now and TTLs. Such a call waits briefly while the replicas do not agree on the time, and is
@@ -88,6 +104,14 @@ func (k Keys) withKeys(mode epaxos.Mode, keys []string) Keys {
 
 func rangeFrom(mode epaxos.Mode, prefix, first string) epaxos.Access {
 	return epaxos.Access{Mode: mode, Range: true, Key: max(prefix, first), End: wire.PrefixEnd(prefix)}
+}
+
+func rangeBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
+	keys := rangeFrom(mode, prefix, "")
+	if end != "" && (keys.End == "" || end < keys.End) {
+		keys.End = end
+	}
+	return keys
 }
 
 // footprint returns the keys in an order that does not depend on how they were declared, which may follow a map. It
@@ -135,10 +159,12 @@ func checkAccess(a *epaxos.Access) error {
 	switch {
 	case len(a.Key) > wire.KeyMax:
 		return fmt.Errorf("the key %.40q... has %d bytes, and the limit is %d", a.Key, len(a.Key), wire.KeyMax)
+	case len(a.End) > wire.KeyMax:
+		return fmt.Errorf("the end %.40q... has %d bytes, and the limit is %d", a.End, len(a.End), wire.KeyMax)
 	case !a.Range && a.Key == "":
 		return errors.New("one of its keys is empty")
 	case a.Range && a.End != "" && a.Key >= a.End:
-		return fmt.Errorf("the first key %.64q is after all keys of its prefix", a.Key)
+		return fmt.Errorf("the range is empty: %.64q is after all keys before %.64q", a.Key, a.End)
 	}
 	return nil
 }

@@ -156,9 +156,10 @@ const (
 	LeaseFull
 )
 
-// Range selects the keys in [From, To) for View.ScanRange, in ascending order. If To is empty, there is no upper bound.
+// Range selects the keys in [From, To) for View.ScanRange. If To is empty, there is no upper bound.
 type Range struct {
 	From, To  string
+	Reverse   bool // visit the keys in descending order, instead of ascending
 	HeadsOnly bool // read at most the first HeadBytes of each value; values then do not count towards the budget
 }
 

@@ -50,6 +50,12 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 			return errorOf(c.Get(ctx, "other", clients.Stale))
 		}},
 		{"range", true, func(c *clients.Client) error { return firstError(c.Scan(ctx, clients.Prefix("shop/"))) }},
+		{"reverse range", true, func(c *clients.Client) error {
+			return firstError(c.Scan(ctx, clients.Prefix("shop/"), clients.Reverse()))
+		}},
+		{"reverse range that only begins in the prefix", false, func(c *clients.Client) error {
+			return firstError(c.Scan(ctx, clients.Span{End: "shop0"}, clients.Reverse(), clients.Limit(1)))
+		}},
 		{"range of everything", false, func(c *clients.Client) error { return firstError(c.Scan(ctx, clients.Prefix(""))) }},
 		{"delete a range", false, func(c *clients.Client) error {
 			return errorOf(c.DeleteRange(ctx, clients.Prefix("config/")))

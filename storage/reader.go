@@ -17,12 +17,13 @@ type Reader interface {
 	Scan(scan Scan, visit Visitor) (ScanResult, error)
 }
 
-// Scan selects the keys in [From, To), in ascending order. If To is nil, there is no upper bound.
+// Scan selects the keys in [From, To). If To is nil, there is no upper bound.
 //
 // Between two keys, a store may have to skip any number of entries, such as deleted keys and old versions. SkipsLeft
 // and Yield are for callers who cannot wait that long.
 type Scan struct {
 	From, To []byte
+	Reverse  bool // visit the keys in descending order, instead of ascending
 
 	// SkipsLeft, unless it is nil, is reduced by the entries that the scan skips. When none are left, the scan may stop
 	// early, see ScanResult.Rest. Several scans can share it.
@@ -35,7 +36,7 @@ type Scan struct {
 // ScanResult says how far a scan has come, and what it has cost.
 type ScanResult struct {
 	// Rest is nil, unless the scan has stopped for lack of SkipsLeft. It is then above From and below To, and the scan
-	// has visited all keys before it.
+	// has visited all keys below it. With Reverse, it has visited all others.
 	Rest []byte
 	// EntryCount is the number of entries that a store on disk has read, including those that it has skipped. A seek
 	// counts as several. It depends on compactions, so it differs between replicas.

@@ -54,6 +54,9 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 		{"range", `{"prefix": {}}`, "base64"},
 		{"range", `{"prefix": "a", "limit": 0}`, "limit is 0"},
 		{"range", `{"prefix": "a", "to": "b"}`, "either prefix or to"},
+		{"range", `{"prefix": "a", "to": "c", "reverse": true}`, "must begin with the prefix"},
+		{"range", `{"prefix": "a", "from": "a2", "to": "a1", "reverse": true}`, "be greater than"},
+		{"del-range", `{"prefix": "a", "reverse": true}`, "does not support reverse"},
 		{"range", `{"prefix": "a", "from": "b"}`, "must begin with the prefix"},
 		{"range", `{"from": "a", "to": ""}`, "to must be greater"},
 		{"range", `{"prefix": "a", "keys_only": true, "count_only": true}`, "either keys_only or count_only"},
@@ -178,6 +181,9 @@ func TestPagesStayWithinTheirPrefix(t *testing.T) {
 	_, err := txn.Commit()
 	require.NoError(t, err)
 	f.expect("range", `{"prefix": "shop/", "from": "shop/0999", "keys_only": true}`, `"pairs": [{"key": "shop/0999", "version": 1}]`)
+	f.expect("range", `{"prefix": "shop/", "reverse": true, "limit": 1, "keys_only": true}`,
+		`"pairs": [{"key": "shop/0999", "version": 1}], "next": "shop/0999", "reverse": true`)
+	f.expect("range", `{"prefix": "shop/", "to": "shop/0999", "reverse": true, "limit": 2}`, `"count": 2, "next": "shop/0997"`)
 	f.expect("range", `{"prefix": "shop/", "count_only": true}`, `"count": 1000, "pairs": null`)
 	f.expect("txn", `{"if": [{"prefix": "shop/", "from": "shop/0990", "count": 10},
 		{"key": "shop/0000", "relation": ">", "value": "w"}, {"key": "shop/0000", "relation": ">", "value_base64": "MTA="}]}`,

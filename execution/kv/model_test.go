@@ -119,10 +119,16 @@ func (m modelKV) doRange(op *wire.Op) (text string) {
 		}
 	}
 	slices.Sort(keys)
+	if op.Reverse {
+		slices.Reverse(keys)
+	}
 	count, next := len(keys), ""
 	if op.Limit > 0 && op.Limit < uint64(count) {
 		count = int(op.Limit)
 		next = " next " + keys[count]
+		if op.Reverse {
+			next = " next " + keys[count-1]
+		}
 	}
 	text = `ok v0 "" none`
 	for _, key := range keys[:count] {
@@ -162,6 +168,7 @@ func drawOp(t *rapid.T) wire.Op {
 		op.End = []byte(rapid.SampledFrom([]string{"", "bb", "c", "d"}).Draw(t, "end"))
 		if kind == wire.OpRange {
 			op.Options = wire.RangeOptions(rapid.IntRange(0, 2).Draw(t, "options"))
+			op.Reverse = rapid.Bool().Draw(t, "reverse")
 		}
 		return op
 	default:

@@ -50,7 +50,7 @@ func (e *executor) scan(r execution.Range, visit func(key string, rec keyState) 
 // rangeOf returns the keys that an operation scans.
 func rangeOf(op *wire.Op) execution.Range {
 	needsValues := op.Kind == wire.OpRange && op.Options == 0
-	return execution.Range{From: string(op.Key), To: string(op.End), HeadsOnly: !needsValues}
+	return execution.Range{From: string(op.Key), To: string(op.End), Reverse: op.Reverse, HeadsOnly: !needsValues}
 }
 
 func (e *executor) countScannedKey(key string) {
@@ -102,19 +102,37 @@ func (e *executor) applyRange(op *wire.Op) (result wire.Result) {
 func (e *executor) readRange(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
 	var firstOmitted []byte
+	var lastKey string
 	next := e.scanFolders(op, func(key string, rec keyState) bool {
 		if op.Limit > 0 && result.Count == op.Limit || !e.appendPair(&result, op.Options, key, &rec) {
 			firstOmitted = []byte(key)
 			return false
 		}
 		result.Count++
+		lastKey = key
 		return true
 	})
 	result.NextKey = next
 	if firstOmitted != nil {
 		result.NextKey = firstOmitted
 	}
+	if op.Reverse && result.NextKey != nil {
+		end := cmp.Or(lastKey, endAfter(string(result.NextKey)))
+		if end == "" { // this would say that no keys are left
+			return wire.Result{Status: wire.OpResultTooLarge}
+		}
+		result.NextKey = []byte(end)
+	}
 	return result
+}
+
+// endAfter returns the lowest valid end of a range that contains a key, or "" for the greatest possible key. A reverse
+// page continues there if a transaction had no room for any of its keys. Others continue at their last key (rule X20).
+func endAfter(key string) string {
+	if len(key) < wire.KeyMax {
+		return key + "\x00"
+	}
+	return wire.PrefixEnd(key)
 }
 
 // appendPair adds a key to the result. It returns false if there isn't enough space.

@@ -228,9 +228,58 @@ func (b *kvTest) readPages(op wire.Op) (keys []string, pages int) {
 		for _, p := range r.Pairs {
 			keys = append(keys, string(p.Key))
 		}
-		op.Key, more = r.NextKey, r.NextKey != nil
+		more = r.NextKey != nil
+		if op.Reverse {
+			op.End = r.NextKey
+		} else {
+			op.Key = r.NextKey
+		}
 	}
 	return keys, pages
+}
+
+// Rule X20. A page can end at its limit, at the size of a result, or at the number of keys that a request may read.
+func TestReversePagesHaveEachKeyOnce(t *testing.T) {
+	for _, c := range []struct{ keys, valueBytes, limit, pages int }{
+		{10, 0, 3, 4},
+		{9, 0, 3, 3},
+		{3, wire.ValueMax, 0, 3},
+		{wire.ScanKeysMax + 1, 0, 0, 2},
+	} {
+		b := newKVTest(t)
+		var want []string
+		for i := range c.keys {
+			want = append(want, fmt.Sprintf("k%05d", c.keys-i))
+			rec := keyState{found: true, version: 1, value: make([]byte, c.valueBytes)}
+			b.state.Put(epaxos.SpaceState, want[i], rec.encode())
+		}
+		got, pages := b.readPages(wire.Op{Kind: wire.OpRange, Limit: uint64(c.limit), Reverse: true})
+		require.True(t, slices.Equal(want, got), "violation of integrity: %+v returns %d keys", c, len(got))
+		require.Equal(t, c.pages, pages, "%+v", c)
+	}
+}
+
+// If a transaction has no room left for a key, its page must still say where to continue.
+func TestReversePageWithoutKeysContinues(t *testing.T) {
+	longest, greatest := strings.Repeat("k", wire.KeyMax), strings.Repeat("\xff", wire.KeyMax)
+	for key, wantEnd := range map[string]string{"k": "k\x00", longest: longest[1:] + "l", greatest: ""} {
+		b := newKVTest(t)
+		b.do(put(key, strings.Repeat("v", wire.ValueMax)))
+		reverse := wire.Op{Kind: wire.OpRange, Reverse: true}
+		page := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get(key), reverse}}).Results[1]
+		require.Empty(t, page.Pairs)
+		require.Equal(t, wantEnd, string(page.NextKey))
+		require.Equal(t, wantEnd == "", page.Status == wire.OpResultTooLarge)
+		reverse.End = page.NextKey
+		require.Len(t, b.do(reverse).Pairs, 1)
+	}
+}
+
+func TestFoldersCannotBeReadInReverse(t *testing.T) {
+	op := readFolders("", "/")
+	op.Reverse = true
+	_, err := Machine{}.Footprint(wire.AppendOp(nil, &op))
+	require.ErrorContains(t, err, "cannot be read in reverse")
 }
 
 // Range reads and conditions must not become slower or fail because of keys that were deleted, or whose lease has

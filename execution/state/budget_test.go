@@ -97,14 +97,15 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 	count := wire.Compare{Target: wire.CompareCount, Relation: wire.Less, Version: 9}
 	exists := wire.Compare{Key: key, Target: wire.CompareVersion, Relation: wire.Greater}
 	for name, op := range map[string]wire.Op{
-		"conditions": {Kind: wire.OpTxn, Compares: []wire.Compare{count, exists}},
-		"count":      {Kind: wire.OpRange, Options: wire.RangeCount},
-		"list":       {Kind: wire.OpRange, Options: wire.RangeKeys},
-		"put":        {Kind: wire.OpPut, Key: key},
-		"delete":     {Kind: wire.OpDelete, Key: key},
-		"add":        {Kind: wire.OpAdd, Key: key},
-		"append":     {Kind: wire.OpAppend, Key: key},
-		"set a TTL":  {Kind: wire.OpExpire, Key: key},
+		"conditions":   {Kind: wire.OpTxn, Compares: []wire.Compare{count, exists}},
+		"count":        {Kind: wire.OpRange, Options: wire.RangeCount},
+		"reverse list": {Kind: wire.OpRange, Options: wire.RangeKeys, Reverse: true},
+		"list":         {Kind: wire.OpRange, Options: wire.RangeKeys},
+		"put":          {Kind: wire.OpPut, Key: key},
+		"delete":       {Kind: wire.OpDelete, Key: key},
+		"add":          {Kind: wire.OpAdd, Key: key},
+		"append":       {Kind: wire.OpAppend, Key: key},
+		"set a TTL":    {Kind: wire.OpExpire, Key: key},
 
 		"delete a range, and read it": {Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpDeleteRange}, {Kind: wire.OpRange}}},
 	} {

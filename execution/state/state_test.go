@@ -46,6 +46,9 @@ func (m *fakeStore) Scan(scan storage.Scan, visit storage.Visitor) (result stora
 		}
 	}
 	slices.Sort(keys)
+	if scan.Reverse {
+		slices.Reverse(keys)
+	}
 	for _, key := range keys {
 		k, v := []byte(key), []byte(m.values[key])
 		if err := visit(storage.Entry{Key: k, Head: v, Size: len(v)}); err != nil {

@@ -33,19 +33,6 @@ const (
 	skippedDeletesMin = 3
 )
 
-// beginsLongRun reports whether the first entries are skippedDeletesMin deletes of one run.
-func beginsLongRun(entries []indexEntry) bool {
-	if len(entries) < skippedDeletesMin {
-		return false
-	}
-	for i, e := range entries[:skippedDeletesMin] {
-		if e.found || i > 0 && !entries[i-1].adjoinsNext {
-			return false
-		}
-	}
-	return true
-}
-
 // searchIndex returns the position of the first entry that is not below a key.
 func searchIndex(entries []indexEntry, key string) int {
 	return sort.Search(len(entries), func(i int) bool { return entries[i].key >= key })

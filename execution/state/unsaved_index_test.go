@@ -14,8 +14,12 @@ import (
 )
 
 // scanKeys returns at most limit keys of a range.
-func scanKeys(t require.TestingT, s *State, from, to string, limit int) (keys []string) {
-	_, err := s.Scan(Scan{Space: epaxos.SpaceState, From: from, To: to}, func(key string, _ []byte) bool {
+func scanKeys(t require.TestingT, s *State, from, to string, limit int) []string {
+	return keysOfScan(t, s, Scan{Space: epaxos.SpaceState, From: from, To: to}, limit)
+}
+
+func keysOfScan(t require.TestingT, s *State, scan Scan, limit int) (keys []string) {
+	_, err := s.Scan(scan, func(key string, _ []byte) bool {
 		keys = append(keys, key)
 		return len(keys) < limit
 	})
@@ -51,7 +55,11 @@ func TestScansAgreeWithAMap(t *testing.T) {
 			from, to := name(bound.Draw(t, "from")/2), name(keys-bound.Draw(t, "to")/2)
 			limit := keys - rapid.IntRange(0, keys-1).Draw(t, "omitted")
 			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool { return k < from || k >= to })
-			if got := scanKeys(t, s, from, to, limit); !slices.Equal(got, want[:min(limit, len(want))]) {
+			scan := Scan{Space: epaxos.SpaceState, From: from, To: to, Reverse: rapid.Bool().Draw(t, "reverse")}
+			if scan.Reverse {
+				slices.Reverse(want)
+			}
+			if got := keysOfScan(t, s, scan, limit); !slices.Equal(got, want[:min(limit, len(want))]) {
 				t.Fatalf("violation of integrity: got %q, want %d of %q", got, limit, want)
 			}
 		}
@@ -118,6 +126,25 @@ func TestScansSkipUnsavedDeletes(t *testing.T) {
 	require.Less(t, s.Work()-before, uint64(keys/8), "violation of boundedness: the scan reads the deleted keys again")
 }
 
+func TestReverseScansSkipUnsavedDeletes(t *testing.T) {
+	const keys = 4000
+	store := newFakeStore()
+	s := New(store)
+	for i := range keys + 1 {
+		s.Put(epaxos.SpaceState, fmt.Sprintf("%04d", i), nil)
+	}
+	store.save(s.TakeWrites())
+	s.MarkSaved()
+	for i := range keys {
+		s.Delete(epaxos.SpaceState, fmt.Sprintf("%04d", i+1))
+	}
+	reverse := Scan{Space: epaxos.SpaceState, Reverse: true}
+	keysOfScan(t, s, reverse, keys)
+	before := s.Work()
+	require.Equal(t, []string{"0000"}, keysOfScan(t, s, reverse, keys))
+	require.Less(t, s.Work()-before, uint64(keys/8), "violation of boundedness: the scan reads the deleted keys again")
+}
+
 // Each saved key that a scan passes can cost the store a run of its own deleted keys.
 func TestScansSkipShortRunsOfUnsavedDeletes(t *testing.T) {
 	const runs, runKeys = 10, 8
@@ -162,14 +189,17 @@ func (stoppingStore) Scan(storage.Scan, storage.Visitor) (storage.ScanResult, er
 // Rule X14.
 func TestStoppedScanHasTheUnsavedKeysBeforeItsRest(t *testing.T) {
 	s := New(stoppingStore{newFakeStore()})
-	s.Put(epaxos.SpaceState, "a", nil)
-	s.Put(epaxos.SpaceState, "z", nil)
-	var keys []string
-	rest, err := s.Scan(Scan{Space: epaxos.SpaceState, InParts: true}, func(key string, _ []byte) bool {
-		keys = append(keys, key)
-		return true
-	})
-	require.NoError(t, err)
-	require.Equal(t, "m", rest)
-	require.Equal(t, []string{"a"}, keys, "violation of integrity: the next part would miss a key")
+	for _, key := range []string{"a", "m", "z"} {
+		s.Put(epaxos.SpaceState, key, nil)
+	}
+	for reverse, want := range map[bool][]string{false: {"a"}, true: {"z", "m"}} {
+		var keys []string
+		rest, err := s.Scan(Scan{Space: epaxos.SpaceState, Reverse: reverse, InParts: true}, func(key string, _ []byte) bool {
+			keys = append(keys, key)
+			return true
+		})
+		require.NoError(t, err)
+		require.Equal(t, "m", rest)
+		require.Equal(t, want, keys, "violation of integrity: the next part would miss a key")
+	}
 }

@@ -46,14 +46,15 @@ func (f Fields) Check(subject string, set iter.Seq2[string, reflect.Value]) erro
 type Range struct {
 	Prefix *Key `json:"prefix,omitempty" doc:"Only the keys with this prefix. The empty prefix means all keys."`
 	From   Key  `json:"from,omitempty" doc:"The first key, such as next of the previous page."`
-	To     *Key `json:"to,omitempty" doc:"The first key after the range. It cannot be combined with prefix."`
+	To     *Key `json:"to,omitempty" doc:"The first key after the range. With prefix, it needs reverse."`
 }
 
 // Span converts a valid range.
 func (r *Range) Span() (span clients.Span) {
 	if r.Prefix != nil {
 		span = clients.Prefix(string(*r.Prefix))
-	} else if r.To != nil {
+	}
+	if r.To != nil {
 		span.End = string(*r.To)
 	}
 	span.From = max(span.From, string(r.From))
@@ -71,6 +72,21 @@ func (r *Range) Validate() error {
 		return fmt.Errorf("no key is from %.40q and before %.40q: to must be greater than from", r.From, *r.To)
 	case r.Prefix != nil && r.From != "" && !strings.HasPrefix(string(r.From), string(*r.Prefix)):
 		return fmt.Errorf("from is %.40q, but must begin with the prefix %.40q", r.From, *r.Prefix)
+	}
+	return nil
+}
+
+// validateEndInPrefix replaces Validate for the later pages of a reverse range, which have both Prefix and To.
+func (r *Range) validateEndInPrefix() error {
+	whole := Range{Prefix: r.Prefix, From: r.From}
+	if err := whole.Validate(); err != nil {
+		return err
+	}
+	span, end := whole.Span(), string(*r.To)
+	isAfterPrefix := span.End != "" && end > span.End
+	if end <= span.From || isAfterPrefix {
+		return fmt.Errorf("to is %.40q, but must begin with the prefix %.40q, and be greater than %.40q",
+			end, *r.Prefix, span.From)
 	}
 	return nil
 }

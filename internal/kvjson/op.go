@@ -26,6 +26,7 @@ type Op struct {
 	Limit     *int     `json:"limit,omitempty" minimum:"1" doc:"The greatest number of keys in the page."`
 	KeysOnly  bool     `json:"keys_only,omitempty" doc:"Omit the values."`
 	CountOnly bool     `json:"count_only,omitempty" doc:"Only return the number of keys."`
+	Reverse   bool     `json:"reverse,omitempty" doc:"Begin with the greatest key. To continue, pass next as to."`
 	All       bool     `json:"all,omitempty" doc:"Allow a range that lacks a beginning or an end."`
 	Lease     *string  `json:"lease,omitempty" doc:"The key is deleted when this lease ends."`
 	TTL       *float64 `json:"ttl_s,omitempty" exclusiveMinimum:"0" doc:"The key expires after this many seconds."`
@@ -87,7 +88,7 @@ var OpKinds = map[string]OpKind{
 		return recipes.NewJobQueue(o.Queue).OpEnqueue(string(o.ID), *cmp.Or(o.Due, &time.Time{}), o.Data())
 	}},
 	"range": {
-		Fields: fields("op", "prefix from to limit keys_only count_only"), ReadsOnly: true, ReturnsStored: true,
+		Fields: fields("op", "prefix from to limit keys_only count_only reverse"), ReadsOnly: true, ReturnsStored: true,
 		newOp: func(o *Op) clients.Op { return clients.OpRange(o.Span(), o.rangeOptions()...) },
 	},
 	"del-range": {Fields: fields("op", "prefix from to all"), newOp: func(o *Op) clients.Op {
@@ -137,6 +138,8 @@ func (o *Op) validateRange(kind OpKind) error {
 	case kind.Has("all") && !o.All && !o.isBounded():
 		return errors.New(`del-range requires a prefix that is not empty, or both from and to; ` +
 			`add "all": true to delete from the first key of the cluster, or up to the last`)
+	case o.Reverse && o.Prefix != nil && o.To != nil:
+		return o.Range.validateEndInPrefix()
 	}
 	return o.Range.Validate()
 }
@@ -169,6 +172,9 @@ func (o *Op) rangeOptions() (options []clients.RangeOption) {
 	if o.CountOnly {
 		options = append(options, clients.CountOnly())
 	}
+	if o.Reverse {
+		options = append(options, clients.Reverse())
+	}
 	return options
 }
 
@@ -181,5 +187,7 @@ func (o *Op) Result(r clients.Result) Result {
 	if o.Prefix != nil {
 		key = *o.Prefix
 	}
-	return NewResult(o.Name, string(key), r)
+	result := NewResult(o.Name, string(key), r)
+	result.Reverse = o.Reverse
+	return result
 }

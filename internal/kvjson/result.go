@@ -22,7 +22,8 @@ type Result struct {
 	Expires time.Time        `json:"expires,omitzero"`
 	Pairs   []Pair           `json:"pairs,omitempty"` // the keys of a range
 	Count   *int             `json:"count,omitempty"`
-	Next    Key              `json:"next,omitempty"` // first key of the next page
+	Next    Key              `json:"next,omitempty"` // first key of the next page; with Reverse, its end
+	Reverse bool             `json:"reverse,omitempty"`
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
 	Fast    bool             `json:"fast"`
 	Local   bool             `json:"local,omitempty"` // whether a local reader has served a linearizable read

@@ -43,7 +43,11 @@ func (s store) Scan(from, to string, visit func(key string, value []byte) bool) 
 }
 
 func (s store) ScanRange(r execution.Range, visit func(key string, value []byte) bool) {
-	for _, key := range slices.Sorted(maps.Keys(s)) {
+	keys := slices.Sorted(maps.Keys(s))
+	if r.Reverse {
+		slices.Reverse(keys)
+	}
+	for _, key := range keys {
 		if key < tombstonePrefix && inRange(key, []byte(r.From), []byte(r.To)) && !visit(key, s[key]) {
 			return
 		}
@@ -178,6 +182,7 @@ func randomRangeOp(random *rand.Rand, i int) wire.Op {
 		op.Kind = wire.OpDeleteRange
 	case 1, 2:
 		op.Kind, op.Options = wire.OpRange, wire.RangeOptions(random.IntN(3))
+		op.Reverse = i%2 == 0
 	case 3:
 		condition := []wire.Compare{
 			{Key: op.Key, End: op.End, Target: wire.CompareCount},

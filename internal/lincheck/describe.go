@@ -37,6 +37,9 @@ func formatOp(op *wire.Op) string {
 		text += fmt.Sprintf(" with rank %d", op.Rank)
 	case wire.OpRange, wire.OpDeleteRange:
 		text += fmt.Sprintf(" up to %.24q, limit %d, options %d", op.End, op.Limit, op.Options)
+		if op.Reverse {
+			text += ", reverse"
+		}
 	case wire.OpCompareAndSet:
 		text += fmt.Sprintf(" %.24q", op.Value)
 		for i := range op.Compares {

@@ -96,11 +96,20 @@ type span struct {
 	deletes   bool        // whether the operation may have deleted any key of the range
 }
 
-func (o *precedenceGraph) addRange(node int, op *wire.Op, r *wire.Result) {
-	s := span{node: node, from: op.Key, end: op.End, pairs: r.Pairs}
-	if r.NextKey != nil {
-		s.end = r.NextKey
+// rangeOfPage returns the part of its range that an operation has read or deleted.
+func rangeOfPage(op *wire.Op, r *wire.Result) (from, end []byte) {
+	switch {
+	case r.NextKey == nil:
+		return op.Key, op.End
+	case op.Reverse:
+		return r.NextKey, op.End
 	}
+	return op.Key, r.NextKey
+}
+
+func (o *precedenceGraph) addRange(node int, op *wire.Op, r *wire.Result) {
+	s := span{node: node, pairs: r.Pairs}
+	s.from, s.end = rangeOfPage(op, r)
 	if uint64(len(r.Pairs)) != r.Count {
 		s.deletes = op.Kind == wire.OpDeleteRange
 		if !s.deletes {

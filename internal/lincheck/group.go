@@ -184,15 +184,23 @@ func (s groupState) applyOp(g keyGroup, op *wire.Op) wire.Result {
 // small ones.
 func (s groupState) applyRange(g keyGroup, op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
+	lastKey := ""
 	for i := range s {
+		if op.Reverse {
+			i = len(s) - 1 - i
+		}
 		if !s[i].exists() || !inRange(g[i], op.Key, op.End) {
 			continue
 		}
 		if op.Limit > 0 && result.Count == op.Limit {
 			result.NextKey = []byte(g[i])
+			if op.Reverse {
+				result.NextKey = []byte(lastKey)
+			}
 			break
 		}
 		result.Count++
+		lastKey = g[i]
 		switch {
 		case op.Kind == wire.OpDeleteRange:
 			s[i] = keyState{version: s[i].version + 1, deleted: true}

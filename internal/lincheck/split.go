@@ -65,10 +65,7 @@ func (o Operation) splitRange(all []string) []Operation {
 	if !o.Op.Kind.Ranged() {
 		return []Operation{o}
 	}
-	end := o.Op.End
-	if o.Result.NextKey != nil {
-		end = o.Result.NextKey
-	}
+	from, end := rangeOfPage(&o.Op, &o.Result)
 	pairs := map[string]*wire.Pair{}
 	for i := range o.Result.Pairs {
 		pairs[string(o.Result.Pairs[i].Key)] = &o.Result.Pairs[i]
@@ -76,7 +73,7 @@ func (o Operation) splitRange(all []string) []Operation {
 	complete := o.Outcome == wire.OutcomeApplied && uint64(len(pairs)) == o.Result.Count
 	var each []Operation
 	for _, name := range all {
-		if !inRange(name, o.Op.Key, end) {
+		if !inRange(name, from, end) {
 			continue
 		}
 		one := o

@@ -63,7 +63,7 @@ func (s *Stepper) Take(step *wire.Step, visit func(key string, value []byte)) (n
 }
 
 func (s *Stepper) scan(step *wire.Step, visit func(key string, value []byte)) (count uint64, err error) {
-	keys := execution.Range{From: step.Key, To: step.End}
+	keys := execution.Range{From: step.Key, To: step.End, Reverse: step.Reverse}
 	err = s.store.ScanRange(keys, func(key string, value []byte) bool {
 		s.add([]byte(key))
 		s.add(value)

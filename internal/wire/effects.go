@@ -50,12 +50,13 @@ const (
 
 // Step is one access of a function to the key-value store.
 type Step struct {
-	Kind  StepKind
-	Key   string // for StepScan: the first key
-	Value []byte // for StepPut
-	TTL   int64  // for StepPut, as a time.Duration
-	End   string // for StepScan; no upper bound if empty
-	Limit int    // for StepScan: the number of keys
+	Kind    StepKind
+	Key     string // for StepScan: the lower bound
+	Value   []byte // for StepPut
+	TTL     int64  // for StepPut, as a time.Duration
+	End     string // for StepScan; no upper bound if empty
+	Limit   int    // for StepScan: the number of keys
+	Reverse bool   // for StepScan: begin with the greatest key
 }
 
 // Footprint returns the keys that the steps use.
@@ -113,6 +114,9 @@ func (c *coder) functionStep(s *Step) {
 	case StepScan:
 		c.blob("end", &s.End, PeerFrameMax)
 		c.between("limit", &s.Limit, 1, math.MaxInt32)
+		if c.has(1, s.Reverse) {
+			c.bool("reverse", &s.Reverse)
+		}
 	default:
 	}
 }

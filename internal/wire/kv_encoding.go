@@ -129,6 +129,10 @@ func (c *coder) rangeFields(op *Op) {
 		c.between("offset", &op.Folders.Offset, 0, KeyMax)
 		c.require(op.Kind == OpRange && op.Folders.Separator != "", "separator", "it is empty, or not for a range")
 	}
+	if c.has(1, op.Reverse) {
+		c.bool("reverse", &op.Reverse)
+		c.require(op.Kind == OpRange && op.Reverse, "reverse", "it is false, or not for the read of a range")
+	}
 }
 
 func (c *coder) compare(v *Compare) {

@@ -1,48 +1,80 @@
 package wire
 
-// Which format level each kind of operation, option and condition needs.
-//
-// A replica of an older program stops at a committed request that it cannot decode. So the replica that accepts a
-// request looks it up here, and refuses it while the level of the cluster is lower (decision "Format levels").
+import (
+	"fmt"
+	"slices"
+)
 
-// Feature is something that an operation can use from a format level on.
+// Which format level each kind of operation, option and condition needs, and each thing that a command can do.
+//
+// A replica of an older program cannot decode these, so it would stop, or execute the request differently. Therefore,
+// they are refused while the level of the cluster is lower (decision "Format levels"). The replica that accepts an
+// operation looks it up here. What a command does is only known when its function runs, so commands.Tx looks that up.
+
+// Feature is something that a request can use from a format level on.
 type Feature struct {
 	Name  string // the subject of a refusal, such as "a job queue"
 	Level uint32
 
-	// isUsedBy looks at one operation, with its conditions. The operations of a transaction are passed one by one.
-	// It takes a copy, because a pointer would move each request to the heap.
-	isUsedBy func(op Op) bool
+	// These report whether something uses the feature, and are nil if it cannot. They take copies, because a pointer
+	// would move each request to the heap.
+	inOp      func(op Op) bool     // with its conditions; the operations of a transaction are passed one by one
+	inStep    func(step Step) bool // a read or a write of a command
+	inEffects func(e Effects) bool // what a command sets besides its steps
 }
 
 // features has a row for all that is newer than FormatMin.
 var features = []Feature{
-	{"a job queue", FormatOfJobs, func(op Op) bool { return op.Kind.IsForJobs() }},
-	{"an undo", FormatOfUndo, func(op Op) bool { return op.IsUndo() }},
-	{"a final transaction", FormatOfUndo, func(op Op) bool { return op.Final }},
-	{"a transaction with parts", FormatOfUndo, func(op Op) bool { return len(op.Marks) > 0 }},
-	{"a key that is a lock", FormatOfUndo, func(op Op) bool { return op.Expiry.IsLock }},
+	{Name: "a job queue", Level: FormatOfJobs, inOp: func(op Op) bool { return op.Kind.IsForJobs() }},
+	{Name: "an undo", Level: FormatOfUndo, inOp: func(op Op) bool { return op.IsUndo() }},
+	{Name: "a final transaction", Level: FormatOfUndo, inOp: func(op Op) bool { return op.Final }},
+	{Name: "a final call", Level: FormatOfUndo, inEffects: func(e Effects) bool { return e.Final }},
+	{Name: "a transaction with parts", Level: FormatOfUndo, inOp: func(op Op) bool { return len(op.Marks) > 0 }},
+	{Name: "a key that is a lock", Level: FormatOfUndo, inOp: func(op Op) bool { return op.Expiry.IsLock }},
+	{
+		Name: "a reverse range", Level: FormatOfReverse,
+		inOp:   func(op Op) bool { return op.Reverse },
+		inStep: func(step Step) bool { return step.Reverse },
+	},
+}
+
+// CheckLevel returns an error for users unless a cluster with this format level has the feature.
+func (f Feature) CheckLevel(level uint32) error {
+	if f.Level <= level {
+		return nil
+	}
+	return fmt.Errorf(
+		`%s needs format level %d, but the cluster has level %d: upgrade all replicas, and run "epaxos member raise-format"`,
+		f.Name, f.Level, level)
 }
 
 // NewestFeature returns the feature with the highest level that an operation uses. Its level is 0 if there is none.
+// Both branches of a transaction count.
 func (op *Op) NewestFeature() Feature {
+	return newestFeature(func(f *Feature) bool {
+		if f.inOp == nil {
+			return false
+		}
+		return f.inOp(*op) || slices.ContainsFunc(op.Then, f.inOp) || slices.ContainsFunc(op.Else, f.inOp)
+	})
+}
+
+// NewestFeature is like that of Op.
+func (s *Step) NewestFeature() Feature {
+	return newestFeature(func(f *Feature) bool { return f.inStep != nil && f.inStep(*s) })
+}
+
+// NewestFeature is like that of Op. It leaves out the steps, which are looked up before they are taken.
+func (e *Effects) NewestFeature() Feature {
+	return newestFeature(func(f *Feature) bool { return f.inEffects != nil && f.inEffects(*e) })
+}
+
+func newestFeature(isUsed func(*Feature) bool) Feature {
 	var newest Feature
-	for _, feature := range features {
-		if feature.Level > newest.Level && op.uses(feature) {
-			newest = feature
+	for i := range features {
+		if feature := &features[i]; feature.Level > newest.Level && isUsed(feature) {
+			newest = *feature
 		}
 	}
 	return newest
-}
-
-// uses reports whether an operation uses a feature. Both branches of a transaction count.
-func (op *Op) uses(feature Feature) bool {
-	for _, branch := range [...][]Op{op.Then, op.Else} {
-		for i := range branch {
-			if feature.isUsedBy(branch[i]) {
-				return true
-			}
-		}
-	}
-	return feature.isUsedBy(*op)
 }

@@ -1,6 +1,9 @@
 package wire
 
 import (
+	"reflect"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -9,9 +12,9 @@ import (
 func TestNewestFeatureIsFoundInEachPartOfATransaction(t *testing.T) {
 	defer func(real []Feature) { features = real }(features)
 	features = []Feature{
-		{"swap", 5, func(op Op) bool { return op.Kind == OpSwap }},
-		{"condition", 7, func(op Op) bool { return len(op.Compares) > 0 }},
-		{"take", 6, func(op Op) bool { return op.Kind == OpTake }},
+		{Name: "swap", Level: 5, inOp: func(op Op) bool { return op.Kind == OpSwap }},
+		{Name: "condition", Level: 7, inOp: func(op Op) bool { return len(op.Compares) > 0 }},
+		{Name: "take", Level: 6, inOp: func(op Op) bool { return op.Kind == OpTake }},
 	}
 	for want, op := range map[string]Op{
 		"":          {Kind: OpTxn, Then: []Op{{Kind: OpGet}}},
@@ -21,4 +24,32 @@ func TestNewestFeatureIsFoundInEachPartOfATransaction(t *testing.T) {
 	} {
 		require.Equal(t, want, op.NewestFeature().Name)
 	}
+}
+
+// A new field of a request needs a level. This test fails until it has a row in features, or a reason to have none.
+func TestEachFieldOfARequestHasALevel(t *testing.T) {
+	const ofFormatMin = "Kind Key Value Delta Compares Then Else End Limit Options Folders Lease Expiry Rank NoValue " +
+		"TTLMillis AtUnixMillis Keep Target Relation Version Number TTL " +
+		"Ending Place Steps Digest Result Refusal Text NeededBytes"
+	newer := map[string]Feature{
+		"Op.Reverse":    (&Op{Kind: OpRange, Reverse: true}).NewestFeature(),
+		"Op.Final":      (&Op{Kind: OpTxn, Final: true}).NewestFeature(),
+		"Op.Marks":      (&Op{Kind: OpTxn, Marks: []Mark{{}}}).NewestFeature(),
+		"Op.Job":        (&Op{Kind: OpMoveJob, Job: &JobStep{}}).NewestFeature(),
+		"Expiry.IsLock": (&Op{Kind: OpPut, Expiry: Expiry{IsLock: true}}).NewestFeature(),
+		"Step.Reverse":  (&Step{Kind: StepScan, Reverse: true}).NewestFeature(),
+		"Effects.Final": (&Effects{Final: true}).NewestFeature(),
+	}
+	for _, value := range []any{Op{}, Expiry{}, Compare{}, Step{}, Effects{}} {
+		for field := range reflect.TypeOf(value).Fields() {
+			if name := reflect.TypeOf(value).Name() + "." + field.Name; !slices.Contains(strings.Fields(ofFormatMin), field.Name) {
+				require.Error(t, newer[name].CheckLevel(FormatMin), name)
+				require.NoError(t, newer[name].CheckLevel(Format), name)
+			}
+		}
+	}
+	for kind := OpLastVersion + 1; kind <= OpLast; kind++ {
+		require.Error(t, (&Op{Kind: kind}).NewestFeature().CheckLevel(FormatMin), "kind %d", kind)
+	}
+	require.Equal(t, CompareLastVersion, CompareLast, "a new target needs a row")
 }

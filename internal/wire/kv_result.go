@@ -44,7 +44,7 @@ type Result struct {
 	Results   []Result
 	Pairs     []Pair           // keys and values of a range
 	Count     uint64           // number of keys that a range operation read, counted or deleted
-	NextKey   []byte           // where to continue if a limit was reached, or nil
+	NextKey   []byte           // if a limit was reached: the Key of the next page, or its End with Op.Reverse
 	Lease     epaxos.SessionID // lease of the key, after a get or a failed comparison; zero if there is none
 	// ExpiresAt is Expiry.AtUnixMillis of the key for a get or a failed comparison, and the previous one for swap, take
 	// and OpExpire. It is 0 if there is none.

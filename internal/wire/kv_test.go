@@ -67,6 +67,7 @@ var opCodec = codec[Op]{
 		{"take", Op{Kind: OpTake, Key: []byte("x")}},
 		{"range", Op{Kind: OpRange, Key: []byte("a"), End: []byte("b"), Limit: 300, Options: RangeKeys}},
 		{"folders", Op{Kind: OpRange, Key: []byte("a/"), End: []byte("a0"), Options: RangeKeys, Folders: Folders{"/", 2}}},
+		{"reverse range", Op{Kind: OpRange, Key: []byte("a"), End: []byte("b"), Limit: 10, Reverse: true}},
 		{"all keys", Op{Kind: OpRange, Key: []byte{}, End: []byte{}, Options: RangeCount}},
 		{"delete range", Op{Kind: OpDeleteRange, Key: []byte("a"), End: []byte("b"), Limit: 1}},
 		{"transaction on a number", Op{
@@ -128,6 +129,7 @@ func drawOp(t *rapid.T, txn bool) Op {
 		if op.Kind == OpRange {
 			op.Options = RangeOptions(drawNumber(t, 0, uint64(RangeCount)))
 			op.Folders = rapid.SampledFrom([]Folders{{}, {"/", 0}, {"::", KeyMax}}).Draw(t, "folders")
+			op.Reverse = rapid.Bool().Draw(t, "reverse")
 		}
 	case OpCompareAndSet:
 		op.Value, op.Compares = drawBytes(t), []Compare{drawCompare(t, op.Key)}
@@ -195,6 +197,7 @@ func TestOpRefused(t *testing.T) {
 		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyMax+1), Target: CompareValue, Relation: Equal}}}, "the key"},
 		{"long end", Op{Kind: OpDeleteRange, End: make([]byte, KeyMax+1)}, "end"},
 		{"offset beyond any key", Op{Kind: OpRange, Folders: Folders{"/", KeyMax + 1}}, "offset"},
+		{"reverse delete", Op{Kind: OpDeleteRange, Reverse: true}, "reverse"},
 		{"unknown option", Op{Kind: OpRange, Options: RangeCount + 1}, "options"},
 		{"count outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareCount, Relation: Equal}},

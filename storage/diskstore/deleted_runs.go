@@ -96,10 +96,10 @@ func (l runList) trim() runList {
 	for room := runListBytesMax / 2; sorted[count].bytes() <= room; count++ {
 		room -= sorted[count].bytes()
 	}
-	return slices.SortedFunc(slices.Values(sorted[:count]), func(a, b deletedRun) int {
-		return cmp.Compare(a.from, b.from)
-	})
+	return slices.SortedFunc(slices.Values(sorted[:count]), compareRuns)
 }
+
+func compareRuns(a, b deletedRun) int { return cmp.Compare(a.from, b.from) }
 
 // runCache holds the deleted runs of the newest state. It is safe for concurrent use.
 type runCache struct {

@@ -63,6 +63,8 @@ const (
 	fillerBytesPerEntry = 4 << 10
 	// seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
 	seekVersionsMin = 8
+	// reverseSeekVersionsMin replaces it in a reverse scan, which then needs both a lookup and a seek.
+	reverseSeekVersionsMin = 2 * entriesPerSeek
 	// entriesPerYield is how long a scan in the background keeps its processor, about 100 µs.
 	entriesPerYield = 256
 	// entriesPerIterator is how long the scan of a snapshot keeps memory tables from being freed, about 6 ms.

@@ -63,18 +63,25 @@ func (s *Store) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResu
 	}
 	group := s.lastGroup.Load() // first, because the iterator may or may not show a later one
 	prefix := appendStateKey(nil, byte(s.generation.Load()), nil)
-	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
+	selection := selectionOf(scan)
+	selection.Prefix = prefix
+	it, err := s.db.NewIterator(selection)
 	if err != nil {
 		return storage.ScanResult{}, err
 	}
 	defer it.Close()
 	scanner := scanner{
 		scan: scan, it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
-		values: valueReader{log: s.values.log},
+		values: valueReader{log: s.values.log}, state: s,
 	}
 	err = scanner.visitRange(visit)
 	s.deletedRuns.add(group, scanner.foundRuns)
 	return scanner.result, err
+}
+
+// getStored returns what Badger stores for a key. Like a scan, it leaves the cache alone.
+func (s *Store) getStored(storedKey []byte) (stored []byte, found bool, err error) {
+	return s.db.Get(engine.Newest, storedKey)
 }
 
 // iterate visits the newest keys and values with a prefix, beginning with first.

@@ -12,7 +12,8 @@ import (
 // runEntriesMin is the number of skipped entries from which a scan remembers a deleted run. Tests lower it.
 var runEntriesMin = entriesPerSeek
 
-// scanner visits the keys of a state. It seeks past the deleted runs that it knows, and finds new ones.
+// scanner visits the keys of a state. It seeks past the deleted runs that it knows, and finds new ones. This file has
+// the ascending order, and what it shares with the descending one of reverse_scan.go.
 //
 // Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one.
 // Since Badger reads two keys ahead, it would even do so within known runs and beyond the end of the range. For the
@@ -23,6 +24,7 @@ type scanner struct {
 	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
+	state     storedGetter
 	knownRuns runList
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
@@ -30,18 +32,31 @@ type scanner struct {
 
 	result           storage.ScanResult // a seek counts as entriesPerSeek entries
 	yieldErr         error              // the first error of Yield
-	position         []byte             // all keys before it are done
+	position         []byte             // all keys before it are done; only in ascending order
 	entryCountAtOpen int                // result.EntryCount at the last call of reopen
 
-	runFrom        []byte // no key exists in [runFrom, position)
+	runFrom        []byte // no key exists in [runFrom, position); only in ascending order
 	runEntries     int    // the entries that this run would have saved: deleted keys, other versions and seeks
-	runSeeks       int    // the seeks since runFrom
+	runSeeks       int    // the seeks within this run
 	foundRuns      runList
 	foundRunsBytes int
 }
 
+// storedGetter reads single keys of the state that is being scanned.
+type storedGetter interface {
+	getStored(storedKey []byte) (stored []byte, found bool, err error)
+}
+
+// selectionOf returns the entries that the iterator of a scanner must have, without their prefix.
+func selectionOf(scan storage.Scan) engine.Selection {
+	return engine.Selection{Version: engine.Newest, AllVersions: true, Reverse: scan.Reverse}
+}
+
 // visitRange visits the keys of the scan.
 func (s *scanner) visitRange(visit storage.Visitor) error {
+	if s.scan.Reverse {
+		return s.visitDescending(visit)
+	}
 	s.position, s.runFrom = slices.Clone(s.scan.From), slices.Clone(s.scan.From)
 	defer s.endRun() // also after an error, so that the next scan gets further
 	for {
@@ -51,22 +66,35 @@ func (s *scanner) visitRange(visit storage.Visitor) error {
 		if s.isBeyondRange(s.position) {
 			return nil
 		}
-		if s.isReopenDue() {
-			if err := s.reopen(); err != nil {
-				return err
-			}
-			s.entryCountAtOpen = s.result.EntryCount
+		if err := s.beginSeek(); err != nil {
+			return err
 		}
-		s.countEntries(entriesPerSeek)
 		needsSeek, err := s.visitUntilSeek(visit)
 		if err != nil || !needsSeek {
 			return err
 		}
-		// One seek is the price of a known run. More are needed if puts have split it, and were deleted again.
-		s.runSeeks++
-		if s.runSeeks > 1 {
-			s.runEntries += entriesPerSeek
+		s.countSeekInRun()
+	}
+}
+
+// beginSeek counts a seek, and first replaces the iterator if that is due.
+func (s *scanner) beginSeek() error {
+	if s.isReopenDue() {
+		if err := s.reopen(); err != nil {
+			return err
 		}
+		s.entryCountAtOpen = s.result.EntryCount
+	}
+	s.countEntries(entriesPerSeek)
+	return nil
+}
+
+// countSeekInRun adds a seek to the current run. One seek is the price of a known run. More are needed if puts have
+// split it, and were deleted again.
+func (s *scanner) countSeekInRun() {
+	s.runSeeks++
+	if s.runSeeks > 1 {
+		s.runEntries += entriesPerSeek
 	}
 }
 
@@ -84,10 +112,7 @@ func (s *scanner) visitUntilSeek(visit storage.Visitor) (needsSeek bool, err err
 	}
 	err = s.it.Walk(start, func(e *storage.Write) error {
 		key := e.Key[len(s.prefix):]
-		entries := 1 + len(key)/keyBytesPerEntry
-		if e.Delete {
-			entries += len(e.Value) / fillerBytesPerEntry
-		}
+		entries := costOfEntry(key, e)
 		s.countEntries(entries)
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
@@ -129,6 +154,15 @@ func (s *scanner) visitUntilSeek(visit storage.Visitor) (needsSeek bool, err err
 	return needsSeek, err
 }
 
+// costOfEntry returns as how many short entries one of Badger counts.
+func costOfEntry(key []byte, e *storage.Write) int {
+	entries := 1 + len(key)/keyBytesPerEntry
+	if e.Delete {
+		entries += len(e.Value) / fillerBytesPerEntry
+	}
+	return entries
+}
+
 func (s *scanner) isBeyondRange(key []byte) bool {
 	return s.scan.To != nil && bytes.Compare(key, s.scan.To) >= 0
 }
@@ -154,10 +188,13 @@ func (s *scanner) countEntries(n int) {
 	}
 }
 
-// endRun adds the run before the position to foundRuns, if it is worth a seek.
-func (s *scanner) endRun() {
-	if s.runEntries >= runEntriesMin && bytes.Compare(s.runFrom, s.position) < 0 {
-		run := deletedRun{string(s.runFrom), string(s.position), s.runEntries}
+// endRun ends the run before the position.
+func (s *scanner) endRun() { s.rememberRun(s.runFrom, s.position) }
+
+// rememberRun adds the current run to foundRuns, if it is worth a seek. No key may exist in [from, to).
+func (s *scanner) rememberRun(from, to []byte) {
+	if s.runEntries >= runEntriesMin && bytes.Compare(from, to) < 0 {
+		run := deletedRun{string(from), string(to), s.runEntries}
 		s.foundRuns = append(s.foundRuns, run)
 		s.foundRunsBytes += run.bytes()
 		if s.foundRunsBytes > runListBytesMax {

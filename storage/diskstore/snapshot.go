@@ -6,7 +6,6 @@ import (
 	"runtime"
 
 	"github.com/epaxos/epaxos/storage"
-	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
 // snapshot reads the versions up to that of a pinned group.
@@ -79,20 +78,20 @@ func (snap *snapshot) Scan(scan storage.Scan, visit storage.Visitor) (storage.Sc
 	if scan.Yield == nil {
 		scan.Yield = yieldProcessor
 	}
-	it, prefix, err := snap.newIterator()
+	it, prefix, err := s.newStateIterator(0, snap.group, selectionOf(scan))
 	if err != nil {
 		return storage.ScanResult{}, err
 	}
 	scanner := scanner{
 		scan: scan, it: it, version: lastVersion(snap.group), prefix: prefix, knownRuns: snap.deletedRuns,
-		values: valueReader{log: s.values.log},
+		values: valueReader{log: s.values.log}, state: snap,
 	}
 	defer func() { scanner.it.Close() }()
 	scanner.reopen = func() error {
 		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
 			return err
 		}
-		next, _, err := snap.newIterator()
+		next, _, err := s.newStateIterator(0, snap.group, selectionOf(scan))
 		if err == nil {
 			scanner.it.Close()
 			scanner.it = next
@@ -120,9 +119,10 @@ func (snap *snapshot) Scan(scan storage.Scan, visit storage.Visitor) (storage.Sc
 	return scanner.result, err
 }
 
-// newIterator returns an iterator as a scanner needs it, and the prefix of its keys.
-func (snap *snapshot) newIterator() (it *engine.Iterator, prefix []byte, err error) {
-	return snap.store.newStateIterator(engine.Newest, 0, snap.group, true)
+// getStored returns what Badger stores for a key.
+func (snap *snapshot) getStored(storedKey []byte) (stored []byte, found bool, err error) {
+	stored, found, err = snap.store.db.Get(lastVersion(snap.group), storedKey)
+	return stored, found, cmp.Or(snap.store.retention.CheckAvailable(snap.group), err) // see getValuePrefix
 }
 
 func yieldProcessor() error {

@@ -19,7 +19,7 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 		return err
 	}
 	defer s.Unpin(at)
-	it, prefix, err := s.newStateIterator(lastVersion(at), since, at, since > 0)
+	it, prefix, err := s.newStateIterator(since, at, engine.Selection{Version: lastVersion(at), AllVersions: since > 0})
 	if err != nil {
 		return err
 	}
@@ -55,14 +55,14 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 
 // newStateIterator returns an iterator over the state at group at, and the prefix of its keys. If since is not 0, it
 // only has the writes after that group. While it creates the iterator, no old state can be discarded. After that, the
-// open iterator keeps Badger from deleting the tables that it needs. Unless all is set, it skips deleted keys and old
-// versions. It reads up to version, which must not be below the last one of group at.
+// open iterator keeps Badger from deleting the tables that it needs. It sets Prefix and Since of the selection, whose
+// Version must not be below the last one of group at.
 func (s *Store) newStateIterator(
-	version, since, at uint64, all bool,
+	since, at uint64, selection engine.Selection,
 ) (it *engine.Iterator, prefix []byte, err error) {
 	err = s.retention.WhileAvailable(since, at, func(generation byte) (err error) {
 		prefix = appendStateKey(nil, generation, nil)
-		selection := engine.Selection{Prefix: prefix, Version: version, AllVersions: all}
+		selection.Prefix = prefix
 		if since > 0 {
 			selection.Since = lastVersion(since)
 		}

@@ -55,7 +55,10 @@ func scanState(keys []string, state map[string][]byte, scan storage.Scan, visit 
 	}
 	var value []byte
 	load := func() ([]byte, error) { return value, nil }
-	for _, key := range keys {
+	for i, key := range keys {
+		if scan.Reverse {
+			key = keys[len(keys)-1-i]
+		}
 		value = bytes.Clone(state[key])
 		head := value[:min(len(value), storage.HeadBytes)]
 		if err := visit(storage.Entry{Key: []byte(key), Head: head, Size: len(value), Load: load}); err != nil {

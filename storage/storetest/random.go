@@ -182,10 +182,11 @@ func (m *versionsModel) saveRandom(t *testing.T, s storage.Store, r *rand.Rand) 
 func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 	t.Helper()
 	scanned := map[string]string{}
-	err := storage.ScanValues(p, []byte("k1"), []byte("k3"), func(key, value []byte) error {
-		scanned[string(key)] = string(value)
-		return nil
-	})
+	pairs, err := scanBothWays(t, p, []byte("k1"), []byte("k3"))
+	for _, pair := range pairs {
+		key, value, _ := strings.Cut(pair, "=")
+		scanned[key] = value
+	}
 	for i := 0; i < 40 && err == nil; i += 3 {
 		key := fmt.Sprintf("k%02d", i)
 		value, found, failed := p.Get([]byte(key))

@@ -35,7 +35,7 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"what is saved can be read", testSaveAndRead},
 		{"a batch is applied in order", testOrderInBatch},
 		{"a delete hides a key until it is set again", testDelete},
-		{"a scan is ascending and bounded", testScan},
+		{"a scan is ordered and bounded, in either direction", testScan},
 		{"the head of a large value is read without the rest", testHeads},
 		{"an error of visit ends the reading", testVisitError},
 		{"a group may be empty, and of any size within the budget", testGroupSizes},
@@ -144,15 +144,34 @@ func readState(t *testing.T, s storage.Store, from, to string) []string {
 	if to != "" {
 		bound = []byte(to)
 	}
-	var got []string
-	err := storage.ScanValues(s, []byte(from), bound, func(key, value []byte) error {
-		got = append(got, fmt.Sprintf("%s=%s", key, value))
-		return nil
-	})
+	got, err := scanBothWays(t, s, []byte(from), bound)
 	if err != nil {
 		t.Fatalf("scan: %v", err)
 	}
 	return got
+}
+
+// scanBothWays returns the keys in [from, to) as "key=value". It checks that a reverse scan finds the same ones.
+func scanBothWays(t *testing.T, r storage.Reader, from, to []byte) ([]string, error) {
+	t.Helper()
+	scan := func(reverse bool) (pairs []string, err error) {
+		_, err = r.Scan(storage.Scan{From: from, To: to, Reverse: reverse}, func(e storage.Entry) error {
+			value, err := e.Value()
+			pairs = append(pairs, fmt.Sprintf("%s=%s", e.Key, value))
+			return err
+		})
+		return pairs, err
+	}
+	ascending, ascendingErr := scan(false)
+	descending, descendingErr := scan(true)
+	if err := errors.Join(ascendingErr, descendingErr); err != nil {
+		return nil, err
+	}
+	slices.Reverse(descending)
+	if !slices.Equal(ascending, descending) {
+		t.Fatalf("violation of integrity: a scan finds %.40q, and a reverse one %.40q", ascending, descending)
+	}
+	return ascending, nil
 }
 
 func wantStrings(t *testing.T, what string, got []string, want ...string) {

@@ -89,15 +89,11 @@ func testSnapshot(t *testing.T, f Factory) {
 	}
 	want := func(p storage.Snapshot, from, to string, pairs ...string) {
 		t.Helper()
-		var got []string
 		bound := []byte(to)
 		if to == "" {
 			bound = nil
 		}
-		err := storage.ScanValues(p, []byte(from), bound, func(key, value []byte) error {
-			got = append(got, fmt.Sprintf("%s=%s", key, value))
-			return nil
-		})
+		got, err := scanBothWays(t, p, []byte(from), bound)
 		wantStrings(t, fmt.Sprint("violation of durability: scan, ", err), got, pairs...)
 	}
 	save(t, s, "1", set("a", "1"), set("b", "1"), set("c", ""))

@@ -15,13 +15,14 @@ import (
 // command has run for some seconds, the rest is counted in the background. That is several times as fast as any
 // command.
 type SpanProgress struct {
-	meter   *progress.Meter
-	ctx     context.Context
-	cancel  context.CancelFunc
-	client  *clients.Client
-	end     string
-	countAt time.Time // zero if the count has begun, or is skipped
-	counter sync.WaitGroup
+	meter     *progress.Meter
+	ctx       context.Context
+	cancel    context.CancelFunc
+	client    *clients.Client
+	span      clients.Span
+	isReverse bool
+	countAt   time.Time // zero if the count has begun, or is skipped
+	counter   sync.WaitGroup
 }
 
 // NewSpanProgress returns the progress of a command that begins now. The caller must call Stop.
@@ -29,7 +30,7 @@ func (env *Env) NewSpanProgress(ctx context.Context, client *clients.Client, spa
 	p := &SpanProgress{
 		meter:   progress.Keys(progress.Lines(env.Stderr)),
 		client:  client,
-		end:     span.End,
+		span:    span,
 		countAt: time.Now().Add(progress.Interval),
 	}
 	p.ctx, p.cancel = context.WithCancel(ctx)
@@ -38,6 +39,17 @@ func (env *Env) NewSpanProgress(ctx context.Context, client *clients.Client, spa
 
 // SkipCount is for a command that only counts itself. A second count would end no sooner.
 func (p *SpanProgress) SkipCount() { p.countAt = time.Time{} }
+
+// Reverse is for a command that begins with the greatest key.
+func (p *SpanProgress) Reverse() { p.isReverse = true }
+
+// RestOfSpan returns the keys of a span that are left after a page.
+func RestOfSpan(span clients.Span, page clients.Page, isReverse bool) clients.Span {
+	if isReverse {
+		return clients.Span{From: span.From, End: page.Next}
+	}
+	return clients.Span{From: page.Next, End: span.End}
+}
 
 // AddPage counts the keys of a page that is done. The last one causes no report.
 func (p *SpanProgress) AddPage(page clients.Page) {
@@ -50,18 +62,18 @@ func (p *SpanProgress) AddPage(page clients.Page) {
 	}
 	p.countAt = time.Time{}
 	done := p.meter.Done()
-	p.counter.Go(func() { p.countRest(done, page.Next) })
+	p.counter.Go(func() { p.countRest(done, RestOfSpan(p.span, page, p.isReverse)) })
 }
 
 // countRest uses stale reads, which delay no write. After an error, the lines just lack the time that is left.
-func (p *SpanProgress) countRest(total int64, from string) {
-	for from != "" {
-		page, err := p.client.Range(p.ctx, clients.Span{From: from, End: p.end}, clients.CountOnly(), clients.Stale)
+func (p *SpanProgress) countRest(total int64, rest clients.Span) {
+	for more := true; more; {
+		page, err := p.client.Range(p.ctx, rest, clients.CountOnly(), clients.Stale)
 		if err != nil {
 			return
 		}
 		total += int64(page.Count)
-		from = page.Next
+		rest.From, more = page.Next, page.More()
 	}
 	p.meter.SetTotal(total)
 }

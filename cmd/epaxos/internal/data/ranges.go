@@ -22,6 +22,9 @@ A response can only contain so much. If there is more, the last line shows the n
 With --all, the command reads everything, but in several steps: later keys can be newer.
 Use --snapshot to read everything from one moment.
 
+With --reverse, it begins with the greatest key. FROM is still below TO, and the last line
+shows the TO of the next page. To continue within a prefix, pass the prefix as FROM.
+
 With -o raw, it prints one line for each key: the key, a tab and the value.`
 
 // rangeFlags select a range of keys.
@@ -60,6 +63,7 @@ type pageJSON struct {
 	Pairs   []kvjson.Pair    `json:"pairs,omitempty"`
 	Count   int              `json:"count"`
 	Next    kvjson.Key       `json:"next,omitempty"`
+	Reverse bool             `json:"reverse,omitempty"` // whether Next is the end of the next page
 	Replica epaxos.ReplicaID `json:"replica"`
 	Fast    bool             `json:"fast"`
 	Local   bool             `json:"local,omitempty"`  // whether a local reader has served a linearizable read
@@ -70,12 +74,13 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	var flags rangeFlags
 	var opts readFlags
 	var limit int
-	var keys, count, all bool
+	var keys, count, all, reverse bool
 	c := newKeyCommand(env, &cobra.Command{
 		Use:   "range [FROM [TO]]",
 		Short: "Read a range of keys",
 		Long:  rangeHelp,
 		Example: "  epaxos range --prefix user/ --limit 10\n" +
+			"  epaxos range --prefix feed/ --reverse --limit 10\n" +
 			"  epaxos range user/a user/n --count-only\n" +
 			"  epaxos range --keys-only --all -o raw",
 		Args: cobra.MaximumNArgs(2),
@@ -88,6 +93,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	c.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
 	c.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
 	c.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
+	c.cmd.Flags().BoolVar(&reverse, "reverse", false, "read in descending order")
 	c.cmd.MarkFlagsMutuallyExclusive("keys-only", "count-only")
 	var span clients.Span
 	c.validate = func(args []string) (err error) {
@@ -113,25 +119,35 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 		if count {
 			done.SkipCount()
 		}
-		page, err := readPages(span, all, func(span clients.Span) (clients.Page, error) {
+		if reverse {
+			options = append(options, clients.Reverse())
+			done.Reverse()
+		}
+		page, err := readPages(span, paging{all: all, reverse: reverse}, func(span clients.Span) (clients.Page, error) {
 			page, err := client.Range(ctx, span, options...)
 			if all {
 				done.AddPage(page)
 			}
 			return page, err
 		})
-		return errors.Join(c.printPage(page, !count, &opts), err)
+		return errors.Join(c.printPage(page, !count, reverse, &opts), err)
 	}
 	return c.cmd
 }
 
-// readPages reads the first page of a range, or combines all its pages if all is set. If there is an error, the pages
-// before it are returned.
-func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
+// paging says which pages of a range a command wants.
+type paging struct {
+	all     bool // otherwise only the first
+	reverse bool
+}
+
+// readPages reads the first page of a range, or combines all its pages. If there is an error, the pages before it are
+// returned.
+func readPages(span clients.Span, p paging, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
 	whole, err := read(span)
-	for err == nil && all && whole.More() {
+	for err == nil && p.all && whole.More() {
 		var next clients.Page
-		if next, err = read(clients.Span{From: whole.Next, End: span.End}); err == nil {
+		if next, err = read(cli.RestOfSpan(span, whole, p.reverse)); err == nil {
 			whole.Pairs = append(whole.Pairs, next.Pairs...)
 			whole.Count += next.Count
 			whole.Next = next.Next
@@ -146,9 +162,9 @@ func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Pag
 	return whole, err
 }
 
-func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
+func (c *keyCommand) printPage(page clients.Page, pairs, reverse bool, opts *readFlags) error {
 	s := pageJSON{
-		Pairs: kvjson.NewPairs(page.Pairs), Count: page.Count, Next: kvjson.Key(page.Next),
+		Pairs: kvjson.NewPairs(page.Pairs), Count: page.Count, Next: kvjson.Key(page.Next), Reverse: reverse,
 		Replica: page.Replica, Fast: page.Fast,
 		Local: page.Local, AgeMS: opts.ageMillis(page.Age),
 	}
@@ -171,12 +187,8 @@ func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) e
 			return err
 		}
 	}
-	more := ""
-	if s.Next != "" {
-		more = ", more from " + cli.Printable([]byte(s.Next))
-	}
-	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica,
-		opts.rangeSource(page))
+	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count),
+		formatNext(s.Next, reverse), s.Replica, opts.rangeSource(page))
 	return err
 }
 
@@ -194,6 +206,14 @@ func rawPage(page clients.Page, pairs bool) []byte {
 		text = append(text, '\n')
 	}
 	return text
+}
+
+// formatNext returns the words after a number of keys that say where a range continues, if it does.
+func formatNext(next kvjson.Key, reverse bool) string {
+	if next == "" {
+		return ""
+	}
+	return cli.Choose(reverse, ", more before ", ", more from ") + cli.Printable([]byte(next))
 }
 
 func formatKeyCount(keys int) string {
@@ -272,7 +292,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 func (c *keyCommand) deletePrefix(
 	prefix string, allSteps bool, deleteRange func(clients.Span) (clients.Page, error),
 ) error {
-	page, err := readPages(clients.Prefix(prefix), allSteps, deleteRange)
+	page, err := readPages(clients.Prefix(prefix), paging{all: allSteps}, deleteRange)
 	if err != nil && page.Count > 0 {
 		err = partlyDeletedError(err)
 	} else if page.More() {

@@ -24,10 +24,8 @@ func valueCell(s *kvjson.Result) string {
 	switch {
 	case s.Omitted:
 		return "(too large)"
-	case s.Count != nil && s.Next != "":
-		return fmt.Sprintf("(%s, more from %s)", formatKeyCount(*s.Count), cli.Printable([]byte(s.Next)))
 	case s.Count != nil:
-		return "(" + formatKeyCount(*s.Count) + ")"
+		return "(" + formatKeyCount(*s.Count) + formatNext(s.Next, s.Reverse) + ")"
 	}
 	return printable(s.Value)
 }

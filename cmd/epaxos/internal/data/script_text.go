@@ -134,6 +134,9 @@ func parseOp(words []string) (kvjson.Op, error) {
 	if kind.Has("lease") && len(words) == 6 && words[4] == "under" {
 		s.Lease, words = &words[5], words[:4]
 	}
+	if last := len(words) - 1; kind.Has("reverse") && last >= 3 && words[last] == "reverse" {
+		s.Reverse, words = true, words[:last]
+	}
 	least, most := 3, 3
 	if kind.Has("value") {
 		least, most = 4, 4

@@ -38,6 +38,7 @@ standard input, one line per condition or operation, with the conditions first:
   else del KEY
   else take KEY              delete, and return the previous value
   else range PREFIX [N]      return the keys with a prefix, at most N
+  else range PREFIX [N] reverse     the same, beginning with the greatest key
   else del-range PREFIX      delete the keys with a prefix
 
 Quote words that contain spaces or binary data like Go strings: "two words\x00".
@@ -45,8 +46,9 @@ Quote words that contain spaces or binary data like Go strings: "two words\x00".
 The transaction can also be a JSON object. Use value_base64 for binary values, and from
 and to instead of prefix for other ranges. A put, swap or add can have "ttl_s", in seconds, and
 "expire" sets or removes it. A range can have "keys_only" or "count_only", and continues with
-both "prefix" and "from". A del-range of all keys, or without an end, needs "all": true. The
-default relation is "=". With "final": true, no undo takes the transaction back:
+both "prefix" and "from". With "reverse": true, it continues with "to" instead. A del-range of
+all keys, or without an end, needs "all": true. The default relation is "=". With
+"final": true, no undo takes the transaction back:
 
   {"if":   [{"key": "a", "relation": ">", "number": 5}, {"key": "b", "version": 0}, {"key": "c", "exists": true},
             {"prefix": "q/", "relation": "<", "count": 9}],

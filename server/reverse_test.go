@@ -1,0 +1,70 @@
+package server_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/commands"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server"
+)
+
+// Rule X20. A call that only reads has another path than one that writes.
+func TestReverseRangesWaitForTheirFormatLevel(t *testing.T) {
+	t.Parallel()
+	newest := func(tx *commands.Tx, prefix string) (string, error) {
+		for key := range tx.ScanReverse(prefix) {
+			return key, nil
+		}
+		return "", nil
+	}
+	reads, writes := commands.Define("reads", commands.ReadPrefix, newest), commands.Define("writes", commands.WritePrefix, newest)
+	final := commands.Define("final", commands.WritePrefix, func(tx *commands.Tx, _ string) (int, error) {
+		tx.Final()
+		return 0, nil
+	})
+	ctx, c := testContext(t), newCluster(t, 1)
+	c.Machine = commands.Machine(reads, writes, final)
+	c.Configure = func(config *server.Config) { config.FormatMax = wire.FormatOfReverse - 1 }
+	empty := c.restartEmpty(0)[0]
+	must(server.Form(ctx, c.formOptions()))(t)
+	empty.Await()
+	client := c.Dial(ctx)
+
+	const refusal = "a reverse range needs format level 4, but the cluster has level 3"
+	_, err := client.Range(ctx, clients.Prefix("feed/"), clients.Reverse())
+	require.ErrorContains(t, err, refusal)
+	_, err = client.Txn(ctx).Then(clients.OpPut("a", nil)).Else(clients.OpRange(clients.Span{}, clients.Reverse())).Commit()
+	require.ErrorContains(t, err, refusal)
+	_, err = reads.Call(ctx, client, "feed/")
+	require.ErrorContains(t, err, refusal)
+	_, err = writes.Call(ctx, client, "feed/")
+	require.ErrorContains(t, err, refusal)
+	_, err = final.Call(ctx, client, "feed/")
+	require.ErrorContains(t, err, "a final call needs format level 4")
+}
+
+func TestReverseRangesOfSnapshotsAndTransactions(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	client, feed := c.Dial(ctx), clients.Prefix("feed/")
+	for i := range 5 {
+		must(client.Put(ctx, fmt.Sprint("feed/", i), nil))(t)
+	}
+	snapshot := must(client.CreateSnapshot(ctx, time.Minute))(t)
+	changes := []clients.Op{clients.OpDelete("feed/4"), clients.OpPut("feed/5", nil), clients.OpPut("feed0", nil)}
+	txn := must(client.Txn(ctx).Then(append(changes, clients.OpRange(feed, clients.Reverse(), clients.Limit(2)))...).Commit())(t)
+	page := txn.Results[len(changes)].Page
+	require.Equal(t, []string{"feed/5", "feed/3", "feed/3"}, []string{page.Pairs[0].Key, page.Pairs[1].Key, page.Next})
+
+	var keys []string
+	for pair, err := range snapshot.Scan(ctx, feed, clients.Reverse(), clients.Limit(2)) {
+		require.NoError(t, err)
+		keys = append(keys, pair.Key)
+	}
+	require.Equal(t, []string{"feed/4", "feed/3", "feed/2", "feed/1", "feed/0"}, keys)
+}
