@@ -93,6 +93,24 @@ write_history() {
   printf '%s\n' 'then del history/large' 'then del history/small' | epaxos txn
 }
 
+# write_cutoffs hides earlier changes in both ways: by a purge, which needs all replicas, and by the date of a right.
+write_cutoffs() {
+  epaxos put hidden/purged secret
+  epaxos put hidden/purged public
+  epaxos purge-history hidden/purged --yes
+  epaxos put hidden/earlier secret
+  epaxos put hidden/earlier public
+  epaxos access add newcomer --read hidden/
+}
+
+# write_marks leaves what an undo must recognize: a final request, an earlier undo, and a lock.
+write_marks() {
+  api txn '{"final": true, "then": [{"op": "put", "key": "marked/final", "value": "invoice"}]}'
+  epaxos put marked/undone wrong
+  epaxos undo --prefix marked/undone --since 1h --yes
+  redis-cli -p 4705 set lock holder nx ex $((99 * 365 * 86400))
+}
+
 write_through_api() {
   api enqueue '{"queue": "mail", "id": "17", "value": "waiting"}'
   api incr '{"key": "keyed"}' -H 'Idempotency-Key: any string'
@@ -147,6 +165,7 @@ if [[ -z $only ]]; then
   epaxos put config/mode strict
   epaxos status -o json | jq 'map(.status.members) | max_by(.epoch)' >members.json
   sed -i "s/^# history: .*/history: $(jq .history members.json)/" cluster/client.yaml
+  if has purge-history; then write_cutoffs; fi
   kill -KILL "${replicas[3]}" # it has to execute all that follows from the logs of the others
 fi
 epaxos put overwritten second
@@ -164,6 +183,11 @@ if has history; then
   write_through_api
   write_jobs | jq -s add >jobs.json
   epaxos history --prefix history/ -o json | jq -s 'sort_by(.key)' >history.json
+fi
+if has purge-history; then
+  write_marks
+  api job/fail "$(begin_job explained 3600 | jq '{receipt, reason: "no such address"}')"
+  epaxos history --prefix marked/ -o json | jq -s 'sort_by(.key)' >marked.json
 fi
 if [[ -z $only ]]; then
   printf '%s\n' 'then put "\xff\xfe" binary' | epaxos txn

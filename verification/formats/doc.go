@@ -14,6 +14,8 @@
 //	                  idempotency key
 //	jobs.json         the last attempt of a job in each state, with its receipt, by the name of its queue. Fixtures
 //	                  before a3e9f351 only have a waiting job
+//	marked.json       the changes under marked/: a final request, and an undo. Only fixtures from format level 4 on have
+//	                  these, a purge, a right with a date, a key that is a lock, a job with a reason, and reverse scans
 //
 // The programs whose directories need not open only have a backup, and the content that they support.
 //

@@ -34,6 +34,7 @@ var digests = map[string]string{
 	"ac75e43e": "54f05228662ed0c5",
 	"level-3":  "88b061506be02511",
 	"a3e9f351": "42be2107523e67fc",
+	"level-4":  "8bcb5f7485b4e6ae",
 }
 
 func TestMain(m *testing.M) {
@@ -68,10 +69,16 @@ func (f fixture) has(file string) bool {
 	return err == nil
 }
 
+// hasLevel4 reports whether the fixture has what format level 4 has added.
+func (f fixture) hasLevel4() bool { return f.has("marked.json") }
+
 // machine returns the state machine of the program that has written the fixture.
 func (f fixture) machine() execution.StateMachine {
-	if f.has("replayed.json") {
+	switch {
+	case f.hasLevel4():
 		return commands.Machine(stock.All...)
+	case f.has("replayed.json"):
+		return commands.Machine(stock.BeforeLevel4...)
 	}
 	return kv.Machine{}
 }

@@ -20,6 +20,10 @@ import (
 func TestLogsHaveUnexecutedRequests(t *testing.T) {
 	forEachFixture(t, "replayed.json", func(t *testing.T, f fixture) {
 		all := map[string]int{"call": 5, "transaction": 10, "claim": 3, "increment": 2, "add": 1}
+		if f.hasLevel4() { // see useLevel4 in ./writer
+			all["call"]++
+			all["transaction"] += 2
+		}
 		for name, want := range map[string]map[string]int{"n1": all, "n2": all, "n3": {}} {
 			store := openStore(t, f, name)
 			require.Equal(t, want, countUnexecuted(t, store), name)

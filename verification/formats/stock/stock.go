@@ -19,8 +19,11 @@ type Stock struct{ Free, Reserved int }
 // ErrSoldOut refuses a call of Reserve.
 const ErrSoldOut = commands.Error("sold out")
 
-// All is what the program of a fixture offers.
-var All = []commands.Command{Restock, Reserve, Stamp}
+// All is what the program of a new fixture offers, and BeforeLevel4 what those of earlier ones did.
+var (
+	All          = []commands.Command{Restock, Reserve, Stamp, Bill}
+	BeforeLevel4 = []commands.Command{Restock, Reserve, Stamp}
+)
 
 func keyOf(o Order) commands.Keys { return commands.Write(o.Key) }
 
@@ -51,4 +54,16 @@ var Stamp = commands.Define("stamp", func(o Order) commands.Keys { return keyOf(
 	func(tx *commands.Tx, o Order) (time.Time, error) {
 		tx.PutJSON(o.Key, tx.Now(), time.Duration(o.Count)*365*24*time.Hour)
 		return tx.Now(), nil
+	})
+
+// Bill copies the greatest key with the prefix Key + "/" to Key. It has the steps of format level 4: it scans in
+// reverse, and is final.
+var Bill = commands.Define("bill", func(o Order) commands.Keys { return keyOf(o).ReadPrefix(o.Key + "/") },
+	func(tx *commands.Tx, o Order) (string, error) {
+		tx.Final()
+		for key := range tx.ScanReverse(o.Key + "/") {
+			tx.Put(o.Key, []byte(key))
+			return key, nil
+		}
+		return "", nil
 	})

@@ -19,6 +19,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/cmd/epaxos/program"
 	"github.com/epaxos/epaxos/verification/formats/stock"
 )
@@ -39,6 +40,7 @@ func main() {
 	must(client.Increment(ctx, "redis/0/acknowledged", 1))
 	call()
 	transact(ended)
+	useLevel4()
 	update("replay/updated", func() {})
 	update("replay/claimed", func() {
 		kill(os.Args[3])
@@ -54,7 +56,7 @@ func prepare() clients.LeaseID {
 	largest := strconv.Itoa(math.MaxInt64)
 	for key, value := range map[string]string{
 		"text": "no number", "job": "waiting", "incremented": largest, "added": largest, "in-txn": largest,
-		"updated": "first", "claimed": "first",
+		"updated": "first", "claimed": "first", "bill/1": "older", "bill/2": "newer",
 	} {
 		must(client.Put(ctx, "replay/"+key, []byte(value)))
 	}
@@ -86,6 +88,17 @@ func transact(ended clients.LeaseID) {
 	}
 	mayFail(client.Increment(ctx, "replay/incremented", 1))
 	mayFail(client.Add(ctx, "replay/added", 1))
+}
+
+// useLevel4 sends the encodings that format level 4 has added, and a condition to which it gives another meaning.
+func useLevel4() {
+	must(stock.Bill.Call(ctx, client, stock.Order{Key: "replay/bill"}))
+	lock := clients.OpPut("replay/lock", []byte("holder"), clients.AsLock(clients.WithTTL(99*365*24*time.Hour)))
+	newest := clients.OpRange(clients.Prefix("replay/bill/"), clients.Reverse(), clients.Limit(1))
+	job := recipes.NewJobQueue("replay/queue").OpEnqueue("1", time.Time{}, []byte("enqueued"))
+	must(client.Txn(ctx).Then(lock, newest).ThenSeparately(job).Final().Commit())
+	isSmall := clients.CompareNumber("replay/text", clients.Less, 1)
+	mayFail(client.Txn(ctx).If(isSmall).Else(clients.OpPut("replay/no-number", nil)).Commit())
 }
 
 // update makes two attempts of an Update fail, so that it claims the key. It then calls whileClaimed.
