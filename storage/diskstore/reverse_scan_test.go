@@ -86,7 +86,7 @@ func TestScansOfBothDirectionsMatchAModel(t *testing.T) {
 					slices.Reverse(want)
 				}
 				skipsMax := []int{0, 50, 1 << 30}[r.IntN(3)]
-				require.Equal(t, want, scanPairs(t, reader, scan, skipsMax), "violation of integrity")
+				require.Equal(t, want, scanPairs(t, reader, scan, skipsMax), "violation of integrity: %+v", scan)
 			}
 		}
 		for _, past := range snapshots {
@@ -150,7 +150,7 @@ func TestReverseScanOfASnapshotYieldsAndMissesNothing(t *testing.T) {
 	s := storeWithRuns(t, runs, keysPerRun)
 	yields := 0
 	scan := storage.Scan{To: []byte("\xff"), Reverse: true, Yield: func() error { yields++; return nil }}
-	require.Len(t, scanPairs(t, openSnapshot(t, s), scan, 1<<30), runs, "violation of integrity")
+	require.Len(t, scanPairs(t, openSnapshot(t, s), scan, 1<<30), runs, "violation of integrity: keys are missing")
 	require.GreaterOrEqual(t, yields, runs*keysPerRun/entriesPerYield)
 
 	cancelled := errors.New("cancelled")
