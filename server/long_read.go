@@ -188,10 +188,11 @@ func (l *loop) readFrom(saved storage.Reader, unsaved state.Unsaved, req *reques
 	if req.isSnapshotPart {
 		return l.readSnapshotPart(saved, req.Payload)
 	}
+	format := l.published.status.Load().Members.Format
 	if req.Command != "" {
-		return l.functions.read(saved, unsaved, l.machine, l.published.status.Load().Members.Format, req)
+		return l.functions.read(saved, unsaved, l.machine, format, req)
 	}
-	return state.Query(saved, unsaved, l.machine, req.Footprint, req.Payload)
+	return state.Query(saved, unsaved, l.machine, req.Footprint, format, req.Payload)
 }
 
 // longReadError converts the error of a long read to the error for the client.

@@ -271,7 +271,7 @@ func (s *simulation) propose(request epaxos.Request, done func(replica.Answer)) 
 	s.lastProposal++
 	s.calls[s.lastProposal] = func(a replica.Answer) {
 		if a.Snapshot != nil { // a read of a range returns the state to read
-			result, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), footprint, request.Payload)
+			result, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), footprint, wire.Format, request.Payload)
 			a.Snapshot.Close()
 			if err != nil {
 				s.fail("integrity", "the state cannot be read: %v", err)

@@ -196,7 +196,7 @@ func checkIndex(t *rapid.T, b *kvTest, store testStore, queue string) {
 	// A long read runs beside the event loop, with a copy of the unsaved writes that its footprint needs.
 	payload := wire.AppendOp(nil, new(listJobs(queue)))
 	footprint, _ := Machine{}.Footprint(payload)
-	answer, err := state.Query(store, b.state.UnsavedOf(footprint), state.NewMachine(Machine{}), footprint, payload)
+	answer, err := state.Query(store, b.state.UnsavedOf(footprint), state.NewMachine(Machine{}), footprint, wire.Format, payload)
 	require.NoError(t, err)
 	result, err := wire.DecodeResult(answer)
 	require.NoError(t, err)

@@ -42,13 +42,11 @@ func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 	return f
 }
 
-// ForecastOf returns a forecast for an immutable state, as Query takes it. format is the level of the cluster.
+// ForecastOf returns a forecast for an immutable state, as Query takes it.
 func ForecastOf(
 	saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, format uint32, mu Mutex,
 ) *Forecast {
-	s := stateOf(saved, unsaved, footprint)
-	s.format = format
-	return s.Forecast(m, mu)
+	return stateOf(saved, unsaved, footprint, format).Forecast(m, mu)
 }
 
 // Read is Query, but can be ended by Close.
@@ -106,7 +104,7 @@ func (f *Forecast) Detach(footprint epaxos.Footprint, pin func() (storage.Reader
 	f.base.state = nil
 	saved, unsaved, err := pin()
 	if err == nil {
-		f.base.state = stateOf(saved, unsaved, footprint)
+		f.base.state = stateOf(saved, unsaved, footprint, f.state.format)
 	}
 	return err
 }

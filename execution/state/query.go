@@ -67,16 +67,17 @@ func (u Unsaved) Bytes() (bytes int) {
 // Query executes a read request on an immutable saved state, such as a storage.Snapshot, together with later writes.
 // The footprint must be the one that the state machine returned for this payload. Other goroutines may use the state
 // machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax, and
-// a *Failure if it fails.
+// a *Failure if it fails. format is the level of the cluster.
 func Query(
-	saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, payload []byte,
+	saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, format uint32, payload []byte,
 ) (result []byte, err error) {
-	return stateOf(saved, unsaved, footprint).Run(m, footprint, payload)
+	return stateOf(saved, unsaved, footprint, format).Run(m, footprint, payload)
 }
 
 // stateOf returns a state in which a footprint can be read.
-func stateOf(saved storage.Reader, unsaved Unsaved, footprint epaxos.Footprint) *State {
+func stateOf(saved storage.Reader, unsaved Unsaved, footprint epaxos.Footprint, format uint32) *State {
 	s := New(saved)
+	s.SetFormat(format)
 	s.LimitCache(0) // several queries run at a time
 	for i, used := range unsaved.usedBy(footprint) {
 		if used {

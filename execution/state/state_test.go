@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -164,7 +165,7 @@ func TestQueryReturnsTombstones(t *testing.T) {
 	s := New(saved)
 	get := func(want string) {
 		t.Helper()
-		got, err := Query(saved, s.Unsaved(), NewMachine(scriptMachine{}), accesses(epaxos.Read, "k"), []byte("get k"))
+		got, err := Query(saved, s.Unsaved(), NewMachine(scriptMachine{}), accesses(epaxos.Read, "k"), wire.Format, []byte("get k"))
 		if err != nil || string(got) != want {
 			t.Errorf("got %s, %v, want %s", got, err, want)
 		}

@@ -53,7 +53,7 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			if a.Snapshot == nil || len(a.Token.Deps) == 0 {
 				t.Fatalf("stale %t, saved %t: the replica itself has read the range: %+v", stale, saved, a)
 			}
-			result, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), f, payload)
+			result, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), f, wire.Format, payload)
 			a.Snapshot.Close()
 			require.NoError(t, err)
 			content := ""

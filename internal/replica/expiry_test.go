@@ -392,7 +392,7 @@ func (c *testCluster) awaitResult(id epaxos.ProposalID) wire.Result {
 		defer a.Snapshot.Close()
 		everything := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
 		var err error
-		a.Result, err = state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), everything,
+		a.Result, err = state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), everything, wire.Format,
 			wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange, Key: []byte("y")}))
 		require.NoError(c.t, err)
 	}

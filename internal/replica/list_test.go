@@ -37,7 +37,7 @@ func (c *testCluster) listedKeys(id epaxos.ProposalID) (keys []string) {
 	a := c.mustAnswer(id)
 	require.NotNil(c.t, a.Snapshot, "the answer is %+v", a)
 	defer a.Snapshot.Close()
-	encoded, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), listFootprint, listPayload)
+	encoded, err := state.Query(a.Snapshot, a.Unsaved, state.NewMachine(kv.Machine{}), listFootprint, wire.Format, listPayload)
 	require.NoError(c.t, err)
 	result, err := wire.DecodeResult(encoded)
 	require.NoError(c.t, err)

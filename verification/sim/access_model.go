@@ -278,7 +278,7 @@ func (m *accessModel) checkKeys(host int) {
 			continue
 		}
 		op, f := getOp([]byte(key)), epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
-		body, err := state.Query(m.sim.hosts[host].disk.Store, nil, state.NewMachine(kv.Machine{}), f,
+		body, err := state.Query(m.sim.hosts[host].disk.Store, nil, state.NewMachine(kv.Machine{}), f, wire.Format,
 			wire.AppendOp(nil, &op))
 		got, _ := wire.DecodeResult(body)
 		writes := m.sim.checker.keyHistories.keys[key].writes

@@ -153,7 +153,8 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 		if err == nil {
 			const narrowedBytesMax = 1 << 10 // some reads need more, and keep all writes
 			unsaved := a.Unsaved.Narrow(footprint, narrowedBytesMax)
-			a.Result, err = state.Query(a.Snapshot, unsaved, state.NewMachine(kv.Machine{}), footprint, o.payload)
+			a.Result, err = state.Query(a.Snapshot, unsaved, state.NewMachine(kv.Machine{}), footprint, wire.Format,
+				o.payload)
 			a.Snapshot.Close()
 		}
 		a.Snapshot, a.Aborted = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state
