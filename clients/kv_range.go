@@ -21,6 +21,10 @@ type Pair struct {
 	Value   []byte // nil for KeysOnly
 	Version uint64
 	Due     time.Time // only for jobs, see JobState
+
+	// These are only set with the option WithTTLs.
+	Expires time.Time // like Result.Expires
+	Leased  bool      // whether the key is attached to a lease
 }
 
 // Page is the part of a range that was read or deleted by one command.
@@ -71,6 +75,10 @@ func FirstKeyPerFolder(prefix, separator string) RangeOption {
 
 // CountOnly returns only the number of keys, in Page.Count.
 func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeCount }) }
+
+// WithTTLs also returns when each key expires, and whether it has a lease. It needs format level 4. Like KeysOnly and
+// CountOnly, it replaces an earlier one of these three.
+func WithTTLs() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeTTLs }) }
 
 // Reverse reads the keys in descending order. The span stays the same, with From below End. With Limit(10), a page has
 // the ten greatest keys, such as the newest entries of a feed.
@@ -146,8 +154,10 @@ func publicPage(r *wire.Result, reply Reply) Page {
 	}
 	for i := range r.Pairs {
 		p := &r.Pairs[i]
-		pair := Pair{Key: string(p.Key), Value: p.Value, Version: p.Version, Due: jobTime(p.DueMillis)}
-		page.Pairs = append(page.Pairs, pair)
+		page.Pairs = append(page.Pairs, Pair{
+			Key: string(p.Key), Value: p.Value, Version: p.Version, Due: jobTime(p.DueMillis),
+			Expires: reply.expiresAt(p.ExpiresAt), Leased: p.IsLeased,
+		})
 	}
 	return page
 }

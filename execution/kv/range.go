@@ -49,7 +49,7 @@ func (e *executor) scan(r execution.Range, visit func(key string, rec keyState) 
 
 // rangeOf returns the keys that an operation scans.
 func rangeOf(op *wire.Op) execution.Range {
-	needsValues := op.Kind == wire.OpRange && op.Options == 0
+	needsValues := op.Kind == wire.OpRange && (op.Options == 0 || op.Options == wire.RangeTTLs)
 	return execution.Range{From: string(op.Key), To: string(op.End), Reverse: op.Reverse, HeadsOnly: !needsValues}
 }
 
@@ -144,15 +144,21 @@ func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, ke
 	if options == wire.RangeKeys {
 		value = nil
 	}
-	size := len(key) + len(value)
-	if e.resultBytes+size+wire.PairOverhead > e.resultBytesMax {
+	size := len(key) + len(value) + wire.PairOverhead
+	if options == wire.RangeTTLs {
+		size += wire.PairTTLBytes
+	}
+	if e.resultBytes+size > e.resultBytesMax {
 		return false
 	}
-	e.resultBytes += size + wire.PairOverhead
+	e.resultBytes += size
 	both := e.copyToBuffer(key, value)
 	pair := wire.Pair{Key: both[:len(key):len(key)], Version: rec.version, DueMillis: rec.job.DueMillis}
 	if value != nil {
 		pair.Value = both[len(key):]
+	}
+	if options == wire.RangeTTLs {
+		pair.ExpiresAt, pair.IsLeased = rec.expiry.deadline, !rec.lease.IsZero()
 	}
 	if n := len(result.Pairs); n == cap(result.Pairs) {
 		// Grow fourfold; the small steps of append would copy a long page about five times over.

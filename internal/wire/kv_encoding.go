@@ -122,7 +122,8 @@ func (c *coder) rangeFields(op *Op) {
 	c.view("end", &op.End, math.MaxInt)
 	c.uint("limit", &op.Limit)
 	if op.Kind == OpRange {
-		c.between("options", &op.Options, 0, RangeCount)
+		c.between("options", &op.Options, 0, RangeTTLs)
+		c.require(op.Options.IsValid(), "options", "more than one is set")
 	}
 	if c.has(2, op.Folders.Separator != "") {
 		c.blob("separator", &op.Folders.Separator, KeyMax)
@@ -219,5 +220,12 @@ func (c *coder) pair(p *Pair) {
 	c.view("pair key", &p.Key, KeyMax)
 	c.view("pair value", &p.Value, ValueMax)
 	c.uint("pair version", &p.Version)
-	c.trailing("pair due", &p.DueMillis)
+	mayEnd := p.ExpiresAt != 0 || p.IsLeased
+	if c.has(1, p.DueMillis != 0 || mayEnd) {
+		c.uint("pair due", &p.DueMillis)
+	}
+	if c.has(2, mayEnd) {
+		c.uint("pair expiry", &p.ExpiresAt)
+		c.bool("pair lease", &p.IsLeased)
+	}
 }

@@ -36,6 +36,10 @@ var features = []Feature{
 		inOp:   func(op Op) bool { return op.Reverse },
 		inStep: func(step Step) bool { return step.Reverse },
 	},
+	{
+		Name: "an export, or a range with TTLs,", Level: FormatOfRangeTTLs,
+		inOp: func(op Op) bool { return op.Options == RangeTTLs },
+	},
 }
 
 // CheckLevel returns an error for users unless a cluster with this format level has the feature.

@@ -86,6 +86,7 @@ const (
 	WriteScanKeysMax = 4 << 10   // replaces ScanKeysMax for requests that write, because all replicas execute them
 	GrowthBytesMax   = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
 	PairOverhead     = 16        // size of a pair without its key and value, counted towards ResultMax
+	PairTTLBytes     = 12        // what RangeTTLs adds to that
 )
 
 const (

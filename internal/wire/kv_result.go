@@ -104,4 +104,8 @@ type Pair struct {
 	Version uint64
 
 	DueMillis uint64 // JobState.DueMillis
+
+	// These are only set for RangeTTLs.
+	ExpiresAt uint64 // like Result.ExpiresAt
+	IsLeased  bool
 }

@@ -296,7 +296,10 @@ func drawResult(t *rapid.T) Result {
 }
 
 func drawPair(t *rapid.T) Pair {
-	return Pair{Key: drawBytes(t), Value: drawBytes(t), Version: drawNumber(t, 0, math.MaxUint64)}
+	return Pair{
+		Key: drawBytes(t), Value: drawBytes(t), Version: drawNumber(t, 0, math.MaxUint64),
+		ExpiresAt: drawNumber(t, 0, math.MaxUint64), IsLeased: rapid.Bool().Draw(t, "leased"),
+	}
 }
 
 func TestResult(t *testing.T)       { resultCodec.test(t) }

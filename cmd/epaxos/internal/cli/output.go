@@ -63,6 +63,16 @@ func PrintJSONLine(out io.Writer, value any) error { return printJSON(out, value
 // rawControls matches the control characters that encoding/json does not escape. Terminals obey some of them.
 var rawControls = regexp.MustCompile(`[\x{7f}-\x{9f}]`)
 
+// escapeRawControls first looks for the bytes with which they begin, because rawControls alone would slow down exports.
+func escapeRawControls(text []byte) []byte {
+	if bytes.IndexByte(text, 0x7f) < 0 && bytes.IndexByte(text, 0xc2) < 0 {
+		return text
+	}
+	return rawControls.ReplaceAllFunc(text, func(control []byte) []byte {
+		return fmt.Appendf(nil, `\u%04x`, bytes.Runes(control)[0])
+	})
+}
+
 func printJSON(out io.Writer, value any, indent string) error {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -70,9 +80,7 @@ func printJSON(out io.Writer, value any, indent string) error {
 	encoder.SetIndent("", indent)
 	err := encoder.Encode(value)
 	if err == nil {
-		_, err = out.Write(rawControls.ReplaceAllFunc(text.Bytes(), func(control []byte) []byte {
-			return fmt.Appendf(nil, `\u%04x`, bytes.Runes(control)[0])
-		}))
+		_, err = out.Write(escapeRawControls(text.Bytes()))
 	}
 	if err != nil {
 		return fmt.Errorf("write the output: %w", err)

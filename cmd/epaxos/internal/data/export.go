@@ -122,29 +122,22 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 	done := e.Env.NewSpanProgress(ctx, client, span)
 	defer done.Stop()
 	for {
-		page, err := snapshot.Range(ctx, span, clients.Limit(pageKeysMax))
+		page, err := snapshot.Range(ctx, span, clients.WithTTLs())
 		if err != nil {
 			return err
 		}
-		records := make([]record, len(page.Pairs))
-		for i, pair := range page.Pairs {
-			records[i] = record{key: pair.Key, value: pair.Value}
-		}
-		// A range has neither expiries nor leases. A get has both, even if its value is omitted.
-		err = commitInParts(ctx, snapshot.Txn, records, addGet, func(part []record, gets []clients.Result) error {
-			for i, r := range part {
-				r.expires, r.leftOut = gets[i].Expires, cli.Choose(gets[i].Lease.IsZero(), "", reasonLeased)
-				if err := emit(r); err != nil {
-					return err
-				}
+		for _, pair := range page.Pairs {
+			r := record{key: pair.Key, value: pair.Value, expires: pair.Expires}
+			r.leftOut = cli.Choose(pair.Leased, reasonLeased, "")
+			if err := emit(r); err != nil {
+				return err
 			}
+		}
+		if !page.More() {
 			return nil
-		})
-		span.From = page.Next
-		if err != nil || !page.More() {
-			return err
 		}
 		done.AddPage(page)
+		span.From = page.Next
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 	importBytesMax  = 4 << 20
 	// pendingKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
 	pendingKeysMax = 1 << 16
-	// pageKeysMax is the number of keys that an export reads at a time, and an import from Redis.
+	// pageKeysMax is the number of keys that an import reads from Redis at a time.
 	pageKeysMax = 2048
 
 	// bulkTimeout is the default time limit for one request of an export or import. On a slow link, it waits for
