@@ -33,9 +33,9 @@ type User struct {
 	Client         *clients.Client // shared by all programs that act as this user
 	PriorityClient *clients.Client // for small requests that must succeed even if Client is overloaded
 
-	profile profile.Profile // as it was at the start
-	source  profile.Source
-	options []clients.Option
+	initialProfile profile.Profile // as it was at the start
+	source         profile.Source
+	options        []clients.Option
 }
 
 // Dial returns another client for this user, with its own limit of operations in flight. The caller must close it.
@@ -107,7 +107,7 @@ func (us *Users) add(source profile.Source) (*User, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &User{Name: p.User, profile: p, source: source}
+	u := &User{Name: p.User, initialProfile: p, source: source}
 	us.all = append(us.all, u)
 	return u, nil
 }

@@ -28,14 +28,14 @@ var (
 )
 
 type jobCollector struct {
-	client *clients.Client
-	names  []string
+	client     *clients.Client
+	queueNames []string
 }
 
 // NewJobCollector returns the gauges of the job queues with these names, see docs/metrics.md. Each scrape reads them at
 // the nearest replica. The names must be UTF-8.
 func NewJobCollector(client *clients.Client, names []string) prometheus.Collector {
-	return &jobCollector{client: client, names: slices.Compact(slices.Sorted(slices.Values(names)))}
+	return &jobCollector{client: client, queueNames: slices.Compact(slices.Sorted(slices.Values(names)))}
 }
 
 func (c *jobCollector) Describe(to chan<- *prometheus.Desc) {
@@ -48,7 +48,7 @@ func (c *jobCollector) Collect(to chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), jobStatsTimeout)
 	defer cancel()
 	var all sync.WaitGroup
-	for _, name := range c.names {
+	for _, name := range c.queueNames {
 		all.Go(func() { c.collectQueue(ctx, name, to) })
 	}
 	all.Wait()

@@ -51,7 +51,7 @@ func NewMonitor() *Monitor {
 	ready := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "epaxos_agent_ready", Help: "Whether the agent serves programs and reaches a quorum. /readyz says why not.",
 	}, func() float64 {
-		if m.notReady() == "" {
+		if m.notReadyReason() == "" {
 			return 1
 		}
 		return 0
@@ -78,7 +78,7 @@ func (m *Monitor) WatchCertificates(
 ) {
 	var checks []certwatch.Check
 	for _, u := range users.all {
-		checks = append(checks, u.profile.CheckCertificate)
+		checks = append(checks, u.initialProfile.CheckCertificate)
 	}
 	for _, check := range further {
 		checks = append(checks, check)
@@ -117,8 +117,8 @@ func (m *Monitor) record(r clients.Report) {
 // SetUsers tells the monitor that the agent serves these users. nil means that it has stopped accepting programs.
 func (m *Monitor) SetUsers(users *Users) { m.users.Store(users) }
 
-// notReady returns why the agent is not ready, or "". Anybody can read this, so it names no users or addresses.
-func (m *Monitor) notReady() string {
+// notReadyReason returns why the agent is not ready, or "". Anybody can read this, so it names no users or addresses.
+func (m *Monitor) notReadyReason() string {
 	switch users := m.users.Load(); {
 	case users == nil:
 		return "the agent is starting or shutting down"
@@ -130,7 +130,7 @@ func (m *Monitor) notReady() string {
 
 func (m *Monitor) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	if reason := m.notReady(); reason != "" {
+	if reason := m.notReadyReason(); reason != "" {
 		http.Error(w, reason, http.StatusServiceUnavailable)
 		return
 	}

@@ -82,7 +82,7 @@ func Diagnose(statuses ...*Status) Diagnosis {
 func (c *clusterView) writesWithout(failed *memberView) Writes {
 	best := WritesBlocked
 	for _, leader := range c.members {
-		if leader == failed || !leader.proposes() {
+		if leader == failed || !leader.canPropose() {
 			continue
 		}
 		votes, votesWithSpace := c.votesFor(leader, failed)
@@ -99,7 +99,7 @@ func (c *clusterView) writesWithout(failed *memberView) Writes {
 // votesFor counts the voters that a member reaches, including itself, and those of them that have room for new data.
 func (c *clusterView) votesFor(leader, failed *memberView) (votes, votesWithSpace int) {
 	for _, m := range c.members {
-		if m == failed || !m.votes() || !areLinked(leader, m) {
+		if m == failed || !m.canVote() || !areLinked(leader, m) {
 			continue
 		}
 		votes++
@@ -110,10 +110,10 @@ func (c *clusterView) votesFor(leader, failed *memberView) (votes, votesWithSpac
 	return votes, votesWithSpace
 }
 
-// readyVoters returns the size of the largest group that can vote for new data together.
-func (c *clusterView) readyVoters() (most int) {
+// largestVotingGroup returns the size of the largest group that can vote for new data together.
+func (c *clusterView) largestVotingGroup() (most int) {
 	for _, m := range c.members {
-		if m.votes() {
+		if m.canVote() {
 			_, votesWithSpace := c.votesFor(m, nil)
 			most = max(most, votesWithSpace)
 		}
@@ -122,7 +122,7 @@ func (c *clusterView) readyVoters() (most int) {
 }
 
 func (c *clusterView) summarize(d *Diagnosis) string {
-	count := fmt.Sprintf("%d of %d voters ready, %d required", c.readyVoters(), c.voterCount, c.quorum)
+	count := fmt.Sprintf("%d of %d voters ready, %d required", c.largestVotingGroup(), c.voterCount, c.quorum)
 	switch {
 	case d.Writes == WritesRefused:
 		return "writes that add data are refused for lack of disk space" + c.whereSpaceIsLow() + "; reads and deletes work"
@@ -143,7 +143,7 @@ func (c *clusterView) advise(d *Diagnosis) string {
 		subjects = append(subjects, p.Subject)
 	}
 	catchingUp := c.namesOfVoters(func(m *memberView) bool {
-		return m.state == StateCatchingUp && !m.own.hasLowDisk()
+		return m.state == StateCatchingUp && !m.reportedStatus.hasLowDisk()
 	})
 	switch {
 	case d.Writes == WritesWork && !d.Fragile:

@@ -53,9 +53,9 @@ type clusterView struct {
 
 type memberView struct {
 	Member
-	isVoter bool
-	own     *Status // nil if it has not responded
-	state   MemberState
+	isVoter        bool
+	reportedStatus *Status // nil if it has not responded
+	state          MemberState
 }
 
 // newClusterView returns nil if no status has members.
@@ -73,8 +73,8 @@ func newClusterView(statuses []*Status) *clusterView {
 	for i, member := range slices.Concat(newest.Members.Voters, newest.Members.Learners) {
 		m := &memberView{Member: member, isVoter: i < c.voterCount}
 		if at := slices.IndexFunc(statuses, func(s *Status) bool { return s.Replica == m.Replica }); at >= 0 {
-			m.own = statuses[at]
-			m.state = m.own.State()
+			m.reportedStatus = statuses[at]
+			m.state = m.reportedStatus.State()
 		} else {
 			m.state = stateAsSeenBy(statuses, m.Replica)
 		}
@@ -105,21 +105,21 @@ func stateAsSeenBy(witnesses []*Status, id ReplicaID) MemberState {
 
 func (m *memberView) name() string { return cmp.Or(m.Name, fmt.Sprint("replica ", m.Replica)) }
 
-// proposes reports whether the member leads the writes of its clients.
-func (m *memberView) proposes() bool {
-	if m.own != nil {
-		return m.isVoter && m.own.Role == RoleVoter && m.own.NotReady() == ""
+// canPropose reports whether the member leads the writes of its clients.
+func (m *memberView) canPropose() bool {
+	if m.reportedStatus != nil {
+		return m.isVoter && m.reportedStatus.Role == RoleVoter && m.reportedStatus.NotReady() == ""
 	}
 	return m.isVoter && (m.state == StateConnected || m.state == StateDiskLow)
 }
 
-// votes reports whether the member votes for the writes of others.
-func (m *memberView) votes() bool {
+// canVote reports whether the member votes for the writes of others.
+func (m *memberView) canVote() bool {
 	switch m.state {
 	case StateOK, StateConnected, StateDiskLow, StateNoQuorum:
 		return m.isVoter
 	case StateCatchingUp:
-		return m.isVoter && !m.own.IsCatchingUp() // unless it receives a state
+		return m.isVoter && !m.reportedStatus.IsCatchingUp() // unless it receives a state
 	default:
 		return false
 	}
@@ -127,23 +127,25 @@ func (m *memberView) votes() bool {
 
 // acceptsData reports whether the member, if it proposes, also proposes writes that add data.
 func (m *memberView) acceptsData() bool {
-	return m.state != StateDiskLow && (m.own == nil || !m.own.DiskLow)
+	return m.state != StateDiskLow && (m.reportedStatus == nil || !m.reportedStatus.DiskLow)
 }
 
-// lostPeer returns what the member says about another one to which it is not connected, or nil.
-func (m *memberView) lostPeer(other *memberView) *PeerStatus {
-	if m.own == nil || m.own.IsConnectedTo(other.Replica) {
+// disconnectedPeer returns what the member says about another one to which it is not connected, or nil.
+func (m *memberView) disconnectedPeer(other *memberView) *PeerStatus {
+	if m.reportedStatus == nil || m.reportedStatus.IsConnectedTo(other.Replica) {
 		return nil
 	}
-	at := slices.IndexFunc(m.own.Peers, func(p PeerStatus) bool { return p.Replica == other.Replica })
+	at := slices.IndexFunc(m.reportedStatus.Peers, func(p PeerStatus) bool { return p.Replica == other.Replica })
 	if at < 0 {
 		return nil
 	}
-	return &m.own.Peers[at]
+	return &m.reportedStatus.Peers[at]
 }
 
 // areLinked reports whether neither of two members misses the other.
-func areLinked(a, b *memberView) bool { return a.lostPeer(b) == nil && b.lostPeer(a) == nil }
+func areLinked(a, b *memberView) bool {
+	return a.disconnectedPeer(b) == nil && b.disconnectedPeer(a) == nil
+}
 
 func (c *clusterView) namesOfVoters(matches func(*memberView) bool) (names []string) {
 	for _, m := range c.members[:c.voterCount] {

@@ -54,13 +54,13 @@ func (m *memberView) describe(writes Writes) (detail, advice string) {
 		}
 		return "has no room for new data" + m.describeSpace(), advice
 	case StateHangs:
-		hasHung := (time.Duration(m.own.HangsMS) * time.Millisecond).Round(time.Second)
+		hasHung := (time.Duration(m.reportedStatus.HangsMS) * time.Millisecond).Round(time.Second)
 		return fmt.Sprintf("has hung for %v", hasHung), "its log shows where; check its disk, and restart it"
 	case StateCatchingUp, StateJoining:
-		if m.own.hasLowDisk() {
+		if m.reportedStatus.hasLowDisk() {
 			return "has no room to catch up" + m.describeSpace(), "delete other files there, or enlarge the file system"
 		}
-		return cmp.Or(m.own.NotCaughtUp(), "catches up with the others"), "wait until it has caught up"
+		return cmp.Or(m.reportedStatus.NotCaughtUp(), "catches up with the others"), "wait until it has caught up"
 	case StateProbation:
 		return "waits for other voters to confirm its log", "if this lasts, start the voters that are down"
 	case StateRemoved:
@@ -73,17 +73,19 @@ func (m *memberView) describe(writes Writes) (detail, advice string) {
 // describeSpace returns a text such as ": 100 MiB are free, and it needs 520 MiB", if these are known.
 func (m *memberView) describeSpace() string {
 	const mib = 1 << 20
-	if m.own == nil || m.own.DiskFree >= m.own.DiskFreeMin {
+	if m.reportedStatus == nil || m.reportedStatus.DiskFree >= m.reportedStatus.DiskFreeMin {
 		return ""
 	}
-	return fmt.Sprintf(": %d MiB are free, and it needs %d MiB", m.own.DiskFree/mib, (m.own.DiskFreeMin+mib-1)/mib)
+	freeMiB := m.reportedStatus.DiskFree / mib
+	neededMiB := (m.reportedStatus.DiskFreeMin + mib - 1) / mib
+	return fmt.Sprintf(": %d MiB are free, and it needs %d MiB", freeMiB, neededMiB)
 }
 
 // brokenLinks returns a problem for each two members that are running, but are not connected.
 func (c *clusterView) brokenLinks() (all []Problem) {
 	for i, a := range c.members {
 		for _, b := range c.members[i+1:] {
-			lost := cmp.Or(a.lostPeer(b), b.lostPeer(a))
+			lost := cmp.Or(a.disconnectedPeer(b), b.disconnectedPeer(a))
 			if lost == nil || a.state == StateUnreachable || b.state == StateUnreachable {
 				continue
 			}

@@ -67,7 +67,7 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 		known = newest
 		switch {
 		case !m.SameAs(&newest.Members): // the members have changed, so ask the new voters
-		case newest.Members.Epoch >= a.client.changedEpoch.Load():
+		case newest.Members.Epoch >= a.client.lastBegunEpoch.Load():
 			return newest.Members, nil
 		case ctx.Err() != nil:
 			return newest.Members, ctx.Err()
@@ -145,12 +145,12 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 		switch {
 		case err != nil:
 			return Members{}, err
-		case r.RefusalReason == "", r.lost != nil && sameMembers(r.Members, to):
+		case r.RefusalReason == "", r.lostResponseErr != nil && sameMembers(r.Members, to):
 			next.Epoch = uint64(to.Epoch)
-			a.client.changedEpoch.Store(next.Epoch)
+			a.client.lastBegunEpoch.Store(next.Epoch)
 			return next, nil
-		case r.lost != nil && mayHaveBeenApplied(&from, &to, &r.Members):
-			return Members{}, r.lost // another change may have followed ours, or undone it
+		case r.lostResponseErr != nil && mayHaveBeenApplied(&from, &to, &r.Members):
+			return Members{}, r.lostResponseErr // another change may have followed ours, or undone it
 		case r.Members.Epoch >= to.Epoch && sameMembers(r.Members, from):
 			to.Epoch = r.Members.Epoch + 1 // no earlier copy can take effect, because its epoch has ended (rule M1)
 		default:
@@ -162,7 +162,7 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 // changeResult is the result of the last copy of a membership change.
 type changeResult struct {
 	wire.ControlResult
-	lost error // set if the response to an earlier copy was lost; that copy may have taken effect
+	lostResponseErr error // set if the response to an earlier copy was lost; that copy may have taken effect
 }
 
 // proposeChange sends a change for one epoch. If a replica fails, a copy goes to another one.
@@ -185,7 +185,11 @@ func (a Admin) proposeChange(ctx context.Context, next *wire.Members) (r changeR
 	case err != nil:
 		return r, err
 	case f.maybeApplied.Load():
-		r.lost = &Error{Code: CodeUnavailable, Outcome: Unknown, Detail: "a response was lost, and the members have changed"}
+		r.lostResponseErr = &Error{
+			Code:    CodeUnavailable,
+			Outcome: Unknown,
+			Detail:  "a response was lost, and the members have changed",
+		}
 	}
 	if r.ControlResult, err = wire.DecodeControlResult(reply.Result); err != nil {
 		return r, protocolError(reply.Replica, err)
@@ -370,11 +374,11 @@ func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) s
 	s, err := a.Status(ctx, id)
 	switch {
 	case err != nil:
-		return notUp
+		return reasonNotUp
 	case s.Role != role && s.Role != RoleJoining && s.Transfer.Progress() == "":
 		return fmt.Sprintf("is not a %s yet", role)
 	}
 	return s.NotCaughtUp()
 }
 
-const notUp = "is not up yet, or this machine cannot reach it"
+const reasonNotUp = "is not up yet, or this machine cannot reach it"

@@ -39,7 +39,7 @@ func (a Admin) PurgeHistory(ctx context.Context) error { return a.PurgePrefix(ct
 
 // purge sends the steps of a purge, and waits until each voter has executed them (rule H18).
 func (a Admin) purge(ctx context.Context, purge wire.Purge) error {
-	if err := wire.CheckBytes("the key or prefix", len(purge.Name), wire.KeyMax); err != nil {
+	if err := wire.CheckBytes("the key or prefix", len(purge.Name), wire.KeyBytesMax); err != nil {
 		return invalidError(err)
 	}
 	members, err := a.Members(ctx)

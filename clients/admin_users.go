@@ -49,9 +49,9 @@ func checkUser(u *User) error {
 	if n := max(len(u.Read), len(u.Write)); n > wire.PrefixesMax {
 		return &wire.LimitError{What: "the user", Size: n, Limit: wire.PrefixesMax, Unit: "prefixes with the same right"}
 	}
-	err := wire.CheckBytes("the name of the user", len(u.Name), wire.NameMax)
+	err := wire.CheckBytes("the name of the user", len(u.Name), wire.NameBytesMax)
 	for _, prefix := range slices.Concat(u.Read, u.Write) {
-		err = cmp.Or(err, wire.CheckBytes("a prefix of the user", len(prefix), wire.KeyMax))
+		err = cmp.Or(err, wire.CheckBytes("a prefix of the user", len(prefix), wire.KeyBytesMax))
 	}
 	return err
 }

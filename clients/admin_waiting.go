@@ -16,7 +16,7 @@ import (
 // it. It can be repeated, and then also returns a member that has become a voter. progress is regularly told what is
 // missing, unless it is nil.
 func (a Admin) AddMember(ctx context.Context, name string, progress func(string)) (Member, error) {
-	return (&approval{admin: a, name: name, progress: progress}).run(ctx)
+	return (&joinApproval{admin: a, name: name, progress: progress}).run(ctx)
 }
 
 // ReplaceMember approves the replica that waits under the name of a silent member, and returns it when it has taken the
@@ -24,26 +24,26 @@ func (a Admin) AddMember(ctx context.Context, name string, progress func(string)
 // member works again. If the member works and no replica waits, it is returned unchanged. ReplaceMember is otherwise
 // like AddMember.
 func (a Admin) ReplaceMember(ctx context.Context, name string, progress func(string)) (Member, error) {
-	return (&approval{admin: a, name: name, replaces: true, progress: progress}).run(ctx)
+	return (&joinApproval{admin: a, name: name, isReplacement: true, progress: progress}).run(ctx)
 }
 
-// refusalPatience is how long a refusal must last before we report it. A member that has just crashed still seems to
+// refusalReportDelay is how long a refusal must last before we report it. A member that has just crashed still seems to
 // work.
-const refusalPatience = 2 * time.Second
+const refusalReportDelay = 2 * time.Second
 
-// approval is one call of AddMember or ReplaceMember.
-type approval struct {
-	admin    Admin
-	name     string
-	replaces bool
-	progress func(string)
+// joinApproval is one call of AddMember or ReplaceMember.
+type joinApproval struct {
+	admin         Admin
+	name          string
+	isReplacement bool
+	progress      func(string)
 
 	approvedAt   time.Time // when the last step has seen the replica wait
 	refusedSince time.Time // zero unless the last step has seen a refusal that is not temporary
 }
 
-func (p *approval) run(ctx context.Context) (Member, error) {
-	if err := wire.CheckBytes("the name of the replica", len(p.name), wire.NameMax); err != nil {
+func (p *joinApproval) run(ctx context.Context) (Member, error) {
+	if err := wire.CheckBytes("the name of the replica", len(p.name), wire.NameBytesMax); err != nil {
 		return Member{}, invalidError(err)
 	}
 	last := "was not found, because the members have not responded"
@@ -65,13 +65,13 @@ func (p *approval) run(ctx context.Context) (Member, error) {
 
 // step approves the waiting replica if it can. It returns the member when nothing is missing. It relies on no earlier
 // step, so it also approves a replica whose directory was emptied again.
-func (p *approval) step(ctx context.Context) (member Member, missing string, err error) {
+func (p *joinApproval) step(ctx context.Context) (member Member, missing string, err error) {
 	members, err := p.admin.Members(ctx)
 	if err != nil {
 		return member, "", err
 	}
 	named := members.Named(p.name)
-	if p.replaces && len(named) == 0 {
+	if p.isReplacement && len(named) == 0 {
 		return member, "", changeRefusedError(fmt.Sprintf("no member is called %s: add it instead", p.name))
 	}
 	waiting := members.WaitingReplicas(p.admin.fetchStatuses(ctx, members.Voters, len(members.Voters)-members.F))
@@ -82,7 +82,7 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	}
 	p.refusedSince = time.Time{}
 	if len(named) == 0 {
-		return member, notWaiting, nil
+		return member, reasonNotWaiting, nil
 	}
 	member = named[len(named)-1]
 	role := RoleLearner
@@ -91,11 +91,11 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	}
 	missing = p.admin.notCaughtUpReason(ctx, member.Replica, role)
 	switch {
-	case missing == notUp && role == RoleVoter:
-		missing = "does not respond, and " + notWaiting
-	case missing == notUp && time.Since(p.approvedAt) < refusalPatience:
+	case missing == reasonNotUp && role == RoleVoter:
+		missing = "does not respond, and " + reasonNotWaiting
+	case missing == reasonNotUp && time.Since(p.approvedAt) < refusalReportDelay:
 		missing = "is starting"
-	case missing == notUp:
+	case missing == reasonNotUp:
 		missing = "does not respond at " + member.Addr + wrongAddrAdvice
 	case missing == "" && len(named) > 1:
 		missing = "has caught up, and waits until the old member is silent and the voters reach it at " + member.Addr +
@@ -106,15 +106,16 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 
 const wrongAddrAdvice = ` (if that address is wrong, run "epaxos member update", and set --advertise)`
 
-const notWaiting = "has not asked to join, or was refused: start it with an empty directory and --join, and see its log"
+const reasonNotWaiting = "has not asked to join, or was refused: " +
+	"start it with an empty directory and --join, and see its log"
 
 // approve makes a waiting replica the only learner of its name, unless it is refused (rule J6).
-func (p *approval) approve(ctx context.Context, members Members, w *WaitingReplica) (missing string, err error) {
+func (p *joinApproval) approve(ctx context.Context, members Members, w *WaitingReplica) (missing string, err error) {
 	if w.Refusal == "" || w.Temporary {
 		p.refusedSince = time.Time{}
 	} else {
 		p.refusedSince = cmp.Or(p.refusedSince, time.Now())
-		if time.Since(p.refusedSince) > refusalPatience {
+		if time.Since(p.refusedSince) > refusalReportDelay {
 			return "", changeRefusedError(w.Refusal)
 		}
 	}
@@ -122,7 +123,7 @@ func (p *approval) approve(ctx context.Context, members Members, w *WaitingRepli
 	switch {
 	case w.Refusal != "":
 		return "cannot join: " + w.Refusal, nil
-	case !p.replaces && slices.ContainsFunc(members.Voters, hasName):
+	case !p.isReplacement && slices.ContainsFunc(members.Voters, hasName):
 		return "", changeRefusedError(fmt.Sprintf("a voter is called %s already: replace it instead", p.name))
 	}
 	next := members.Clone()

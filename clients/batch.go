@@ -14,10 +14,10 @@ import (
 // Up to 128 puts without a lease share one request, which is much cheaper. WithInFlight and observers count it once. If
 // its outcome is unknown, their errors have the same request ID, and Client.Outcome returns no versions for it.
 type Batch struct {
-	client *Client
-	ctx    context.Context
-	ops    []Op
-	unsent []*Future // operations that have been started and wait for the next flush
+	client        *Client
+	ctx           context.Context
+	ops           []Op
+	unsentFutures []*Future // operations that have been started and wait for the next flush
 }
 
 // BatchResult is the result of one operation of a Batch.
@@ -41,7 +41,7 @@ func (b *Batch) Add(ops ...Op) *Batch {
 // operation, or nil.
 func (b *Batch) Do() ([]BatchResult, error) {
 	results := make([]BatchResult, len(b.ops))
-	for requests := b.group(); len(requests) > 0; {
+	for requests := b.groupIntoRequests(); len(requests) > 0; {
 		requests = b.execute(requests, results)
 	}
 	for i := range results {
@@ -54,29 +54,30 @@ func (b *Batch) Do() ([]BatchResult, error) {
 
 // batchRequest is one operation of a batch, or several puts that are sent as a transaction.
 type batchRequest struct {
-	positions []int // in Batch.ops
+	opIndexes []int // in Batch.ops
 	bytes     int   // of their keys and values
 	future    *Future
 }
 
-// group divides the operations into requests. Only puts are combined, because a transaction executes them alike and
-// callers rarely need their results. Those with a TTL stay apart, since a replica may have no room for timers.
-func (b *Batch) group() (requests []*batchRequest) {
+// groupIntoRequests divides the operations into requests. Only puts are combined, because a transaction executes them
+// alike and callers rarely need their results. Those with a TTL stay apart, since a replica may have no room for
+// timers.
+func (b *Batch) groupIntoRequests() (requests []*batchRequest) {
 	open := map[bool]*batchRequest{} // by whether its puts have a TTL
 	hasCallerID := b.ctx.Value(requestIDKey{}) != nil
 	for i := range b.ops {
 		op := &b.ops[i].op
 		bytes, hasTTL := len(op.Key)+len(op.Value), op.Expiry != wire.Expiry{}
 		if op.Kind != wire.OpPut || !op.Lease.IsZero() || hasCallerID {
-			requests = append(requests, &batchRequest{positions: []int{i}})
+			requests = append(requests, &batchRequest{opIndexes: []int{i}})
 			continue
 		}
 		r := open[hasTTL]
-		if r == nil || len(r.positions) == batchPutsMax || r.bytes+bytes > batchBytesMax {
+		if r == nil || len(r.opIndexes) == batchPutsMax || r.bytes+bytes > batchBytesMax {
 			r = &batchRequest{}
 			open[hasTTL], requests = r, append(requests, r)
 		}
-		r.positions, r.bytes = append(r.positions, i), r.bytes+bytes
+		r.opIndexes, r.bytes = append(r.opIndexes, i), r.bytes+bytes
 	}
 	return requests
 }
@@ -95,12 +96,12 @@ func (b *Batch) execute(requests []*batchRequest, results []BatchResult) (again 
 	b.flush()
 	for _, r := range requests {
 		own, reply, err := b.wait(r)
-		for n, i := range r.positions {
+		for n, i := range r.opIndexes {
 			switch {
 			case err == nil:
 				results[i].Result = publicResult(&own[n], reply)
-			case len(r.positions) > 1 && isRefusedForContent(err):
-				again = append(again, &batchRequest{positions: []int{i}})
+			case len(r.opIndexes) > 1 && isRefusedForContent(err):
+				again = append(again, &batchRequest{opIndexes: []int{i}})
 			default:
 				results[i].Err = err
 			}
@@ -110,12 +111,12 @@ func (b *Batch) execute(requests []*batchRequest, results []BatchResult) (again 
 }
 
 func (b *Batch) opOf(r *batchRequest) *wire.Op {
-	if len(r.positions) == 1 {
-		return &b.ops[r.positions[0]].op
+	if len(r.opIndexes) == 1 {
+		return &b.ops[r.opIndexes[0]].op
 	}
-	txn := &wire.Op{Kind: wire.OpTxn, Then: make([]wire.Op, len(r.positions))}
-	txn.Marks = make([]wire.Mark, len(r.positions))
-	for n, i := range r.positions {
+	txn := &wire.Op{Kind: wire.OpTxn, Then: make([]wire.Op, len(r.opIndexes))}
+	txn.Marks = make([]wire.Mark, len(r.opIndexes))
+	for n, i := range r.opIndexes {
 		txn.Then[n] = b.ops[i].op
 		txn.Marks[n].BeginsPart = true
 	}
@@ -128,11 +129,11 @@ func (b *Batch) wait(r *batchRequest) ([]wire.Result, Reply, error) {
 	if err != nil {
 		return nil, reply, err
 	}
-	result, err := decodeResult(&reply, &b.ops[r.positions[0]].op)
-	if err != nil || len(r.positions) == 1 {
+	result, err := decodeResult(&reply, &b.ops[r.opIndexes[0]].op)
+	if err != nil || len(r.opIndexes) == 1 {
 		return []wire.Result{result}, reply, err
 	}
-	return result.Results, reply, checkResultCount(&result, len(r.positions), reply.Replica)
+	return result.Results, reply, checkResultCount(&result, len(r.opIndexes), reply.Replica)
 }
 
 func isRefusedForContent(err error) bool {
@@ -143,8 +144,8 @@ func isRefusedForContent(err error) bool {
 }
 
 func (b *Batch) flush() {
-	unsent := b.unsent
-	b.unsent = nil
+	unsent := b.unsentFutures
+	b.unsentFutures = nil
 	if !b.client.pool.enqueueAtCurrent(unsent...) {
 		for _, f := range unsent {
 			b.client.route(f)

@@ -34,9 +34,9 @@ type Client struct {
 	session            *session     // makes writes take effect exactly once
 	sessionOpsInFlight atomic.Int32 // number of session operations in flight; they take no inFlightSlots
 
-	changedEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun
+	lastBegunEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun
 
-	polls sync.Map // *sharedPoll by the payload of its request
+	sharedPolls sync.Map // *sharedPoll by the payload of its request
 
 	throttle throttle
 	hedger   hedger
@@ -138,4 +138,4 @@ func (c *Client) Replicas() []ReplicaInfo { return c.pool.replicas() }
 func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
 
 // Logger returns the logger of WithLogger, or nil if there is none.
-func (c *Client) Logger() *slog.Logger { return c.givenLog }
+func (c *Client) Logger() *slog.Logger { return c.logOrNil }

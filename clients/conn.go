@@ -134,7 +134,7 @@ func (cn *conn) writeLoop() {
 		case <-cn.done:
 			return
 		}
-		if cn.expectsMore() {
+		if cn.expectsMoreRequests() {
 			runtime.Gosched()
 		}
 		for {
@@ -157,12 +157,13 @@ func (cn *conn) writeLoop() {
 	}
 }
 
-// expectsMore reports whether the writer should let other goroutines run before it writes. On a busy connection, one
-// packet of responses wakes many callers, and the first one wakes the writer. Their next requests can share a packet.
-func (cn *conn) expectsMore() bool {
+// expectsMoreRequests reports whether the writer should let other goroutines run before it writes. On a busy
+// connection, one packet of responses wakes many callers, and the first one wakes the writer. Their next requests can
+// share a packet.
+func (cn *conn) expectsMoreRequests() bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	isBusy := len(cn.inFlight)-cn.watchPollCount+len(cn.queue) >= clientproto.BusyRequests
+	isBusy := len(cn.inFlight)-cn.watchPollCount+len(cn.queue) >= clientproto.BusyConnRequestsMin
 	return isBusy && len(cn.queue) < requestsPerPacket
 }
 
@@ -172,8 +173,8 @@ type outgoingRequest struct {
 	future *Future // nil for a probe
 }
 
-// takeBatch moves queued operations, up to writeBytesMax, to inFlight. Since they may take effect from now on, their
-// state becomes stateSent here. It appends them to batch, after a probe if one is due, and also reports whether
+// takeBatch moves queued operations, up to streamWriteBytesMax, to inFlight. Since they may take effect from now on,
+// their state becomes stateSent here. It appends them to batch, after a probe if one is due, and also reports whether
 // operations remain in the queue.
 func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	cn.mu.Lock()
@@ -190,7 +191,7 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	taken := 0
 	now := time.Now()
 	for _, f := range cn.queue {
-		if bytes >= writeBytesMax {
+		if bytes >= streamWriteBytesMax {
 			break
 		}
 		taken++
@@ -502,5 +503,5 @@ func closeCode(reason error) quic.ApplicationErrorCode {
 }
 
 func newFrameReader(r io.Reader) *wire.FrameReader {
-	return wire.NewFrameReader(bufio.NewReaderSize(r, readBufferBytes), wire.ClientFrameMax)
+	return wire.NewFrameReader(bufio.NewReaderSize(r, readBufferBytes), wire.ClientFrameBytesMax)
 }

@@ -19,11 +19,12 @@ import (
 
 // A removed replica or one of an old lineage may answer first, so Dial gives the other endpoints time to contradict it.
 const (
-	// majorityPatience begins when a majority agrees. It suffices within a site, and is all that a replica costs that is
+	// waitAfterMajority begins when a majority agrees. It suffices within a site, and is all that a replica costs that is
 	// far away or down.
-	majorityPatience = 50 * time.Millisecond
-	// minorityPatience begins with the first connection. It suffices for a handshake and a hello between any two regions.
-	minorityPatience = time.Second
+	waitAfterMajority = 50 * time.Millisecond
+	// waitAfterFirstConn begins with the first connection. It suffices for a handshake and a hello between any two
+	// regions.
+	waitAfterFirstConn = time.Second
 )
 
 // awaitReplicas waits until the client can be used.
@@ -36,15 +37,15 @@ func (p *connPool) awaitReplicas(ctx context.Context) error {
 	defer cancel()
 	var minorityWait, majorityWait <-chan time.Time
 	for waited := false; ; {
-		switch now := p.progress(); {
+		switch now := p.summarizeDials(); {
 		case now.connected && (now.allAnswered || waited):
 			return nil
 		case !now.connected && now.allRefused:
 			return fmt.Errorf("dial: every replica rejected the client: %w", p.dialErrors())
 		case now.hasMajority && majorityWait == nil:
-			majorityWait = time.After(min(majorityPatience, time.Until(deadline)/2))
+			majorityWait = time.After(min(waitAfterMajority, time.Until(deadline)/2))
 		case now.connected && minorityWait == nil:
-			minorityWait = time.After(min(minorityPatience, time.Until(deadline)/2))
+			minorityWait = time.After(min(waitAfterFirstConn, time.Until(deadline)/2))
 		}
 		select {
 		case <-p.dialProgress:
@@ -54,7 +55,7 @@ func (p *connPool) awaitReplicas(ctx context.Context) error {
 			waited = true
 		case <-ctx.Done():
 			what := "no replica answered"
-			if p.progress().anyReplied {
+			if p.summarizeDials().anyReplied {
 				what = "no replica that answered can serve this client"
 			}
 			return fmt.Errorf("dial: %s: %w", what, errors.Join(ctx.Err(), p.dialErrors()))
@@ -62,8 +63,8 @@ func (p *connPool) awaitReplicas(ctx context.Context) error {
 	}
 }
 
-// progress describes how far the dialers have come.
-type progress struct {
+// dialSummary describes how far the dialers have come.
+type dialSummary struct {
 	connected   bool
 	hasMajority bool // whether there are connections to as many members as a majority of the endpoints of Dial
 	allAnswered bool // whether each address of these endpoints has a result
@@ -71,20 +72,20 @@ type progress struct {
 	anyReplied  bool // whether an attempt has failed although a replica has answered it
 }
 
-func (p *connPool) progress() progress {
+func (p *connPool) summarizeDials() dialSummary {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := progress{connected: p.hasConnected, allAnswered: true, allRefused: true}
+	now := dialSummary{connected: p.hasConnected, allAnswered: true, allRefused: true}
 	seeds, addrsMax := 0, 0
 	for _, d := range p.dialers {
 		now.allRefused = now.allRefused && d.isRefused()
-		for _, err := range d.results {
-			now.anyReplied = now.anyReplied || isReply(err)
+		for _, err := range d.lastErrByAddr {
+			now.anyReplied = now.anyReplied || isErrorFromReplica(err)
 		}
 		if !d.isSeed {
 			continue
 		}
-		hasAllResults := d.addrs != nil && len(d.results) == len(d.addrs)
+		hasAllResults := d.addrs != nil && len(d.lastErrByAddr) == len(d.addrs)
 		now.allAnswered = now.allAnswered && (d.lookupErr != nil || hasAllResults)
 		families := dial.ByFamily(d.addrs) // one name may stand for all replicas
 		seeds, addrsMax = seeds+1, max(addrsMax, len(families[0]), len(families[1]))
@@ -93,8 +94,8 @@ func (p *connPool) progress() progress {
 	return now
 }
 
-// isReply reports whether an attempt has failed although a replica has answered it.
-func isReply(err error) bool {
+// isErrorFromReplica reports whether an attempt has failed although a replica has answered it.
+func isErrorFromReplica(err error) bool {
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
 	isClosedByReplica := ok && closed.Remote
 	isRefused := isPermanent(err) || errors.Is(err, dial.ErrBusy) || errors.Is(err, errRevoked)
@@ -113,8 +114,8 @@ func (p *connPool) dialErrors() error {
 			errs = append(errs, d.describe(errors.New("the lookup of its name has not ended")))
 		}
 		for _, addr := range d.addrs {
-			if err, ended := d.results[addr.String()]; !ended {
-				errs = append(errs, d.describe(fmt.Errorf("%s: %w", addr, dial.ErrSilent)))
+			if err, ended := d.lastErrByAddr[addr.String()]; !ended {
+				errs = append(errs, d.describe(fmt.Errorf("%s: %w", addr, dial.ErrNoResponse)))
 			} else if err != nil {
 				errs = append(errs, d.describe(err))
 			}
@@ -135,13 +136,13 @@ func (d *dialer) describe(err error) error {
 // others. mu must be held.
 func (d *dialer) isRefused() bool {
 	refused := false
-	for _, err := range d.results {
+	for _, err := range d.lastErrByAddr {
 		refused = refused || isPermanent(err)
-		if !isPermanent(err) && !errors.Is(err, dial.ErrSilent) {
+		if !isPermanent(err) && !errors.Is(err, dial.ErrNoResponse) {
 			return false
 		}
 	}
-	return refused && d.lookupErr == nil && len(d.results) == len(d.addrs)
+	return refused && d.lookupErr == nil && len(d.lastErrByAddr) == len(d.addrs)
 }
 
 func (p *connPool) isRefusedBy(d *dialer) bool {
@@ -161,7 +162,7 @@ func (p *connPool) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.addrs, d.lookupErr = addrs, err
-	maps.DeleteFunc(d.results, func(known string, _ error) bool {
+	maps.DeleteFunc(d.lastErrByAddr, func(known string, _ error) bool {
 		return !slices.ContainsFunc(addrs, func(addr *net.UDPAddr) bool { return addr.String() == known })
 	})
 	p.signalDialProgress()
@@ -176,7 +177,7 @@ func (p *connPool) recordAttempt(d *dialer, addr *net.UDPAddr, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	d.results[addr.String()] = err
+	d.lastErrByAddr[addr.String()] = err
 	if denied, ok := errors.AsType[*Error](err); ok && denied.Code == CodeForbidden {
 		p.forbiddenErr = denied
 	}

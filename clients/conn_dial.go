@@ -35,10 +35,10 @@ type dialer struct {
 	wakeup   chan struct{} // signals that the result of dialStateOf may have changed
 
 	// connPool.mu protects these fields.
-	addrs     []*net.UDPAddr   // the result of the last lookup
-	lookupErr error            // why the last lookup has failed
-	results   map[string]error // for each of addrs, the result of its last attempt; missing until the first has ended
-	replica   ReplicaID        // last connected replica, or 0
+	addrs         []*net.UDPAddr   // the result of the last lookup
+	lookupErr     error            // why the last lookup has failed
+	lastErrByAddr map[string]error // for each of addrs, the result of its last attempt; missing until the first has ended
+	replica       ReplicaID        // last connected replica, or 0
 }
 
 // wake makes a waiting dialer check dialStateOf again.
@@ -173,7 +173,7 @@ func (p *connPool) newDialer() (dial.Dialer, error) {
 		MaxIncomingUniStreams: -1,
 	}}
 	if p.openPacketConn == nil {
-		d.Listen, d.Sockets = dial.ListenUDP, &p.wg
+		d.Listen, d.OpenSockets = dial.ListenUDP, &p.wg
 		return d, nil
 	}
 	packets, err := p.openPacketConn()

@@ -104,7 +104,7 @@ func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
 		p.selector.setDraining(replica, hello.Draining)
 		p.selector.setSlowness(replica, hello.Slowness)
 		lost, behind := p.selector.setIsolated(replica, hello.Isolated), p.selector.setCatchingUp(replica, hello.CatchingUp)
-		reroute = (lost || behind) && p.selector.alternative(replica, now) != 0
+		reroute = (lost || behind) && p.selector.bestHealthyExcept(replica, now) != 0
 		removed = p.updateMembers(cn, hello)
 		cn.formatLevel = hello.ClusterFormat
 		p.updateFormatLevel()
@@ -122,7 +122,7 @@ func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
 // returns the connections that get no new operations. mu must be held. After unlocking it, the caller must pass the
 // result to rerouteAll.
 func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed []*conn) {
-	p.reports = p.reports.with(report{from.certificate, hello})
+	p.reports = p.reports.withReport(clusterReport{from.certificate, hello})
 	newest := p.reports.newest()
 	lineage := max(newest.LineageID, p.options.lineageID)
 	if p.lineageID != 0 && lineage > p.lineageID {
@@ -238,7 +238,13 @@ func (p *connPool) addDialer(endpoint string, given bool) {
 	if p.isClosed() || slices.ContainsFunc(p.dialers, func(d *dialer) bool { return d.endpoint == endpoint }) {
 		return
 	}
-	d := &dialer{pool: p, endpoint: endpoint, isSeed: given, wakeup: make(chan struct{}, 1), results: map[string]error{}}
+	d := &dialer{
+		pool:          p,
+		endpoint:      endpoint,
+		isSeed:        given,
+		wakeup:        make(chan struct{}, 1),
+		lastErrByAddr: map[string]error{},
+	}
 	p.dialers = append(p.dialers, d)
 	p.wg.Add(1)
 	go d.dialLoop()

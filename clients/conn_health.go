@@ -9,21 +9,21 @@ const (
 	// The first probes of a connection, initialProbeCount of them, are sent ten times as often as later ones. This allows
 	// a client to find its nearest replica within a second.
 	initialProbeCount = 5
-	// A replica that the client does not need only gets one in standbyProbeFactor probes. A probe on an otherwise idle
+	// A replica that the client does not need only gets one in standbyProbeDivisor probes. A probe on an otherwise idle
 	// connection costs about as much CPU time as a write.
-	standbyProbeFactor = 4
+	standbyProbeDivisor = 4
 )
 
 // connHealth is the timer loop's state for one connection. Only the timer loop may use it.
 type connHealth struct {
-	packetsReceived uint64    // packets received so far
-	lastPacketAt    time.Time // when packetsReceived last changed
-	nextProbeAt     time.Time
-	probeCount      int
-	lastStats       connStats
-	stalledSince    time.Time // operations have been in flight without a response since then
-	almostLate      bool      // whether all replicas were probed because an operation will soon be late
-	unresponsive    bool      // whether a probe is overdue, so that the operations were moved to other replicas
+	packetsReceived      uint64    // packets received so far
+	lastPacketAt         time.Time // when packetsReceived last changed
+	nextProbeAt          time.Time
+	probeCount           int
+	lastStats            connStats
+	stalledSince         time.Time // operations have been in flight without a response since then
+	hasProbedBeforeHedge bool      // whether all replicas were probed because an operation will soon be late
+	isUnresponsive       bool      // whether a probe is overdue, so that the operations were moved to other replicas
 }
 
 // tick sends the probes that are due, ends overdue operations, and moves operations away from unhealthy replicas. If
@@ -38,14 +38,14 @@ func (p *connPool) tick(now time.Time, full bool, hedger *hedger) time.Duration 
 		health := &cn.health
 		if !now.Before(health.nextProbeAt) {
 			p.scheduleProbe(health, now)
-			if health.probeCount <= initialProbeCount || health.probeCount%standbyProbeFactor == 0 || !p.isStandby(cn) {
+			if health.probeCount <= initialProbeCount || health.probeCount%standbyProbeDivisor == 0 || !p.isStandby(cn) {
 				cn.startProbe()
 			}
 		}
 		p.checkHealth(cn, cn.expireOverdue(now, full), now)
 		p.hedgeIfLate(cn, hedger, now)
 		pause = min(pause, health.nextProbeAt.Sub(now))
-		if health.almostLate { // only a tick notices that the replica has responded, and returns to it
+		if health.hasProbedBeforeHedge { // only a tick notices that the replica has responded, and returns to it
 			pause = min(pause, busyTickInterval)
 		}
 		if health.lastStats.probeAge > 0 { // notice a silent replica in time even without traffic
@@ -68,7 +68,7 @@ func (p *connPool) isStandby(cn *conn) bool {
 	defer p.mu.Unlock()
 	r, current := p.selector.lookup(cn.hello.Replica), p.selector.lookup(p.selector.current)
 	isAnotherReplica := r != nil && current != nil && r != current
-	return !used && isAnotherReplica && current.distance()-min(r.rtt, r.lastRTT) < p.policy.Margin
+	return !used && isAnotherReplica && current.effectiveRTT()-min(r.rtt, r.lastRTT) < p.policy.Margin
 }
 
 func (p *connPool) scheduleProbe(health *connHealth, now time.Time) {
@@ -115,9 +115,9 @@ func (p *connPool) checkHealth(cn *conn, stats connStats, now time.Time) {
 	}
 	// Move the operations that another replica can serve, but only once. If there is no other replica, they stay, because
 	// resending them here only adds load.
-	hasFallenSilent := silent && !health.unresponsive
-	reroute := (stalled || hasFallenSilent) && p.selector.alternative(replica, now) != 0
-	health.unresponsive = silent && (health.unresponsive || reroute)
+	hasFallenSilent := silent && !health.isUnresponsive
+	reroute := (stalled || hasFallenSilent) && p.selector.bestHealthyExcept(replica, now) != 0
+	health.isUnresponsive = silent && (health.isUnresponsive || reroute)
 	if reroute {
 		p.log.Warn("replica does not respond", "replica", replica, "probe", stats.probeAge, "open", stats.inFlightCount)
 		p.reselect(now)

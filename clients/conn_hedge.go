@@ -14,8 +14,8 @@ import (
 // the slow one is waiting for a conflicting command, and a copy would have to wait as well.
 
 const (
-	// hedgeFactor is the multiple of the typical response time from which an operation is late.
-	hedgeFactor = 3
+	// hedgeLatencyFactor is the multiple of the typical response time from which an operation is late.
+	hedgeLatencyFactor = 3
 	// hedgeDelayInitial is the time after which an operation is late as long as the typical response time is unknown.
 	hedgeDelayInitial = time.Second
 	// A new client can send hedgeBurstInitial copies. It earns another one for every resultsPerHedge results, and saves up
@@ -29,9 +29,9 @@ const (
 type hedger struct {
 	mu             sync.Mutex
 	typicalLatency time.Duration // smoothed response time of operations that need a quorum; 0 if unknown
-	// credit grows by 1 with each result, and a copy costs resultsPerHedge. It is negative while the client uses the
+	// hedgeCredit grows by 1 with each result, and a copy costs resultsPerHedge. It is negative while the client uses the
 	// hedgeBurstInitial copies that it starts with.
-	credit int
+	hedgeCredit int
 }
 
 // recordResponse updates the typical response time and the budget for copies. CodeOverloaded empties the budget.
@@ -39,13 +39,13 @@ func (h *hedger) recordResponse(f *Future, response *wire.ClientResponse, took t
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if response.Code == wire.CodeOverloaded {
-		h.credit = -hedgeBurstInitial * resultsPerHedge
+		h.hedgeCredit = -hedgeBurstInitial * resultsPerHedge
 	}
 	if response.Code != wire.CodeOK || !f.isHedgeable() {
 		return
 	}
 	if !f.finished() { // if both copies of an operation succeed, only the first one earns credit
-		h.credit = min(h.credit+1, hedgeBurstMax*resultsPerHedge)
+		h.hedgeCredit = min(h.hedgeCredit+1, hedgeBurstMax*resultsPerHedge)
 	}
 	switch {
 	case response.Local: // it says nothing about the time of a write, not even as a first estimate
@@ -63,17 +63,17 @@ func (h *hedger) delay(minimum time.Duration) time.Duration {
 	if h.typicalLatency == 0 {
 		return max(minimum, hedgeDelayInitial)
 	}
-	return max(minimum, hedgeFactor*h.typicalLatency)
+	return max(minimum, hedgeLatencyFactor*h.typicalLatency)
 }
 
 // trySpend reports whether the budget allows another copy, and counts it.
 func (h *hedger) trySpend() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.credit+hedgeBurstInitial*resultsPerHedge < resultsPerHedge {
+	if h.hedgeCredit+hedgeBurstInitial*resultsPerHedge < resultsPerHedge {
 		return false
 	}
-	h.credit -= resultsPerHedge
+	h.hedgeCredit -= resultsPerHedge
 	return true
 }
 
@@ -96,9 +96,9 @@ func (f *Future) provesQuorum(response *wire.ClientResponse) bool {
 	return f.kind == wire.RequestCommand || f.kind == wire.RequestRead && isLinearizable
 }
 
-// lateness returns how long the oldest operation has been waiting while the replica made no progress. It may return 0
-// instead of a time below minimum.
-func (cn *conn) lateness(now time.Time, minimum time.Duration) time.Duration {
+// waitWithoutProgress returns how long the oldest operation has been waiting while the replica made no progress. It may
+// return 0 instead of a time below minimum.
+func (cn *conn) waitWithoutProgress(now time.Time, minimum time.Duration) time.Duration {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	sinceProgress := now.Sub(cn.lastProgressAt)
@@ -158,22 +158,22 @@ func (cn *conn) takeHedgeable(hedger *hedger) []*Future {
 func (p *connPool) hedgeIfLate(cn *conn, hedger *hedger, now time.Time) {
 	health := &cn.health
 	timeout := hedger.delay(p.policy.HedgeAfter)
-	lateness := cn.lateness(now, timeout/2)
+	lateness := cn.waitWithoutProgress(now, timeout/2)
 	almostLate, late := lateness >= timeout/2, lateness >= timeout
-	if !almostLate && !health.almostLate {
+	if !almostLate && !health.hasProbedBeforeHedge {
 		return
 	}
 	p.mu.Lock()
-	if !health.almostLate {
+	if !health.hasProbedBeforeHedge {
 		// Probe all replicas now: this one may be waiting for a crashed replica, which must not become the fallback.
 		for _, other := range p.conns {
 			other.startProbe()
 		}
 	}
-	health.almostLate = almostLate
+	health.hasProbedBeforeHedge = almostLate
 	p.selector.setLate(cn.hello.Replica, late)
 	p.reselect(now)
-	other := p.connTo(p.selector.fallback(now))
+	other := p.connTo(p.selector.bestResponsiveVoter(now))
 	p.mu.Unlock()
 	if !late || other == nil {
 		return

@@ -44,7 +44,7 @@ func sendScript(conn *quic.Conn, answer [][]byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err := wire.NewFrameReader(stream, wire.ClientFrameMax).Next(); err != nil {
+	if _, err := wire.NewFrameReader(stream, wire.ClientFrameBytesMax).Next(); err != nil {
 		return err
 	}
 	for _, raw := range answer {

@@ -27,7 +27,7 @@ type connPool struct {
 	closeOnce    sync.Once
 	quicDialer   dial.Dialer
 	dialProgress chan struct{}        // signals to awaitReplicas that a lookup or an attempt has a result
-	current      atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
+	currentConn  atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
 	formatLevel  atomic.Uint32        // the lowest format level that a connected replica reports for the cluster
 	clockError   atomic.Int64         // by the last hello or probe; see Client.ClockError
 
@@ -35,22 +35,28 @@ type connPool struct {
 	mu            sync.Mutex
 	cluster       [16]byte // all zero until known
 	dialers       []*dialer
-	conns         []*conn // at most one per replica, only with members
-	hasConnected  bool    // whether there has been such a connection, and not all have become drainingConns
-	drainingConns []*conn // connections with former members, until their last response
-	reports       reports // what the replicas have announced; the next three fields follow from it
+	conns         []*conn        // at most one per replica, only with members
+	hasConnected  bool           // whether there has been such a connection, and not all have become drainingConns
+	drainingConns []*conn        // connections with former members, until their last response
+	reports       clusterReports // what the replicas have announced; the next three fields follow from it
 	members       []wire.MemberInfo
 	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
 	lineageID     epaxos.LineageID // the newest known lineage; we do not use replicas of earlier ones
-	selector      selector
+	selector      replicaSelector
 	quorum        quorumTracker
 	forbiddenErr  *Error // why a replica has rejected the user; nil once any replica has accepted the user
 }
 
 func newConnPool(ctx context.Context, o *options, onChange func()) *connPool {
 	return &connPool{
-		options: o, ctx: ctx, onChange: onChange, cluster: o.cluster, lineageID: o.lineageID,
-		selector: newSelector(o.policy), quorum: quorumTracker{lost: newLatch()}, dialProgress: make(chan struct{}, 1),
+		options:      o,
+		ctx:          ctx,
+		onChange:     onChange,
+		cluster:      o.cluster,
+		lineageID:    o.lineageID,
+		selector:     newSelector(o.policy),
+		quorum:       quorumTracker{longLossLatch: newLatch()},
+		dialProgress: make(chan struct{}, 1),
 	}
 }
 
@@ -73,7 +79,7 @@ func (p *connPool) isClosed() bool { return p.ctx.Err() != nil }
 func (p *connPool) close() (err error) {
 	p.closeOnce.Do(func() {
 		p.mu.Lock()
-		p.current.Store(nil)
+		p.currentConn.Store(nil)
 		conns := slices.Concat(p.conns, p.drainingConns)
 		p.mu.Unlock()
 		for _, cn := range conns {
@@ -96,7 +102,7 @@ func ignoreClosed(err error) error {
 
 // enqueueAtCurrent passes operations to the current replica, and reports whether there is one. It does not lock mu.
 func (p *connPool) enqueueAtCurrent(futures ...*Future) bool {
-	cn := p.current.Load()
+	cn := p.currentConn.Load()
 	return cn != nil && cn.enqueue(futures...)
 }
 
@@ -123,15 +129,15 @@ func (p *connPool) pickConn(f *Future, now time.Time) *conn {
 	case !f.request.Snapshot.IsZero():
 		return p.connTo(p.selector.bestUntried(f.replicasLackingSnapshot, f.avoidReplica, now))
 	case f.request.Consistency == Stale:
-		if nearest := p.selector.nearest(f.avoidReplica, now); nearest != 0 {
+		if nearest := p.selector.nearestHealthy(f.avoidReplica, now); nearest != 0 {
 			return p.connTo(nearest)
 		}
 	case f.avoidReplica != 0:
-		if other := p.selector.alternative(f.avoidReplica, now); other != 0 {
+		if other := p.selector.bestHealthyExcept(f.avoidReplica, now); other != 0 {
 			return p.connTo(other)
 		}
 	}
-	return p.current.Load()
+	return p.currentConn.Load()
 }
 
 func (p *connPool) connTo(replica ReplicaID) *conn {
@@ -149,10 +155,10 @@ func (p *connPool) reselect(now time.Time) {
 	choice := p.selector.choose(now)
 	p.quorum.update(p.selector.reachesQuorum(now), now)
 	cn := p.connTo(p.selector.fallbackIfLate(choice, now))
-	if p.isClosed() || cn == p.current.Load() {
+	if p.isClosed() || cn == p.currentConn.Load() {
 		return
 	}
-	p.current.Store(cn)
+	p.currentConn.Store(cn)
 	if previous != choice && previous != 0 {
 		p.log.Info("moved", "from", previous, "to", choice)
 	}
@@ -175,8 +181,8 @@ func (p *connPool) isUnavailable(replica ReplicaID) bool {
 	return r == nil || p.selector.faultRank(r, time.Now()) > rankPenalized
 }
 
-// untriedVoters reports whether a voter that is not in tried is connected, and whether the cluster may have one.
-func (p *connPool) untriedVoters(tried []ReplicaID) (connected, exist bool) {
+// hasUntriedVoters reports whether a voter that is not in tried is connected, and whether the cluster may have one.
+func (p *connPool) hasUntriedVoters(tried []ReplicaID) (connected, exist bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	isUntried := func(m wire.MemberInfo) bool { return m.Role == wire.RoleVoter && !slices.Contains(tried, m.Replica) }
@@ -190,9 +196,9 @@ func (p *connPool) lineage() LineageID {
 	return p.lineageID
 }
 
-// currentIsIn reports whether there is a current replica, and it belongs to a lineage. It does not lock mu.
-func (p *connPool) currentIsIn(lineage LineageID) bool {
-	cn := p.current.Load()
+// currentHasLineage reports whether there is a current replica, and it belongs to a lineage. It does not lock mu.
+func (p *connPool) currentHasLineage(lineage LineageID) bool {
+	cn := p.currentConn.Load()
 	return cn != nil && cn.hello.LineageID == lineage
 }
 

@@ -24,36 +24,36 @@ func certificateOf(cert *x509.Certificate) certificate {
 	return certificate{name.Replica, identity.IssuedAt(cert)}
 }
 
-// report is what a replica has said about the cluster.
-type report struct {
+// clusterReport is what a replica has said about the cluster.
+type clusterReport struct {
 	from  certificate
 	hello *wire.ServerHello
 }
 
 // compareAge orders reports from old to new.
-func (r report) compareAge(other report) int {
+func (r clusterReport) compareAge(other clusterReport) int {
 	a, b := r.hello, other.hello
 	return cmp.Or(cmp.Compare(a.LineageID, b.LineageID), cmp.Compare(min(len(a.Members), 1), min(len(b.Members), 1)),
 		cmp.Compare(a.Epoch, b.Epoch))
 }
 
-// reports contains the newest report for each certificate, even if its replica is no longer connected or was rejected.
-// The result does not depend on which replica has answered first.
-type reports []report
+// clusterReports contains the newest report for each certificate, even if its replica is no longer connected or was
+// rejected. The result does not depend on which replica has answered first.
+type clusterReports []clusterReport
 
-// with adds a report, and removes those that it supersedes.
-func (rs reports) with(next report) reports {
-	if slices.ContainsFunc(rs, func(r report) bool { return r.from == next.from && r.compareAge(next) > 0 }) {
+// withReport adds a report, and removes those that it supersedes.
+func (rs clusterReports) withReport(next clusterReport) clusterReports {
+	if slices.ContainsFunc(rs, func(r clusterReport) bool { return r.from == next.from && r.compareAge(next) > 0 }) {
 		return rs
 	}
-	return append(slices.DeleteFunc(rs, func(r report) bool {
+	return append(slices.DeleteFunc(rs, func(r clusterReport) bool {
 		return r.from.name == next.from.name && r.from.issuedAt <= next.from.issuedAt && r.compareAge(next) <= 0
 	}), next)
 }
 
 // newest returns the hello with the latest lineage and epoch among those whose certificate is not revoked.
-func (rs reports) newest() *wire.ServerHello {
-	newest := report{hello: &wire.ServerHello{}}
+func (rs clusterReports) newest() *wire.ServerHello {
+	newest := clusterReport{hello: &wire.ServerHello{}}
 	for _, r := range rs {
 		if r.compareAge(newest) >= 0 && rs.revoker(r.from) == "" {
 			newest = r
@@ -65,18 +65,18 @@ func (rs reports) newest() *wire.ServerHello {
 // revoker returns the name of a replica that revokes a certificate, or "". A removed replica may report that the
 // members are revoked, so a report does not count if more names revoke its author than its target. In a tie, both
 // count.
-func (rs reports) revoker(target certificate) string {
-	authors := rs.revoking(target)
+func (rs clusterReports) revoker(target certificate) string {
+	authors := rs.revokersOf(target)
 	for _, author := range authors {
-		if len(rs.revoking(author)) <= len(authors) {
+		if len(rs.revokersOf(author)) <= len(authors) {
 			return author.name
 		}
 	}
 	return ""
 }
 
-// revoking returns the replicas that report that a certificate is revoked, one for each name.
-func (rs reports) revoking(target certificate) (authors []certificate) {
+// revokersOf returns the replicas that report that a certificate is revoked, one for each name.
+func (rs clusterReports) revokersOf(target certificate) (authors []certificate) {
 	for _, r := range rs {
 		reported := wire.Members{Revocations: r.hello.Revocations}
 		revokes := r.from != target && target.issuedAt < reported.NotBefore(target.name)

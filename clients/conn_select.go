@@ -47,11 +47,11 @@ func (p Policy) withDefaults() Policy {
 // penaltyDoublingsMax limits how long a stalled replica is avoided.
 const penaltyDoublingsMax = 4
 
-// selector chooses the replica to be used. It is deterministic, because it only depends on the events and times that
-// are passed to it. It is not safe for concurrent use.
+// replicaSelector chooses the replica to be used. It is deterministic, because it only depends on the events and times
+// that are passed to it. It is not safe for concurrent use.
 //
 // Invariants: replicas is sorted by ID, and current is 0 or one of these IDs.
-type selector struct {
+type replicaSelector struct {
 	policy   Policy
 	current  ReplicaID
 	replicas []replicaHealth
@@ -59,29 +59,31 @@ type selector struct {
 
 // replicaHealth is the selector's state for one connected replica.
 type replicaHealth struct {
-	replica         ReplicaID
-	lastRTT         time.Duration // round trip of the last probe
-	rtt             time.Duration // smoothed; 0 before the first measurement
-	probeAge        time.Duration // age of the unanswered probe
-	extraWriteDelay time.Duration // how much longer writes take there, according to the replica
-	late            bool          // whether an operation takes much longer than usual there
-	draining        bool
-	isolated        bool      // whether the replica is cut off from a quorum
-	catchingUp      bool      // whether it is far behind the others
-	learner         bool      // whether it is a learner, which choose never returns
-	avoidUntil      time.Time // end of the penalty for failed requests, see penalize
-	penaltyCount    int       // number of consecutive penalties
-	nearerStreak    int       // number of consecutive probes for which it was clearly nearer than current
+	replica          ReplicaID
+	lastRTT          time.Duration // round trip of the last probe
+	rtt              time.Duration // smoothed; 0 before the first measurement
+	probeAge         time.Duration // age of the unanswered probe
+	extraWriteDelay  time.Duration // how much longer writes take there, according to the replica
+	hasLateOperation bool          // whether an operation takes much longer than usual there
+	draining         bool
+	isolated         bool      // whether the replica is cut off from a quorum
+	catchingUp       bool      // whether it is far behind the others
+	learner          bool      // whether it is a learner, which choose never returns
+	avoidUntil       time.Time // end of the penalty for failed requests, see penalize
+	penaltyCount     int       // number of consecutive penalties
+	nearerProbeCount int       // number of consecutive probes for which it was clearly nearer than current
 }
 
-func newSelector(policy Policy) selector { return selector{policy: policy.withDefaults()} }
+func newSelector(policy Policy) replicaSelector {
+	return replicaSelector{policy: policy.withDefaults()}
+}
 
-func (s *selector) find(replica ReplicaID) (int, bool) {
+func (s *replicaSelector) find(replica ReplicaID) (int, bool) {
 	return slices.BinarySearchFunc(s.replicas, replica,
 		func(have replicaHealth, want ReplicaID) int { return cmp.Compare(have.replica, want) })
 }
 
-func (s *selector) lookup(replica ReplicaID) *replicaHealth {
+func (s *replicaSelector) lookup(replica ReplicaID) *replicaHealth {
 	if i, ok := s.find(replica); ok {
 		return &s.replicas[i]
 	}
@@ -89,14 +91,14 @@ func (s *selector) lookup(replica ReplicaID) *replicaHealth {
 }
 
 // add adds a newly connected replica, without any earlier measurements.
-func (s *selector) add(replica ReplicaID) {
+func (s *replicaSelector) add(replica ReplicaID) {
 	s.remove(replica)
 	i, _ := s.find(replica)
 	s.replicas = slices.Insert(s.replicas, i, replicaHealth{replica: replica})
 }
 
 // remove removes a disconnected replica.
-func (s *selector) remove(replica ReplicaID) {
+func (s *replicaSelector) remove(replica ReplicaID) {
 	if i, ok := s.find(replica); ok {
 		s.replicas = slices.Delete(s.replicas, i, i+1)
 	}
@@ -106,7 +108,7 @@ func (s *selector) remove(replica ReplicaID) {
 }
 
 // setDraining records whether the replica is shutting down.
-func (s *selector) setDraining(replica ReplicaID, draining bool) {
+func (s *replicaSelector) setDraining(replica ReplicaID, draining bool) {
 	if r := s.lookup(replica); r != nil {
 		r.draining = draining
 	}
@@ -114,7 +116,7 @@ func (s *selector) setDraining(replica ReplicaID, draining bool) {
 
 // setIsolated records whether the replica is unable to reach a quorum. It reports whether the quorum has just been
 // lost.
-func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
+func (s *replicaSelector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
 	r := s.lookup(replica)
 	if r == nil {
 		return false
@@ -124,7 +126,7 @@ func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
 }
 
 // setCatchingUp records whether the replica is far behind the others. It reports whether this has just begun.
-func (s *selector) setCatchingUp(replica ReplicaID, catchingUp bool) (begun bool) {
+func (s *replicaSelector) setCatchingUp(replica ReplicaID, catchingUp bool) (begun bool) {
 	if r := s.lookup(replica); r != nil {
 		begun, r.catchingUp = catchingUp && !r.catchingUp, catchingUp
 	}
@@ -132,21 +134,21 @@ func (s *selector) setCatchingUp(replica ReplicaID, catchingUp bool) (begun bool
 }
 
 // setSlowness records how much longer writes take because the replica is slow.
-func (s *selector) setSlowness(replica ReplicaID, slowness time.Duration) {
+func (s *replicaSelector) setSlowness(replica ReplicaID, slowness time.Duration) {
 	if r := s.lookup(replica); r != nil {
 		r.extraWriteDelay = slowness
 	}
 }
 
 // setLate records whether an operation takes much longer than usual at the replica, see connPool.hedgeIfLate.
-func (s *selector) setLate(replica ReplicaID, late bool) {
+func (s *replicaSelector) setLate(replica ReplicaID, late bool) {
 	if r := s.lookup(replica); r != nil {
-		r.late = late
+		r.hasLateOperation = late
 	}
 }
 
 // setVoter records whether the replica is a voter.
-func (s *selector) setVoter(replica ReplicaID, isVoter bool) {
+func (s *replicaSelector) setVoter(replica ReplicaID, isVoter bool) {
 	if r := s.lookup(replica); r != nil {
 		r.learner = !isVoter
 	}
@@ -157,7 +159,7 @@ func (s *selector) setVoter(replica ReplicaID, isVoter bool) {
 
 // penalize stops using a replica for a while because it does not execute requests. If more requests fail during that
 // time, the penalty is not extended, because these requests were sent before the penalty began.
-func (s *selector) penalize(replica ReplicaID, now time.Time) {
+func (s *replicaSelector) penalize(replica ReplicaID, now time.Time) {
 	r := s.lookup(replica)
 	if r == nil || now.Before(r.avoidUntil) {
 		return
@@ -167,21 +169,21 @@ func (s *selector) penalize(replica ReplicaID, now time.Time) {
 }
 
 // resetPenalty records that the replica is executing requests, so that the next penalty is short again.
-func (s *selector) resetPenalty(replica ReplicaID) {
+func (s *replicaSelector) resetPenalty(replica ReplicaID) {
 	if r := s.lookup(replica); r != nil {
 		r.penaltyCount = 0
 	}
 }
 
 // setProbeAge records the age of the unanswered probe.
-func (s *selector) setProbeAge(replica ReplicaID, waiting time.Duration) {
+func (s *replicaSelector) setProbeAge(replica ReplicaID, waiting time.Duration) {
 	if r := s.lookup(replica); r != nil {
 		r.probeAge = waiting
 	}
 }
 
 // recordRTT updates the smoothed round trip and the streaks after a replica has answered a probe.
-func (s *selector) recordRTT(replica ReplicaID, rtt time.Duration) {
+func (s *replicaSelector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	r := s.lookup(replica)
 	if r == nil {
 		return
@@ -196,10 +198,10 @@ func (s *selector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	s.updateStreaks(r)
 }
 
-// updateStreaks updates nearerStreak of all replicas after a probe. A probe of another replica extends or ends that
+// updateStreaks updates nearerProbeCount of all replicas after a probe. A probe of another replica extends or ends that
 // replica's streak. A probe of the current replica can only end streaks, so that a fast probe of another replica is not
 // counted twice.
-func (s *selector) updateStreaks(probed *replicaHealth) {
+func (s *replicaSelector) updateStreaks(probed *replicaHealth) {
 	current := s.lookup(s.current)
 	if current == nil {
 		return
@@ -208,32 +210,34 @@ func (s *selector) updateStreaks(probed *replicaHealth) {
 		r := &s.replicas[i]
 		switch {
 		case !s.clearlyNearer(r, current):
-			r.nearerStreak = 0
+			r.nearerProbeCount = 0
 		case r == probed:
-			r.nearerStreak++
+			r.nearerProbeCount++
 		}
 	}
 }
 
-func (s *selector) clearlyNearer(r, current *replicaHealth) bool {
+func (s *replicaSelector) clearlyNearer(r, current *replicaHealth) bool {
 	if r == current || r.rtt == 0 || current.rtt == 0 {
 		return false
 	}
-	distance := current.distance()
+	distance := current.effectiveRTT()
 	limit := time.Duration(s.policy.Ratio * float64(distance))
-	return r.distance() < limit && distance-r.distance() >= s.policy.Margin
+	return r.effectiveRTT() < limit && distance-r.effectiveRTT() >= s.policy.Margin
 }
 
-// distance returns the smoothed round trip, or the age of the unanswered probe if that is longer. A slow replica
+// effectiveRTT returns the smoothed round trip, or the age of the unanswered probe if that is longer. A slow replica
 // counts as farther away.
-func (r *replicaHealth) distance() time.Duration { return max(r.rtt, r.probeAge) + r.extraWriteDelay }
+func (r *replicaHealth) effectiveRTT() time.Duration {
+	return max(r.rtt, r.probeAge) + r.extraWriteDelay
+}
 
 // choose returns the replica to use now, or 0 if no voter is connected.
 //
 // If the current replica is unhealthy, another one is used immediately. If it is healthy, another one must have been
 // clearly nearer for Rounds probes. If there is no healthy replica, the least bad one is used, because the suspicion
 // may be wrong.
-func (s *selector) choose(now time.Time) ReplicaID {
+func (s *replicaSelector) choose(now time.Time) ReplicaID {
 	current := s.lookup(s.current)
 	currentHealthy := current != nil && s.faultRank(current, now) == 0
 	var best *replicaHealth
@@ -243,7 +247,7 @@ func (s *selector) choose(now time.Time) ReplicaID {
 		if r.learner || mustBeBetter && !s.isWorthMovingTo(r, now) {
 			continue
 		}
-		if best == nil || s.less(r, best, now) {
+		if best == nil || s.isPreferred(r, best, now) {
 			best = r
 		}
 	}
@@ -255,8 +259,8 @@ func (s *selector) choose(now time.Time) ReplicaID {
 	return s.current
 }
 
-// alternative returns the best healthy replica other than avoid, or 0. It does not change current.
-func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
+// bestHealthyExcept returns the best healthy replica other than avoid, or 0. It does not change current.
+func (s *replicaSelector) bestHealthyExcept(avoid ReplicaID, now time.Time) ReplicaID {
 	if current := s.lookup(s.current); current != nil && s.current != avoid && s.faultRank(current, now) == 0 {
 		return s.current
 	}
@@ -266,7 +270,7 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 		if r.learner || r.replica == avoid || s.faultRank(r, now) > 0 {
 			continue
 		}
-		if best == nil || s.less(r, best, now) {
+		if best == nil || s.isPreferred(r, best, now) {
 			best = r
 		}
 	}
@@ -277,7 +281,7 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 }
 
 // reachesQuorum reports whether any voter responds and reports that it has a quorum.
-func (s *selector) reachesQuorum(now time.Time) bool {
+func (s *replicaSelector) reachesQuorum(now time.Time) bool {
 	for i := range s.replicas {
 		if r := &s.replicas[i]; !r.learner && s.faultRank(r, now) <= rankCatchingUp {
 			return true
@@ -288,30 +292,30 @@ func (s *selector) reachesQuorum(now time.Time) bool {
 
 // fallbackIfLate returns replica, or the fallback while replica is late. Since current does not change, the client
 // moves back as soon as the replica responds.
-func (s *selector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
-	if r := s.lookup(replica); r != nil && r.late {
-		return cmp.Or(s.fallback(now), replica)
+func (s *replicaSelector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
+	if r := s.lookup(replica); r != nil && r.hasLateOperation {
+		return cmp.Or(s.bestResponsiveVoter(now), replica)
 	}
 	return replica
 }
 
 // isWorthMovingTo reports whether a replica is healthy, and has been clearly nearer than the current one for long
 // enough.
-func (s *selector) isWorthMovingTo(r *replicaHealth, now time.Time) bool {
+func (s *replicaSelector) isWorthMovingTo(r *replicaHealth, now time.Time) bool {
 	hasFault := s.faultRank(r, now) > 0
-	return !hasFault && r.nearerStreak >= s.policy.Rounds
+	return !hasFault && r.nearerProbeCount >= s.policy.Rounds
 }
 
-// fallback returns the best healthy voter that responds to operations and probes in time, or 0.
-func (s *selector) fallback(now time.Time) ReplicaID {
+// bestResponsiveVoter returns the best healthy voter that responds to operations and probes in time, or 0.
+func (s *replicaSelector) bestResponsiveVoter(now time.Time) ReplicaID {
 	var best *replicaHealth
 	for i := range s.replicas {
 		r := &s.replicas[i]
-		isOverdue := r.late || r.probeAge > r.rtt+r.rtt/4+2*busyTickInterval
+		isOverdue := r.hasLateOperation || r.probeAge > r.rtt+r.rtt/4+2*busyTickInterval
 		if r.learner || isOverdue || s.faultRank(r, now) > 0 {
 			continue
 		}
-		if best == nil || s.less(r, best, now) {
+		if best == nil || s.isPreferred(r, best, now) {
 			best = r
 		}
 	}
@@ -321,15 +325,15 @@ func (s *selector) fallback(now time.Time) ReplicaID {
 	return best.replica
 }
 
-// nearest returns the nearest healthy replica other than avoid, including learners, or 0.
-func (s *selector) nearest(avoid ReplicaID, now time.Time) ReplicaID {
+// nearestHealthy returns the nearest healthy replica other than avoid, including learners, or 0.
+func (s *replicaSelector) nearestHealthy(avoid ReplicaID, now time.Time) ReplicaID {
 	var best *replicaHealth
 	for i := range s.replicas {
 		r := &s.replicas[i]
-		if r.replica == avoid || r.late || s.faultRank(r, now) > 0 {
+		if r.replica == avoid || r.hasLateOperation || s.faultRank(r, now) > 0 {
 			continue
 		}
-		if best == nil || s.less(r, best, now) {
+		if best == nil || s.isPreferred(r, best, now) {
 			best = r
 		}
 	}
@@ -340,7 +344,7 @@ func (s *selector) nearest(avoid ReplicaID, now time.Time) ReplicaID {
 }
 
 // bestUntried returns the best voter that is not in tried, or 0. avoid is only returned if there is no other.
-func (s *selector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time) ReplicaID {
+func (s *replicaSelector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time) ReplicaID {
 	var best *replicaHealth
 	for i := range s.replicas {
 		r := &s.replicas[i]
@@ -348,7 +352,7 @@ func (s *selector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time
 			continue
 		}
 		anyIsBetter := best == nil || best.replica == avoid
-		if anyIsBetter || r.replica != avoid && s.less(r, best, now) {
+		if anyIsBetter || r.replica != avoid && s.isPreferred(r, best, now) {
 			best = r
 		}
 	}
@@ -358,13 +362,13 @@ func (s *selector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time
 	return best.replica
 }
 
-func (s *selector) moveTo(replica ReplicaID) {
+func (s *replicaSelector) moveTo(replica ReplicaID) {
 	if s.current == replica {
 		return
 	}
 	s.current = replica
 	for i := range s.replicas {
-		s.replicas[i].nearerStreak = 0
+		s.replicas[i].nearerProbeCount = 0
 	}
 }
 
@@ -378,7 +382,7 @@ const (
 
 // faultRank ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because a
 // replica with any other fault can at least reject a request.
-func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
+func (s *replicaSelector) faultRank(r *replicaHealth, now time.Time) int {
 	switch {
 	case r.probeAge >= s.policy.SuspectAfter:
 		return rankSilent
@@ -393,9 +397,9 @@ func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
 	}
 }
 
-// less orders replicas by faultRank, then by distance, with unmeasured ones last. If two are equal, the current one
-// comes first, so that the client does not move without a reason.
-func (s *selector) less(a, b *replicaHealth, now time.Time) bool {
+// isPreferred orders replicas by faultRank, then by distance, with unmeasured ones last. If two are equal, the current
+// one comes first, so that the client does not move without a reason.
+func (s *replicaSelector) isPreferred(a, b *replicaHealth, now time.Time) bool {
 	badness := s.faultRank(a, now)
 	if d := cmp.Compare(badness, s.faultRank(b, now)); d != 0 {
 		return d < 0
@@ -406,7 +410,7 @@ func (s *selector) less(a, b *replicaHealth, now time.Time) bool {
 	if (a.rtt == 0) != (b.rtt == 0) {
 		return b.rtt == 0
 	}
-	if d := cmp.Compare(a.distance(), b.distance()); d != 0 {
+	if d := cmp.Compare(a.effectiveRTT(), b.effectiveRTT()); d != 0 {
 		return d < 0
 	}
 	return a.replica == s.current

@@ -14,7 +14,8 @@ import (
 // Code is the reason why an operation failed.
 type Code uint8
 
-// These are the possible codes. The client itself uses the last three, and replicas use the others.
+// These are the possible codes. Only the client produces the last three. The others come from replicas, but the
+// client also produces some of them, such as CodeInvalid, CodeUnavailable and CodeTimeout.
 const (
 	CodeInvalid     = Code(wire.CodeInvalid)     // the request is invalid
 	CodeOverloaded  = Code(wire.CodeOverloaded)  // the replica's queue is full

@@ -39,7 +39,7 @@ type Request struct {
 	// Operation and Key describe the request in its Report. They are optional, and are not sent.
 	Operation, Key string
 
-	tooLarge error // set instead of Payload for an operation that exceeds a limit
+	tooLargeErr error // set instead of Payload for an operation that exceeds a limit
 }
 
 // Reply is the response of the state machine.
@@ -198,7 +198,7 @@ func (f *Future) start() {
 		return
 	}
 	if f.batch != nil {
-		f.batch.unsent = append(f.batch.unsent, f)
+		f.batch.unsentFutures = append(f.batch.unsentFutures, f)
 		return
 	}
 	pinned := f.request.Replica != 0 || f.request.Consistency == Stale || !f.request.Snapshot.IsZero()
@@ -211,14 +211,15 @@ func (f *Future) start() {
 // sent yet, the outcome of its errors is NotApplied.
 func (f *Future) admit() *Error {
 	c := f.client
-	if err := cmp.Or(f.request.tooLarge, wire.CheckBytes("the request", len(f.request.Payload), PayloadMax)); err != nil {
+	payloadErr := wire.CheckBytes("the request", len(f.request.Payload), PayloadMax)
+	if err := cmp.Or(f.request.tooLargeErr, payloadErr); err != nil {
 		f.maybeApplied.Store(false) // no other process can have sent it either
 		return f.newError(stateQueued, CodeInvalid, err.Error(), []error{err})
 	}
 	now := time.Now()
 	deadline, ok := f.ctx.Deadline()
 	if !ok {
-		deadline = now.Add(c.timeoutIn(f.ctx))
+		deadline = now.Add(c.requestTimeout(f.ctx))
 	}
 	f.deadline = deadline
 	if err := f.contextErr(now); err != nil {
@@ -366,7 +367,7 @@ func (f *Future) outcome(state uint32) Outcome {
 func (f *Future) expire(cause error) {
 	code, detail := describeContextError(cause)
 	detail += " before a response arrived"
-	if f.client.pool.current.Load() == nil {
+	if f.client.pool.currentConn.Load() == nil {
 		if err := f.client.pool.dialErrors(); err != nil {
 			detail += ", and no replica is connected: " + strings.ReplaceAll(err.Error(), "\n", "; ")
 		}

@@ -76,7 +76,7 @@ type HistoryPage struct {
 // right, which is at most a day by default. Missing parts are reported as EventGap and EventExcluded.
 func (c *Client) History(ctx context.Context, span Span, since time.Time) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		for change, err := range c.newHistory(span, since).changes(ctx) {
+		for change, err := range c.newHistoryReader(span, since).changes(ctx) {
 			if (err != nil || !change.isBefore(since)) && !yield(change, err) {
 				return
 			}
@@ -86,7 +86,7 @@ func (c *Client) History(ctx context.Context, span Span, since time.Time) iter.S
 
 // HistoryPage is like History, for programs that cannot keep an iterator. token is empty, or that of the previous page.
 func (c *Client) HistoryPage(ctx context.Context, span Span, since time.Time, token string) (HistoryPage, error) {
-	h := c.newHistory(span, since)
+	h := c.newHistoryReader(span, since)
 	if token != "" {
 		body, err := base64.RawURLEncoding.DecodeString(token)
 		position, malformed := wire.DecodeHistoryRequest(body)
@@ -111,22 +111,23 @@ func (c *Change) isBefore(t time.Time) bool {
 	return hasTime && c.Time.Before(t) && c.Until.Before(t)
 }
 
-// history reads the history of a span. It may begin before its time, and then leaves out nothing (rule H13).
-type history struct {
-	client   *Client
-	span     Span
-	request  wire.HistoryRequest // for the next page; Through is zero before the first one and after the last one
-	excluded []string            // prefixes that have been returned
+// historyReader reads the history of a span. It may begin before its time, and then leaves out nothing (rule H13).
+type historyReader struct {
+	client *Client
+	span   Span
+	// request asks for the next page. Its Through is zero before the first page and after the last one.
+	request            wire.HistoryRequest
+	reportedExclusions []string // prefixes that have been returned
 }
 
-func (c *Client) newHistory(span Span, since time.Time) *history {
-	return &history{client: c, span: span, request: wire.HistoryRequest{
+func (c *Client) newHistoryReader(span Span, since time.Time) *historyReader {
+	return &historyReader{client: c, span: span, request: wire.HistoryRequest{
 		From: []byte(span.From), End: []byte(span.End), SinceMillis: uint64(max(since.UnixMilli(), 0)),
 	}}
 }
 
 // changes iterates up to now. After a complete iteration, the next one continues there.
-func (h *history) changes(ctx context.Context) iter.Seq2[Change, error] {
+func (h *historyReader) changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		for more := true; more; {
 			page, hasMore, err := h.next(ctx)
@@ -145,7 +146,7 @@ func (h *history) changes(ctx context.Context) iter.Seq2[Change, error] {
 }
 
 // next returns the next page. Before it accepts a gap, it asks the other voters.
-func (h *history) next(ctx context.Context) (changes []Change, more bool, err error) {
+func (h *historyReader) next(ctx context.Context) (changes []Change, more bool, err error) {
 	if h.request.Through.Epoch == 0 {
 		if h.request.Through, err = h.client.tokenAfterWrites(ctx, h.span); err != nil {
 			return nil, false, err
@@ -155,13 +156,13 @@ func (h *history) next(ctx context.Context) (changes []Change, more bool, err er
 	if err != nil {
 		return nil, false, err
 	}
-	if isLacking(&result) {
+	if hasFillableGap(&result) {
 		h.client.askOtherVoters(ctx, reply.Replica, func(ctx context.Context, voter ReplicaID) (done bool) {
 			other, otherReply, err := h.send(ctx, voter)
-			if err == nil && (!isLacking(&other) || other.Gap.ToMillis < result.Gap.ToMillis) {
+			if err == nil && (!hasFillableGap(&other) || other.Gap.ToMillis < result.Gap.ToMillis) {
 				result, reply = other, otherReply
 			}
-			return !isLacking(&result)
+			return !hasFillableGap(&result)
 		})
 	}
 	token, err := wire.DecodeWatchToken(result.Token)
@@ -175,10 +176,10 @@ func (h *history) next(ctx context.Context) (changes []Change, more bool, err er
 	return h.convert(&result, &reply, token.LineageID), result.More, nil
 }
 
-// isLacking reports whether a page has a gap that another voter may be able to fill.
-func isLacking(page *wire.HistoryResult) bool { return page.Gap != nil && !page.Gap.IsHidden }
+// hasFillableGap reports whether a page has a gap that another voter may be able to fill.
+func hasFillableGap(page *wire.HistoryResult) bool { return page.Gap != nil && !page.Gap.IsHidden }
 
-func (h *history) send(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
+func (h *historyReader) send(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
 	request := Request{
 		Payload: wire.AppendHistoryRequest(nil, &h.request), ReadOnly: true,
 		Replica: at, Operation: "history", Key: h.span.From,
@@ -192,14 +193,15 @@ func (h *history) send(ctx context.Context, at ReplicaID) (result wire.HistoryRe
 	return result, reply, err
 }
 
-func (h *history) convert(result *wire.HistoryResult, reply *Reply, id LineageID) (changes []Change) {
+func (h *historyReader) convert(result *wire.HistoryResult, reply *Reply, id LineageID) (changes []Change) {
 	if g := result.Gap; g != nil {
 		gap := Change{Type: EventGap, Time: timeOf(g.FromMillis), Until: timeOf(g.ToMillis), isHidden: g.IsHidden}
 		changes = append(changes, gap)
 	}
 	for _, prefix := range result.Excluded {
-		if !slices.Contains(h.excluded, prefix) {
-			h.excluded, changes = append(h.excluded, prefix), append(changes, Change{Type: EventExcluded, Key: prefix})
+		if !slices.Contains(h.reportedExclusions, prefix) {
+			h.reportedExclusions = append(h.reportedExclusions, prefix)
+			changes = append(changes, Change{Type: EventExcluded, Key: prefix})
 		}
 	}
 	changes = slices.Grow(changes, len(result.Changes))

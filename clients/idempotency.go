@@ -21,19 +21,19 @@ import (
 func WithIdempotencyKey(ctx context.Context, key string) context.Context {
 	id, err := ParseRequestID(key)
 	switch {
-	case fromEmptyVariable.MatchString(key):
+	case blankKeyPattern.MatchString(key):
 		err = fmt.Errorf("the idempotency key %q is empty, or lacks the session before its number", key)
 		return context.WithValue(ctx, requestIDKey{}, &callerRequestID{err: err})
 	case err != nil:
-		id = RequestID{Session: wire.HashOfKey(key), Number: wire.KeyedNumber}
+		id = RequestID{Session: wire.IdempotencyKeyHash(key), Number: wire.KeyedRequestNumber}
 	}
 	return WithRequestID(ctx, id)
 }
 
 // IsKeyed reports whether the ID stands for an idempotency key. Client.Outcome refuses such an ID.
-func (id RequestID) IsKeyed() bool { return id.Number == wire.KeyedNumber }
+func (id RequestID) IsKeyed() bool { return id.Number == wire.KeyedRequestNumber }
 
-// fromEmptyVariable matches what is left of "$KEY" or "$SESSION/1". The next run would get the results of this one.
-var fromEmptyVariable = regexp.MustCompile(`^\s*(/\d+)?$`)
+// blankKeyPattern matches what is left of "$KEY" or "$SESSION/1". The next run would get the results of this one.
+var blankKeyPattern = regexp.MustCompile(`^\s*(/\d+)?$`)
 
-var errOutcomeOfKey = errors.New("the request has an idempotency key: repeat it with this key to get its result")
+var errHasIdempotencyKey = errors.New("the request has an idempotency key: repeat it with this key to get its result")

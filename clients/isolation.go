@@ -7,27 +7,27 @@ import (
 
 // A client is cut off if it reaches no replica that has a quorum (rule L16 of docs/internals/protocol).
 
-// watchPatience is how long a watch waits while the client is cut off.
-const watchPatience = 5 * time.Second
+// watchIsolationTimeout is how long a watch waits while the client is cut off.
+const watchIsolationTimeout = 5 * time.Second
 
 // quorumTracker records since when the client is cut off. connPool.mu protects it.
 type quorumTracker struct {
-	lostAt time.Time // zero while a replica with a quorum responds
-	lost   latch     // opens watchPatience after lostAt, and is replaced when the quorum is back
+	lostAt        time.Time // zero while a replica with a quorum responds
+	longLossLatch latch     // opens watchIsolationTimeout after lostAt, and is replaced when the quorum is back
 }
 
 func (q *quorumTracker) update(reachable bool, now time.Time) {
 	switch {
 	case reachable && !q.lostAt.IsZero():
 		q.lostAt = (time.Time{})
-		if q.lost.isOpen() {
-			q.lost = newLatch()
+		if q.longLossLatch.isOpen() {
+			q.longLossLatch = newLatch()
 		}
 	case reachable:
 	case q.lostAt.IsZero():
 		q.lostAt = now
-	case now.Sub(q.lostAt) >= watchPatience:
-		q.lost.open()
+	case now.Sub(q.lostAt) >= watchIsolationTimeout:
+		q.longLossLatch.open()
 	}
 }
 
@@ -58,11 +58,11 @@ func (p *connPool) isCutOffFor(d time.Duration) bool {
 	return !p.quorum.lostAt.IsZero() && time.Since(p.quorum.lostAt) >= d
 }
 
-// quorumLost returns a channel that is closed when the client has been cut off for watchPatience.
+// quorumLost returns a channel that is closed when the client has been cut off for watchIsolationTimeout.
 func (p *connPool) quorumLost() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.quorum.lost.opened
+	return p.quorum.longLossLatch.opened
 }
 
 // latch is a channel that is closed by the first call to open. Further calls do nothing.

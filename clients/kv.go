@@ -175,8 +175,8 @@ func (c *Client) execute(
 
 // requestFor encodes an operation. If it exceeds a limit, the request fails when it is started.
 func (c *Client) requestFor(op *wire.Op, readOnly bool) Request {
-	request := Request{ReadOnly: readOnly, tooLarge: op.CheckLimits()}
-	if request.tooLarge == nil {
+	request := Request{ReadOnly: readOnly, tooLargeErr: op.CheckLimits()}
+	if request.tooLargeErr == nil {
 		request.Payload = c.encode(op)
 	}
 	if c.observer != nil {

@@ -58,7 +58,7 @@ func newOpError(txn *wire.Op, holds bool, i int, status wire.OpStatus) *OpError 
 // failureError returns the error for a result whose status is a failure.
 func failureError(op *wire.Op, result *wire.Result, reply *Reply) *Error {
 	cause := causeOf(op, result.Status)
-	if failed, i := result.UndoneBy(op); failed != nil {
+	if failed, i := result.FailedOp(op); failed != nil {
 		cause = newOpError(op, result.Succeeded, i, result.Status)
 	}
 	if number := result.FailedCondition; number > 0 && number <= uint64(len(op.Compares)) {
@@ -95,15 +95,15 @@ func causeOf(op *wire.Op, status wire.OpStatus) error {
 		}
 		return ErrStaleJob
 	default:
-		return fmt.Errorf("%w: %s", ErrLimit, limitOf(op))
+		return fmt.Errorf("%w: %s", ErrLimit, describeLimits(op))
 	}
 }
 
-// limitOf describes the limits because of which an operation can fail with ErrLimit.
-func limitOf(op *wire.Op) string {
+// describeLimits describes the limits because of which an operation can fail with ErrLimit.
+func describeLimits(op *wire.Op) string {
 	lease := fmt.Sprintf("a lease can have %d keys, whose names have %d bytes in total", wire.LeaseKeysMax,
 		wire.LeaseBytesMax)
-	returned := fmt.Sprintf("a transaction can return %d KiB of values", wire.ResultMax>>10)
+	returned := fmt.Sprintf("a transaction can return %d KiB of values", wire.ResultBytesMax>>10)
 	switch op.Kind {
 	case wire.OpIncrement:
 		return fmt.Sprintf("the sum must be between %d and %d; in a transaction, it also counts as a returned value",

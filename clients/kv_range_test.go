@@ -164,7 +164,7 @@ func TestErrorsStateTheExceededLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dialKVReplica(t)
 		ctx := t.Context()
-		large := bytes.Repeat([]byte("x"), wire.ValueMax)
+		large := bytes.Repeat([]byte("x"), wire.ValueBytesMax)
 		if _, err := c.Put(ctx, "k", large); err != nil {
 			t.Fatal(err)
 		}
@@ -177,7 +177,7 @@ func TestErrorsStateTheExceededLimit(t *testing.T) {
 		for range wire.OpsMax + 1 {
 			txn.Then(clients.OpGet("k"))
 		}
-		long := strings.Repeat("x", wire.KeyMax+1)
+		long := strings.Repeat("x", wire.KeyBytesMax+1)
 		for _, f := range []struct {
 			says string
 			do   func() error

@@ -216,7 +216,7 @@ func TestCommitChecksTheNumberOfResults(t *testing.T) {
 func TestOmittedValueDoesNotHideAFailedPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dialKVReplica(t)
-		must(c.Put(t.Context(), "k", make([]byte, wire.ValueMax)))
+		must(c.Put(t.Context(), "k", make([]byte, wire.ValueBytesMax)))
 		txn := must(c.Txn(t.Context()).Then(
 			clients.OpGet("k"), clients.OpPutIfAbsent("k", nil, clients.WithCurrentValue()),
 		).Commit())

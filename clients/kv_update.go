@@ -37,9 +37,9 @@ func (c *Client) Update(
 	began := time.Now()
 	deadline, ok := ctx.Deadline()
 	if !ok { // each request has its own timeout then, so that conflicts do not end with an unknown outcome
-		deadline = began.Add(c.timeoutIn(ctx))
+		deadline = began.Add(c.requestTimeout(ctx))
 	}
-	u := update{
+	u := updateCall{
 		client: c, keys: keys, change: change,
 		claims: claims.NewWriter(began, min(deadline.Sub(began), c.timeout), OpClaim, OpRelease),
 	}
@@ -57,30 +57,30 @@ func (c *Client) Update(
 	}
 }
 
-// update is one call of Update.
-type update struct {
+// updateCall is one call of Update.
+type updateCall struct {
 	client *Client
 	keys   []string
 	change func([]Result) ([]Op, error)
 	claims claims.Writer[Op]
 
-	current []Result // the keys at one moment; nil if they must be read
-	// confirmed is set once the reads are linearizable. The first one only asks the nearest replica, because the commit
-	// checks it anyway. Nothing else may follow from it, neither an error nor that there is nothing to write.
-	confirmed bool
-	// claimsOnlyWrites is set if the cluster has refused a commit that claims keys which it does not write. The user
+	currentValues []Result // the keys at one moment; nil if they must be read
+	// readsLinearizably is set once the reads are linearizable. The first one only asks the nearest replica, because the
+	// commit checks it anyway. Nothing else may follow from it, neither an error nor that there is nothing to write.
+	readsLinearizably bool
+	// claimsOnlyWrittenKeys is set if the cluster has refused a commit that claims keys which it does not write. The user
 	// may lack the right to write them.
-	claimsOnlyWrites bool
+	claimsOnlyWrittenKeys bool
 }
 
 // attempt calls change and commits its operations. If it returns neither true nor an error, it must be called again.
-func (u *update) attempt(ctx context.Context) (results []Result, done bool, err error) {
-	if err = u.read(ctx); err == nil && u.current == nil {
+func (u *updateCall) attempt(ctx context.Context) (results []Result, done bool, err error) {
+	if err = u.read(ctx); err == nil && u.currentValues == nil {
 		return nil, false, nil
 	}
 	var ops []Op
 	if err == nil {
-		ops, err = u.change(slices.Clone(u.current))
+		ops, err = u.change(slices.Clone(u.currentValues))
 	} else if !isRefusedForContent(err) {
 		return nil, false, err
 	}
@@ -89,43 +89,43 @@ func (u *update) attempt(ctx context.Context) (results []Result, done bool, err 
 			return results, done, err
 		}
 	}
-	if !u.confirmed {
-		u.current, u.confirmed = nil, true
+	if !u.readsLinearizably {
+		u.currentValues, u.readsLinearizably = nil, true
 		return nil, false, nil
 	}
 	return nil, true, err
 }
 
 // read completes u.current. It leaves it nil if a key has changed while the values were read in parts.
-func (u *update) read(ctx context.Context) error {
-	if u.current == nil {
+func (u *updateCall) read(ctx context.Context) error {
+	if u.currentValues == nil {
 		consistency := SessionConsistent
-		if u.confirmed {
+		if u.readsLinearizably {
 			consistency = Linearizable
 		}
-		read, err := u.client.Txn(ctx).Then(u.gets()...).Commit(consistency)
+		read, err := u.client.Txn(ctx).Then(u.getOps()...).Commit(consistency)
 		if err != nil {
-			return notApplied(err)
+			return asNotAppliedError(err)
 		}
-		u.current = read.Results
+		u.currentValues = read.Results
 	}
-	for i, omitted := range u.current {
+	for i, omitted := range u.currentValues {
 		if !omitted.Omitted {
 			continue
 		}
 		whole, err := u.client.Get(ctx, u.keys[i], SessionConsistent)
 		if err != nil || whole.Version != omitted.Version {
-			u.current = nil
-			return notApplied(err)
+			u.currentValues = nil
+			return asNotAppliedError(err)
 		}
-		u.current[i] = whole
+		u.currentValues[i] = whole
 	}
 	return nil
 }
 
 // commit executes ops unless a key has changed, or an older update waits for one that they write. Otherwise, it claims
 // the busy keys and reads all of them again.
-func (u *update) commit(ctx context.Context, ops []Op) (results []Result, done bool, err error) {
+func (u *updateCall) commit(ctx context.Context, ops []Op) (results []Result, done bool, err error) {
 	writes := map[string]bool{}
 	for i := range ops {
 		if op := &ops[i].op; !op.ReadsOnly() {
@@ -135,42 +135,42 @@ func (u *update) commit(ctx context.Context, ops []Op) (results []Result, done b
 	txn := u.client.Txn(ctx).Then(ops...).Then(u.claims.ReleaseOps()...)
 	var claimable []string
 	for i, key := range u.keys {
-		state := u.current[i]
+		state := u.currentValues[i]
 		u.claims.Observe(key, state.Version, state.Claim, false, writes[key])
 		txn.If(CompareVersion(key, Equal, state.Version))
 		if writes[key] {
 			txn.If(Unclaimed(key, u.claims.Rank))
 		}
-		if writes[key] || !u.claimsOnlyWrites {
+		if writes[key] || !u.claimsOnlyWrittenKeys {
 			claimable = append(claimable, key)
 		}
 	}
-	claimOps, claimed := u.claims.FailureOps(claimable, true)
-	result, err := txn.Else(claimOps...).Else(u.gets()...).Commit()
+	claimOps, claimed := u.claims.OpsForFailedCommit(claimable, true)
+	result, err := txn.Else(claimOps...).Else(u.getOps()...).Commit()
 	switch {
 	case result.Succeeded:
-		u.claims.Released()
+		u.claims.NoteReleased()
 		return result.Results[:len(ops)], true, err
 	case isRefusedForContent(err) && slices.ContainsFunc(claimed, func(key string) bool { return !writes[key] }):
-		u.current, u.claimsOnlyWrites = nil, true // change may have modified the values
+		u.currentValues, u.claimsOnlyWrittenKeys = nil, true // change may have modified the values
 		return nil, false, nil
 	case err != nil && OutcomeOf(err) == NotApplied:
 		return nil, false, err
 	}
-	u.claims.Hold(claimed)
+	u.claims.NoteClaimed(claimed)
 	if err != nil {
 		return nil, false, err
 	}
 	now := result.Results[len(claimOps):]
 	for i, key := range u.keys {
-		u.claims.Observe(key, now[i].Version, now[i].Claim, now[i].Version != u.current[i].Version, writes[key])
+		u.claims.Observe(key, now[i].Version, now[i].Claim, now[i].Version != u.currentValues[i].Version, writes[key])
 	}
-	u.current, u.confirmed = now, true
+	u.currentValues, u.readsLinearizably = now, true
 	return nil, false, nil
 }
 
 // releaseClaims removes the claims that no commit has removed. If ctx ends, that continues in the background.
-func (u *update) releaseClaims(ctx context.Context) {
+func (u *updateCall) releaseClaims(ctx context.Context) {
 	if ops := u.claims.ReleaseOps(); len(ops) > 0 {
 		release := u.client.Begin(context.WithoutCancel(ctx), Op{u.client.Txn(ctx).Then(ops...).op})
 		select {
@@ -180,7 +180,7 @@ func (u *update) releaseClaims(ctx context.Context) {
 	}
 }
 
-func (u *update) gets() []Op {
+func (u *updateCall) getOps() []Op {
 	ops := make([]Op, len(u.keys))
 	for i, key := range u.keys {
 		ops[i] = OpGet(key)
@@ -188,8 +188,8 @@ func (u *update) gets() []Op {
 	return ops
 }
 
-// notApplied returns the error of a read as that of the update, which has had no effect.
-func notApplied(err error) error {
+// asNotAppliedError returns the error of a read as that of the update, which has had no effect.
+func asNotAppliedError(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
 		return err

@@ -43,9 +43,9 @@ const (
 const (
 	// endpointsMax limits the endpoints that replicas can announce, each of which takes a goroutine.
 	endpointsMax = wire.MembersMax
-	// writeBytesMax limits one write to the stream. Requests can still be sent to another replica as long as they are in
-	// the queue, and larger writes would not be faster.
-	writeBytesMax = 12 << 10
+	// streamWriteBytesMax limits one write to the stream. Requests can still be sent to another replica as long as they
+	// are in the queue, and larger writes would not be faster.
+	streamWriteBytesMax = 12 << 10
 	// requestsPerPacket is about how many small requests fill a packet.
 	requestsPerPacket = 16
 	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
@@ -62,17 +62,18 @@ const (
 	undoBytesMax = 1 << 20
 	// A larger request is taken back in a transaction of its own. Above these limits, no cluster would accept that.
 	undoPartChangesMax = wire.OpsMax
-	undoPartBytesMax   = wire.CommandMax
+	undoPartBytesMax   = wire.CommandBytesMax
 	// undoInFlightMax transactions write 32,000 keys per second at a distance of 100 ms.
 	undoInFlightMax = 16
 	// undoFailedKeysMax ends a pass of an undo. It then finds out why so many conditions were false.
 	undoFailedKeysMax = undoInFlightMax * undoKeysMax
-	// undoIdleRoundsMax is how often an undo decides again without progress. Then the rest are conflicts.
-	undoIdleRoundsMax = 8
-	// spoolChunkBytes is about how much of its history an undo keeps in memory, and undoChangeBytes what a change takes
-	// there without its key and values.
-	spoolChunkBytes = 2 << 20
-	undoChangeBytes = 400
-	// valueReadsMax is the number of keys that a watch reads at the same time, so that it leaves room for other requests.
-	valueReadsMax = 64
+	// undoStalledRoundsMax is how often an undo decides again without progress. Then the rest are conflicts.
+	undoStalledRoundsMax = 8
+	// spoolChunkBytes is about how much of its history an undo keeps in memory, and undoChangeOverheadBytes what a change
+	// takes there without its key and values.
+	spoolChunkBytes         = 2 << 20
+	undoChangeOverheadBytes = 400
+	// watchReadsInFlightMax is the number of keys that a watch reads at the same time, so that it leaves room for other
+	// requests.
+	watchReadsInFlightMax = 64
 )

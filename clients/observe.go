@@ -86,7 +86,7 @@ func kindOf(f *Future) Kind {
 	}
 }
 
-var operationNames = [wire.OpLast + 1]string{
+var operationNames = [wire.OpKindMax + 1]string{
 	wire.OpGet: "get", wire.OpPut: "put", wire.OpDelete: "delete", wire.OpCompareAndSet: "compare_and_set",
 	wire.OpIncrement: "increment", wire.OpTxn: "txn", wire.OpAppend: "append", wire.OpAdd: "add", wire.OpSwap: "swap",
 	wire.OpTake: "take", wire.OpRange: "range", wire.OpDeleteRange: "delete_range", wire.OpExpire: "expire",

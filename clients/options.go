@@ -38,7 +38,7 @@ type options struct {
 	sessionTTL     time.Duration // 0 for no session
 	observer       Observer
 	log            *slog.Logger
-	givenLog       *slog.Logger // like log, but nil by default
+	logOrNil       *slog.Logger // like log, but nil by default
 }
 
 // WithTLS sets the client's certificate and the trusted authorities. It is required. config is not modified. The
@@ -86,8 +86,8 @@ func WithRequestTimeout(ctx context.Context, timeout time.Duration) context.Cont
 
 type requestTimeoutKey struct{}
 
-// timeoutIn returns the timeout of a request whose context has no deadline.
-func (o *options) timeoutIn(ctx context.Context) time.Duration {
+// requestTimeout returns the timeout of a request whose context has no deadline.
+func (o *options) requestTimeout(ctx context.Context) time.Duration {
 	if timeout, ok := ctx.Value(requestTimeoutKey{}).(time.Duration); ok {
 		return timeout
 	}
@@ -105,7 +105,7 @@ func WithSessionTTL(ttl time.Duration) Option { return func(o *options) { o.sess
 func WithoutSession() Option { return func(o *options) { o.sessionTTL = 0 } }
 
 // WithLogger logs connections and moves to other replicas. By default, nothing is logged.
-func WithLogger(log *slog.Logger) Option { return func(o *options) { o.givenLog = log } }
+func WithLogger(log *slog.Logger) Option { return func(o *options) { o.logOrNil = log } }
 
 func newOptions(opts []Option) (options, error) {
 	o := options{sessionTTL: sessionTTLDefault}
@@ -116,7 +116,7 @@ func newOptions(opts []Option) (options, error) {
 	o.inFlightLimit = cmp.Or(o.inFlightLimit, inFlightDefault)
 	o.timeout = cmp.Or(o.timeout, timeoutDefault)
 	o.policy = o.policy.withDefaults()
-	o.log = cmp.Or(o.givenLog, slog.New(slog.DiscardHandler))
+	o.log = cmp.Or(o.logOrNil, slog.New(slog.DiscardHandler))
 	return o, o.validate()
 }
 
@@ -126,8 +126,8 @@ func (o *options) validate() error {
 		return errors.New("no TLS configuration: pass WithTLS")
 	case o.probeInterval < probeIntervalMin:
 		return fmt.Errorf("probe interval %v: need at least %v", o.probeInterval, probeIntervalMin)
-	case len(o.name) > wire.NameMax:
-		return fmt.Errorf("name of %d bytes: the limit is %d", len(o.name), wire.NameMax)
+	case len(o.name) > wire.NameBytesMax:
+		return fmt.Errorf("name of %d bytes: the limit is %d", len(o.name), wire.NameBytesMax)
 	case o.inFlightLimit < 1 || o.inFlightLimit > inFlightMax:
 		return fmt.Errorf("%d operations in flight: must be between 1 and %d", o.inFlightLimit, inFlightMax)
 	case o.sessionTTL != 0 && (o.sessionTTL < sessionTTLMin || o.sessionTTL > sessionTTLMax):

@@ -39,7 +39,7 @@ func (r Resolution) Value() (Result, error) {
 // which may forget unknown outcomes. If an error says "not applied", it means this call, and not the request.
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
 	if id.IsKeyed() {
-		return Resolution{Outcome: Unknown}, invalidError(errOutcomeOfKey)
+		return Resolution{Outcome: Unknown}, invalidError(errHasIdempotencyKey)
 	}
 	for {
 		outcome, checkpointed := c.session.lookupOutcome(id)
@@ -151,7 +151,7 @@ func (c *Client) mergeResponseToken(token []byte) {
 		return
 	}
 	c.readTokenMu.Lock()
-	if c.pool.currentIsIn(t.LineageID) && t.LineageID < c.readToken.token.LineageID {
+	if c.pool.currentHasLineage(t.LineageID) && t.LineageID < c.readToken.token.LineageID {
 		c.readToken = ReadToken{} // the later lineage has turned out to be that of a removed replica
 	}
 	c.readToken.token.Merge(t)

@@ -61,7 +61,7 @@ func (s *Selection) checkDecidable(c *Change, senders []senderRange) error {
 		}
 	}
 	usesTime := !s.Since.IsZero() || !s.Until.IsZero()
-	namesIt := s.Request != "" || slices.ContainsFunc(senders, func(r senderRange) bool { return r.names(c) })
+	namesIt := s.Request != "" || slices.ContainsFunc(senders, func(r senderRange) bool { return r.namesRequestOf(c) })
 	dependsOnTime := usesTime && !namesIt
 	if c.Undated && dependsOnTime && s.has(c, senders) {
 		return fmt.Errorf("%w: the clocks did not agree at request %s, so its time may be wrong: "+
@@ -83,9 +83,9 @@ func (r senderRange) has(c *Change) bool {
 	return isOfSender && r.first <= d.number && d.number <= r.last
 }
 
-// names reports whether the range has the request of a change, and not just its client.
-func (r senderRange) names(c *Change) bool {
-	return r.has(c) && (r.hasNumbers || c.details.number == wire.KeyedNumber)
+// namesRequestOf reports whether the range has the request of a change, and not just its client.
+func (r senderRange) namesRequestOf(c *Change) bool {
+	return r.has(c) && (r.hasNumbers || c.details.number == wire.KeyedRequestNumber)
 }
 
 // parseSenders parses Selection.Sender.
@@ -144,7 +144,7 @@ func formatSender(sender, first, last uint64) string {
 	switch {
 	case sender == 0:
 		return ""
-	case first == wire.KeyedNumber:
+	case first == wire.KeyedRequestNumber:
 		return fmt.Sprintf("%0*x", senderDigits, sender)
 	case first == last:
 		return fmt.Sprintf("%0*x/%d", senderDigits, sender, first)

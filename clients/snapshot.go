@@ -159,24 +159,24 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 }
 
 func (s *Snapshot) readPart(ctx context.Context, request Request) (Reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, partTimeout)
+	ctx, cancel := context.WithTimeout(ctx, partReadTimeout)
 	defer cancel()
 	return s.client.startOperation(ctx, request, wire.RequestSnapshotPart).Wait()
 }
 
-// partTimeout is how long Save tries to read a part from any replica.
-const partTimeout = time.Minute
+// partReadTimeout is how long Save tries to read a part from any replica.
+const partReadTimeout = time.Minute
 
-// saveTTL is the TTL with which Save repeatedly extends its snapshot.
-const saveTTL = time.Minute
+// ttlWhileSaving is the TTL with which Save repeatedly extends its snapshot.
+const ttlWhileSaving = time.Minute
 
 // extendLoop extends the snapshot until ctx ends. Errors are ignored, because reads return them if they matter.
 func (s *Snapshot) extendLoop(ctx context.Context) {
 	for ctx.Err() == nil {
-		_ = s.Extend(ctx, saveTTL)
+		_ = s.Extend(ctx, ttlWhileSaving)
 		select {
 		case <-ctx.Done():
-		case <-time.After(saveTTL / 6):
+		case <-time.After(ttlWhileSaving / 6):
 		}
 	}
 }
@@ -242,7 +242,7 @@ func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 	}
 	f.lastRefusal.Store(refusal)
 	f.replicasLackingSnapshot = append(f.replicasLackingSnapshot, refusal.Replica)
-	switch connected, exist := c.pool.untriedVoters(f.replicasLackingSnapshot); {
+	switch connected, exist := c.pool.hasUntriedVoters(f.replicasLackingSnapshot); {
 	case connected:
 		c.route(f)
 	case !exist:

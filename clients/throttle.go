@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// throttleBurst is the number of refusals that we always accept within a short time.
-	throttleBurst = 8
-	// throttleRatio is how many requests the replicas may refuse for each one that they serve. With a smaller share,
+	// refusalBurstMax is the number of refusals that we always accept within a short time.
+	refusalBurstMax = 8
+	// refusedPerServedMax is how many requests the replicas may refuse for each one that they serve. With a smaller share,
 	// the client would need longer to notice that an overload has ended.
-	throttleRatio = 0.5
+	refusedPerServedMax = 0.5
 	// throttleHalfLife is the time after which past responses count half as much.
 	throttleHalfLife = 250 * time.Millisecond
 )
@@ -20,8 +20,8 @@ const (
 const throttledDetail = "the replicas refuse most requests of this client, so it did not send this one: send less"
 
 // throttle limits the requests that a client sends to overloaded replicas. Even a refused request costs a replica time.
-// If the replicas refuse more than throttleRatio, the client rejects some requests locally. It sends slightly more
-// requests than the replicas can serve, to notice when the overload is over.
+// If the replicas refuse more than refusedPerServedMax, the client rejects some requests locally. It sends slightly
+// more requests than the replicas can serve, to notice when the overload is over.
 //
 // This is "client-side throttling" from Site Reliability Engineering, chapter 21.
 type throttle struct {
@@ -37,7 +37,7 @@ func (t *throttle) shouldReject(now time.Time, chance float64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.decay(now)
-	excess := t.recentRefused - throttleBurst - throttleRatio*t.recentServed
+	excess := t.recentRefused - refusalBurstMax - refusedPerServedMax*t.recentServed
 	if excess <= chance*(t.recentServed+t.recentRefused) {
 		return false
 	}

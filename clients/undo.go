@@ -57,12 +57,12 @@ type UndoStep struct {
 // Undo takes back whole requests. It is not safe for concurrent use.
 type Undo struct {
 	client *Client
-	record *undoRecord
+	record *undoHistory
 
-	isApplied  bool
-	hasGivenUp bool           // whether Apply has left the parts whose keys keep changing
-	written    []bool         // by the number of a part: whether Apply has taken it back
-	refused    map[int]string // by the number of a part: why the cluster does not accept its transaction
+	isApplied     bool
+	hasGivenUp    bool           // whether Apply has left the parts whose keys keep changing
+	isPartUndone  []bool         // by the number of a part: whether Apply has taken it back
+	refusalByPart map[int]string // by the number of a part: why the cluster does not accept its transaction
 }
 
 // PlanUndo plans to take back the requests that have made a selected change in a span, each with all its other changes.
@@ -73,11 +73,16 @@ type Undo struct {
 // or older than the user's right, are only a conflict. The plan takes about 80 bytes of memory for each key. The values
 // are in a temporary file, which Undo.Close frees.
 func (c *Client) PlanUndo(ctx context.Context, span Span, selection Selection) (*Undo, error) {
-	record, err := c.readUndoRecord(ctx, span, selection)
+	record, err := c.readUndoHistory(ctx, span, selection)
 	if err != nil {
 		return nil, err
 	}
-	return &Undo{client: c, record: record, written: make([]bool, record.partCount), refused: map[int]string{}}, nil
+	return &Undo{
+		client:        c,
+		record:        record,
+		isPartUndone:  make([]bool, record.partCount),
+		refusalByPart: map[int]string{},
+	}, nil
 }
 
 // Close frees the temporary file of a large undo.
@@ -121,12 +126,12 @@ func (u *Undo) step(d *undoDecision, i int) UndoStep {
 		step.Old, step.New = c.Old, c.New
 	}
 	switch {
-	case u.written[d.part.Number]:
+	case u.isPartUndone[d.part.Number]:
 		step.Action = UndoDone
-	case d.cause != "" && d.cause != c.Key:
-		step.Reason = fmt.Sprintf("its request stays because of %q", d.cause)
+	case d.blockingKey != "" && d.blockingKey != c.Key:
+		step.Reason = fmt.Sprintf("its request stays because of %q", d.blockingKey)
 	default:
-		step.Reason = d.reason
+		step.Reason = d.keepReason
 	}
 	return step
 }
@@ -154,7 +159,7 @@ func (u *Undo) Apply(ctx context.Context, progress func(keys int)) error {
 		return invalidError(errors.New("an undo can only be applied once: plan it again"))
 	}
 	u.isApplied = true
-	for idleRounds := 0; idleRounds < undoIdleRoundsMax; {
+	for idleRounds := 0; idleRounds < undoStalledRoundsMax; {
 		w := &undoWriter{Undo: u, progress: progress}
 		if err := w.writeAll(ctx); err != nil || len(w.failedKeys) == 0 {
 			return err

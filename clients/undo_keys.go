@@ -10,14 +10,15 @@ import (
 // undoKeys is what an undo knows about the present state of the keys that have a selected change. There may be
 // millions, so it keeps neither their names nor their values.
 type undoKeys struct {
-	seed    maphash.Seed
-	numbers map[keyHash]uint32 // the index in all
-	all     []undoKey
-	sums    map[uint32]int64 // the present values of the keys that have had an add
-	// floor is at most the version that all missing keys have since their tombstones were collected (rule X8).
-	floor uint64
-	// readings has the keys that were read before the history, and that have had no change in it since.
-	readings map[uint32]undoReading
+	seed          maphash.Seed
+	numberByHash  map[keyHash]uint32 // the index in byNumber
+	byNumber      []undoKey
+	counterValues map[uint32]int64 // the present values of the keys that have had an add
+	// missingVersionFloor is at most the version that all missing keys have since their tombstones were collected (rule
+	// X8).
+	missingVersionFloor uint64
+	// earlyReads has the keys that were read before the history, and that have had no change in it since.
+	earlyReads map[uint32]undoKeyRead
 }
 
 // keyHash has 64 bits, in halves that need no padding in a map. If two keys shared one, the conditions of the undo
@@ -25,22 +26,22 @@ type undoKeys struct {
 type keyHash [2]uint32
 
 type undoKey struct {
-	version     uint64
-	firstValue  uint32 // the checksum of its value before the first selected change
-	exists      bool
-	endsWithAdd bool // whether its last change is an add
-	isRepaired  bool // whether its last change is a put or a delete by hand that has restored firstValue
-	isBusy      bool // whether it has changed while the undo tried to write it
+	version            uint64
+	firstValueChecksum uint32 // the checksum of its value before the first selected change
+	exists             bool
+	endsWithAdd        bool // whether its last change is an add
+	isRestoredByHand   bool // whether its last change is a put or a delete by hand that has restored firstValueChecksum
+	changedDuringUndo  bool // whether it has changed while the undo tried to write it
 }
 
-// undoReading is the version of a key, and its value if that is a number.
-type undoReading struct {
+// undoKeyRead is the version of a key, and its value if that is a number.
+type undoKeyRead struct {
 	version uint64
 	number  int64
 }
 
 func newUndoKeys() undoKeys {
-	return undoKeys{seed: maphash.MakeSeed(), numbers: map[keyHash]uint32{}, sums: map[uint32]int64{}}
+	return undoKeys{seed: maphash.MakeSeed(), numberByHash: map[keyHash]uint32{}, counterValues: map[uint32]int64{}}
 }
 
 func (keys *undoKeys) hash(name string) keyHash {
@@ -49,60 +50,61 @@ func (keys *undoKeys) hash(name string) keyHash {
 }
 
 // numberOf returns the number of a key that is known.
-func (keys *undoKeys) numberOf(name string) uint32 { return keys.numbers[keys.hash(name)] }
+func (keys *undoKeys) numberOf(name string) uint32 { return keys.numberByHash[keys.hash(name)] }
 
-// note records the next change of a key, and returns the number of that key. It ignores a key until a change of it is
-// selected. values is the same change, as the plan sees it.
-func (keys *undoKeys) note(c *Change, values *undoChange, isSelected bool) (number uint32, isKnown bool) {
+// noteChange records the next change of a key, and returns the number of that key. It ignores a key until a change of
+// it is selected. values is the same change, as the plan sees it.
+func (keys *undoKeys) noteChange(c *Change, values *undoChange, isSelected bool) (number uint32, isKnown bool) {
 	hash := keys.hash(c.Key)
-	number, isKnown = keys.numbers[hash]
+	number, isKnown = keys.numberByHash[hash]
 	if !isKnown && !isSelected {
 		return 0, false
 	}
 	if !isKnown {
-		number = uint32(len(keys.all))
-		keys.numbers[hash] = number
-		keys.all = append(keys.all, undoKey{firstValue: checksumOf(values.Old)})
+		number = uint32(len(keys.byNumber))
+		keys.numberByHash[hash] = number
+		keys.byNumber = append(keys.byNumber, undoKey{firstValueChecksum: checksumOf(values.Old)})
 	}
-	k := &keys.all[number]
+	k := &keys.byNumber[number]
 	k.version, k.exists = c.Version, c.Type != EventDelete
 	k.endsWithAdd = c.Type == EventAdd
 	isByHand := slices.Contains([]string{"put", "cas", "del"}, c.Command)
-	k.isRepaired = isByHand && checksumOf(c.New) == k.firstValue
-	if _, isCounter := keys.sums[number]; isCounter || k.endsWithAdd {
-		keys.sums[number] = numberIn(values.New)
+	k.isRestoredByHand = isByHand && checksumOf(c.New) == k.firstValueChecksum
+	if _, isCounter := keys.counterValues[number]; isCounter || k.endsWithAdd {
+		keys.counterValues[number] = numberIn(values.New)
 	}
 	if k.endsWithAdd && values.New != nil {
 		k.version = values.New.Version
 	}
-	if _, wasRead := keys.readings[number]; wasRead {
-		delete(keys.readings, number)
-		k.isBusy = true
+	if _, wasRead := keys.earlyReads[number]; wasRead {
+		delete(keys.earlyReads, number)
+		k.changedDuringUndo = true
 	}
 	return number, true
 }
 
-// adoptReadings takes over the versions that the history does not tell. Those of missing keys rise with the floor. And
-// the last add that the history shows need not be the last one at its replica, if the history has come from several.
-func (keys *undoKeys) adoptReadings() {
-	for number, reading := range keys.readings {
-		switch k := &keys.all[number]; {
+// adoptReadVersions takes over the versions that the history does not tell. Those of missing keys rise with the floor.
+// And the last add that the history shows need not be the last one at its replica, if the history has come from
+// several.
+func (keys *undoKeys) adoptReadVersions() {
+	for number, reading := range keys.earlyReads {
+		switch k := &keys.byNumber[number]; {
 		case k.endsWithAdd:
-			k.version, keys.sums[number] = reading.version, reading.number
+			k.version, keys.counterValues[number] = reading.version, reading.number
 		case !k.exists && reading.version > k.version:
-			keys.floor = max(keys.floor, reading.version)
+			keys.missingVersionFloor = max(keys.missingVersionFloor, reading.version)
 		}
 	}
-	keys.readings = nil
+	keys.earlyReads = nil
 }
 
 // isUnchanged returns the condition that a key has had no change that the undo does not know.
 func (keys *undoKeys) isUnchanged(c *undoChange) Compare {
-	k := &keys.all[c.KeyNumber]
+	k := &keys.byNumber[c.KeyNumber]
 	if k.exists {
 		return CompareLastVersion(c.Key, Equal, k.version)
 	}
-	return CompareLastVersion(c.Key, LessOrEqual, max(k.version, keys.floor))
+	return CompareLastVersion(c.Key, LessOrEqual, max(k.version, keys.missingVersionFloor))
 }
 
 // checksumOf is the same for equal values that both have a TTL, or none.

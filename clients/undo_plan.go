@@ -20,11 +20,11 @@ import (
 
 // undoDecision is what happens to a selected part.
 type undoDecision struct {
-	part    *undoPart
-	actions []UndoAction // for each change
-	writes  []undoWrite  // the newest change first; none unless the part is to be taken back now
-	reason  string       // why the part stays
-	cause   string       // the key that is the reason, if there is one
+	part        *undoPart
+	actions     []UndoAction // for each change
+	writes      []undoWrite  // the newest change first; none unless the part is to be taken back now
+	keepReason  string       // why the part stays
+	blockingKey string       // the key that is the reason, if there is one
 }
 
 // undoWrite takes back one change.
@@ -37,22 +37,22 @@ type undoWrite struct {
 type undoPass struct {
 	*Undo
 	now            time.Time
-	futures        []keyFuture      // by the number of a key
-	sums           map[uint32]int64 // like undoKeys.sums, after the writes that are planned so far
-	opposed        map[keyChange]bool
-	blockers       []string // tells who has changed a key
+	laterChanges   []laterKeyChanges // by the number of a key
+	counterValues  map[uint32]int64  // like undoKeys.counterValues, after the writes that are planned so far
+	undoneAdds     map[keyChange]bool
+	blockerTexts   []string // tells who has changed a key
 	blockerNumbers map[string]uint32
 }
 
-// keyFuture sums up the changes of a key that follow the position of the pass.
-type keyFuture struct {
-	// undoneUntil is the hash of a change whose earlier value an undo has restored, until the pass reaches it. That undo
-	// has also taken back all changes in between.
-	undoneUntil   uint64
-	adds          uint32 // how many adds stay
-	blocker       uint32 // the first change that stays, in undoPass.blockers
-	isOverwritten bool   // whether a put or a delete stays
-	hasEnded      bool   // whether the value at this position is gone by itself: it has expired, or would have
+// laterKeyChanges sums up the changes of a key that follow the position of the pass.
+type laterKeyChanges struct {
+	// undoneUntilHash is the hash of a change whose earlier value an undo has restored, until the pass reaches it. That
+	// undo has also taken back all changes in between.
+	undoneUntilHash uint64
+	keptAddCount    uint32 // how many adds stay
+	blockerNumber   uint32 // the first change that stays, in undoPass.blockerTexts
+	isOverwritten   bool   // whether a put or a delete stays
+	hasExpired      bool   // whether the value at this position is gone by itself: it has expired, or would have
 }
 
 // keyChange names an add whose opposite an undo has written. It includes the key, so that a user who may write one key
@@ -66,8 +66,12 @@ type keyChange struct {
 func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
 	return func(yield func(*undoDecision, error) bool) {
 		p := &undoPass{
-			Undo: u, now: time.Now(), futures: make([]keyFuture, len(u.record.keys.all)), sums: maps.Clone(u.record.keys.sums),
-			opposed: map[keyChange]bool{}, blockerNumbers: map[string]uint32{},
+			Undo:           u,
+			now:            time.Now(),
+			laterChanges:   make([]laterKeyChanges, len(u.record.keys.byNumber)),
+			counterValues:  maps.Clone(u.record.keys.counterValues),
+			undoneAdds:     map[keyChange]bool{},
+			blockerNumbers: map[string]uint32{},
 		}
 		for part, err := range u.record.spool.backward() {
 			switch {
@@ -75,7 +79,7 @@ func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
 				yield(nil, err)
 				return
 			case !part.IsSelected:
-				p.keep(part)
+				p.noteKeptPart(part)
 			case !yield(p.decide(part), nil):
 				return
 			}
@@ -86,34 +90,34 @@ func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
 // decide decides about a selected part, and passes it.
 func (p *undoPass) decide(part *undoPart) *undoDecision {
 	stays := func(action UndoAction, reason, cause string) *undoDecision {
-		p.keep(part)
+		p.noteKeptPart(part)
 		actions := slices.Repeat([]UndoAction{action}, len(part.Changes))
-		return &undoDecision{part: part, actions: actions, reason: reason, cause: cause}
+		return &undoDecision{part: part, actions: actions, keepReason: reason, blockingKey: cause}
 	}
 	if part.IsFinal {
 		return stays(UndoSkip, "it is final: a step of a lock or a job, or a request that has said so", "")
 	}
-	d, after := p.takeBack(part)
+	d, after := p.planPartUndo(part)
 	switch {
-	case d.reason == "":
-		p.commit(part, after)
+	case d.keepReason == "":
+		p.noteUndonePart(part, after)
 		return d
-	case p.isRepaired(part):
+	case p.isRestoredByHand(part):
 		return stays(UndoDone, "", "")
 	default:
-		return stays(UndoConflict, d.reason, d.cause)
+		return stays(UndoConflict, d.keepReason, d.blockingKey)
 	}
 }
 
 // plannedKey is a key while a part is taken back on trial.
 type plannedKey struct {
-	keyFuture
-	sum int64
+	laterKeyChanges
+	counterValue int64
 }
 
-// takeBack returns the writes that take back a part, and its keys after them. If the decision has a reason, the part
-// cannot be taken back. It changes nothing.
-func (p *undoPass) takeBack(part *undoPart) (d *undoDecision, after map[uint32]plannedKey) {
+// planPartUndo returns the writes that take back a part, and its keys after them. If the decision has a reason, the
+// part cannot be taken back. It changes nothing.
+func (p *undoPass) planPartUndo(part *undoPart) (d *undoDecision, after map[uint32]plannedKey) {
 	d = &undoDecision{part: part, actions: make([]UndoAction, len(part.Changes))}
 	after = make(map[uint32]plannedKey, len(part.Changes))
 	isPartlyUndone := false
@@ -121,20 +125,20 @@ func (p *undoPass) takeBack(part *undoPart) (d *undoDecision, after map[uint32]p
 		c := &part.Changes[i]
 		k, isPlanned := after[c.KeyNumber]
 		if !isPlanned {
-			k = plannedKey{p.futures[c.KeyNumber], p.sums[c.KeyNumber]}
+			k = plannedKey{p.laterChanges[c.KeyNumber], p.counterValues[c.KeyNumber]}
 		}
 		d.actions[i] = UndoDone
 		switch {
-		case p.passIfUndone(c, &k):
+		case p.skipIfUndone(c, &k):
 			isPartlyUndone = true
 		case part.Obstacle != "":
-			return &undoDecision{reason: part.Obstacle}, nil
-		case !p.isAlive(c.Old) && (k.hasEnded || c.Type == EventDelete): // with or without it, there is no value by now
-			k.hasEnded = true
+			return &undoDecision{keepReason: part.Obstacle}, nil
+		case !p.isAlive(c.Old) && (k.hasExpired || c.Type == EventDelete): // with or without it, there is no value by now
+			k.hasExpired = true
 		default:
-			op, reason := p.reverse(c, &k)
+			op, reason := p.planChangeUndo(c, &k)
 			if reason != "" {
-				return &undoDecision{reason: reason, cause: c.Key}, nil
+				return &undoDecision{keepReason: reason, blockingKey: c.Key}, nil
 			}
 			d.writes = append(d.writes, undoWrite{c, op})
 			d.actions[i] = actionOf(op)
@@ -142,7 +146,7 @@ func (p *undoPass) takeBack(part *undoPart) (d *undoDecision, after map[uint32]p
 		after[c.KeyNumber] = k
 	}
 	if len(d.writes) > 0 {
-		d.reason = p.whyNotWritten(part, isPartlyUndone)
+		d.keepReason = p.whyNotWritten(part, isPartlyUndone)
 	}
 	return d, after
 }
@@ -159,8 +163,8 @@ func (p *undoPass) whyNotWritten(part *undoPart, isPartlyUndone bool) string {
 	switch {
 	case isPartlyUndone:
 		return "only a part of its request has been taken back"
-	case p.refused[part.Number] != "":
-		return p.refused[part.Number]
+	case p.refusalByPart[part.Number] != "":
+		return p.refusalByPart[part.Number]
 	case p.hasGivenUp:
 		return "the keys of its request keep changing: pause their writers, and repeat the undo"
 	default:
@@ -168,25 +172,25 @@ func (p *undoPass) whyNotWritten(part *undoPart, isPartlyUndone bool) string {
 	}
 }
 
-// reverse returns the operation that takes back a change, and passes that change. Otherwise, it returns why there is
-// none.
-func (p *undoPass) reverse(c *undoChange, k *plannedKey) (op Op, reason string) {
+// planChangeUndo returns the operation that takes back a change, and passes that change. Otherwise, it returns why
+// there is none.
+func (p *undoPass) planChangeUndo(c *undoChange, k *plannedKey) (op Op, reason string) {
 	switch {
 	case p.record.isExcluded(c.Key):
 		return op, "some voters keep no history of it"
 	case k.isOverwritten:
-		return op, p.blockers[k.blocker]
-	case c.Type == EventAdd && needsOpposite(c, k):
-		k.sum -= c.Delta
+		return op, p.blockerTexts[k.blockerNumber]
+	case c.Type == EventAdd && needsOppositeAdd(c, k):
+		k.counterValue -= c.Delta
 		return OpAdd(c.Key, -c.Delta), ""
-	case k.adds > 0:
-		return op, p.blockers[k.blocker]
-	case c.Type == EventAdd && !k.hasEnded && !isLastAdd(c, k):
+	case k.keptAddCount > 0:
+		return op, p.blockerTexts[k.blockerNumber]
+	case c.Type == EventAdd && !k.hasExpired && !isLastAdd(c, k):
 		return op, "it has set the TTL of a counter, at the same time as other additions"
 	}
-	k.sum, k.hasEnded = numberIn(c.Old), !p.isAlive(c.Old)
+	k.counterValue, k.hasExpired = numberIn(c.Old), !p.isAlive(c.Old)
 	switch old := c.Old; {
-	case k.hasEnded:
+	case k.hasExpired:
 		return OpDelete(c.Key), ""
 	case old.Expires.IsZero():
 		return OpPut(c.Key, old.Value), ""
@@ -197,37 +201,37 @@ func (p *undoPass) reverse(c *undoChange, k *plannedKey) (op Op, reason string) 
 	}
 }
 
-// needsOpposite reports whether an add is taken back by its opposite. That would not remove a TTL that it has set, nor
-// a key that it has created and that no other add needs.
-func needsOpposite(c *undoChange, k *plannedKey) bool {
+// needsOppositeAdd reports whether an add is taken back by its opposite. That would not remove a TTL that it has set,
+// nor a key that it has created and that no other add needs.
+func needsOppositeAdd(c *undoChange, k *plannedKey) bool {
 	switch {
-	case k.hasEnded:
+	case k.hasExpired:
 		return false
 	case c.New == nil: // the history does not tell
 		return true
 	case c.Old != nil:
 		return c.Old.Expires.Equal(c.New.Expires)
 	default:
-		return c.New.Expires.IsZero() && (k.adds > 0 || !isLastAdd(c, k))
+		return c.New.Expires.IsZero() && (k.keptAddCount > 0 || !isLastAdd(c, k))
 	}
 }
 
 // isLastAdd reports whether a key has the sum that an add has left. That is not so if another one precedes it in the
 // history, but has followed it at its replica.
-func isLastAdd(c *undoChange, k *plannedKey) bool { return k.sum == numberIn(c.New) }
+func isLastAdd(c *undoChange, k *plannedKey) bool { return k.counterValue == numberIn(c.New) }
 
 func (p *undoPass) isAlive(v *HistoryValue) bool {
 	return v != nil && (v.Expires.IsZero() || v.Expires.After(p.now))
 }
 
-// passIfUndone passes a change if an earlier undo has taken it back. From here on, the two cancel out.
-func (p *undoPass) passIfUndone(c *undoChange, k *plannedKey) bool {
+// skipIfUndone passes a change if an earlier undo has taken it back. From here on, the two cancel out.
+func (p *undoPass) skipIfUndone(c *undoChange, k *plannedKey) bool {
 	switch {
-	case k.undoneUntil == p.hashOf(c.ID):
-		k.undoneUntil = 0
-	case k.undoneUntil != 0:
-	case p.opposed[keyChange{c.KeyNumber, c.ID}]:
-		k.adds--
+	case k.undoneUntilHash == p.hashOf(c.ID):
+		k.undoneUntilHash = 0
+	case k.undoneUntilHash != 0:
+	case p.undoneAdds[keyChange{c.KeyNumber, c.ID}]:
+		k.keptAddCount--
 	default:
 		return false
 	}
@@ -239,48 +243,48 @@ func (p *undoPass) hashOf(id wire.ChangeID) uint64 {
 	return maphash.Comparable(p.record.keys.seed, id) | 1
 }
 
-// commit passes a part that is taken back.
-func (p *undoPass) commit(part *undoPart, after map[uint32]plannedKey) {
+// noteUndonePart passes a part that is taken back.
+func (p *undoPass) noteUndonePart(part *undoPart, after map[uint32]plannedKey) {
 	for i := range part.Changes {
 		c := &part.Changes[i]
-		p.store(c, after[c.KeyNumber])
+		p.storeKeyState(c, after[c.KeyNumber])
 	}
 }
 
-// keep passes a part that stays.
-func (p *undoPass) keep(part *undoPart) {
+// noteKeptPart passes a part that stays.
+func (p *undoPass) noteKeptPart(part *undoPart) {
 	for i := range slices.Backward(part.Changes) {
 		c := &part.Changes[i]
-		k := plannedKey{p.futures[c.KeyNumber], p.sums[c.KeyNumber]}
+		k := plannedKey{p.laterChanges[c.KeyNumber], p.counterValues[c.KeyNumber]}
 		switch isUndo := !c.Undoes.IsZero(); {
-		case p.passIfUndone(c, &k):
+		case p.skipIfUndone(c, &k):
 		case part.Cause == wire.CauseTTL: // it blocks nothing, because it only follows from the change that has set the TTL
-			k.hasEnded = true
+			k.hasExpired = true
 		case isUndo && c.Type != EventAdd:
-			k.undoneUntil = p.hashOf(c.Undoes)
-			k.hasEnded = k.hasEnded || c.Type == EventDelete
+			k.undoneUntilHash = p.hashOf(c.Undoes)
+			k.hasExpired = k.hasExpired || c.Type == EventDelete
 		case c.Type == EventAdd:
 			if isUndo {
-				p.opposed[keyChange{c.KeyNumber, c.Undoes}] = true
+				p.undoneAdds[keyChange{c.KeyNumber, c.Undoes}] = true
 			}
-			if !isUndo || k.adds == 0 && !k.isOverwritten {
-				k.blocker = p.blockerOf(part)
+			if !isUndo || k.keptAddCount == 0 && !k.isOverwritten {
+				k.blockerNumber = p.blockerOf(part)
 			}
-			k.adds++
+			k.keptAddCount++
 		default:
-			k.isOverwritten, k.hasEnded = true, false
-			k.blocker = p.blockerOf(part)
+			k.isOverwritten, k.hasExpired = true, false
+			k.blockerNumber = p.blockerOf(part)
 		}
-		p.store(c, k)
+		p.storeKeyState(c, k)
 	}
 }
 
-// store records the state of a key before a change.
-func (p *undoPass) store(c *undoChange, k plannedKey) {
-	p.futures[c.KeyNumber] = k.keyFuture
-	if _, isCounter := p.sums[c.KeyNumber]; isCounter {
-		p.sums[c.KeyNumber] = k.sum
-		delete(p.opposed, keyChange{c.KeyNumber, c.ID})
+// storeKeyState records the state of a key before a change.
+func (p *undoPass) storeKeyState(c *undoChange, k plannedKey) {
+	p.laterChanges[c.KeyNumber] = k.laterKeyChanges
+	if _, isCounter := p.counterValues[c.KeyNumber]; isCounter {
+		p.counterValues[c.KeyNumber] = k.counterValue
+		delete(p.undoneAdds, keyChange{c.KeyNumber, c.ID})
 	}
 }
 
@@ -296,15 +300,15 @@ func (p *undoPass) blockerOf(part *undoPart) uint32 {
 	}
 	number, isKnown := p.blockerNumbers[text]
 	if !isKnown {
-		number = uint32(len(p.blockers))
+		number = uint32(len(p.blockerTexts))
 		p.blockerNumbers[text] = number
-		p.blockers = append(p.blockers, text)
+		p.blockerTexts = append(p.blockerTexts, text)
 	}
 	return number
 }
 
-// isRepaired reports whether somebody has given each key of a part its earlier value by hand.
-func (p *undoPass) isRepaired(part *undoPart) bool {
-	isWrong := func(c undoChange) bool { return !p.record.keys.all[c.KeyNumber].isRepaired }
+// isRestoredByHand reports whether somebody has given each key of a part its earlier value by hand.
+func (p *undoPass) isRestoredByHand(part *undoPart) bool {
+	isWrong := func(c undoChange) bool { return !p.record.keys.byNumber[c.KeyNumber].isRestoredByHand }
 	return part.Obstacle == "" && !slices.ContainsFunc(part.Changes, isWrong)
 }

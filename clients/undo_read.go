@@ -47,18 +47,18 @@ const (
 	scopeAll                // all keys, because the files of format level 3 do not say how many a request has changed
 )
 
-// scopeTooNarrow is the error for a selected request that needs a wider scope.
-type scopeTooNarrow struct{ needs undoScope }
+// narrowScopeError is the error for a selected request that needs a wider scope.
+type narrowScopeError struct{ needs undoScope }
 
-func (scopeTooNarrow) Error() string { return "a selected request has changed other keys, too" }
+func (narrowScopeError) Error() string { return "a selected request has changed other keys, too" }
 
-// undoRecord is the history as far as an undo has read it.
-type undoRecord struct {
+// undoHistory is the history as far as an undo has read it.
+type undoHistory struct {
 	span      Span
 	selection Selection
 	senders   []senderRange // of selection
 	scope     undoScope
-	history   *history
+	history   *historyReader
 	// hiddenUntil is the end of the changes that a purge or a new right hides, or zero. These are the oldest changes of
 	// their keys, so they cannot follow one that the undo takes back.
 	hiddenUntil time.Time
@@ -68,18 +68,18 @@ type undoRecord struct {
 	partCount int
 }
 
-// readUndoRecord reads the history up to now, in the narrowest scope that has all changes of the selected requests.
-func (c *Client) readUndoRecord(ctx context.Context, span Span, selection Selection) (*undoRecord, error) {
+// readUndoHistory reads the history up to now, in the narrowest scope that has all changes of the selected requests.
+func (c *Client) readUndoHistory(ctx context.Context, span Span, selection Selection) (*undoHistory, error) {
 	senders, err := parseSenders(selection.Sender)
 	if err != nil {
 		return nil, invalidError(err)
 	}
 	for scope := scopeSpan; ; {
-		r := &undoRecord{span: span, selection: selection, senders: senders, scope: scope, keys: newUndoKeys()}
-		r.history = c.newHistory(span, selection.Since)
+		r := &undoHistory{span: span, selection: selection, senders: senders, scope: scope, keys: newUndoKeys()}
+		r.history = c.newHistoryReader(span, selection.Since)
 		r.history.request.AllReadable = scope == scopeReadable
 		if scope == scopeAll {
-			r.history = c.newHistory(Span{}, selection.Since)
+			r.history = c.newHistoryReader(Span{}, selection.Since)
 		}
 		err := r.read(ctx, true)
 		if err == nil {
@@ -89,7 +89,7 @@ func (c *Client) readUndoRecord(ctx context.Context, span Span, selection Select
 		if scope == scopeAll && errors.Is(err, ErrForbidden) {
 			return nil, fmt.Errorf("requests from before the upgrade need a user who may read all keys: %w", err)
 		}
-		narrow, isNarrow := errors.AsType[scopeTooNarrow](err)
+		narrow, isNarrow := errors.AsType[narrowScopeError](err)
 		if !isNarrow {
 			return nil, err
 		}
@@ -98,7 +98,7 @@ func (c *Client) readUndoRecord(ctx context.Context, span Span, selection Select
 }
 
 // read adds the changes up to now. Only those of the first call are selected.
-func (r *undoRecord) read(ctx context.Context, selects bool) error {
+func (r *undoHistory) read(ctx context.Context, selects bool) error {
 	var part []Change // the changes of a request are consecutive (rule H3)
 	for c, err := range r.history.changes(ctx) {
 		switch {
@@ -137,7 +137,7 @@ func inSamePart(a, b *Change) bool {
 }
 
 // add adds the changes of one part.
-func (r *undoRecord) add(changes []Change, selects bool) (err error) {
+func (r *undoHistory) add(changes []Change, selects bool) (err error) {
 	first := &changes[0]
 	part := undoPart{
 		Number: r.partCount, Request: first.Request, User: first.User, Command: first.Command,
@@ -155,10 +155,10 @@ func (r *undoRecord) add(changes []Change, selects bool) (err error) {
 	}
 	for i := range changes {
 		c := newUndoChange(&changes[i])
-		if number, isKnown := r.keys.note(&changes[i], &c, part.IsSelected); isKnown {
+		if number, isKnown := r.keys.noteChange(&changes[i], &c, part.IsSelected); isKnown {
 			c.KeyNumber = number
 			if !part.IsSelected {
-				c.Old, c.New = numberOnly(c.Old), nil
+				c.Old, c.New = nonzeroNumberOrNil(c.Old), nil
 			}
 			part.Changes = append(part.Changes, c)
 		}
@@ -180,8 +180,8 @@ func newUndoChange(c *Change) undoChange {
 	return change
 }
 
-// numberOnly returns a value if it is a number other than 0, and otherwise nil.
-func numberOnly(v *HistoryValue) *HistoryValue {
+// nonzeroNumberOrNil returns a value if it is a number other than 0, and otherwise nil.
+func nonzeroNumberOrNil(v *HistoryValue) *HistoryValue {
 	if numberIn(v) == 0 {
 		return nil
 	}
@@ -192,19 +192,19 @@ func numberOnly(v *HistoryValue) *HistoryValue {
 // step of a job, and neither is an undo of that.
 func isFinal(c Change) bool {
 	isLeased := func(v *HistoryValue) bool { return v != nil && v.Leased }
-	isJobStep := c.Command != wire.CommandDeleteRange && c.details.Undoes.IsZero() && isAttempt(c.Key)
+	isJobStep := c.Command != wire.CommandDeleteRange && c.details.Undoes.IsZero() && isTakenJobKey(c.Key)
 	hasLease := isLeased(c.Old) || isLeased(c.New) || isLeased(c.details.afterAdd)
 	return c.details.IsFinal || isJobStep || hasLease
 }
 
-// isAttempt reports whether a key is that of a job which a worker has taken.
-func isAttempt(key string) bool {
+// isTakenJobKey reports whether a key is that of a job which a worker has taken.
+func isTakenJobKey(key string) bool {
 	job, isJob := wire.ParseJobKey(key)
 	return isJob && !job.IsNew()
 }
 
 // isSelected reports whether the selection means a part.
-func (r *undoRecord) isSelected(changes []Change) (bool, error) {
+func (r *undoHistory) isSelected(changes []Change) (bool, error) {
 	s, first := &r.selection, &changes[0]
 	isInSpan := func(c Change) bool { return c.Key >= r.span.From && (r.span.End == "" || c.Key < r.span.End) }
 	isNoDelete := func(c Change) bool { return c.Type != EventDelete }
@@ -220,14 +220,14 @@ func (r *undoRecord) isSelected(changes []Change) (bool, error) {
 }
 
 // findObstacle returns why a selected part cannot be taken back even if nothing follows it, or "".
-func (r *undoRecord) findObstacle(changes []Change) (string, error) {
+func (r *undoHistory) findObstacle(changes []Change) (string, error) {
 	switch size := int(changes[0].details.Size); {
 	case size == 0 && r.scope < scopeAll:
-		return "", scopeTooNarrow{scopeAll}
-	case size == 0 && (len(r.history.excluded) > 0 || !r.hiddenUntil.IsZero()):
+		return "", narrowScopeError{scopeAll}
+	case size == 0 && (len(r.history.reportedExclusions) > 0 || !r.hiddenUntil.IsZero()):
 		return "its request is from before the upgrade, and may have changed keys that have no history", nil
 	case size > len(changes) && r.scope < scopeReadable:
-		return "", scopeTooNarrow{scopeReadable}
+		return "", narrowScopeError{scopeReadable}
 	case size > len(changes):
 		return "its request has also changed keys whose history you cannot see", nil
 	}
@@ -263,8 +263,8 @@ func (c *undoChange) writeBytes() int {
 func hasUnknownExpiry(v *HistoryValue) bool { return !v.Expires.IsZero() && v.Expires.Year() < 2000 }
 
 // excludedInSpan returns the prefixes without a history that the span may have changes of.
-func (r *undoRecord) excludedInSpan() []string {
-	return slices.DeleteFunc(slices.Clone(r.history.excluded), func(prefix string) bool {
+func (r *undoHistory) excludedInSpan() []string {
+	return slices.DeleteFunc(slices.Clone(r.history.reportedExclusions), func(prefix string) bool {
 		end := wire.PrefixEnd(prefix)
 		isBeforeSpan := end != "" && end <= r.span.From
 		isAfterSpan := r.span.End != "" && r.span.End <= prefix
@@ -273,33 +273,35 @@ func (r *undoRecord) excludedInSpan() []string {
 }
 
 // isExcluded reports whether some voter keeps no history of a key, so that later changes may be missing.
-func (r *undoRecord) isExcluded(key string) bool {
-	return slices.ContainsFunc(r.history.excluded, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+func (r *undoHistory) isExcluded(key string) bool {
+	return slices.ContainsFunc(r.history.reportedExclusions, func(prefix string) bool {
+		return strings.HasPrefix(key, prefix)
+	})
 }
 
 // catchUp follows transactions that have found other versions of some keys. It reads these keys, and *then* the history
 // up to now. So a reading is current unless the history has another change of its key.
-func (r *undoRecord) catchUp(ctx context.Context, names []string) error {
-	readings := make(map[uint32]undoReading, len(names))
+func (r *undoHistory) catchUp(ctx context.Context, names []string) error {
+	readings := make(map[uint32]undoKeyRead, len(names))
 	for part := range slices.Chunk(names, undoKeysMax) {
 		if err := r.readKeys(ctx, part, readings); err != nil {
 			return err
 		}
 	}
-	r.keys.readings = readings
+	r.keys.earlyReads = readings
 	if err := r.read(ctx, false); err != nil {
 		return err
 	}
 	if err := r.checkNotHidden(ctx, names); err != nil {
 		return err
 	}
-	r.keys.adoptReadings()
+	r.keys.adoptReadVersions()
 	return nil
 }
 
 // checkNotHidden fails if some keys have hidden changes. A purge between two pages of the history may have hidden the
 // change that has given such a key its version, although the plan has seen an earlier one.
-func (r *undoRecord) checkNotHidden(ctx context.Context, names []string) error {
+func (r *undoHistory) checkNotHidden(ctx context.Context, names []string) error {
 	if r.hiddenUntil.IsZero() {
 		return nil
 	}
@@ -317,10 +319,10 @@ func (r *undoRecord) checkNotHidden(ctx context.Context, names []string) error {
 }
 
 // readKeys adds the versions of some keys to readings, and the numbers of those that are counters.
-func (r *undoRecord) readKeys(ctx context.Context, names []string, readings map[uint32]undoReading) error {
+func (r *undoHistory) readKeys(ctx context.Context, names []string, readings map[uint32]undoKeyRead) error {
 	txn := r.history.client.Txn(ctx)
 	for _, name := range names {
-		if r.keys.all[r.keys.numberOf(name)].endsWithAdd {
+		if r.keys.byNumber[r.keys.numberOf(name)].endsWithAdd {
 			txn.Then(OpGet(name))
 		} else {
 			txn.Then(OpLastVersion(name))
@@ -328,7 +330,7 @@ func (r *undoRecord) readKeys(ctx context.Context, names []string, readings map[
 	}
 	read, err := txn.Commit()
 	for i, result := range read.Results {
-		readings[r.keys.numberOf(names[i])] = undoReading{version: result.Version, number: parseNumber(result.Value)}
+		readings[r.keys.numberOf(names[i])] = undoKeyRead{version: result.Version, number: parseNumber(result.Value)}
 	}
 	return err
 }

@@ -17,15 +17,15 @@ type spool struct {
 	chunks    []*io.SectionReader
 	fileBytes int64
 
-	newest      []undoPart
+	newestParts []undoPart
 	newestBytes int
 }
 
 func (s *spool) add(part undoPart) error {
-	s.newest = append(s.newest, part)
+	s.newestParts = append(s.newestParts, part)
 	for i := range part.Changes {
 		c := &part.Changes[i]
-		s.newestBytes += undoChangeBytes + c.writeBytes()
+		s.newestBytes += undoChangeOverheadBytes + c.writeBytes()
 		if c.New != nil {
 			s.newestBytes += len(c.New.Value)
 		}
@@ -49,20 +49,20 @@ func (s *spool) writeChunk() (err error) {
 		}
 	}
 	var chunk bytes.Buffer
-	if err := gob.NewEncoder(&chunk).Encode(s.newest); err != nil {
+	if err := gob.NewEncoder(&chunk).Encode(s.newestParts); err != nil {
 		return err
 	}
 	size, err := chunk.WriteTo(s.file)
 	s.chunks = append(s.chunks, io.NewSectionReader(s.file, s.fileBytes, size))
 	s.fileBytes += size
-	s.newest, s.newestBytes = nil, 0
+	s.newestParts, s.newestBytes = nil, 0
 	return err
 }
 
 // backward iterates over the parts, the newest first. They must not be modified.
 func (s *spool) backward() iter.Seq2[*undoPart, error] {
 	return func(yield func(*undoPart, error) bool) {
-		parts := s.newest
+		parts := s.newestParts
 		for chunks := s.chunks; ; chunks = chunks[:len(chunks)-1] {
 			for i := range slices.Backward(parts) {
 				if !yield(&parts[i], nil) {

@@ -22,21 +22,21 @@ type undoWriter struct {
 	*Undo
 	progress func(keys int) // may be nil
 
-	next     undoTxn
+	nextTxn  undoTxn
 	inFlight []*undoTxn // oldest first
 
-	postponed     []uint32 // by the number of a key: that of the newest postponed part that has it, or 0
-	failedKeys    []string // of the transactions that have failed
-	hasProgressed bool     // whether a part was written, or has turned out to be a conflict
-	err           error
+	postponedPartByKey []uint32 // by the number of a key: that of the newest postponed part that has it, or 0
+	failedKeys         []string // of the transactions that have failed
+	hasProgressed      bool     // whether a part was written, or has turned out to be a conflict
+	err                error
 }
 
 // undoTxn is a transaction that takes back some parts.
 type undoTxn struct {
-	decisions      []*undoDecision
-	changes, bytes int
-	isBusy         bool              // whether its parts have busy keys, which must not keep others back
-	keys           map[uint32]string // the names, by number
+	decisions          []*undoDecision
+	changeCount, bytes int
+	hasBusyKeys        bool              // whether its parts have busy keys, which must not keep others back
+	keys               map[uint32]string // the names, by number
 
 	done   chan struct{} // is closed when the following are set
 	result TxnResult
@@ -45,7 +45,7 @@ type undoTxn struct {
 
 // writeAll writes what one pass decides. It ends early if many transactions fail, as all do after a rise of the floor.
 func (w *undoWriter) writeAll(ctx context.Context) error {
-	w.postponed = make([]uint32, len(w.record.keys.all))
+	w.postponedPartByKey = make([]uint32, len(w.record.keys.byNumber))
 	for d, err := range w.decisions() {
 		w.err = cmp.Or(w.err, err)
 		if w.err != nil || len(w.failedKeys) >= undoFailedKeysMax {
@@ -64,7 +64,7 @@ func (w *undoWriter) writeAll(ctx context.Context) error {
 
 // postponeIfDependent postpones a part if it builds on a write that has not happened.
 func (w *undoWriter) postponeIfDependent(d *undoDecision) bool {
-	precedesPostponed := func(c undoChange) bool { return w.postponed[c.KeyNumber] > uint32(d.part.Number) }
+	precedesPostponed := func(c undoChange) bool { return w.postponedPartByKey[c.KeyNumber] > uint32(d.part.Number) }
 	isDependent := slices.ContainsFunc(d.part.Changes, precedesPostponed)
 	if isDependent {
 		w.postpone(d)
@@ -74,7 +74,7 @@ func (w *undoWriter) postponeIfDependent(d *undoDecision) bool {
 
 func (w *undoWriter) postpone(d *undoDecision) {
 	for i := range d.part.Changes {
-		newest := &w.postponed[d.part.Changes[i].KeyNumber]
+		newest := &w.postponedPartByKey[d.part.Changes[i].KeyNumber]
 		*newest = max(*newest, uint32(d.part.Number))
 	}
 }
@@ -85,21 +85,21 @@ func (w *undoWriter) add(ctx context.Context, d *undoDecision) {
 	for i := range d.part.Changes {
 		c := &d.part.Changes[i]
 		bytes += c.writeBytes()
-		isBusy = isBusy || w.record.keys.all[c.KeyNumber].isBusy
+		isBusy = isBusy || w.record.keys.byNumber[c.KeyNumber].changedDuringUndo
 	}
-	t := &w.next
-	if t.changes+len(d.part.Changes) > undoKeysMax || t.bytes+bytes > undoBytesMax || t.isBusy != isBusy {
+	t := &w.nextTxn
+	if t.changeCount+len(d.part.Changes) > undoKeysMax || t.bytes+bytes > undoBytesMax || t.hasBusyKeys != isBusy {
 		w.send(ctx)
 	}
-	t.decisions, t.isBusy = append(t.decisions, d), isBusy
-	t.changes += len(d.part.Changes)
+	t.decisions, t.hasBusyKeys = append(t.decisions, d), isBusy
+	t.changeCount += len(d.part.Changes)
 	t.bytes += bytes
 }
 
 // send sends the next transaction, as soon as those that share a key with it have ended.
 func (w *undoWriter) send(ctx context.Context) {
-	t := new(w.next)
-	w.next = undoTxn{}
+	t := new(w.nextTxn)
+	w.nextTxn = undoTxn{}
 	for len(w.inFlight) >= undoInFlightMax || slices.ContainsFunc(w.inFlight, t.sharesKeyWith) {
 		w.awaitOldest()
 	}
@@ -125,7 +125,7 @@ func (t *undoTxn) sharesKeyWith(sent *undoTxn) bool {
 // build returns the request for a transaction, and lists its keys.
 func (w *undoWriter) build(ctx context.Context, t *undoTxn) *Txn {
 	txn := w.client.Txn(ctx)
-	t.keys = make(map[uint32]string, t.changes)
+	t.keys = make(map[uint32]string, t.changeCount)
 	for _, d := range t.decisions {
 		for i := range d.part.Changes {
 			if c := &d.part.Changes[i]; t.keys[c.KeyNumber] == "" {
@@ -145,14 +145,15 @@ func (w *undoWriter) awaitOldest() {
 	t := w.inFlight[0]
 	w.inFlight = slices.Delete(w.inFlight, 0, 1)
 	<-t.done
-	isOversized := t.changes > undoKeysMax || t.bytes > undoBytesMax // it then has a single part
+	isOversized := t.changeCount > undoKeysMax || t.bytes > undoBytesMax // it then has a single part
 	switch {
 	case t.err == nil && t.result.Succeeded:
 		w.noteWritten(t)
 		return
 	case t.err == nil:
 	case isOversized && errors.Is(t.err, ErrInvalid) && w.client.FormatLevel() >= wire.FormatOfUndo:
-		w.refused[t.decisions[0].part.Number] = fmt.Sprintf("its request cannot be taken back in one transaction: %v", t.err)
+		part := t.decisions[0].part
+		w.refusalByPart[part.Number] = fmt.Sprintf("its request cannot be taken back in one transaction: %v", t.err)
 		w.hasProgressed = true
 	case w.err == nil || OutcomeOf(t.err) != NotApplied: // the caller must learn that keys may have changed
 		w.err = t.err
@@ -167,9 +168,9 @@ func (w *undoWriter) awaitOldest() {
 func (w *undoWriter) noteWritten(t *undoTxn) {
 	results := t.result.Results
 	for _, d := range t.decisions {
-		w.written[d.part.Number] = true
+		w.isPartUndone[d.part.Number] = true
 		for _, write := range d.writes {
-			k := &w.record.keys.all[write.change.KeyNumber]
+			k := &w.record.keys.byNumber[write.change.KeyNumber]
 			k.version = max(results[0].Version, k.version+1) // an add returns none
 			k.exists = write.op.op.Kind != wire.OpDelete
 			results = results[1:]

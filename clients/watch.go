@@ -92,7 +92,7 @@ func WithState() WatchOption { return watchOption(func(w *Watch) { w.withState =
 // FromToken continues another watch, which may belong to a different client. The new watch returns exactly the events
 // that the other one has not returned. If the span is not the same, Client.Watch returns ErrInvalid.
 func FromToken(token WatchToken) WatchOption {
-	return watchOption(func(w *Watch) { w.token, w.started = token.clone(), true })
+	return watchOption(func(w *Watch) { w.token, w.hasToken = token.clone(), true })
 }
 
 // AllowStale makes a watch wait for as long as the client is cut off from a quorum, instead of returning ErrIsolated.
@@ -129,19 +129,19 @@ const (
 // consumer is thus harmless. The voters keep the changes on disk, by default for a day and up to 1 GiB. If no
 // reachable voter has the next change, EventResync is returned.
 type Watch struct {
-	client       *Client
-	span         Span
-	withState    bool
-	allowStale   bool
-	sharesValues bool
-	isolated     bool           // whether the last poll has ended with ErrIsolated
-	started      bool           // whether token is valid
-	values       *watchedValues // nil unless WithValues is used
+	client              *Client
+	span                Span
+	withState           bool
+	allowStale          bool
+	sharesValues        bool
+	lastPollWasIsolated bool           // whether the last poll has ended with ErrIsolated
+	hasToken            bool           // whether token is valid
+	values              *watchedValues // nil unless WithValues is used
 
-	token         WatchToken // covers the events that Next has returned
-	pendingEvents []wire.WatchEvent
-	pendingMarker EventType  // EventCurrent or EventResync, to return after pendingEvents; 0 for none
-	endToken      WatchToken // the token after pendingEvents and pendingMarker
+	token             WatchToken // covers the events that Next has returned
+	pendingEvents     []wire.WatchEvent
+	pendingMarker     EventType  // EventCurrent or EventResync, to return after pendingEvents; 0 for none
+	tokenAfterPending WatchToken // the token after pendingEvents and pendingMarker
 }
 
 // Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch. The
@@ -154,18 +154,18 @@ func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (
 	if span.End != "" && span.End <= span.From {
 		return nil, invalidError(fmt.Errorf("no key is between %q and %q", span.From, span.End))
 	}
-	if err := cmp.Or(wire.CheckBytes("the key, prefix or start of the watch", len(span.From), wire.KeyMax),
-		wire.CheckBytes("the end of the watch", len(span.End), wire.KeyMax+1)); err != nil {
+	if err := cmp.Or(wire.CheckBytes("the key, prefix or start of the watch", len(span.From), wire.KeyBytesMax),
+		wire.CheckBytes("the end of the watch", len(span.End), wire.KeyBytesMax+1)); err != nil {
 		return nil, invalidError(err)
 	}
 	w := &Watch{client: c, span: span}
 	for _, option := range options {
 		option.applyWatch(w)
 	}
-	if w.started && w.token.token.RangeHash != wire.RangeHash([]byte(span.From), []byte(span.End)) {
+	if w.hasToken && w.token.token.RangeHash != wire.RangeHash([]byte(span.From), []byte(span.End)) {
 		return nil, invalidError(errors.New("the token belongs to a watch of other keys"))
 	}
-	for !w.started {
+	for !w.hasToken {
 		if err := w.poll(ctx); err != nil {
 			return nil, err
 		}
@@ -227,12 +227,12 @@ func (w *Watch) popEvent() (Event, bool) {
 		rest := w.token.token.Partial
 		return Event{
 			Type: EventType(e.Kind), Key: string(e.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
-			Change: ChangeID{LineageID: w.endToken.token.LineageID, Instance: e.Instance, Index: e.Index},
+			Change: ChangeID{LineageID: w.tokenAfterPending.token.LineageID, Instance: e.Instance, Index: e.Index},
 			More:   rest != nil && rest.Replica == e.Instance.Replica && rest.Slot == e.Instance.Slot,
 		}, true
 	case w.pendingMarker != 0:
 		event := Event{Type: w.pendingMarker}
-		w.pendingMarker, w.token = 0, w.endToken
+		w.pendingMarker, w.token = 0, w.tokenAfterPending
 		return event, true
 	default:
 		return Event{}, false
@@ -242,10 +242,10 @@ func (w *Watch) popEvent() (Event, bool) {
 // advanceToken moves the token past an event.
 func (w *Watch) advanceToken(e *wire.WatchEvent) {
 	if len(w.pendingEvents) == 0 && w.pendingMarker == 0 {
-		w.token = w.endToken
+		w.token = w.tokenAfterPending
 		return
 	}
-	w.token.token.Advance(e, w.pendingEvents, &w.endToken.token)
+	w.token.token.Advance(e, w.pendingEvents, &w.tokenAfterPending.token)
 }
 
 // isCutOff reports whether a request has failed because the client is cut off, and not because ctx has ended. If ctx
@@ -257,18 +257,18 @@ func isCutOff(ctx context.Context, err error) bool {
 // poll requests the next events and buffers them. Before it accepts a resync, it asks the other replicas for the
 // discarded changes. After a retryable error, it returns nil without events, unless it must report ErrIsolated.
 func (w *Watch) poll(ctx context.Context) error {
-	if w.isolated { // a poll would fail at once again, so keep a caller that repeats Next from spinning
+	if w.lastPollWasIsolated { // a poll would fail at once again, so keep a caller that repeats Next from spinning
 		sleep(ctx, retryDelayMax)
 	}
 	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)
-	w.isolated = isCutOff(ctx, err)
-	if w.isolated && !w.allowStale {
+	w.lastPollWasIsolated = isCutOff(ctx, err)
+	if w.lastPollWasIsolated && !w.allowStale {
 		return err
 	}
 	if err != nil {
 		e, ok := errors.AsType[*Error](err)
 		mayRetry := ok && e.Retryable && ctx.Err() == nil
-		if w.isolated || mayRetry {
+		if w.lastPollWasIsolated || mayRetry {
 			return nil // the response is overdue: another replica may respond
 		}
 		return err
@@ -291,14 +291,14 @@ func (w *Watch) sendPoll(
 		WaitMillis: uint64(wait.Milliseconds()),
 	}
 	request := Request{ReadOnly: true, Replica: at, Key: w.span.From}
-	if w.started {
+	if w.hasToken {
 		poll.Token = wire.AppendWatchToken(nil, &w.token.token)
 	} else {
 		request.Consistency = SessionConsistent
 	}
 	request.Payload = wire.AppendWatchRequest(nil, &poll)
 	send := w.client.pollAlone
-	if w.started && at == 0 { // a new watch must begin after its call, and so cannot use an earlier poll
+	if w.hasToken && at == 0 { // a new watch must begin after its call, and so cannot use an earlier poll
 		send = w.client.pollShared
 	}
 	reply, err := send(ctx, request, timeout)
@@ -376,7 +376,7 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 		return protocolError(replica, err)
 	}
 	w.pendingEvents = result.Events
-	w.endToken = WatchToken{token}
+	w.tokenAfterPending = WatchToken{token}
 	w.pendingMarker = 0
 	if w.values != nil {
 		w.pendingEvents = withoutEarlierAdds(w.pendingEvents)
@@ -389,13 +389,13 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	}
 	switch {
 	case len(result.Events) == 0 && w.pendingMarker == 0:
-		w.token = w.endToken
-	case !w.started: // the watch begins with the state, of which no event has been returned yet
+		w.token = w.tokenAfterPending
+	case !w.hasToken: // the watch begins with the state, of which no event has been returned yet
 		w.token = WatchToken{wire.WatchToken{
 			LineageID: token.LineageID, RangeHash: token.RangeHash, Cursor: []byte(w.span.From),
 		}}
 	}
-	w.started = true
+	w.hasToken = true
 	return nil
 }
 

@@ -28,10 +28,10 @@ type sharedPoll struct {
 // The result must not be modified.
 func (c *Client) pollShared(ctx context.Context, request Request, timeout time.Duration) (pollReply, error) {
 	key, own := string(request.Payload), &sharedPoll{done: make(chan struct{})}
-	found, isShared := c.polls.LoadOrStore(key, own)
+	found, isShared := c.sharedPolls.LoadOrStore(key, own)
 	if !isShared {
 		own.reply, own.err = c.pollAlone(ctx, request, timeout)
-		c.polls.Delete(key)
+		c.sharedPolls.Delete(key)
 		close(own.done)
 		return own.reply, own.err
 	}

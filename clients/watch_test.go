@@ -71,7 +71,7 @@ func (wr *watchReplica) restart(behind epaxos.Slot) {
 // execute adds the commands that this replica has not executed yet to its recent changes, unless it is lagging.
 func (wr *watchReplica) execute() {
 	for ; !wr.lagging && wr.executedCount < len(wr.cluster.changesBySlot); wr.executedCount++ {
-		wr.watches.Executed(1, epaxos.Slot(wr.executedCount)+1, wr.cluster.changesBySlot[wr.executedCount])
+		wr.watches.NoteExecuted(1, epaxos.Slot(wr.executedCount)+1, wr.cluster.changesBySlot[wr.executedCount])
 	}
 }
 

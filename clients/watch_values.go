@@ -13,7 +13,7 @@ func WithValues() WatchOption { return watchOption(func(w *Watch) { w.values = n
 
 // watchedValues contains the values that a watch read because of additions.
 type watchedValues struct {
-	fetched map[string]Result // values for the EventAdd events that have arrived and were not returned yet
+	valuesAfterAdds map[string]Result // values for the EventAdd events that have arrived and were not returned yet
 	// deliveredVersions contains the versions of values that the watch has returned. They may be newer than the next
 	// events of the same key, which then must be skipped.
 	deliveredVersions map[string]uint64
@@ -43,13 +43,14 @@ func (w *Watch) fetchAddedValues(ctx context.Context) error {
 	if v == nil || len(w.pendingEvents) == 0 || w.pendingEvents[0].Kind != wire.WatchAdd {
 		return nil
 	}
-	if _, known := v.fetched[string(w.pendingEvents[0].Key)]; known {
+	if _, known := v.valuesAfterAdds[string(w.pendingEvents[0].Key)]; known {
 		return nil
 	}
-	v.fetched = map[string]Result{}
+	v.valuesAfterAdds = map[string]Result{}
 	reads := map[string]*Pending{}
 	for i := range w.pendingEvents {
-		if key := string(w.pendingEvents[i].Key); w.pendingEvents[i].Kind == wire.WatchAdd && len(reads) < valueReadsMax {
+		if w.pendingEvents[i].Kind == wire.WatchAdd && len(reads) < watchReadsInFlightMax {
+			key := string(w.pendingEvents[i].Key)
 			reads[key] = w.client.Begin(ctx, OpGet(key))
 		}
 	}
@@ -60,9 +61,9 @@ func (w *Watch) fetchAddedValues(ctx context.Context) error {
 			failed = err
 			continue
 		}
-		v.fetched[key] = result
+		v.valuesAfterAdds[key] = result
 	}
-	if _, known := v.fetched[string(w.pendingEvents[0].Key)]; known {
+	if _, known := v.valuesAfterAdds[string(w.pendingEvents[0].Key)]; known {
 		return nil
 	}
 	return failed
@@ -74,8 +75,8 @@ func (v *watchedValues) fillValue(e *Event) bool {
 	case EventResync:
 		v.deliveredVersions = nil
 	case EventAdd:
-		result := v.fetched[e.Key]
-		delete(v.fetched, e.Key)
+		result := v.valuesAfterAdds[e.Key]
+		delete(v.valuesAfterAdds, e.Key)
 		if !result.Found {
 			return false // the key was deleted after the addition, and an EventDelete follows
 		}

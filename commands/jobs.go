@@ -16,7 +16,7 @@ const ErrJobExists = Error("a job with this ID and due time waits with another p
 // checkJobIsFree ends the function if a put would replace a new job with another one.
 func (tx *Tx) checkJobIsFree(key string, payload []byte) {
 	name, isJob := wire.ParseJobKey(key)
-	if !isJob || !name.IsNew() || tx.onAllReplicas {
+	if !isJob || !name.IsNew() || tx.runsOnAllReplicas {
 		return
 	}
 	if waiting, found := tx.Get(key); found && !bytes.Equal(waiting, payload) {

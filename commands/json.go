@@ -22,15 +22,15 @@ var (
 
 // partialRead is a value of which GetJSON has ignored some members.
 type partialRead struct {
-	stored []byte
-	seen   []byte // the encoding of what GetJSON has returned
+	storedJSON   []byte
+	returnedJSON []byte // the encoding of what GetJSON has returned
 }
 
 // GetJSON decodes the value of a key. It returns the zero value if the key does not exist.
 func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 	stored, found := tx.Get(key)
 	if !found || tx.effects != nil && jsonv2.Unmarshal(stored, &value, strictOptions) == nil {
-		tx.setIgnored(key, partialRead{})
+		tx.setPartialRead(key, partialRead{})
 		return value, found
 	}
 	var partial T
@@ -39,7 +39,7 @@ func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 		return partial, true
 	}
 	if seen, err := json.Marshal(partial); err == nil {
-		tx.setIgnored(key, partialRead{stored: stored, seen: seen})
+		tx.setPartialRead(key, partialRead{storedJSON: stored, returnedJSON: seen})
 	}
 	return partial, true
 }
@@ -48,12 +48,12 @@ func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 // GetJSON of the key has ignored in this call, because its type has no field for them. ReplaceJSON removes them.
 func (tx *Tx) PutJSON(key string, value any, ttl ...time.Duration) {
 	options := putOptions
-	if tx.onAllReplicas {
+	if tx.runsOnAllReplicas {
 		options = json.DefaultOptionsV1()
 	}
 	encoded, err := jsonv2.Marshal(value, options)
-	if read := tx.ignoredIn(key); err == nil && read.stored != nil {
-		encoded, err = keepIgnored(read.stored, read.seen, encoded)
+	if read := tx.partialReadOf(key); err == nil && read.storedJSON != nil {
+		encoded, err = keepIgnoredMembers(read.storedJSON, read.returnedJSON, encoded)
 	}
 	tx.checkKey(key, err)
 	tx.put(key, encoded, ttl)
@@ -62,39 +62,39 @@ func (tx *Tx) PutJSON(key string, value any, ttl ...time.Duration) {
 // ReplaceJSON is like PutJSON, but stores only what the value has. Use it to erase members of a record, such as the
 // number of a card. It also erases those that a newer program has added.
 func (tx *Tx) ReplaceJSON(key string, value any, ttl ...time.Duration) {
-	tx.setIgnored(key, partialRead{})
+	tx.setPartialRead(key, partialRead{})
 	tx.PutJSON(key, value, ttl...)
 }
 
-func (tx *Tx) ignoredIn(key string) partialRead {
+func (tx *Tx) partialReadOf(key string) partialRead {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	return tx.ignored[key]
+	return tx.partialReads[key]
 }
 
-func (tx *Tx) setIgnored(key string, read partialRead) {
+func (tx *Tx) setPartialRead(key string, read partialRead) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	switch {
-	case read.stored == nil:
-		delete(tx.ignored, key)
-	case tx.ignored == nil:
-		tx.ignored = map[string]partialRead{key: read}
+	case read.storedJSON == nil:
+		delete(tx.partialReads, key)
+	case tx.partialReads == nil:
+		tx.partialReads = map[string]partialRead{key: read}
 	default:
-		tx.ignored[key] = read
+		tx.partialReads[key] = read
 	}
 }
 
-// keepIgnored returns next with the members that stored has and seen lacks, at any depth. If there are none, it returns
-// next itself.
-func keepIgnored(stored, seen, next jsontext.Value) (jsontext.Value, error) {
+// keepIgnoredMembers returns next with the members that stored has and seen lacks, at any depth. If there are none, it
+// returns next itself.
+func keepIgnoredMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	switch kind := stored.Kind(); {
 	case kind != seen.Kind() || kind != next.Kind():
 		return next, nil
 	case kind == '{':
-		return keepMembers(stored, seen, next)
+		return keepIgnoredInObject(stored, seen, next)
 	case kind == '[':
-		return keepInElements(stored, seen, next)
+		return keepIgnoredInArray(stored, seen, next)
 	default:
 		return next, nil
 	}
@@ -125,7 +125,7 @@ func (o object) namesNotIn(other object) (names []string) {
 	return names
 }
 
-func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
+func keepIgnoredInObject(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	var all, known, out object
 	err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out))
 	if err != nil {
@@ -141,7 +141,7 @@ func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 		case !isKnown && !isWritten:
 			out[name], changed = value, true
 		case isKnown && out[field] != nil:
-			merged, err := keepIgnored(value, known[field], out[field])
+			merged, err := keepIgnoredMembers(value, known[field], out[field])
 			if err != nil {
 				return nil, err
 			}
@@ -158,9 +158,9 @@ func keepMembers(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 var errElementChanged = errors.New("it changes an element of an array that has members which this program does not " +
 	"know: call it with the newer program")
 
-// keepInElements keeps the members of each element that the function has left as it was, wherever that is now. Elements
-// have no names, so it cannot tell a changed one from a new one that has replaced it.
-func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
+// keepIgnoredInArray keeps the members of each element that the function has left as it was, wherever that is now.
+// Elements have no names, so it cannot tell a changed one from a new one that has replaced it.
+func keepIgnoredInArray(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	var all, known, out []json.RawMessage
 	err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out))
 	if err != nil {
@@ -168,7 +168,7 @@ func keepInElements(stored, seen, next jsontext.Value) (jsontext.Value, error) {
 	}
 	whole, hasIgnored := map[string][]jsontext.Value{}, map[string]bool{} // by what the function has seen of them
 	for i := range min(len(all), len(known)) {
-		element, err := keepIgnored(all[i], known[i], known[i])
+		element, err := keepIgnoredMembers(all[i], known[i], known[i])
 		if err != nil {
 			return nil, err
 		}

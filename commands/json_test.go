@@ -26,7 +26,7 @@ func TestKeepIgnored(t *testing.T) {
 		"one of two that look alike": {`[{"a":1,"new":7},{"a":1,"new":8}]`, `[{"a":1},{"a":1}]`, `[{"a":1}]`, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := keepIgnored([]byte(c.stored), []byte(c.seen), []byte(c.next))
+			got, err := keepIgnoredMembers([]byte(c.stored), []byte(c.seen), []byte(c.next))
 			if c.want == "" {
 				require.ErrorIs(t, err, errElementChanged)
 				return
@@ -54,7 +54,7 @@ func TestUnchangedRecordKeepsEverything(t *testing.T) {
 		require.NoError(t, json.Unmarshal(stored, &old))
 		seen, err := json.Marshal(old)
 		require.NoError(t, err)
-		got, err := keepIgnored(stored, seen, seen)
+		got, err := keepIgnoredMembers(stored, seen, seen)
 		require.NoError(t, err)
 		require.JSONEq(t, string(stored), string(got))
 	})

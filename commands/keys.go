@@ -17,8 +17,8 @@ import (
 //
 //	commands.Write("stock/" + item).Read("price/" + item)
 type Keys struct {
-	last     *declaration // copies share the earlier ones, so that a loop takes linear time
-	usesTime bool
+	lastDeclaration *declaration // copies share the earlier ones, so that a loop takes linear time
+	usesTime        bool
 }
 
 // declaration is one key or range in a list.
@@ -91,7 +91,7 @@ func (k Keys) WithTime() Keys {
 }
 
 func (k Keys) with(a epaxos.Access) Keys {
-	k.last = &declaration{access: a, previous: k.last}
+	k.lastDeclaration = &declaration{access: a, previous: k.lastDeclaration}
 	return k
 }
 
@@ -118,7 +118,7 @@ func rangeBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
 // fails unless they are within the limits of the key-value store.
 func (k Keys) footprint() (epaxos.Footprint, error) {
 	var all epaxos.Footprint
-	for d := k.last; d != nil; d = d.previous {
+	for d := k.lastDeclaration; d != nil; d = d.previous {
 		if err := checkAccess(&d.access); err != nil {
 			return nil, err
 		}
@@ -157,10 +157,10 @@ func compareKeys(a, b epaxos.Access) int {
 
 func checkAccess(a *epaxos.Access) error {
 	switch {
-	case len(a.Key) > wire.KeyMax:
-		return fmt.Errorf("the key %.40q... has %d bytes, and the limit is %d", a.Key, len(a.Key), wire.KeyMax)
-	case len(a.End) > wire.KeyMax:
-		return fmt.Errorf("the end %.40q... has %d bytes, and the limit is %d", a.End, len(a.End), wire.KeyMax)
+	case len(a.Key) > wire.KeyBytesMax:
+		return fmt.Errorf("the key %.40q... has %d bytes, and the limit is %d", a.Key, len(a.Key), wire.KeyBytesMax)
+	case len(a.End) > wire.KeyBytesMax:
+		return fmt.Errorf("the end %.40q... has %d bytes, and the limit is %d", a.End, len(a.End), wire.KeyBytesMax)
 	case !a.Range && a.Key == "":
 		return errors.New("one of its keys is empty")
 	case a.Range && a.End != "" && a.Key >= a.End:

@@ -26,5 +26,5 @@ func TestDeclaringAKeyCopiesNoOthers(t *testing.T) {
 	for i := range 1000 {
 		keys = keys.Write(strconv.Itoa(i))
 	}
-	require.Same(t, keys.last, keys.Write("more").last.previous)
+	require.Same(t, keys.lastDeclaration, keys.Write("more").lastDeclaration.previous)
 }

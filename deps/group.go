@@ -57,14 +57,14 @@ func (g accessGroup) add(access epaxos.Access) accessGroup {
 	return g
 }
 
-// from returns the group without the accesses that end before a key.
-func (g accessGroup) from(key string) accessGroup {
+// withoutEndingBefore returns the group without the accesses that end before a key.
+func (g accessGroup) withoutEndingBefore(key string) accessGroup {
 	return g[sort.Search(len(g), func(i int) bool { return !g[i].EndsBefore(key) }):]
 }
 
 // overlaps reports whether the group and an entry have a key in common.
 func (g accessGroup) overlaps(e *entry) bool {
-	g = g.from(e.key)
+	g = g.withoutEndingBefore(e.key)
 	return len(g) > 0 && e.overlaps(&g[0])
 }
 

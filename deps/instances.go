@@ -16,19 +16,19 @@ type keyInstances struct {
 
 // slotList contains the slots of one column and mode.
 //
-// Invariants: last is the highest slot, and only 0 in an unused list. older contains the other slots, sorted and
-// without duplicates.
+// Invariants: lastSlot is the highest slot, and only 0 in an unused list. olderSlots contains the other slots, sorted
+// and without duplicates.
 type slotList struct {
-	last   epaxos.Slot
-	older  []epaxos.Slot
-	column uint8
-	mode   epaxos.Mode
+	lastSlot   epaxos.Slot
+	olderSlots []epaxos.Slot
+	column     uint8
+	mode       epaxos.Mode
 }
 
 // insert adds an instance. Slots can be added in any order and more than once.
 func (k *keyInstances) insert(column int, slot epaxos.Slot, mode epaxos.Mode) {
-	if k.firstList.last == 0 {
-		k.firstList = slotList{last: slot, column: uint8(column), mode: mode}
+	if k.firstList.lastSlot == 0 {
+		k.firstList = slotList{lastSlot: slot, column: uint8(column), mode: mode}
 		return
 	}
 	if k.firstList.matches(column, mode) {
@@ -41,7 +41,7 @@ func (k *keyInstances) insert(column int, slot epaxos.Slot, mode epaxos.Mode) {
 			return
 		}
 	}
-	k.otherLists = append(k.otherLists, slotList{last: slot, column: uint8(column), mode: mode})
+	k.otherLists = append(k.otherLists, slotList{lastSlot: slot, column: uint8(column), mode: mode})
 }
 
 // raise raises into to the highest instances that do not commute with mode.
@@ -67,7 +67,7 @@ func (k *keyInstances) appendAbove(
 func (k *keyInstances) hasSlotUpTo(floor epaxos.Dependencies) bool {
 	isReached := func(l slotList) bool {
 		slot := slotAt(floor, int(l.column))
-		return l.last <= slot || len(l.older) > 0 && l.older[0] <= slot
+		return l.lastSlot <= slot || len(l.olderSlots) > 0 && l.olderSlots[0] <= slot
 	}
 	return isReached(k.firstList) || slices.ContainsFunc(k.otherLists, isReached)
 }
@@ -82,8 +82,8 @@ func (k *keyInstances) truncate(floor epaxos.Dependencies) (empty bool) {
 	}
 	clear(k.otherLists[len(kept):])
 	k.otherLists = kept
-	if k.firstList.last == 0 || k.firstList.truncate(floor) {
-		return k.firstList.last == 0
+	if k.firstList.lastSlot == 0 || k.firstList.truncate(floor) {
+		return k.firstList.lastSlot == 0
 	}
 	if len(kept) == 0 {
 		*k = keyInstances{}
@@ -100,23 +100,23 @@ func (l *slotList) matches(column int, mode epaxos.Mode) bool {
 }
 
 func (l *slotList) insert(slot epaxos.Slot) {
-	if slot > l.last {
-		l.older = append(l.older, l.last)
-		l.last = slot
+	if slot > l.lastSlot {
+		l.olderSlots = append(l.olderSlots, l.lastSlot)
+		l.lastSlot = slot
 		return
 	}
-	if slot == l.last {
+	if slot == l.lastSlot {
 		return
 	}
-	if at, known := slices.BinarySearch(l.older, slot); !known {
-		l.older = slices.Insert(l.older, at, slot)
+	if at, known := slices.BinarySearch(l.olderSlots, slot); !known {
+		l.olderSlots = slices.Insert(l.olderSlots, at, slot)
 	}
 }
 
 // raise raises the list's column of into to the last slot of the list, unless its instances commute with mode.
 func (l *slotList) raise(mode epaxos.Mode, into epaxos.Dependencies) {
-	if l.last > 0 && l.last > into[l.column] && !l.mode.CommutesWith(mode) {
-		into[l.column] = l.last
+	if l.lastSlot > 0 && l.lastSlot > into[l.column] && !l.mode.CommutesWith(mode) {
+		into[l.column] = l.lastSlot
 	}
 }
 
@@ -124,27 +124,27 @@ func (l *slotList) appendAbove(
 	mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
 ) []epaxos.ColumnSlot {
 	column := int(l.column)
-	if l.last <= slotAt(floor, column) || l.mode.CommutesWith(mode) {
+	if l.lastSlot <= slotAt(floor, column) || l.mode.CommutesWith(mode) {
 		return found
 	}
-	from, _ := slices.BinarySearch(l.older, slotAt(floor, column)+1)
-	for _, slot := range l.older[from:] {
+	from, _ := slices.BinarySearch(l.olderSlots, slotAt(floor, column)+1)
+	for _, slot := range l.olderSlots[from:] {
 		found = append(found, epaxos.ColumnSlot{Column: column, Slot: slot})
 	}
-	return append(found, epaxos.ColumnSlot{Column: column, Slot: l.last})
+	return append(found, epaxos.ColumnSlot{Column: column, Slot: l.lastSlot})
 }
 
 // truncate removes the slots up to floor and reports whether any slot is left.
 func (l *slotList) truncate(floor epaxos.Dependencies) bool {
 	covered := slotAt(floor, int(l.column))
-	if l.last <= covered {
+	if l.lastSlot <= covered {
 		return false
 	}
-	if len(l.older) > 0 && l.older[0] <= covered {
-		from, _ := slices.BinarySearch(l.older, covered+1)
-		l.older = l.older[from:]
-		if len(l.older) <= 8*from { // the copy takes time in proportion to the removed slots
-			l.older = append([]epaxos.Slot(nil), l.older...) // or rare accesses would keep the array of a burst
+	if len(l.olderSlots) > 0 && l.olderSlots[0] <= covered {
+		from, _ := slices.BinarySearch(l.olderSlots, covered+1)
+		l.olderSlots = l.olderSlots[from:]
+		if len(l.olderSlots) <= 8*from { // the copy takes time in proportion to the removed slots
+			l.olderSlots = append([]epaxos.Slot(nil), l.olderSlots...) // or rare accesses would keep the array of a burst
 		}
 	}
 	return true

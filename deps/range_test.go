@@ -158,12 +158,12 @@ func TestFirstRangeSortsFewKeys(t *testing.T) {
 	for i := range keys {
 		index.Insert(0, epaxos.Slot(1+i), keyFootprint(epaxos.Write, fmt.Sprintf("%0800d", i*7919%keys)))
 	}
-	require.True(t, index.spaces[0].sorted, "violation of boundedness: the first range must sort all keys")
+	require.True(t, index.spaces[0].hasSortedEntries, "violation of boundedness: the first range must sort all keys")
 	got := epaxos.Dependencies{0}
 	index.Raise(rangeFootprint(epaxos.Read, "0", "1"), got)
 	require.Equal(t, epaxos.Dependencies{keys}, got)
 	require.True(t, index.Truncate(got, 2*keys))
-	require.False(t, index.spaces[0].sorted, "later keys must not pay for the sorting")
+	require.False(t, index.spaces[0].hasSortedEntries, "later keys must not pay for the sorting")
 	require.Zero(t, index.spaces[0].keysWeight)
 }
 

@@ -117,7 +117,7 @@ func (s *sortedEntries) appendAbove(
 ) []epaxos.ColumnSlot {
 	mode := group[0].Mode
 	for _, c := range s.chunks[s.firstChunk(&group[0]):] {
-		group = group.from(c.entries[0].key)
+		group = group.withoutEndingBefore(c.entries[0].key)
 		if len(group) == 0 {
 			break
 		}
@@ -169,11 +169,11 @@ func (s *sortedEntries) newChunk(entries []*entry) *chunk {
 
 // noteEntry updates the maximums for a new entry.
 func (c *chunk) noteEntry(e *entry) {
-	if l := &e.firstList; l.last > 0 {
-		c.noteInstance(int(l.column), l.last, l.mode)
+	if l := &e.firstList; l.lastSlot > 0 {
+		c.noteInstance(int(l.column), l.lastSlot, l.mode)
 	}
 	for _, l := range e.otherLists {
-		c.noteInstance(int(l.column), l.last, l.mode)
+		c.noteInstance(int(l.column), l.lastSlot, l.mode)
 	}
 }
 

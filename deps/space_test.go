@@ -34,12 +34,12 @@ func TestIndexOnlyKeepsTheLatestCopyOfAKey(t *testing.T) {
 }
 
 func TestTruncationFreesTheSlotsOfABurst(t *testing.T) {
-	l := slotList{older: []epaxos.Slot{1, 2, 3, 4}, last: 5}
-	burst := weak.Make(&l.older[0])
+	l := slotList{olderSlots: []epaxos.Slot{1, 2, 3, 4}, lastSlot: 5}
+	burst := weak.Make(&l.olderSlots[0])
 	require.True(t, l.truncate(epaxos.Dependencies{3}))
 	runtime.GC()
 	require.Nil(t, burst.Value(), "violation of boundedness")
-	require.Equal(t, []epaxos.Slot{4}, l.older)
+	require.Equal(t, []epaxos.Slot{4}, l.olderSlots)
 }
 
 func TestSweepDoesNotSearchForUntruncatedRanges(t *testing.T) {

@@ -48,7 +48,7 @@ func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependen
 
 func (r *Replica) onAccept(from int, m Accept) bool {
 	column, possible := r.columnOf(m.ID)
-	isWellFormed := possible && r.validVector(m.Deps) && m.Value.isValid()
+	isWellFormed := possible && r.hasAllColumns(m.Deps) && m.Value.isValid()
 	if !isWellFormed || !r.ownsBallot(from, m.Ballot, column) {
 		return false
 	}
@@ -117,7 +117,7 @@ func (r *Replica) ownsBallot(from int, ballot Ballot, column int) bool {
 	if ballot.IsZero() {
 		return from == column
 	}
-	return ballot.Replica == r.members.Voters[from] && ballot.Number <= peerNumberMax
+	return ballot.Replica == r.members.Voters[from] && ballot.Number <= peerSlotOrBallotMax
 }
 
 // abandonRoundBelow ends the round of this replica if another replica is using a higher ballot.

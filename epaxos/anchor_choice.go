@@ -19,21 +19,21 @@ const (
 
 // anchorChooser contains the change that this replica wants to propose.
 type anchorChooser struct {
-	wanted      *Anchoring // nil if there is none
-	wantedSince time.Duration
-	delay       time.Duration // how long it must have been wanted
+	wantedAnchoring *Anchoring // nil if there is none
+	wantedSince     time.Duration
+	proposalDelay   time.Duration // how long it must have been wanted
 
-	better    *Anchoring    // the last result of betterAnchoring, which is too slow for each tick
-	compareAt time.Duration // when to compute it again
+	cachedBetterAnchoring *Anchoring    // the last result of betterAnchoring, which is too slow for each tick
+	nextComparisonAt      time.Duration // when to compute it again
 }
 
 // DueAnchoring returns what this replica should now propose in a Reconfigure, or nil. The caller must not modify it.
 func (r *Replica) DueAnchoring() *Anchoring {
 	c := &r.anchorChooser
-	if r.now-c.wantedSince < c.delay || !r.hasFarVoter(anchorProbesMin) {
+	if r.now-c.wantedSince < c.proposalDelay || !r.hasFarVoter(anchorProbesMin) {
 		return nil
 	}
-	return c.wanted
+	return c.wantedAnchoring
 }
 
 // reviewAnchoring updates the change that this replica wants.
@@ -42,21 +42,21 @@ func (r *Replica) reviewAnchoring() {
 	if !m.CanHaveAnchor() || r.admission.limits.Homes == 0 {
 		return
 	}
-	if c.wanted == nil {
+	if c.wantedAnchoring == nil {
 		c.wantedSince = r.now
 	}
-	c.wanted, c.delay = nil, anchorFirstDelay
+	c.wantedAnchoring, c.proposalDelay = nil, anchorFirstDelay
 	switch {
 	case r.isHome() && r.anchoringBlocksFastPath():
-		c.wanted = &Anchoring{}
+		c.wantedAnchoring = &Anchoring{}
 	case r.healthyVoters() != m.allVoters(): // a failure must not move the anchor, because it would move back afterwards
 	case r.distances.isComplete() && r.hasFarVoter(1):
-		if r.now >= c.compareAt {
-			c.better, c.compareAt = r.betterAnchoring(), r.now+r.timing.Resend
+		if r.now >= c.nextComparisonAt {
+			c.cachedBetterAnchoring, c.nextComparisonAt = r.betterAnchoring(), r.now+r.timing.Resend
 		}
-		c.wanted = c.better
+		c.wantedAnchoring = c.cachedBetterAnchoring
 		if m.Anchor != 0 {
-			c.delay = anchorMoveDelay
+			c.proposalDelay = anchorMoveDelay
 		}
 	}
 }
@@ -86,10 +86,10 @@ func (r *Replica) betterAnchoring() *Anchoring {
 	if proposer := cmp.Or(best.Anchor, present.Anchor); proposer != r.id {
 		return nil
 	}
-	if present.Anchor == 0 || !d.isSuitable(present, clearPercent) {
+	if present.Anchor == 0 || !d.isSuitableAnchoring(present, clearMarginPercent) {
 		return &best.Anchoring
 	}
-	if exceeds(d.contendedTime(present), d.contendedTime(&best), clearPercent) {
+	if exceedsByMargin(d.contendedResponseTime(present), d.contendedResponseTime(&best), clearMarginPercent) {
 		return &best.Anchoring
 	}
 	return nil
@@ -125,7 +125,8 @@ func (d *distances) withBestAnchoring(m Membership) Membership {
 	}
 	timeOf := func(anchor int) time.Duration { return d.timeViaAnchor(&choices[anchor]) }
 	best := choices[firstOfTheFastest(anchors, timeOf)]
-	if len(best.Deputies) > 0 && !exceeds(d.contendedTime(&m), d.contendedTime(&best), clearPercent) {
+	if len(best.Deputies) > 0 &&
+		!exceedsByMargin(d.contendedResponseTime(&m), d.contendedResponseTime(&best), clearMarginPercent) {
 		return m
 	}
 	return best
@@ -142,15 +143,15 @@ func (d *distances) withBestDeputies(m Membership, anchor int) Membership {
 		for deputy := range deputies.columns() {
 			m.Deputies = append(m.Deputies, m.Voters[deputy])
 		}
-		if t := d.timeViaAnchor(&m); t < shortest && d.isSuitable(&m, noisePercent) {
+		if t := d.timeViaAnchor(&m); t < shortest && d.isSuitableAnchoring(&m, noiseMarginPercent) {
 			best, shortest = m, t
 		}
 	}
 	return best
 }
 
-// contendedTime returns the mean response time for a contended key, while all voters run.
-func (d *distances) contendedTime(m *Membership) time.Duration {
+// contendedResponseTime returns the mean response time for a contended key, while all voters run.
+func (d *distances) contendedResponseTime(m *Membership) time.Duration {
 	if m.Anchor != 0 {
 		return d.timeViaAnchor(m)
 	}
@@ -161,17 +162,17 @@ func (d *distances) contendedTime(m *Membership) time.Duration {
 	return shortest
 }
 
-// isSuitable reports whether the anchor and its deputies are in different sites, and delay no write without conflicts
-// by more than a margin: neither while all voters run, nor after the failure of one voter or site.
-func (d *distances) isSuitable(m *Membership, marginPercent time.Duration) bool {
+// isSuitableAnchoring reports whether the anchor and its deputies are in different sites, and delay no write without
+// conflicts by more than a margin: neither while all voters run, nor after the failure of one voter or site.
+func (d *distances) isSuitableAnchoring(m *Membership, marginPercent time.Duration) bool {
 	all, named := m.allVoters(), m.anchorAndDeputies()
 	for column := range named.columns() {
-		if d.sites[column]&named != only(column) {
+		if d.sites[column]&named != columnSetOf(column) {
 			return false
 		}
 	}
 	for column := range m.Voters {
-		for _, failed := range []columnSet{only(column), d.sites[column]} {
+		for _, failed := range []columnSet{columnSetOf(column), d.sites[column]} {
 			if d.delaysAnyLeader(m, all&^failed, marginPercent) {
 				return false
 			}
@@ -184,7 +185,9 @@ func (d *distances) isSuitable(m *Membership, marginPercent time.Duration) bool 
 func (d *distances) delaysAnyLeader(m *Membership, running columnSet, marginPercent time.Duration) bool {
 	plain := m.WithAnchoring(Anchoring{})
 	for leader := range running.columns() {
-		if exceeds(d.timeToFastQuorum(m, leader, running), d.timeToFastQuorum(&plain, leader, running), marginPercent) {
+		anchoredTime := d.timeToFastQuorum(m, leader, running)
+		plainTime := d.timeToFastQuorum(&plain, leader, running)
+		if exceedsByMargin(anchoredTime, plainTime, marginPercent) {
 			return true
 		}
 	}

@@ -8,11 +8,11 @@ import (
 // columnSet is a set of voters, with a bit for each column.
 type columnSet uint64
 
-// only returns the set with one voter.
-func only(column int) columnSet { return 1 << column }
+// columnSetOf returns the set with one voter.
+func columnSetOf(column int) columnSet { return 1 << column }
 
-func (s columnSet) has(column int) bool           { return s&only(column) != 0 }
-func (s columnSet) with(column int) columnSet     { return s | only(column) }
+func (s columnSet) has(column int) bool           { return s&columnSetOf(column) != 0 }
+func (s columnSet) with(column int) columnSet     { return s | columnSetOf(column) }
 func (s columnSet) count() int                    { return bits.OnesCount64(uint64(s)) }
 func (s columnSet) contains(other columnSet) bool { return s&other == other }
 

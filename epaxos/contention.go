@@ -36,7 +36,7 @@ func (r *Replica) IsContended(f Footprint) bool {
 // isCheapToForward reports whether a forwarded write still takes one round trip. For that, the home must be the anchor,
 // and no local reader must have to learn of the write first.
 func (r *Replica) isCheapToForward(f Footprint) bool {
-	return r.members.isAnchor(r.home) && r.grants.ranges.affectedReaders(f) == 0
+	return r.members.isAnchor(r.homeColumn) && r.grants.ranges.affectedReaders(f) == 0
 }
 
 // indexHasRecentCommand reports whether the newest interfering command of another leader is recent, or not executed.
@@ -65,7 +65,7 @@ func (r *Replica) indexHasRecentCommand(f Footprint) bool {
 
 // timeOfRoundTrips returns the time for so many round trips to the farthest voter, each with a save.
 func (r *Replica) timeOfRoundTrips(count time.Duration) time.Duration {
-	return count * (r.distances.longestFrom(r.column) + r.sure.saveTime)
+	return count * (r.distances.longestFrom(r.column) + r.sureQuorum.saveTime)
 }
 
 // noteRecentWrites remembers the keys that the proposal of another leader writes, except for this replica's own
@@ -95,13 +95,13 @@ func (a *Access) writesOneKey() bool { return a.Space == SpaceState && a.Mode ==
 type recentWrites [recentWritesMax]recentWrite
 
 type recentWrite struct {
-	hash  uint64
-	until time.Duration
+	hash      uint64
+	expiresAt time.Duration
 }
 
 func (w *recentWrites) add(key string, until time.Duration) {
-	place, hash := w.placeOf(key)
-	*place = recentWrite{hash: hash, until: until}
+	place, hash := w.entryOf(key)
+	*place = recentWrite{hash: hash, expiresAt: until}
 }
 
 // hasAny reports whether a footprint writes one of the keys.
@@ -113,15 +113,15 @@ func (w *recentWrites) hasAny(f Footprint, now time.Duration) bool {
 		if !access.writesOneKey() {
 			continue
 		}
-		if place, hash := w.placeOf(access.Key); place.hash == hash && now < place.until {
+		if place, hash := w.entryOf(access.Key); place.hash == hash && now < place.expiresAt {
 			return true
 		}
 	}
 	return false
 }
 
-// placeOf uses a hash without a random seed, because a run must be repeatable.
-func (w *recentWrites) placeOf(key string) (place *recentWrite, hash uint64) {
+// entryOf uses a hash without a random seed, because a run must be repeatable.
+func (w *recentWrites) entryOf(key string) (place *recentWrite, hash uint64) {
 	h := fnv.New64a()
 	h.Write([]byte(key))
 	hash = h.Sum64()

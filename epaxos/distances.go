@@ -15,20 +15,20 @@ const (
 	// siteRoundTripMax is the round trip below which two voters are in one site, and may fail together.
 	siteRoundTripMax = 5 * time.Millisecond
 
-	// Round trips are noisy, so a time must differ from another by a margin. Up to noisePercent, the two are about equal.
-	// From clearPercent on, a change is worth the end of an epoch. The gap keeps a choice from going back and forth.
-	// Within a site, the noise exceeds any share of a round trip, so both margins have noiseMin on top.
-	noisePercent = 3
-	clearPercent = 7
-	noiseMin     = 1500 * time.Microsecond
+	// Round trips are noisy, so a time must differ from another by a margin. Up to noiseMarginPercent, the two are about
+	// equal. From clearMarginPercent on, a change is worth the end of an epoch. The gap keeps a choice from going back and
+	// forth. Within a site, the noise exceeds any share of a round trip, so both margins have noiseMarginMin on top.
+	noiseMarginPercent = 3
+	clearMarginPercent = 7
+	noiseMarginMin     = 1500 * time.Microsecond
 
 	// unknownTime is longer than any real time, even with a margin, and a sum of such times does not overflow.
 	unknownTime time.Duration = math.MaxInt64 >> 10
 )
 
-// exceeds reports whether a time is longer than another by more than a margin.
-func exceeds(t, other time.Duration, percent time.Duration) bool {
-	return t > other+other*percent/100+noiseMin
+// exceedsByMargin reports whether a time is longer than another by more than a margin.
+func exceedsByMargin(t, other time.Duration, percent time.Duration) bool {
+	return t > other+other*percent/100+noiseMarginMin
 }
 
 // firstOfTheFastest returns the first of the candidates whose time is about as short as the shortest. Replicas whose
@@ -41,7 +41,7 @@ func firstOfTheFastest(candidates columnSet, timeOf func(column int) time.Durati
 		shortest = min(shortest, times[column])
 	}
 	for first = range candidates.columns() {
-		if !exceeds(times[first], shortest, noisePercent) {
+		if !exceedsByMargin(times[first], shortest, noiseMarginPercent) {
 			break
 		}
 	}
@@ -50,22 +50,23 @@ func firstOfTheFastest(candidates columnSet, timeOf func(column int) time.Durati
 
 // distances contains what is known about the round trips between all voters.
 type distances struct {
-	measured [][]time.Duration // by the column that has measured it, and that of its peer; 0 if unknown
-	sites    []columnSet       // by column: the voters that were ever measured in its site; load cannot undo this
+	measuredRoundTrips [][]time.Duration // by the column that has measured it, and that of its peer; 0 if unknown
+	// sites holds, by column, the voters that were ever measured in its site. Load cannot undo this.
+	sites []columnSet
 }
 
 func newDistances(n int) distances {
 	var d distances
 	for column := range n {
-		d.measured = append(d.measured, make([]time.Duration, n))
-		d.sites = append(d.sites, only(column))
+		d.measuredRoundTrips = append(d.measuredRoundTrips, make([]time.Duration, n))
+		d.sites = append(d.sites, columnSetOf(column))
 	}
 	return d
 }
 
 // note records the round trip that a voter has measured, or 0.
 func (d *distances) note(by, to int, roundTrip time.Duration) {
-	d.measured[by][to] = roundTrip
+	d.measuredRoundTrips[by][to] = roundTrip
 	if roundTrip > 0 && roundTrip < siteRoundTripMax {
 		d.sites[by] = d.sites[by].with(to)
 		d.sites[to] = d.sites[to].with(by)
@@ -73,20 +74,22 @@ func (d *distances) note(by, to int, roundTrip time.Duration) {
 }
 
 // longestFrom returns the longest round trip that a voter has measured.
-func (d *distances) longestFrom(column int) time.Duration { return slices.Max(d.measured[column]) }
+func (d *distances) longestFrom(column int) time.Duration {
+	return slices.Max(d.measuredRoundTrips[column])
+}
 
 // roundTrip is the same on all replicas, and for both ends.
 func (d *distances) roundTrip(from, to int) time.Duration {
 	if from == to {
 		return 0
 	}
-	there, back := d.measured[from][to], d.measured[to][from]
+	there, back := d.measuredRoundTrips[from][to], d.measuredRoundTrips[to][from]
 	return min(cmp.Or(there, unknownTime), cmp.Or(back, unknownTime), unknownTime)
 }
 
 // isComplete reports whether each round trip is known.
 func (d *distances) isComplete() bool {
-	for from := range d.measured {
+	for from := range d.measuredRoundTrips {
 		for to := range from {
 			if d.roundTrip(from, to) == unknownTime {
 				return false
@@ -99,11 +102,14 @@ func (d *distances) isComplete() bool {
 // timeToFastQuorum returns how long a leader waits for its nearest fast quorum among the running voters. It returns
 // unknownTime if there is none.
 func (d *distances) timeToFastQuorum(m *Membership, leader int, running columnSet) time.Duration {
-	return d.timeUntil(leader, running, func(replied columnSet) bool { return m.hasFastQuorum(leader, replied) })
+	return d.timeToEnoughReplies(leader, running, func(replied columnSet) bool { return m.hasFastQuorum(leader, replied) })
 }
 
-// timeUntil returns how long a leader waits until enough of the running voters have replied, or else unknownTime.
-func (d *distances) timeUntil(leader int, running columnSet, isEnough func(replied columnSet) bool) time.Duration {
+// timeToEnoughReplies returns how long a leader waits until enough of the running voters have replied, or else
+// unknownTime.
+func (d *distances) timeToEnoughReplies(
+	leader int, running columnSet, isEnough func(replied columnSet) bool,
+) time.Duration {
 	nearestFirst := slices.AppendSeq(make([]int, 0, VotersMax), running.columns())
 	slices.SortFunc(nearestFirst, func(a, b int) int {
 		return cmp.Compare(d.roundTrip(leader, a), d.roundTrip(leader, b))
@@ -126,7 +132,7 @@ func (d *distances) timeViaHome(m *Membership, home int, running columnSet) time
 		sum += d.roundTrip(sender, home)
 	}
 	needed := min(m.FastQuorum(), running.count())
-	toQuorum := d.timeUntil(home, running, func(replied columnSet) bool { return replied.count() >= needed })
+	toQuorum := d.timeToEnoughReplies(home, running, func(replied columnSet) bool { return replied.count() >= needed })
 	return sum/time.Duration(running.count()) + toQuorum
 }
 

@@ -11,15 +11,15 @@ import (
 // Kaminsky, SoCC 2014). Since there is no leader, each vote tells the replica that counts it which grants are running.
 
 const (
-	// grantRenewals is how often a local reader requests new grants within Timing.ReadGrant.
-	grantRenewals = 5
+	// renewalsPerGrant is how often a local reader requests new grants within Timing.ReadGrant.
+	renewalsPerGrant = 5
 	// clockDriftPercent is how much faster one clock may run than another (rule B5).
 	clockDriftPercent = 10
 )
 
 // GrantRenewalInterval is how often a local reader requests new grants. While there are local readers, the caller
 // should call Tick at least this often, even if the replica is quiet.
-func (t Timing) GrantRenewalInterval() time.Duration { return t.ReadGrant / grantRenewals }
+func (t Timing) GrantRenewalInterval() time.Duration { return t.ReadGrant / renewalsPerGrant }
 
 // localRange is a LocalRange in the form that we compare with footprints.
 type localRange struct {
@@ -53,8 +53,8 @@ func (all localRanges) affectedReaders(f Footprint) (readers columnSet) {
 	return readers
 }
 
-// capableReaders returns the local readers whose ranges contain every access of a read.
-func (all localRanges) capableReaders(f Footprint) columnSet {
+// coveringReaders returns the local readers whose ranges contain every access of a read.
+func (all localRanges) coveringReaders(f Footprint) columnSet {
 	if len(all) == 0 || !f.ReadsOnly() {
 		return 0
 	}
@@ -83,10 +83,10 @@ func (all localRanges) footprintOf(reader int) (f Footprint) {
 
 // grantTracker contains the state of local reads that does not belong to one peer.
 type grantTracker struct {
-	ranges        localRanges
-	bootID        uint64 // identifies the requests of this process; 0 until the first one (rule B7)
-	nextRenewalAt time.Duration
-	waiting       []*instance // instances that have a quorum and wait for local readers
+	ranges          localRanges
+	bootID          uint64 // identifies the requests of this process; 0 until the first one (rule B7)
+	nextRenewalAt   time.Duration
+	awaitingReaders []*instance // instances that have a quorum and wait for local readers
 }
 
 // peerGrants contains the read grants between this replica and a peer. All times are on the clock of this replica.
@@ -94,20 +94,20 @@ type peerGrants struct {
 	// From this replica to the peer.
 	givenUntil    time.Duration
 	withheldUntil time.Duration // the peer gets no new grant before this time (rule B9)
-	late          bool          // whether this replica has waited too long for the peer, since lateSince
+	isLateReader  bool          // whether this replica has waited too long for the peer, since lateSince
 	lateSince     time.Duration
 
 	// From the peer to this replica.
-	validUntil time.Duration
-	reported   Dependencies // the instances that the grant has reported
+	validUntil   time.Duration
+	reportedDeps Dependencies // the instances that the grant has reported
 }
 
 // readerWait describes the local readers that a round may have to wait for.
 type readerWait struct {
-	grantEnds []time.Duration // by column: the latest end of a grant that a vote has named; nil if there is none
-	started   bool            // whether the round has a quorum and has had to wait, since startedAt
-	startedAt time.Duration
-	reader    ReplicaID // the reader that it has waited for last
+	grantEnds  []time.Duration // by column: the latest end of a grant that a vote has named; nil if there is none
+	hasStarted bool            // whether the round has a quorum and has had to wait, since startedAt
+	startedAt  time.Duration
+	reader     ReplicaID // the reader that it has waited for last
 }
 
 // renewGrants requests new grants if this replica is a local reader (rule B1), and reports the local readers that are
@@ -126,7 +126,7 @@ func (r *Replica) renewGrants() {
 	}
 	for column := range r.peers {
 		p := &r.peers[column].grants
-		if !p.late {
+		if !p.isLateReader {
 			continue
 		}
 		r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now, Ordered: true})
@@ -152,7 +152,7 @@ func (r *Replica) onGrantRequest(from int, m GrantRequest) bool {
 
 // onGrant counts a grant from the time of its request, and for less than its duration (rule B5).
 func (r *Replica) onGrant(from int, m Grant) bool {
-	if m.Epoch != r.members.Epoch || !r.validVector(m.Deps) || slices.Max(m.Deps) > peerNumberMax {
+	if m.Epoch != r.members.Epoch || !r.hasAllColumns(m.Deps) || slices.Max(m.Deps) > peerSlotOrBallotMax {
 		return false
 	}
 	if m.BootID != r.grants.bootID || m.BootID == 0 {
@@ -164,7 +164,7 @@ func (r *Replica) onGrant(from int, m Grant) bool {
 	r.learnSlots(m.Deps) // so that we fetch or recover instances that reads wait for
 	p := &r.peers[from].grants
 	if until := m.RequestedAt + r.timing.ReadGrant*100/(100+clockDriftPercent); until > p.validUntil {
-		p.validUntil, p.reported = until, m.Deps
+		p.validUntil, p.reportedDeps = until, m.Deps
 	}
 	return true
 }
@@ -199,7 +199,7 @@ func (r *Replica) HasGrants(now time.Duration) bool {
 
 // ReadsLocally reports whether Read would return the read point of this footprint without asking other replicas.
 func (r *Replica) ReadsLocally(now time.Duration, footprint Footprint) bool {
-	return r.grants.ranges.capableReaders(footprint).has(r.column) && r.HasGrants(now)
+	return r.grants.ranges.coveringReaders(footprint).has(r.column) && r.HasGrants(now)
 }
 
 // localReadPoint returns a vector that covers every interfering command that any replica has committed by now (rule
@@ -211,7 +211,7 @@ func (r *Replica) localReadPoint(footprint Footprint) Dependencies {
 	deps := r.Conflicts(footprint)
 	for column := range r.peers {
 		if p := &r.peers[column].grants; r.now < p.validUntil {
-			deps.Raise(p.reported)
+			deps.Raise(p.reportedDeps)
 		}
 	}
 	return deps
@@ -242,7 +242,7 @@ func (r *Replica) validGrants(running []RunningGrant) bool {
 // countGrants adds the grants that a vote names to its round.
 func (r *Replica) countGrants(o *round, running []RunningGrant) {
 	w := &o.readerWait
-	if w.started {
+	if w.hasStarted {
 		return // the first quorum is enough, and a later vote may name a grant that has been renewed since
 	}
 	for _, g := range running {
@@ -272,25 +272,27 @@ func (r *Replica) awaitsReaders(in *instance) bool {
 		return false
 	}
 	w := &in.round.readerWait
-	if !w.started {
-		w.started, w.startedAt = true, r.now
+	if !w.hasStarted {
+		w.hasStarted, w.startedAt = true, r.now
 		r.stats.ReaderWaits++
-		r.grants.waiting = append(r.grants.waiting, in)
+		r.grants.awaitingReaders = append(r.grants.awaitingReaders, in)
 	}
 	for column := range r.peers {
 		if !missing.has(column) {
 			continue
 		}
 		w.reader = r.members.Voters[column]
-		if p := &r.peers[column].grants; !p.late && r.now-w.startedAt >= r.timing.ReadGrant/2 {
-			p.late, p.lateSince = true, r.now
+		if p := &r.peers[column].grants; !p.isLateReader && r.now-w.startedAt >= r.timing.ReadGrant/2 {
+			p.isLateReader, p.lateSince = true, r.now
 		}
 	}
 	return true
 }
 
 // isWaitingForReaders reports whether an instance has a quorum in its current round, and has had to wait.
-func (in *instance) isWaitingForReaders() bool { return in.round != nil && in.round.readerWait.started }
+func (in *instance) isWaitingForReaders() bool {
+	return in.round != nil && in.round.readerWait.hasStarted
+}
 
 // resumeAfterReaders commits an instance if it has only been waiting for local readers, and need not any longer.
 func (r *Replica) resumeAfterReaders(in *instance) {
@@ -305,16 +307,18 @@ func (r *Replica) resumeAfterReaders(in *instance) {
 
 // expireReaderWaits commits the instances that wait for local readers whose grants have ended.
 func (r *Replica) expireReaderWaits() {
-	for _, in := range r.grants.waiting {
+	for _, in := range r.grants.awaitingReaders {
 		r.resumeAfterReaders(in)
 	}
-	r.grants.waiting = slices.DeleteFunc(r.grants.waiting, func(in *instance) bool { return !in.isWaitingForReaders() })
+	r.grants.awaitingReaders = slices.DeleteFunc(r.grants.awaitingReaders, func(in *instance) bool {
+		return !in.isWaitingForReaders()
+	})
 }
 
 // noteDrained lets a local reader that has delayed writes get grants again. Its timely reply to an ordered probe shows
 // that it has worked off its queue (rule B9).
 func (r *Replica) noteDrained(column int, sentAt time.Duration) {
 	if p := &r.peers[column].grants; sentAt >= p.lateSince && r.now-sentAt < r.timing.ReadGrant/2 {
-		p.late = false
+		p.isLateReader = false
 	}
 }

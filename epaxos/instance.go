@@ -27,23 +27,23 @@ type instance struct {
 	syncTurn     uint64 // the last turn with a record that must be synced
 	hasTimeout   bool   // whether the instance is in Replica.timeouts
 	executed     bool   // whether this replica has executed it
-	// led is set if this replica has proposed the instance since it started. It then counts as in flight until it is
+	// isLedHere is set if this replica has proposed the instance since it started. It then counts as in flight until it is
 	// executed.
-	led            bool
-	disputed       bool          // whether it took the slow path because a voter knew other dependencies
-	knownBy        columnSet     // voters that have voted for the command, and thus have it on disk (rule B4)
-	knownAt        time.Duration // when it became known
-	progressAt     time.Duration // when it became known or last made progress
-	fetchedAt      time.Duration // when this replica last requested its decision
-	tryRecoverAt   time.Duration // when this replica last sent TryRecover for it
-	backOffUntil   time.Duration // no recovery before this time (back-off)
-	highestRefusal Ballot        // the highest ballot in a Refusal
-	equalVotes     columnSet     // own instances: the voters whose votes equal the initial dependencies
-	fastQuorumAt   time.Duration // when they became a fast quorum; 0 before that, and once they are a sure one
-	openVotes      *openVotes    // those that have arrived, until the commit; nil if there are none (rule P7)
-	earlyCommit    *Commit       // a Commit that has arrived before the command (rule C3)
-	round          *round        // the current attempt of this replica, or nil
-	proposals      []ProposalID  // one for each request, if proposed by this replica since it started
+	isLedHere        bool
+	hadDifferentDeps bool          // whether it took the slow path because a voter knew other dependencies
+	knownBy          columnSet     // voters that have voted for the command, and thus have it on disk (rule B4)
+	knownAt          time.Duration // when it became known
+	progressAt       time.Duration // when it became known or last made progress
+	fetchedAt        time.Duration // when this replica last requested its decision
+	tryRecoverAt     time.Duration // when this replica last sent TryRecover for it
+	backOffUntil     time.Duration // no recovery before this time (back-off)
+	highestRefusal   Ballot        // the highest ballot in a Refusal
+	equalVotes       columnSet     // own instances: the voters whose votes equal the initial dependencies
+	fastQuorumAt     time.Duration // when they became a fast quorum; 0 before that, and once they are a sure one
+	openVotes        *openVotes    // those that have arrived, until the commit; nil if there are none (rule P7)
+	earlyCommit      *Commit       // a Commit that has arrived before the command (rule C3)
+	round            *round        // the current attempt of this replica, or nil
+	proposals        []ProposalID  // one for each request, if proposed by this replica since it started
 }
 
 // value returns the current value, including the command.
@@ -60,7 +60,7 @@ func (in *instance) value() Value {
 
 // abbreviated returns a value for a receiver that has been sent its command before.
 func (v Value) abbreviated() Value {
-	if v.Kind == Full && v.Command.Size() > repeatedBytesMax {
+	if v.Kind == Full && v.Command.Size() > inlineCommandBytesMax {
 		return Value{Kind: Known}
 	}
 	return v
@@ -106,9 +106,9 @@ type round struct {
 
 	readerWait readerWait // preAccepting, accepting
 
-	depsUnion    Dependencies  // preAccepting: the union of all replies
-	open         bool          // preAccepting: whether the leader has sent its own vote (rule P7)
-	voteDeadline time.Duration // preAccepting: when to stop waiting for more votes; 0 before there is a slow quorum
+	depsUnion       Dependencies  // preAccepting: the union of all replies
+	hasSentOpenVote bool          // preAccepting: whether the leader has sent its own vote (rule P7)
+	voteDeadline    time.Duration // preAccepting: when to stop waiting for more votes; 0 before there is a slow quorum
 
 	value Value        // accepting, validating, awaiting: the proposal
 	deps  Dependencies // the dependencies of value

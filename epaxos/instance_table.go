@@ -20,8 +20,8 @@ type instancePage [pageSize]*instance
 
 // tableColumn caches the pages that were used last, because almost all lookups are for recent slots.
 type tableColumn struct {
-	pages  map[Slot]*instancePage
-	recent [4]struct {
+	pages       map[Slot]*instancePage
+	cachedPages [4]struct {
 		number Slot
 		page   *instancePage
 	}
@@ -83,12 +83,12 @@ func (t *instanceTable) drop(column int, slot Slot) {
 	p[slot&(pageSize-1)] = nil
 	if slot&(pageSize-1) == pageSize-1 {
 		delete(c.pages, number)
-		c.recent[number%Slot(len(c.recent))].page = nil
+		c.cachedPages[number%Slot(len(c.cachedPages))].page = nil
 	}
 }
 
 func (c *tableColumn) page(number Slot, create bool) *instancePage {
-	recent := &c.recent[number%Slot(len(c.recent))]
+	recent := &c.cachedPages[number%Slot(len(c.cachedPages))]
 	if recent.page != nil && recent.number == number {
 		return recent.page
 	}

@@ -48,8 +48,8 @@ const forwardBytesMax = 64 << 10
 // VotersMax is the largest number of voters, and thus the maximum length of a vector.
 const VotersMax = 63
 
-// repeatedBytesMax is the size up to which a command is simply included in each message that refers to it.
-const repeatedBytesMax = 256
+// inlineCommandBytesMax is the size up to which a command is simply included in each message that refers to it.
+const inlineCommandBytesMax = 256
 
 // fetchInstancesMax is the number of instances that are fetched from a column at a time. It limits the work that one
 // Fetch causes.
@@ -71,12 +71,12 @@ const (
 
 // Numbers from peers.
 
-// peerNumberMax limits the slots and ballot numbers that are accepted from a peer. Real numbers never get that large.
-// Without this limit, a ballot could overflow to 0 when it is incremented, and the promise would decrease.
-const peerNumberMax = 1 << 62
+// peerSlotOrBallotMax limits the slots and ballot numbers that are accepted from a peer. Real numbers never get that
+// large. Without this limit, a ballot could overflow to 0 when it is incremented, and the promise would decrease.
+const peerSlotOrBallotMax = 1 << 62
 
 // ownBallotMax limits the ballots in our own log, since they may be above those of a peer.
-const ownBallotMax = 2 * peerNumberMax
+const ownBallotMax = 2 * peerSlotOrBallotMax
 
 // slotLookaheadMax limits the slots that a peer can create just by mentioning a number. They must not be further than
 // this above the committed prefix of the column. No leader ever has that many instances in flight.
@@ -89,10 +89,11 @@ const slotLookaheadMax = 1 << 16
 const (
 	truncateInstancesMax = 4096
 	sweepWeightMin       = 512
-	// sweepTicks is the number of ticks in which the whole index is checked, as long as there is something to delete.
-	sweepTicks = 64
-	// sweepPerInsert is the weight that is checked for each unit that the index gains. Under load, ticks are so rare that
-	// a fixed amount per tick would not keep up. A tick divides the work that is due by the same number, so after a burst
-	// of inserts it takes no longer than they did.
-	sweepPerInsert = 4
+	// ticksPerIndexSweep is the number of ticks in which the whole index is checked, as long as there is something to
+	// delete.
+	ticksPerIndexSweep = 64
+	// sweepWeightPerInsert is the weight that is checked for each unit that the index gains. Under load, ticks are so rare
+	// that a fixed amount per tick would not keep up. A tick divides the work that is due by the same number, so after a
+	// burst of inserts it takes no longer than they did.
+	sweepWeightPerInsert = 4
 )

@@ -12,20 +12,21 @@ const cutLinkDelay = 2 * time.Second
 
 // cutLinks contains the voters at either end of a cut link.
 type cutLinks struct {
-	lasting   columnSet // those that have had one for cutLinkDelay
-	seen      columnSet // those that have one now
-	seenSince time.Duration
+	votersWithLastingCut columnSet // those that have had one for cutLinkDelay
+	votersWithCut        columnSet // those that have one now
+	unchangedSince       time.Duration
 }
 
-// reachedBy returns the voters that a voter reaches, which include itself. It is empty if we have no current report.
-func (r *Replica) reachedBy(column int) columnSet {
+// votersReachedBy returns the voters that a voter reaches, which include itself. It is empty if we have no current
+// report.
+func (r *Replica) votersReachedBy(column int) columnSet {
 	switch p := &r.peers[column]; {
 	case column == r.column:
-		return r.unsuspected()
+		return r.unsuspectedVoters()
 	case p.suspected:
 		return 0
 	default:
-		return p.reaches
+		return p.reachedVoters
 	}
 }
 
@@ -33,7 +34,7 @@ func (r *Replica) reachedBy(column int) columnSet {
 func (r *Replica) connectedVoters() (connected columnSet) {
 	var reachers [VotersMax]columnSet
 	for reporter := range r.peers {
-		for column := range r.reachedBy(reporter).columns() {
+		for column := range r.votersReachedBy(reporter).columns() {
 			reachers[column] = reachers[column].with(reporter)
 		}
 	}
@@ -50,16 +51,16 @@ func (r *Replica) updateCutLinks() {
 	var seen columnSet
 	connected := r.connectedVoters()
 	for column := range connected.columns() {
-		if reached := r.reachedBy(column); reached != 0 && !reached.contains(connected) {
+		if reached := r.votersReachedBy(column); reached != 0 && !reached.contains(connected) {
 			seen |= (connected &^ reached).with(column)
 		}
 	}
 	c := &r.cutLinks
-	if seen != c.seen {
-		c.seen, c.seenSince = seen, r.now
+	if seen != c.votersWithCut {
+		c.votersWithCut, c.unchangedSince = seen, r.now
 	}
-	c.lasting &= seen
-	if r.now-c.seenSince >= cutLinkDelay {
-		c.lasting = seen
+	c.votersWithLastingCut &= seen
+	if r.now-c.unchangedSince >= cutLinkDelay {
+		c.votersWithLastingCut = seen
 	}
 }

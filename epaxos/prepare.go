@@ -16,12 +16,12 @@ type Draft struct {
 // the Effects of the requests, in a copy. It may call OpenCommands and HasForwarded, and no other method.
 func (r *Replica) SetPrepare(prepare func(Draft) *Command) { r.prepare = prepare }
 
-// prepared returns the command that the next instance proposes for a group.
-func (r *Replica) prepared(g *commandGroup, command *Command, proposals []ProposalID) *Command {
+// prepareCommand returns the command that the next instance proposes for a group.
+func (r *Replica) prepareCommand(g *commandGroup, command *Command, proposals []ProposalID) *Command {
 	if r.prepare == nil {
 		return command
 	}
-	footprints := emptied(r.scratchFootprints)
+	footprints := clearForReuse(r.scratchFootprints)
 	for _, p := range g.commands {
 		for range p.command.Requests {
 			footprints = append(footprints, p.command.Footprint)
@@ -29,7 +29,7 @@ func (r *Replica) prepared(g *commandGroup, command *Command, proposals []Propos
 	}
 	id := r.members.ID(r.column, r.nextSlot)
 	command = r.prepare(Draft{ID: id, Command: command, Proposals: proposals, Footprints: footprints})
-	r.scratchFootprints = emptied(footprints)
+	r.scratchFootprints = clearForReuse(footprints)
 	return command
 }
 

@@ -32,12 +32,12 @@ func (s *durationSamples) longest() time.Duration { return slices.Max(s.recent[:
 type probeState struct {
 	roundTrips  durationSamples
 	nextProbeAt time.Duration // when to measure the round trip again
-	waitTime    time.Duration // how long we have needed the peer since its last message
-	silent      bool          // whether the peer is suspected because waitTime has exceeded the timeout
+	silenceTime time.Duration // how long we have needed the peer since its last message
+	hasTimedOut bool          // whether the peer is suspected because silenceTime has exceeded the timeout
 	repliedAt   time.Duration // when the last reply to an unordered probe arrived
 
-	nextOrderedAt time.Duration // when to send the next ordered probe
-	drainedUpTo   time.Duration // requests from before this time, and their replies, have arrived or are lost
+	nextOrderedProbeAt time.Duration // when to send the next ordered probe
+	drainedUpTo        time.Duration // requests from before this time, and their replies, have arrived or are lost
 }
 
 // isDrained reports whether nothing from sentAt or earlier is still in transit to a peer. It also covers the other
@@ -71,26 +71,26 @@ func (r *Replica) probePeers() {
 	for column := range r.peers {
 		p := &r.peers[column].probes
 		if column == r.column || idle {
-			p.waitTime = 0
+			p.silenceTime = 0
 			continue
 		}
-		before := p.waitTime
-		p.waitTime += elapsed
+		before := p.silenceTime
+		p.silenceTime += elapsed
 		if !needed.has(column) {
-			p.waitTime = 0
+			p.silenceTime = 0
 		}
-		if r.now >= p.nextProbeAt || before < probeAfter && p.waitTime >= probeAfter {
+		if r.now >= p.nextProbeAt || before < probeAfter && p.silenceTime >= probeAfter {
 			p.nextProbeAt = r.now + r.timing.Resend
 			r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now})
 		}
-		if r.now >= p.nextOrderedAt {
-			p.nextOrderedAt = r.now + r.timing.Resend/2
+		if r.now >= p.nextOrderedProbeAt {
+			p.nextOrderedProbeAt = r.now + r.timing.Resend/2
 			r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now, Ordered: true})
 		}
 		// A late reply increases the longest round trip, and thus this timeout. So a peer that is only slow is not suspected
 		// again and again.
-		if p.roundTrips.count > 0 && p.waitTime >= r.timing.Silence+p.roundTrips.longest() {
-			p.silent = true
+		if p.roundTrips.count > 0 && p.silenceTime >= r.timing.Silence+p.roundTrips.longest() {
+			p.hasTimedOut = true
 			r.updateSuspicion(column)
 		}
 	}
@@ -99,7 +99,7 @@ func (r *Replica) probePeers() {
 // neededPeers returns the columns that this replica is waiting for: the leaders of undecided instances, the homes of
 // forwarded requests, and all columns if it needs a quorum itself.
 func (r *Replica) neededPeers() columnSet {
-	quorum := r.highestSlots[r.column] > r.decidedPrefix[r.column] || len(r.reads.open) > 0
+	quorum := r.highestSlots[r.column] > r.decidedPrefix[r.column] || len(r.reads.pendingBatches) > 0
 	var needed columnSet
 	for column := range r.peers {
 		if quorum || r.highestSlots[column] > r.decidedPrefix[column] {
@@ -124,7 +124,7 @@ func (r *Replica) endsSilence(m Message) bool {
 // resetSilence records that a message from a peer has arrived, which ends a suspicion that was due to its silence.
 func (r *Replica) resetSilence(column int) {
 	p := &r.peers[column].probes
-	p.waitTime, p.silent = 0, false
+	p.silenceTime, p.hasTimedOut = 0, false
 	r.updateSuspicion(column)
 }
 

@@ -13,34 +13,41 @@ import (
 //
 // Invariants: dropped <= truncated <= stable <= E of every replica. None of them decreases.
 type watermarks struct {
-	stable      Dependencies // S: executed and saved by all voters (their lowest E), as far as we know
-	truncated   Dependencies // G: the lowest S of all voters, as far as we know
-	dropped     Dependencies // deleted from the table; reaches truncated after some ticks
-	sweepFloor  Dependencies // the floor when the current or last pass through the index began
-	sweeping    bool         // whether a pass through the index is in progress
-	sweepDue    int          // the work that recent inserts require, see sweepPerInsert
-	indexWeight int          // after the last tick
+	stable           Dependencies // S: executed and saved by all voters (their lowest E), as far as we know
+	truncated        Dependencies // G: the lowest S of all voters, as far as we know
+	deletedFromTable Dependencies // deleted from the table; reaches truncated after some ticks
+	sweepFloor       Dependencies // the floor when the current or last pass through the index began
+	sweeping         bool         // whether a pass through the index is in progress
+	sweepWeightDue   int          // the work that recent inserts require, see sweepWeightPerInsert
+	indexWeight      int          // after the last tick
 }
 
 func newWatermarks(n int) watermarks {
 	return watermarks{
 		stable: make(Dependencies, n), truncated: make(Dependencies, n),
-		dropped: make(Dependencies, n), sweepFloor: make(Dependencies, n),
+		deletedFromTable: make(Dependencies, n), sweepFloor: make(Dependencies, n),
 	}
 }
 
 // RestoreTruncated tells the replica which records were deleted before the restart. It must be called before Restore.
 // Every voter has executed these instances.
 func (r *Replica) RestoreTruncated(floor Dependencies) error {
-	if !r.validVector(floor) {
+	if !r.hasAllColumns(floor) {
 		return fmt.Errorf("saved truncation vector %v does not fit %d voters", floor, r.members.N())
 	}
-	if slices.Max(floor) > peerNumberMax {
+	if slices.Max(floor) > peerSlotOrBallotMax {
 		return fmt.Errorf("saved truncation vector %v has an impossible slot", floor)
 	}
 	w := &r.watermarks
 	for _, vector := range []Dependencies{
-		w.stable, w.truncated, w.dropped, w.sweepFloor, r.highestSlots, r.decidedPrefix, r.executedDurably, r.appliedPrefix,
+		w.stable,
+		w.truncated,
+		w.deletedFromTable,
+		w.sweepFloor,
+		r.highestSlots,
+		r.decidedPrefix,
+		r.executedDurably,
+		r.appliedPrefix,
 	} {
 		vector.Raise(floor)
 	}
@@ -85,16 +92,16 @@ func (r *Replica) raiseWatermarks() {
 func (r *Replica) truncate() {
 	w := &r.watermarks
 	left := truncateInstancesMax
-	for column := range w.dropped {
-		for ; w.dropped[column] < w.truncated[column] && left > 0; left-- {
-			slot := w.dropped[column] + 1
+	for column := range w.deletedFromTable {
+		for ; w.deletedFromTable[column] < w.truncated[column] && left > 0; left-- {
+			slot := w.deletedFromTable[column] + 1
 			in := r.instances.at(column, slot)
 			if in == nil || in.phase != Committed {
 				panic(fmt.Sprintf("invariant: %v is truncated, but not committed", r.members.ID(column, slot)))
 			}
-			r.retainedBytes -= instanceBytes + in.command.retainedBytes()
+			r.retainedBytes -= instanceOverheadBytes + in.command.retainedBytes()
 			r.instances.drop(column, slot)
-			w.dropped[column] = slot
+			w.deletedFromTable[column] = slot
 			r.stats.Truncated++
 		}
 	}
@@ -103,25 +110,25 @@ func (r *Replica) truncate() {
 		copy(w.sweepFloor, w.truncated)
 	}
 	weight := r.index.Weight()
-	w.sweepDue += sweepPerInsert * (weight - w.indexWeight)
-	part := w.sweepDue / sweepPerInsert
-	w.sweepDue -= part
+	w.sweepWeightDue += sweepWeightPerInsert * (weight - w.indexWeight)
+	part := w.sweepWeightDue / sweepWeightPerInsert
+	w.sweepWeightDue -= part
 	if w.sweeping {
-		w.sweeping = !r.index.Truncate(w.truncated, sweepWeightMin+max(weight/sweepTicks, part))
+		w.sweeping = !r.index.Truncate(w.truncated, sweepWeightMin+max(weight/ticksPerIndexSweep, part))
 	}
 	w.indexWeight = r.index.Weight()
 }
 
 // truncationDone reports whether there is nothing left to delete.
 func (w *watermarks) truncationDone() bool {
-	return !w.sweeping && w.sweepFloor.Equal(w.truncated) && w.dropped.Equal(w.truncated)
+	return !w.sweeping && w.sweepFloor.Equal(w.truncated) && w.deletedFromTable.Equal(w.truncated)
 }
 
 // isTruncated reports whether this replica has deleted the instance. This implies that every voter has executed it.
 func (r *Replica) isTruncated(id InstanceID) bool {
 	column, votes := r.members.Column(id.Replica)
 	isOfThisEpoch := votes && id.Epoch == r.members.Epoch && id.Slot != 0
-	return isOfThisEpoch && r.dropped.Covers(column, id.Slot)
+	return isOfThisEpoch && r.deletedFromTable.Covers(column, id.Slot)
 }
 
 // isStable reports whether all voters have executed an instance of this epoch.
@@ -155,7 +162,7 @@ func (r *Replica) onTruncated(from int, m Truncated) bool {
 	}
 	known := r.truncatedBy.has(from)
 	r.truncatedBy = r.truncatedBy.with(from)
-	if r.unsuspected()&^r.truncatedBy.with(r.column) != 0 {
+	if r.unsuspectedVoters()&^r.truncatedBy.with(r.column) != 0 {
 		if !known {
 			r.broadcast(r.truncatedBy, Fetch{IDs: []InstanceID{m.ID}})
 		}
@@ -211,9 +218,9 @@ func (r *Replica) Stable() Dependencies { return r.stable }
 
 // The approximate memory of an instance, a request, and an access with its entry in the conflict index.
 const (
-	instanceBytes = 400
-	requestBytes  = 130
-	accessBytes   = 250
+	instanceOverheadBytes = 400
+	requestOverheadBytes  = 130
+	accessOverheadBytes   = 250
 )
 
 // retainedBytes estimates the memory of a command, which may be nil.
@@ -221,7 +228,8 @@ func (c *Command) retainedBytes() int {
 	if c == nil {
 		return 0
 	}
-	return c.Size()*9/8 + len(c.Requests)*requestBytes + len(c.Footprint)*accessBytes // the allocator rounds up
+	// We add an eighth, because the allocator rounds up.
+	return c.Size()*9/8 + len(c.Requests)*requestOverheadBytes + len(c.Footprint)*accessOverheadBytes
 }
 
 // RetainedBytes estimates the memory of the instances that have not been truncated. It grows while a voter is behind.

@@ -183,7 +183,7 @@ func TestK3TruncatesWhatAllHaveExecuted(t *testing.T) {
 	c.wantTruncated(0, 100, 100, 0)
 }
 
-// The index must delete keys as fast as they are inserted. Otherwise, it would hold those of sweepTicks ticks, which
+// The index must delete keys as fast as they are inserted. Otherwise, it would hold those of ticksPerIndexSweep ticks, which
 // take seconds under load.
 func TestK3IndexTruncationKeepsUp(t *testing.T) {
 	const keys = 2000

@@ -7,7 +7,7 @@ import "github.com/epaxos/epaxos/internal/wire"
 
 const (
 	// RequestBytesMax limits the sum of the keys and values that one request reads and writes, and of its result.
-	RequestBytesMax = wire.BudgetMax
+	RequestBytesMax = wire.BudgetBytesMax
 	// KeyBytesMax limits a key that a request writes.
 	KeyBytesMax = 16 << 10
 	// ValueBytesMax limits a value that a request writes, and its result.

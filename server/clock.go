@@ -32,12 +32,12 @@ func (l *loop) publishAgreedTime(now time.Duration) {
 	if t, ok := l.node.AgreedTime(now); ok {
 		offset = t - now
 	}
-	l.published.agreedOffset.Store(int64(offset))
+	l.published.agreedTimeOffset.Store(int64(offset))
 }
 
 // agreedTime returns the time of day by the clocks of a majority of the voters (rule E6). Any goroutine may call it.
 func (s *Server) agreedTime() (t time.Time, ok bool) {
-	offset := s.published.agreedOffset.Load()
+	offset := s.published.agreedTimeOffset.Load()
 	if offset == 0 {
 		return time.Time{}, false
 	}

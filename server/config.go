@@ -152,12 +152,12 @@ func (c *Config) nodeSettings() replica.Config {
 		Transfer:     replica.TransferConfig{BytesPerSecond: c.TransferRate},
 		Expiry:       ttl.Config{MemoryBytes: memory.timerBytes},
 		Watches:      replica.WatchConfig{RecentBytes: memory.recentBytes, PollsMax: c.Watches},
-		RetainBytes:  memory.retainBytes,
-		Snapshots:    snapshots.Config{VersionBytesMax: memory.versionBytes, HashKey: newSecretHash()},
-		SessionsMax:  memory.sessionBytes / sessions.BytesEach,
+		RetainBytes:  memory.retainedCommandBytes,
+		Snapshots:    snapshots.Config{VersionBytesMax: memory.oldKeyVersionBytes, HashKey: newSecretHash()},
+		SessionsMax:  memory.sessionBytes / sessions.BytesPerSession,
 		ReserveBytes: cmp.Or(c.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 
-		IsolationTimeout: isolationFactor * c.Timing.Suspect,
+		IsolationTimeout: isolatedAfterFactor * c.Timing.Suspect,
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 // or other commands it has waited for. The commands of other users are described, too, so a viewer only sees the keys
 // that it may read itself.
 
-// viewer is the user for whom we describe commands.
-type viewer struct {
+// viewingUser is the user for whom we describe commands.
+type viewingUser struct {
 	node    *replica.Node
 	user    string
 	isAdmin bool // whether the viewer also sees which users and clients have sent the commands
@@ -33,7 +33,7 @@ const (
 )
 
 // visibleKeys returns the first keys in a footprint that the viewer may read, and the number of the others.
-func (v *viewer) visibleKeys(footprint epaxos.Footprint) (shown []string, more int) {
+func (v *viewingUser) visibleKeys(footprint epaxos.Footprint) (shown []string, more int) {
 	shown = []string{}
 	for i := range footprint {
 		a := &footprint[i]
@@ -108,7 +108,7 @@ func shortenKey(key string) string {
 var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epaxos.LimitInFlight: "limits.in_flight"}
 
 // describeRequest describes a write in flight that a client has sent to this replica.
-func (l *loop) describeRequest(now time.Duration, req *request, v *viewer) api.CommandInfo {
+func (l *loop) describeRequest(now time.Duration, req *request, v *viewingUser) api.CommandInfo {
 	p := &req.progress
 	if p.proposedAt == 0 {
 		one := api.CommandInfo{Requests: 1, Phase: api.PhaseQueue, Limit: limitNames[l.node.DelayedBy(req.Proposal)]}
@@ -129,7 +129,7 @@ func (l *loop) describeRequest(now time.Duration, req *request, v *viewer) api.C
 
 // addLeaderDetails adds what only the leader of a command knows. ends contains when it arrived and when each phase
 // ended.
-func (l *loop) addLeaderDetails(one *api.CommandInfo, req *request, v *viewer, ends ...time.Duration) {
+func (l *loop) addLeaderDetails(one *api.CommandInfo, req *request, v *viewingUser, ends ...time.Duration) {
 	last := len(ends) - 1
 	one.Leader = l.id
 	one.Keys, one.MoreKeys = v.visibleKeys(req.Footprint)
@@ -147,8 +147,8 @@ func (l *loop) addLeaderDetails(one *api.CommandInfo, req *request, v *viewer, e
 	for i := range last {
 		one.Phases[api.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
 	}
-	if req.progress.delayedBy != 0 {
-		one.Limit = limitNames[req.progress.delayedBy]
+	if req.progress.delayingLimit != 0 {
+		one.Limit = limitNames[req.progress.delayingLimit]
 	}
 }
 
@@ -157,7 +157,7 @@ func (l *loop) addTiming(one *api.CommandInfo, from, to time.Duration) {
 }
 
 // describeInstance describes a command that is not executed.
-func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewer) api.CommandInfo {
+func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewingUser) api.CommandInfo {
 	one := api.CommandInfo{
 		ID: p.ID.String(), Leader: p.ID.Replica, Phase: api.PhaseVotes,
 		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes, AwaitedReader: p.AwaitedReader,
@@ -177,7 +177,7 @@ func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewe
 
 // describeFinished describes a write of a client after its response.
 func (l *loop) describeFinished(req *request, a *replica.Answer, ends []time.Duration) api.CommandInfo {
-	everything := &viewer{node: l.node, isAdmin: true}
+	everything := &viewingUser{node: l.node, isAdmin: true}
 	one := api.CommandInfo{
 		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
 		AwaitedReader: a.Led.AwaitedReader, ReaderWaitMicros: a.Led.ReaderWait.Microseconds(),
@@ -194,7 +194,7 @@ func (l *loop) describeFinished(req *request, a *replica.Answer, ends []time.Dur
 }
 
 // addDependencyWaits adds the dependencies that have delayed a command.
-func (l *loop) addDependencyWaits(one *api.CommandInfo, d *graph.Delay, v *viewer) {
+func (l *loop) addDependencyWaits(one *api.CommandInfo, d *graph.Delay, v *viewingUser) {
 	if d == nil {
 		return
 	}

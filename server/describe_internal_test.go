@@ -12,7 +12,7 @@ import (
 func TestWorkOfTheClusterIsNotDescribedAsAWrite(t *testing.T) {
 	describe := func(user string, control wire.Control) (string, []string) {
 		request := epaxos.Request{User: user, Payload: wire.AppendControl(nil, &control)}
-		keys, _ := (&viewer{isAdmin: true}).visibleKeys(control.Footprint())
+		keys, _ := (&viewingUser{isAdmin: true}).visibleKeys(control.Footprint())
 		return taskOf(&request, control.Footprint()), keys
 	}
 	snapshot := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}

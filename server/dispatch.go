@@ -19,7 +19,7 @@ func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {
 			keys, bytes := l.node.LeaseSize(req.Session)
 			req.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&req.Request.Request), KeyBytes: bytes}.Cost()
 		}
-		l.requests.open[req.Proposal] = req
+		l.requests.byID[req.Proposal] = req
 		l.queue.Push(&req.ticket, req)
 	}
 	if l.queue.Len() == 0 {
@@ -59,9 +59,9 @@ func (l *loop) start(now time.Duration, req *request) {
 		}
 	case l.publishedMembers.members.Format < wire.FormatMin:
 		err = errRaisingFormat
-	case req.ticket.Lane == admission.Quorum && l.node.Contended(&req.Request):
+	case req.ticket.Lane == admission.LaneQuorum && l.node.Contended(&req.Request):
 		req.ticket.Release()
-		req.ticket.Lane = admission.Contended
+		req.ticket.Lane = admission.LaneContended
 		l.queue.Push(&req.ticket, req)
 	case !l.node.Forbids(&req.Request.Request, req.Footprint):
 		err = l.node.Propose(now, req.Request)

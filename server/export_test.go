@@ -14,7 +14,7 @@ func (s *Server) Proposer() gateway.Proposer { return proposer{s} }
 // ThrottleCount returns the value of epaxos_user_throttles_total.
 func (s *Server) ThrottleCount() float64 {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(s.instruments.throttles)
+	registry.MustRegister(s.instruments.throttleCount)
 	families, _ := registry.Gather()
 	return families[0].GetMetric()[0].GetCounter().GetValue()
 }

@@ -68,8 +68,8 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	if err != nil {
 		return FormResult{}, fmt.Errorf("form a cluster: %w", err)
 	}
-	o.Progress = serialized(o.Progress)
-	auto := forming.Auto
+	o.Progress = serializeReports(o.Progress)
+	auto := forming.AutoFaultTolerance
 	command := forming.Command{
 		Goal: forming.Goal{
 			F: *cmp.Or(o.F, &auto), E: *cmp.Or(o.E, &auto), Now: time.Now,
@@ -89,7 +89,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 			return FormResult{}, err
 		}
 		defer file.Close()
-		if file.OtherMachine {
+		if file.HasNonKVValues {
 			command.Progress("the backup is not of the key-value machine: the replicas need the one that has written it")
 		}
 		command.BackupFile, result.Users = file.Path, users
@@ -109,8 +109,8 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 	return result, nil
 }
 
-// serialized returns a function that calls report, which may be nil, from one goroutine at a time.
-func serialized(report func(string)) func(string) {
+// serializeReports returns a function that calls report, which may be nil, from one goroutine at a time.
+func serializeReports(report func(string)) func(string) {
 	var mu sync.Mutex
 	return func(text string) {
 		mu.Lock()

@@ -17,7 +17,7 @@ const (
 	smallCommandBytesMax = 32 << 10
 	// sharedMessageBytesMax is the size of the largest message that shares a frame with others. Such a message is too
 	// short to contain a wire.Span that is worth compressing.
-	sharedMessageBytesMax = wire.SpanBytesMin
+	sharedMessageBytesMax = wire.CompressBytesMin
 	// sharedFrameBytesMax keeps shared frames short, so that the receiver can vote while the rest is under way.
 	sharedFrameBytesMax = transport.BarrierBytesMax
 	// encodeBufferBytesMax is the largest buffer that is kept after a turn.

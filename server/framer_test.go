@@ -102,7 +102,7 @@ func TestFramesAreShortAndPrecedeBarriers(t *testing.T) {
 }
 
 func TestEachPayloadAndValueHasItsOwnSpan(t *testing.T) {
-	a, b := strings.Repeat("a", wire.SpanBytesMin), strings.Repeat("b", 70_000)
+	a, b := strings.Repeat("a", wire.CompressBytesMin), strings.Repeat("b", 70_000)
 	requests := []epaxos.Request{{Payload: []byte(a)}, {Payload: []byte(a[1:])}, {Payload: []byte(b)}}
 	writes := []epaxos.StateWrite{{Key: []byte(a), Value: []byte(b)}, {Value: []byte(a)}}
 	var f framer

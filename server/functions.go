@@ -30,21 +30,21 @@ type functionRunner struct {
 	wake func()
 
 	// Only the event loop uses these.
-	worker *functionWorker // nil until it is needed, and after the loop has left it behind
-	wait   *time.Timer
+	worker    *functionWorker // nil until it is needed, and after the loop has left it behind
+	waitTimer *time.Timer
 	// afterWait is called when the loop has waited for a function, whose caller must pay for that. It may be nil.
 	afterWait func()
 
-	mu       sync.Mutex
-	troubles map[string]*functionTroubles // by the ID of the command
-	anyHangs atomic.Bool                  // whether a function has ever been overdue
+	mu              sync.Mutex
+	faultsByCommand map[string]*functionFaults // by the ID of the command
+	hasEverHung     atomic.Bool                // whether a function has ever been overdue
 }
 
-// functionTroubles is what has gone wrong with one command at this replica.
-type functionTroubles struct {
-	failures uint64
-	failedAt time.Time
-	hanging  int
+// functionFaults is what has gone wrong with one command at this replica.
+type functionFaults struct {
+	failureCount uint64
+	failedAt     time.Time
+	hangingCount int
 }
 
 // functionWorker is a goroutine that runs one function after another.
@@ -54,7 +54,12 @@ type functionWorker struct {
 }
 
 func newFunctionRunner(log *slog.Logger, wake func()) *functionRunner {
-	return &functionRunner{log: log, wake: wake, wait: time.NewTimer(0), troubles: map[string]*functionTroubles{}}
+	return &functionRunner{
+		log:             log,
+		wake:            wake,
+		waitTimer:       time.NewTimer(0),
+		faultsByCommand: map[string]*functionFaults{},
+	}
 }
 
 func startFunctionWorker() *functionWorker {
@@ -85,8 +90,8 @@ func (r *functionRunner) Run(command string, function func()) calls.Running {
 		r.worker = startFunctionWorker()
 	}
 	w := r.worker
-	r.wait.Reset(calls.WaitMax)
-	defer r.wait.Stop()
+	r.waitTimer.Reset(calls.EventLoopWaitMax)
+	defer r.waitTimer.Stop()
 	if r.afterWait != nil {
 		defer r.afterWait()
 	}
@@ -97,7 +102,7 @@ func (r *functionRunner) Run(command string, function func()) calls.Running {
 			r.worker = nil
 		}
 		return nil
-	case <-r.wait.C:
+	case <-r.waitTimer.C:
 	}
 	r.stop()
 	slow := &slowFunction{runner: r, command: command}
@@ -144,7 +149,7 @@ func (f *slowFunction) GiveUp() {
 	f.runner.noteHanging(f.command, 1)
 	go func() {
 		f.runner.log.Error("the function of a command does not end, so its call fails", "command",
-			wire.CommandName(f.command), "after", calls.TimeMax, "stack", stacksWith("server.runFunction("))
+			wire.CommandName(f.command), "after", calls.RunTimeMax, "stack", stacksWith("server.runFunction("))
 	}()
 }
 
@@ -171,7 +176,7 @@ func (r *functionRunner) read(
 	select {
 	case <-w.ended:
 		return result, err
-	case <-time.After(calls.TimeMax):
+	case <-time.After(calls.RunTimeMax):
 	}
 	slow := &slowFunction{runner: r, command: req.Command}
 	slow.GiveUp()
@@ -192,48 +197,48 @@ func stacksWith(frame string) string {
 	return fmt.Sprintf("%.*s", bytesMax, bytes.Join(stacks, []byte("\n\n")))
 }
 
-func (r *functionRunner) update(command string, change func(*functionTroubles)) {
+func (r *functionRunner) update(command string, change func(*functionFaults)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.troubles[command] == nil {
-		r.troubles[command] = &functionTroubles{}
+	if r.faultsByCommand[command] == nil {
+		r.faultsByCommand[command] = &functionFaults{}
 	}
-	change(r.troubles[command])
+	change(r.faultsByCommand[command])
 }
 
 func (r *functionRunner) noteHanging(command string, change int) {
-	r.anyHangs.Store(true)
-	r.update(command, func(t *functionTroubles) { t.hanging += change })
+	r.hasEverHung.Store(true)
+	r.update(command, func(t *functionFaults) { t.hangingCount += change })
 }
 
 // noteFailure counts a call that has failed for another reason than a commands.Error.
 func (r *functionRunner) noteFailure(command string) {
-	r.update(command, func(t *functionTroubles) { t.failures, t.failedAt = t.failures+1, time.Now() })
+	r.update(command, func(t *functionFaults) { t.failureCount, t.failedAt = t.failureCount+1, time.Now() })
 }
 
-// isStuck reports whether so many functions of a command hang that this replica refuses its calls.
-func (r *functionRunner) isStuck(command string) bool {
-	if !r.anyHangs.Load() {
+// hasTooManyHanging reports whether so many functions of a command hang that this replica refuses its calls.
+func (r *functionRunner) hasTooManyHanging(command string) bool {
+	if !r.hasEverHung.Load() {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := r.troubles[command]
-	return t != nil && t.hanging >= calls.SlowRunsMax
+	t := r.faultsByCommand[command]
+	return t != nil && t.hangingCount >= calls.SlowRunsMax
 }
 
 // addStatus adds the commands that have had troubles, and a warning for each that hangs.
 func (r *functionRunner) addStatus(status *Status) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(r.troubles)) {
-		t := r.troubles[id]
-		one := api.FunctionStatus{Command: wire.CommandName(id), Failures: t.failures, Hanging: t.hanging}
-		if t.failures > 0 {
+	for _, id := range slices.Sorted(maps.Keys(r.faultsByCommand)) {
+		t := r.faultsByCommand[id]
+		one := api.FunctionStatus{Command: wire.CommandName(id), Failures: t.failureCount, Hanging: t.hangingCount}
+		if t.failureCount > 0 {
 			one.FailedMS = time.Since(t.failedAt).Milliseconds()
 		}
 		status.Functions = append(status.Functions, one)
-		if t.hanging > 0 {
+		if t.hangingCount > 0 {
 			status.Warnings = append(status.Warnings, fmt.Sprintf("the function of command %q does not end, and may keep a "+
 				"processor busy: the log has its stack; fix it, and restart the replica", one.Command))
 		}

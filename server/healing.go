@@ -54,7 +54,7 @@ func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) er
 		return err
 	}
 	if view != nil && view.role != replica.Joining {
-		d.Members, d.Silence = &forming.Members{Members: view.members}, s.silence(view)
+		d.Members, d.SilentFor = &forming.Members{Members: view.members}, s.silenceByPeer(view)
 		d.Members.LocalReads = nil // they can be large, and no caller needs them
 		d.Ready = s.isReady()
 		if position := s.published.status.Load().Position(); position.Epoch == uint64(view.members.Epoch) {
@@ -74,7 +74,7 @@ func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) er
 func (s *Server) noteCandidate(rpc *transport.IncomingRPC, c forming.Candidate) error {
 	c.Name, c.IssuedAt = rpc.Caller.Replica, identity.IssuedAt(rpc.Certificate)
 	c.Addr = cmp.Or(c.Addr, rpc.Addr.String())
-	if len(c.Addr) > wire.EndpointMax || config.CheckReachable(c.Addr) != nil {
+	if len(c.Addr) > wire.EndpointBytesMax || config.CheckReachable(c.Addr) != nil {
 		return fmt.Errorf("%.80q is not an address at which others can reach it: correct --advertise", c.Addr)
 	}
 	s.candidates.Add(time.Now(), c, c.TTL(s.config.Timing.Suspect))
@@ -84,8 +84,8 @@ func (s *Server) noteCandidate(rpc *transport.IncomingRPC, c forming.Candidate) 
 	return nil
 }
 
-// silence returns, for each peer, how long this replica has known it without hearing from it.
-func (s *Server) silence(view *publishedMembers) map[epaxos.ReplicaID]time.Duration {
+// silenceByPeer returns, for each peer, how long this replica has known it without hearing from it.
+func (s *Server) silenceByPeer(view *publishedMembers) map[epaxos.ReplicaID]time.Duration {
 	all := map[epaxos.ReplicaID]time.Duration{}
 	for _, p := range view.peers {
 		all[p.id] = s.now() - p.knownSince
@@ -100,8 +100,8 @@ func (s *Server) silence(view *publishedMembers) map[epaxos.ReplicaID]time.Durat
 func (s *Server) healer() *forming.Healer {
 	view := s.published.members.Load()
 	return &forming.Healer{
-		Members: view.members, Silence: s.silence(view), Candidates: s.candidates.List(time.Now(), &view.members),
-		Suspect: s.config.Timing.Suspect, AutoReplace: s.config.AutoReplace,
+		Members: view.members, SilentFor: s.silenceByPeer(view), Candidates: s.candidates.List(time.Now(), &view.members),
+		SuspectAfter: s.config.Timing.Suspect, AutoReplace: s.config.AutoReplace,
 	}
 }
 
@@ -145,7 +145,11 @@ func (s *Server) surveyMembers(ctx context.Context) forming.Survey {
 		}
 	}
 	survey := forming.RPCSender(s.host.SendRPC).SendToAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe}).Survey
-	survey[self.Addr] = &forming.Description{Incarnation: self.Incarnation, Silence: s.silence(view), Ready: s.isReady()}
+	survey[self.Addr] = &forming.Description{
+		Incarnation: self.Incarnation,
+		SilentFor:   s.silenceByPeer(view),
+		Ready:       s.isReady(),
+	}
 	return survey
 }
 

@@ -29,14 +29,14 @@ func (s *Server) enqueuePoll(req *request, r *gateway.Request) error {
 	if err := r.Reserve(pollMemoryFactor * len(r.Payload)); err != nil {
 		return err
 	}
-	req.kind, req.ticket = kindPoll, smallTicket(r.User, admission.Local)
+	req.kind, req.ticket = kindPoll, smallTicket(r.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
 	return nil
 }
 
 // startFileRead runs replica.Answer.Read as a long read, and then responds.
 func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wire.ClientResponse) {
-	one := &longRead{req: req, admin: l.published.isAdmin(req.ticket.User)}
+	one := &longRead{req: req, isAdmin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
 		began, err := time.Now(), errClientNotReading
 		if !req.hasLostClient() { // the deadline of a poll only limits its wait
@@ -60,7 +60,7 @@ const journalSpanMin = time.Hour
 // addJournal adds the journal's files to a status.
 func (l *loop) addJournal(status *Status) {
 	u := l.store.JournalUsage()
-	status.JournalDiskBytes, status.JournalGaps = uint64(u.Bytes), u.Failures+l.published.journalDamage.Load()
+	status.JournalDiskBytes, status.JournalGaps = uint64(u.Bytes), u.Failures+l.published.damagedJournalReads.Load()
 	if !u.Oldest.IsZero() {
 		status.JournalAgeMS = max(time.Since(u.Oldest).Milliseconds(), 0)
 	}
@@ -69,6 +69,6 @@ func (l *loop) addJournal(status *Status) {
 
 // noteJournalDamage implements replica.JournalConfig.OnDamage.
 func (s *Server) noteJournalDamage(err error) {
-	s.published.journalDamage.Add(1)
+	s.published.damagedJournalReads.Add(1)
 	s.log.Warn("a file of the journal cannot be read, so watches and history have a gap here", "error", err)
 }

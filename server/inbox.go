@@ -33,23 +33,23 @@ type inbox struct {
 	clock         *clock
 	lastRequestID atomic.Uint64
 
-	mu      sync.Mutex
-	notFull *sync.Cond // signalled when bytes decreases
-	waiting inputs
-	closed  bool
-	ended   chan struct{} // closed with the inbox
-	signal  chan struct{} // holds a token while there are inputs
+	mu            sync.Mutex
+	notFull       *sync.Cond // signalled when bytes decreases
+	waitingInputs inputs
+	closed        bool
+	ended         chan struct{} // closed with the inbox
+	wakeup        chan struct{} // holds a token while there are inputs
 }
 
 func newInbox(c *clock) *inbox {
-	b := &inbox{clock: c, signal: make(chan struct{}, 1), ended: make(chan struct{})}
+	b := &inbox{clock: c, wakeup: make(chan struct{}, 1), ended: make(chan struct{})}
 	b.notFull = sync.NewCond(&b.mu)
 	return b
 }
 
 func (in *inbox) wake() {
 	select {
-	case in.signal <- struct{}{}:
+	case in.wakeup <- struct{}{}:
 	default:
 	}
 }
@@ -57,15 +57,15 @@ func (in *inbox) wake() {
 // addFrame adds a frame. It blocks while the inbox is full. If the replica has stopped, the frame is dropped.
 func (in *inbox) addFrame(f frame) {
 	in.mu.Lock()
-	for in.waiting.bytes >= inboxBytesMax && !in.closed {
+	for in.waitingInputs.bytes >= inboxBytesMax && !in.closed {
 		in.notFull.Wait()
 	}
 	if in.closed {
 		in.mu.Unlock()
 		return
 	}
-	in.waiting.frames = append(in.waiting.frames, f)
-	in.waiting.bytes += f.bytes
+	in.waitingInputs.frames = append(in.waitingInputs.frames, f)
+	in.waitingInputs.bytes += f.bytes
 	in.mu.Unlock()
 	in.wake()
 }
@@ -77,7 +77,7 @@ func (in *inbox) addRequest(req *request) bool {
 	if in.closed {
 		return false
 	}
-	in.waiting.requests = append(in.waiting.requests, req)
+	in.waitingInputs.requests = append(in.waitingInputs.requests, req)
 	in.wake()
 	return true
 }
@@ -91,7 +91,7 @@ func (in *inbox) runOnLoop(f func(*loop)) bool {
 		in.mu.Unlock()
 		return false
 	}
-	in.waiting.funcs = append(in.waiting.funcs, func(l *loop) { f(l); close(done) })
+	in.waitingInputs.funcs = append(in.waitingInputs.funcs, func(l *loop) { f(l); close(done) })
 	in.mu.Unlock()
 	in.wake()
 	select {
@@ -113,8 +113,8 @@ func (in *inbox) take(reuse inputs) inputs {
 	clear(reuse.requests)
 	clear(reuse.funcs)
 	in.mu.Lock()
-	taken := in.waiting
-	in.waiting = inputs{frames: reuse.frames[:0], requests: reuse.requests[:0], funcs: reuse.funcs[:0]}
+	taken := in.waitingInputs
+	in.waitingInputs = inputs{frames: reuse.frames[:0], requests: reuse.requests[:0], funcs: reuse.funcs[:0]}
 	in.mu.Unlock()
 	in.notFull.Broadcast()
 	return taken

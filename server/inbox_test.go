@@ -27,7 +27,7 @@ func TestFullInbox(t *testing.T) {
 		for arrived := 0; arrived < peers*frames/2; arrived += len(taken.frames) {
 			synctest.Wait()
 			select {
-			case <-b.signal:
+			case <-b.wakeup:
 			default:
 				t.Fatalf("violation of progress: %d peers wait after %d frames", waiting.Load(), arrived)
 			}

@@ -19,11 +19,11 @@ type instruments struct {
 	phases          phaseHistograms
 	failures        *prometheus.CounterVec
 	users           userCounters
-	calls           *prometheus.HistogramVec
-	throttles       prometheus.Counter
+	callDurations   *prometheus.HistogramVec
+	throttleCount   prometheus.Counter
 	allowance       prometheus.Gauge
 	pressure        *prometheus.GaugeVec
-	pressureByCause []prometheus.Gauge // without admission.None
+	pressureByCause []prometheus.Gauge // without admission.NoPressure
 }
 
 func newInstruments() instruments {
@@ -35,12 +35,12 @@ func newInstruments() instruments {
 			Help: "Requests of clients that returned an error, by code.",
 		}, []string{"code"}),
 		users: newUserCounters(),
-		calls: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		callDurations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "epaxos_call_duration_seconds",
 			Help:    "Time from the arrival of a call of an application's command until its response.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
 		}, []string{"command"}),
-		throttles: prometheus.NewCounter(prometheus.CounterOpts{
+		throttleCount: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "epaxos_user_throttles_total",
 			Help: "Grows by one for each user and minute in which the user was slowed down. The log names the user.",
 		}),
@@ -54,7 +54,7 @@ func newInstruments() instruments {
 			Help: "Whether users are slowed down because of this cause at any voter.",
 		}, []string{"cause"}),
 	}
-	for cause := admission.None + 1; cause < admission.CauseCount; cause++ {
+	for cause := admission.NoPressure + 1; cause < admission.CauseCount; cause++ {
 		i.pressureByCause = append(i.pressureByCause, i.pressure.WithLabelValues(cause.String()))
 	}
 	return i
@@ -62,7 +62,7 @@ func newInstruments() instruments {
 
 func (i *instruments) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		i.latency.vec, i.phases.vec, i.failures, i.throttles, i.allowance, i.pressure, i.calls,
+		i.latency.vec, i.phases.vec, i.failures, i.throttleCount, i.allowance, i.pressure, i.callDurations,
 		i.users.requests, i.users.errors, i.users.conflicts,
 	}
 }

@@ -6,9 +6,9 @@ import "github.com/epaxos/epaxos/internal/wire"
 // waiting for their deadlines. The node does this for the requests that it has. This file does it for the others, such
 // as those that are still in the queue.
 
-// isolationFactor is the multiple of Timing.Suspect after which a replica without a quorum is isolated (rule L16). With
-// the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
-const isolationFactor = 5
+// isolatedAfterFactor is the multiple of Timing.Suspect after which a replica without a quorum is isolated (rule L16).
+// With the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
+const isolatedAfterFactor = 5
 
 // refuseWaiting refuses the requests that a node which is isolated or catching up cannot refuse itself. These are the
 // open commands that only read, and the requests that wait in the queue. The latter would never reach the node: a user
@@ -21,7 +21,7 @@ func (l *loop) refuseWaiting() {
 	for _, req := range l.queue.Remove((*request).needsQuorum) {
 		l.requests.refuse(req.Proposal, refusal)
 	}
-	for id, req := range l.requests.open {
+	for id, req := range l.requests.byID {
 		switch {
 		case req.kind == kindRead && req.needsQuorum(): // it may have become a command
 			l.node.CancelRead(id)

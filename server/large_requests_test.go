@@ -28,7 +28,7 @@ func TestLargestRequests(t *testing.T) {
 	c.Configure = func(config *server.Config) { config.PeerQueueBytes = 1 << 20 } // the minimum
 	c.StartAll()
 	client := c.Dial(ctx)
-	value := bytes.Repeat([]byte("x"), wire.ValueMax)
+	value := bytes.Repeat([]byte("x"), wire.ValueBytesMax)
 	check := func(what string, got []byte, err error) {
 		t.Helper()
 		if err != nil || !bytes.Equal(got, value) {
@@ -75,8 +75,8 @@ func TestKeysOfARequestAreLimited(t *testing.T) {
 	ctx := testContext(t)
 	client := startCluster(t, 1).Dial(ctx)
 	var puts []clients.Op
-	for i := range server.FootprintBytesMax / wire.KeyMax {
-		puts = append(puts, clients.OpPut(fmt.Sprintf("%0*d", wire.KeyMax, i), nil))
+	for i := range server.FootprintBytesMax / wire.KeyBytesMax {
+		puts = append(puts, clients.OpPut(fmt.Sprintf("%0*d", wire.KeyBytesMax, i), nil))
 	}
 	must(client.Txn(ctx).Then(puts...).Commit())(t)
 	_, err := client.Txn(ctx).If(clients.Absent("k")).Then(puts...).Commit()
@@ -109,7 +109,7 @@ func TestRequestOverBudget(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 1)
 	client := c.Dial(ctx)
-	must(client.Put(ctx, "large", make([]byte, wire.ValueMax)))(t)
+	must(client.Put(ctx, "large", make([]byte, wire.ValueBytesMax)))(t)
 	compare := []clients.Compare{clients.CompareValue("large", clients.NotEqual, nil)}
 	for _, op := range []clients.Op{clients.OpAdd("count", 1), clients.OpGet("count")} {
 		must(client.Txn(ctx).If(slices.Repeat(compare, 7)...).Then(op).Commit())(t)

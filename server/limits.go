@@ -24,24 +24,25 @@ const (
 	// FootprintBytesMax limits the keys and the bounds of ranges in the footprint of a request. They cost much more than
 	// values, because each replica compares them with those of all recent commands.
 	FootprintBytesMax = 512 << 10
-	// accessBytes is the memory for one access of a footprint, besides its key.
-	accessBytes = 256
+	// accessOverheadBytes is the memory for one access of a footprint, besides its key.
+	accessOverheadBytes = 256
 )
 
 // The event loop.
 const (
 	// inboxBytesMax limits the frames that wait for a turn. Above it, the transport blocks, which slows down the senders.
 	inboxBytesMax = 16 << 20
-	// duringSaveBytesMax limits the frames that the loop processes during one save, because their records wait in memory.
-	duringSaveBytesMax = inboxBytesMax / 4
-	// duringSaveTimeMax is how long the loop continues during one save. A replica whose disk hangs must fall silent, or
+	// inputDuringSaveBytesMax limits the frames that the loop processes during one save, because their records wait in
+	// memory.
+	inputDuringSaveBytesMax = inboxBytesMax / 4
+	// runDuringSaveTimeMax is how long the loop continues during one save. A replica whose disk hangs must fall silent, or
 	// its answers to reads would keep peers and clients waiting for its votes (rule L11).
-	duringSaveTimeMax = 250 * time.Millisecond
+	runDuringSaveTimeMax = 250 * time.Millisecond
 	// dispatchTimeMax limits the part of a turn that starts or ends requests, so that peers get their votes.
 	dispatchTimeMax = 10 * time.Millisecond
-	// longTurn is the duration of a turn, without its sync, from which restricted users are slowed down. A write waits for
-	// about six turns.
-	longTurn = 30 * time.Millisecond
+	// longTurnMin is the duration of a turn, without its sync, from which restricted users are slowed down. A write waits
+	// for about six turns.
+	longTurnMin = 30 * time.Millisecond
 	// requestExpiryInterval is the time between two checks of all deadlines.
 	requestExpiryInterval = 100 * time.Millisecond
 	// throttleLogInterval is the time between two log messages about the same user.
@@ -53,23 +54,23 @@ const (
 	runningLongReadsMax = 8       // further ones wait
 	longReadsMax        = 1 << 10 // that run or wait; each of them pins a state
 	// pinnedDiskBytesMax is how much may be saved while a read waits and runs. Its state keeps all of that on the disk.
-	pinnedDiskBytesMax = snapshots.DefaultBytes
-	// narrowedBytesMax limits the unsaved writes that are copied for one read.
-	narrowedBytesMax = 1 << 20
+	pinnedDiskBytesMax = snapshots.DefaultSavedBytesMax
+	// copiedWritesBytesMax limits the unsaved writes that are copied for one read.
+	copiedWritesBytesMax = 1 << 20
 )
 
 // memoryLimits divides Config.MemoryBytes. All fields are bytes.
 type memoryLimits struct {
-	retainBytes     int // commands that some voter has not executed (rule M16)
-	requestBytes    int // once each for open requests and for watches
-	responseBytes   int // once each for unread responses and for the states of long reads
-	timerBytes      int // keys with a TTL
-	sessionBytes    int // once each for sessions and for leases
-	recentBytes     int // recent changes, which watches read
-	versionBytes    int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
-	connectionBytes int // connections of clients
-	windowBytes     int // the growth of their receive windows
-	handshakeBytes  int // only huge certificates get near it
+	retainedCommandBytes int // commands that some voter has not executed (rule M16)
+	requestBytes         int // once each for open requests and for watches
+	responseBytes        int // once each for unread responses and for the states of long reads
+	timerBytes           int // keys with a TTL
+	sessionBytes         int // once each for sessions and for leases
+	recentBytes          int // recent changes, which watches read
+	oldKeyVersionBytes   int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
+	connectionBytes      int // connections of clients
+	windowBytes          int // the growth of their receive windows
+	handshakeBytes       int // only huge certificates get near it
 }
 
 // heapLimit returns how much of the memory may be in use. The limits add up to less. The last third is for Badger, the
@@ -77,8 +78,8 @@ type memoryLimits struct {
 func heapLimit(memoryBytes int64) int64 { return memoryBytes / 3 * 2 }
 
 func (m memoryLimits) sum() int {
-	return m.retainBytes + 2*m.requestBytes + 2*m.responseBytes + m.timerBytes + 2*m.sessionBytes + m.recentBytes +
-		m.versionBytes + m.connectionBytes + m.windowBytes + m.handshakeBytes
+	return m.retainedCommandBytes + 2*m.requestBytes + 2*m.responseBytes + m.timerBytes + 2*m.sessionBytes +
+		m.recentBytes + m.oldKeyVersionBytes + m.connectionBytes + m.windowBytes + m.handshakeBytes
 }
 
 // memoryLimits returns parts that add up to 39/64 of the memory from 256 MiB on, and to less when they reach their
@@ -90,20 +91,20 @@ func (c *Config) memoryLimits() memoryLimits {
 		}
 		return min(max(int(min(c.MemoryBytes/divisor, math.MaxInt)), floor), limit)
 	}
-	versionBytesMax := snapshots.DefaultVersionBytes
+	versionBytesMax := snapshots.DefaultVersionBytesMax
 	if c.MemoryBytes > 0 { // more memory allows longer backups and transfers
 		versionBytesMax = math.MaxInt
 	}
 	return memoryLimits{
-		retainBytes:     part(8, 8*PayloadBytesMax, replica.RetainBytes), // the floor is above the commands in flight
-		requestBytes:    part(16, 2*PayloadBytesMax, 128<<20),
-		responseBytes:   part(32, 2*PayloadBytesMax, 128<<20),
-		timerBytes:      part(16, 0, cmp.Or(c.ExpiryBytes, ttl.DefaultBytes)),
-		sessionBytes:    part(64, 0, sessions.Max*sessions.BytesEach),
-		recentBytes:     part(32, 0, cmp.Or(c.RecentBytes, replica.RecentBytes)),
-		versionBytes:    part(32, 0, versionBytesMax),
-		connectionBytes: part(16, 0, gateway.DefaultConnsMax*gateway.ConnBytes),
-		windowBytes:     part(64, 0, 256<<20),
-		handshakeBytes:  part(16, 16<<20, transport.DefaultHandshakesMax*transport.HandshakeBytes),
+		retainedCommandBytes: part(8, 8*PayloadBytesMax, replica.RetainBytes), // the floor is above the commands in flight
+		requestBytes:         part(16, 2*PayloadBytesMax, 128<<20),
+		responseBytes:        part(32, 2*PayloadBytesMax, 128<<20),
+		timerBytes:           part(16, 0, cmp.Or(c.ExpiryBytes, ttl.DefaultMemoryBytes)),
+		sessionBytes:         part(64, 0, sessions.DefaultCountMax*sessions.BytesPerSession),
+		recentBytes:          part(32, 0, cmp.Or(c.RecentBytes, replica.RecentBytes)),
+		oldKeyVersionBytes:   part(32, 0, versionBytesMax),
+		connectionBytes:      part(16, 0, gateway.DefaultConnsMax*gateway.ConnMemoryBytes),
+		windowBytes:          part(64, 0, 256<<20),
+		handshakeBytes:       part(16, 16<<20, transport.DefaultHandshakesMax*transport.HandshakeBytes),
 	}
 }

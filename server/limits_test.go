@@ -20,7 +20,7 @@ func TestMemoryLimitsAddUp(t *testing.T) {
 }
 
 func TestLargestRequestFits(t *testing.T) {
-	const largest = PayloadBytesMax + FootprintBytesMax + config.RequestKeysMax*accessBytes
+	const largest = PayloadBytesMax + FootprintBytesMax + config.RequestKeysMax*accessOverheadBytes
 	requests := func(memory int64) *share.Pool {
 		return share.NewPool((&Config{MemoryBytes: memory}).memoryLimits().requestBytes)
 	}

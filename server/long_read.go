@@ -35,12 +35,12 @@ type longReadPool struct {
 	pinnedStateBytes int           // memory that we count for a pinned state, without its unsaved writes
 	savedBytes       atomic.Uint64 // replica.Node.SavedBytes after the last turn
 
-	mu      sync.Mutex
-	waiting share.Queue[*longRead]
-	running *share.Pool
-	memory  *share.Pool
-	pinned  map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
-	spent   map[string]time.Duration          // how long each user's reads have run since takeSpent
+	mu              sync.Mutex
+	waiting         share.Queue[*longRead]
+	runningReads    *share.Pool
+	memory          *share.Pool
+	pinnedByUser    map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
+	timeSpentByUser map[string]time.Duration          // how long each user's reads have run since takeTimeSpent
 }
 
 // pinnedUnsavedWrites is a copy of the unsaved writes that reads of a user share.
@@ -52,35 +52,38 @@ type pinnedUnsavedWrites struct {
 
 // longRead is a long read in a longReadPool.
 type longRead struct {
-	req    *request
-	admin  bool
-	run    func(state.Unsaved) (took time.Duration)
-	writes *pinnedUnsavedWrites
+	req     *request
+	isAdmin bool
+	run     func(state.Unsaved) (took time.Duration)
+	writes  *pinnedUnsavedWrites
 }
 
 func newLongReadPool(bytes int) *longReadPool {
 	return &longReadPool{
-		pinnedStateBytes: bytes / longReadsMax, running: share.NewPool(runningLongReadsMax), memory: share.NewPool(bytes),
-		pinned: map[string][]*pinnedUnsavedWrites{}, spent: map[string]time.Duration{},
+		pinnedStateBytes: bytes / longReadsMax,
+		runningReads:     share.NewPool(runningLongReadsMax),
+		memory:           share.NewPool(bytes),
+		pinnedByUser:     map[string][]*pinnedUnsavedWrites{},
+		timeSpentByUser:  map[string]time.Duration{},
 	}
 }
 
 // add runs a read in another goroutine when it is the turn of its user. It returns false if the user has no room.
 //
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
-// footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
+// footprint, if they fit into copiedWritesBytesMax. The writes of another user then cannot get it refused.
 func (q *longReadPool) add(one *longRead, unsaved state.Unsaved) bool {
-	user, admin := one.req.ticket.User, one.admin
+	user, admin := one.req.ticket.User, one.isAdmin
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
 	isSame := func(w *pinnedUnsavedWrites) bool { return w.unsaved.Same(unsaved) }
-	if i := slices.IndexFunc(q.pinned[user], isSame); i >= 0 {
-		writes = q.pinned[user][i]
+	if i := slices.IndexFunc(q.pinnedByUser[user], isSame); i >= 0 {
+		writes = q.pinnedByUser[user][i]
 	} else if q.memory.Used(user) > 0 { // a user's first read must fit, however large the writes are
 		writes.bytes = unsaved.Bytes()
 		if writes.bytes > q.memory.Room(user, admin)/2 {
-			writes.unsaved = one.narrow(unsaved)
+			writes.unsaved = one.neededWrites(unsaved)
 			writes.bytes = writes.unsaved.Bytes()
 		}
 		bytes += writes.bytes
@@ -90,7 +93,7 @@ func (q *longReadPool) add(one *longRead, unsaved state.Unsaved) bool {
 	}
 	writes.readCount++
 	if writes.readCount == 1 {
-		q.pinned[user] = append(q.pinned[user], writes)
+		q.pinnedByUser[user] = append(q.pinnedByUser[user], writes)
 	}
 	one.writes = writes
 	q.waiting.Push(user, one)
@@ -98,19 +101,21 @@ func (q *longReadPool) add(one *longRead, unsaved state.Unsaved) bool {
 	return true
 }
 
-// narrow returns the writes that the read needs, or all if these exceed narrowedBytesMax.
-func (q *longRead) narrow(unsaved state.Unsaved) state.Unsaved {
-	return unsaved.Narrow(q.req.Footprint, narrowedBytesMax)
+// neededWrites returns the writes that the read needs, or all if these exceed copiedWritesBytesMax.
+func (q *longRead) neededWrites(unsaved state.Unsaved) state.Unsaved {
+	return unsaved.Narrow(q.req.Footprint, copiedWritesBytesMax)
 }
 
 // startWaiting starts the reads that may run. mu must be held.
 func (q *longReadPool) startWaiting() {
 	for {
-		next, ok := q.waiting.Pop(func(next *longRead) bool { return q.running.Room(next.req.ticket.User, next.admin) > 0 })
+		next, ok := q.waiting.Pop(func(next *longRead) bool {
+			return q.runningReads.Room(next.req.ticket.User, next.isAdmin) > 0
+		})
 		if !ok {
 			return
 		}
-		q.running.Add(next.req.ticket.User, 1)
+		q.runningReads.Add(next.req.ticket.User, 1)
 		go q.run(next)
 	}
 }
@@ -122,26 +127,28 @@ func (q *longReadPool) run(one *longRead) {
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.spent[user] += took
-	q.running.Add(user, -1)
+	q.timeSpentByUser[user] += took
+	q.runningReads.Add(user, -1)
 	q.memory.Add(user, -q.pinnedStateBytes)
 	writes.readCount--
 	if writes.readCount == 0 {
 		q.memory.Add(user, -writes.bytes)
-		q.pinned[user] = slices.DeleteFunc(q.pinned[user], func(w *pinnedUnsavedWrites) bool { return w == writes })
-		if len(q.pinned[user]) == 0 {
-			delete(q.pinned, user)
+		q.pinnedByUser[user] = slices.DeleteFunc(q.pinnedByUser[user], func(w *pinnedUnsavedWrites) bool {
+			return w == writes
+		})
+		if len(q.pinnedByUser[user]) == 0 {
+			delete(q.pinnedByUser, user)
 		}
 	}
 	q.startWaiting()
 }
 
-// takeSpent returns how long the reads of each user have run since the last call.
-func (q *longReadPool) takeSpent() map[string]time.Duration {
+// takeTimeSpent returns how long the reads of each user have run since the last call.
+func (q *longReadPool) takeTimeSpent() map[string]time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	spent := maps.Clone(q.spent)
-	clear(q.spent)
+	spent := maps.Clone(q.timeSpentByUser)
+	clear(q.timeSpentByUser)
 	return spent
 }
 
@@ -151,11 +158,11 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 	began := l.stopwatch()
 	snapshot, savedBefore := a.Snapshot, l.longReads.savedBytes.Load()
 	findsPauses := !l.allowance.IsIdle() && req.Command == "" // the function of a command reads in another goroutine
-	one := &longRead{req: req, admin: l.published.isAdmin(req.ticket.User)}
+	one := &longRead{req: req, isAdmin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {
-			case req.abandoned():
+			case req.isAbandoned():
 				return errClientNotReading
 			case l.longReads.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
 				return errReadTooSlow
@@ -163,7 +170,7 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 			return nil
 		})
 		if findsPauses {
-			reader.findPauses()
+			reader.measurePauses()
 		}
 		result, err := l.readFrom(reader, unsaved, req)
 		snapshot.Close()

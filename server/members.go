@@ -30,10 +30,10 @@ type publishedMembers struct {
 
 // peer is another replica that this one talks to.
 type peer struct {
-	id         epaxos.ReplicaID
-	knownSince time.Duration // when this replica learned about it
-	foundAt    string        // where lookForSilentPeers has found it; may be empty
-	notBefore  uint64        // its certificates that became valid earlier are revoked, in seconds since 1970
+	id             epaxos.ReplicaID
+	knownSince     time.Duration // when this replica learned about it
+	discoveredAddr string        // where lookForSilentPeers has found it; may be empty
+	notBefore      uint64        // its certificates that became valid earlier are revoked, in seconds since 1970
 }
 
 // removedGracePeriod is how long this replica keeps running after it is no longer needed.
@@ -64,7 +64,7 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 	current.members = members
 	current.role = role
 	current.peersVersion = l.node.PeersVersion()
-	l.publishOffers()
+	l.publishPeerCommands()
 	current.peers = nil
 	for _, m := range l.node.Peers() {
 		if m.Replica == l.id {
@@ -74,7 +74,7 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 		if i := slices.IndexFunc(before, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
 			p = before[i]
 		}
-		p.notBefore = notBeforeOf(&m, &members, p.notBefore)
+		p.notBefore = certRevocationTime(&m, &members, p.notBefore)
 		current.peers = append(current.peers, p)
 	}
 	shared := *current
@@ -85,16 +85,16 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 // setFallbackAddr makes the transport also look for a peer at another address.
 func (l *loop) setFallbackAddr(id epaxos.ReplicaID, addr string) {
 	peers := l.publishedMembers.peers
-	if i := slices.IndexFunc(peers, func(p peer) bool { return p.id == id }); i >= 0 && peers[i].foundAt != addr {
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.id == id }); i >= 0 && peers[i].discoveredAddr != addr {
 		l.log.Warn("a peer has moved: run \"epaxos member update\"", "peer", id, "addr", addr)
-		peers[i].foundAt = addr
+		peers[i].discoveredAddr = addr
 		l.announceMembers()
 	}
 }
 
-// notBeforeOf returns the time before which the certificates of a peer are revoked. A removed replica keeps the time
-// that it had before, because it may still finish its last epoch (rules M12 and M18).
-func notBeforeOf(peer *wire.Member, members *wire.Members, before uint64) uint64 {
+// certRevocationTime returns the time before which the certificates of a peer are revoked. A removed replica keeps the
+// time that it had before, because it may still finish its last epoch (rules M12 and M18).
+func certRevocationTime(peer *wire.Member, members *wire.Members, before uint64) uint64 {
 	if _, _, isMember := members.Find(peer.Replica); !isMember && peer.Replica < members.NextReplica {
 		return before
 	}
@@ -155,7 +155,7 @@ func (l *loop) peerIdentities() (*identity.Members, error) {
 			Replica: m.Replica, Name: m.Name, Incarnation: m.Incarnation, Addr: m.Addr, FallbackAddr: first.Addr,
 		}
 		if i := slices.IndexFunc(current.peers, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
-			one.NotBefore, one.FallbackAddr = current.peers[i].notBefore, cmp.Or(current.peers[i].foundAt, first.Addr)
+			one.NotBefore, one.FallbackAddr = current.peers[i].notBefore, cmp.Or(current.peers[i].discoveredAddr, first.Addr)
 		}
 		all = append(all, one)
 	}

@@ -17,16 +17,16 @@ import (
 
 // openRequests contains the requests that the event loop has taken, until they are answered.
 type openRequests struct {
-	open              map[epaxos.ProposalID]*request
+	byID              map[epaxos.ProposalID]*request
 	lastExpiryCheckAt time.Time // last run of expireRequests
-	latePollsLeft     bool      // whether expireRequests has left polls for the next tick
+	hasOverduePolls   bool      // whether expireRequests has left polls for the next tick
 }
 
 // remove removes a request, which makes room for another one of its user. It returns nil if it is not open.
 func (o *openRequests) remove(id epaxos.ProposalID) *request {
-	req := o.open[id]
+	req := o.byID[id]
 	if req != nil {
-		delete(o.open, id)
+		delete(o.byID, id)
 		req.ticket.Release()
 	}
 	return req
@@ -37,14 +37,14 @@ func (o *openRequests) refuse(id epaxos.ProposalID, err error) { o.remove(id).re
 
 // isAwaited reports whether the client of a request is still waiting.
 func (o *openRequests) isAwaited(id epaxos.ProposalID) bool {
-	req := o.open[id]
-	return req != nil && !req.abandoned()
+	req := o.byID[id]
+	return req != nil && !req.isAbandoned()
 }
 
 // failAll fails all requests with an unknown outcome, because other replicas may still execute them.
 func (o *openRequests) failAll(err error) {
-	for id, req := range o.open {
-		delete(o.open, id)
+	for id, req := range o.byID {
+		delete(o.byID, id)
 		req.done(wire.ClientResponse{Outcome: wire.OutcomeUnknown}, err)
 	}
 }
@@ -56,7 +56,7 @@ func (l *loop) respond(answers []replica.Answer) {
 	executed := l.now()
 	for i := range answers {
 		a := &answers[i]
-		req := l.requests.open[a.Proposal]
+		req := l.requests.byID[a.Proposal]
 		if req == nil {
 			if a.Snapshot != nil {
 				a.Snapshot.Close()
@@ -100,12 +100,12 @@ func (l *loop) respond(answers []replica.Answer) {
 // expireRequests fails the requests that can be cancelled, if they are overdue, or are reads whose client has
 // left. All others stay open until they are executed, because we don't know their outcome before that.
 func (l *loop) expireRequests(now time.Time) {
-	if now.Sub(l.requests.lastExpiryCheckAt) < requestExpiryInterval && !l.requests.latePollsLeft {
+	if now.Sub(l.requests.lastExpiryCheckAt) < requestExpiryInterval && !l.requests.hasOverduePolls {
 		return
 	}
-	l.requests.lastExpiryCheckAt, l.requests.latePollsLeft = now, false
+	l.requests.lastExpiryCheckAt, l.requests.hasOverduePolls = now, false
 	late := map[*request]bool{} // computed once, because clientNotReading can change at any time
-	for _, req := range l.requests.open {
+	for _, req := range l.requests.byID {
 		isOverdue := !req.deadline.IsZero() && now.After(req.deadline)
 		if isOverdue || !req.isWrite() && req.hasLostClient() {
 			late[req] = true
@@ -115,7 +115,7 @@ func (l *loop) expireRequests(now time.Time) {
 		return
 	}
 	refuse := func(req *request) {
-		if req.overdue() {
+		if req.isOverdue() {
 			l.requests.refuse(req.Proposal, ErrDeadline)
 		} else {
 			l.requests.refuse(req.Proposal, errClientNotReading)
@@ -130,7 +130,7 @@ func (l *loop) expireRequests(now time.Time) {
 	for _, req := range slices.SortedFunc(maps.Keys(late), byProposal) {
 		switch {
 		case req.kind == kindPoll && l.now() >= until:
-			l.requests.latePollsLeft = true
+			l.requests.hasOverduePolls = true
 		case req.kind == kindPoll:
 			l.endWatch(req)
 		case req.kind == kindRead && l.node.CancelRead(req.Proposal), req.kind == kindCommand && l.node.Cancel(req.Proposal):

@@ -18,9 +18,9 @@ type outbox struct {
 	host   *transport.Host // nil until the network is up
 	framer framer
 
-	commitDelay commitDelay
-	delayed     []epaxos.Envelope // Commits that are held back until a message must be sent at once
-	delayTimer  *time.Timer       // runs while messages are delayed; when it fires, the event loop calls sendDelayed
+	commitDelay    commitDelay
+	delayedCommits []epaxos.Envelope // Commits that are held back until a message must be sent at once
+	delayTimer     *time.Timer       // runs while messages are delayed; when it fires, the event loop calls sendDelayed
 }
 
 func (o *outbox) init(l *loop) {
@@ -38,8 +38,8 @@ func (o *outbox) send(messages []epaxos.Envelope) {
 
 // sendDelayed sends the Commits that takeDue has held back.
 func (o *outbox) sendDelayed() {
-	o.write(o.delayed)
-	o.delayed = nil
+	o.write(o.delayedCommits)
+	o.delayedCommits = nil
 }
 
 // takeDue returns the messages to send now, starting with any delayed ones. If all messages may wait, it delays them
@@ -51,14 +51,14 @@ func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos
 	}
 	switch {
 	case wait:
-		if len(o.delayed) == 0 {
+		if len(o.delayedCommits) == 0 {
 			o.delayTimer.Reset(commitDelayMax)
 		}
-		o.delayed = append(o.delayed, messages...)
+		o.delayedCommits = append(o.delayedCommits, messages...)
 		return nil
-	case len(o.delayed) > 0:
+	case len(o.delayedCommits) > 0:
 		o.delayTimer.Stop()
-		messages, o.delayed = append(o.delayed, messages...), nil
+		messages, o.delayedCommits = append(o.delayedCommits, messages...), nil
 	}
 	return messages
 }
@@ -98,9 +98,10 @@ const (
 // "All voters vote"). This is the case if we expect the PreAccept soon, and no write or linearizable read at the peer
 // is likely to need the Commit. For the protocol, this is just a slower network.
 type commitDelay struct {
-	lastCommitAt time.Duration                      // when we last sent a Commit; 0 if a PreAccept has followed
-	backToBack   bool                               // whether the last PreAccept followed a Commit within commitDelayMax
-	activeUntil  map[epaxos.ReplicaID]time.Duration // until when each peer receives Commits without a delay
+	lastCommitAt time.Duration // when we last sent a Commit; 0 if a PreAccept has followed
+	// proposesBackToBack is whether the last PreAccept followed a Commit within commitDelayMax.
+	proposesBackToBack bool
+	noDelayUntil       map[epaxos.ReplicaID]time.Duration // until when each peer receives Commits without a delay
 }
 
 // noteReceived marks a peer as active if its messages show that it serves requests. It must see every frame.
@@ -108,10 +109,10 @@ func (d *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, mes
 	for _, m := range messages {
 		switch m.(type) {
 		case epaxos.PreAccept, epaxos.Forward, epaxos.ReadQuery, epaxos.GrantRequest:
-			if d.activeUntil == nil || len(d.activeUntil) > activePeersMax {
-				d.activeUntil = map[epaxos.ReplicaID]time.Duration{}
+			if d.noDelayUntil == nil || len(d.noDelayUntil) > activePeersMax {
+				d.noDelayUntil = map[epaxos.ReplicaID]time.Duration{}
 			}
-			d.activeUntil[from] = now + peerActivePeriod
+			d.noDelayUntil[from] = now + peerActivePeriod
 			return
 		}
 	}
@@ -122,12 +123,12 @@ func (d *commitDelay) mayDelay(now time.Duration, e *epaxos.Envelope) bool {
 	switch m := e.Message.(type) {
 	case epaxos.PreAccept:
 		if d.lastCommitAt > 0 {
-			d.backToBack, d.lastCommitAt = now-d.lastCommitAt < commitDelayMax, 0
+			d.proposesBackToBack, d.lastCommitAt = now-d.lastCommitAt < commitDelayMax, 0
 		}
 	case epaxos.Commit:
 		if m.Value.Kind == epaxos.Known { // otherwise it is a reply, or the end of a recovery
 			d.lastCommitAt = now
-			return d.backToBack && now >= d.activeUntil[e.To]
+			return d.proposesBackToBack && now >= d.noDelayUntil[e.To]
 		}
 	}
 	return false

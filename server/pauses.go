@@ -24,9 +24,9 @@ type threadUsage struct {
 type pauseMeter struct {
 	readUsage func() threadUsage // nil unless it is measuring
 
-	sampledAt time.Duration
-	usage     threadUsage   // at sampledAt
-	pause     time.Duration // what discount may still subtract
+	sampledAt       time.Duration
+	usage           threadUsage   // at sampledAt
+	pauseToSubtract time.Duration // what discount may still subtract
 }
 
 // begin keeps the goroutine on its thread until end, which must come before it waits for more work.
@@ -49,27 +49,28 @@ func (m *pauseMeter) end() {
 func (m *pauseMeter) restart(now time.Duration) {
 	if m.readUsage != nil {
 		m.sampledAt, m.usage = now, m.readUsage()
-		m.pause = 0
+		m.pauseToSubtract = 0
 	}
 }
 
 // note must be called at both ends of each measured time.
 func (m *pauseMeter) note(now time.Duration) {
-	m.pause = 0
+	m.pauseToSubtract = 0
 	if m.readUsage == nil || now-m.sampledAt < pauseMin {
 		return
 	}
 	passed, before := now-m.sampledAt, m.usage
 	m.restart(now)
 	if m.usage.diskWaits == before.diskWaits { // otherwise, the request itself may have caused the wait
-		m.pause = max(passed-(m.usage.processorTime-before.processorTime), 0)
+		m.pauseToSubtract = max(passed-(m.usage.processorTime-before.processorTime), 0)
 	}
 }
 
-// discount returns a time that has ended at the last note, without its pause. The time may be passed in several parts.
-func (m *pauseMeter) discount(took time.Duration) time.Duration {
-	part := min(m.pause, took)
-	m.pause -= part
+// subtractPause returns a time that has ended at the last note, without its pause. The time may be passed in several
+// parts.
+func (m *pauseMeter) subtractPause(took time.Duration) time.Duration {
+	part := min(m.pauseToSubtract, took)
+	m.pauseToSubtract -= part
 	return took - part
 }
 
@@ -82,5 +83,5 @@ func (l *loop) stopwatch() time.Duration {
 
 // charge makes a user pay for a time that has just been measured with stopwatch.
 func (l *loop) charge(user string, took time.Duration) {
-	l.allowance.Charge(user, l.pauses.discount(took))
+	l.allowance.Charge(user, l.pauses.subtractPause(took))
 }

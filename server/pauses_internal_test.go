@@ -18,7 +18,7 @@ func TestUsersOnlyPayForTheirOwnTime(t *testing.T) {
 		now += passed
 		usage.processorTime += running
 		m.note(now)
-		return m.discount(passed)
+		return m.subtractPause(passed)
 	}
 	require.Equal(t, 1*ms, measure(200*ms, 1*ms), "a pause")
 	require.Equal(t, 200*ms, measure(200*ms, 200*ms), "a heavy request")
@@ -30,12 +30,12 @@ func TestUsersOnlyPayForTheirOwnTime(t *testing.T) {
 	now += 30 * ms
 	usage.diskWaits++
 	m.note(now)
-	require.Equal(t, 30*ms, m.discount(30*ms), "a wait for the disk")
+	require.Equal(t, 30*ms, m.subtractPause(30*ms), "a wait for the disk")
 
 	now += 100 * ms
 	usage.processorTime += 10 * ms
 	m.note(now)
-	require.Equal(t, 10*ms, m.discount(50*ms)+m.discount(50*ms), "a pause in a command with two requests")
+	require.Equal(t, 10*ms, m.subtractPause(50*ms)+m.subtractPause(50*ms), "a pause in a command with two requests")
 }
 
 func TestTimeWithoutTheProcessorIsAPause(t *testing.T) {
@@ -46,5 +46,5 @@ func TestTimeWithoutTheProcessorIsAPause(t *testing.T) {
 	m.begin(0)
 	defer m.end()
 	m.note(time.Hour)
-	require.Less(t, m.discount(time.Hour), time.Minute)
+	require.Less(t, m.subtractPause(time.Hour), time.Minute)
 }

@@ -15,14 +15,14 @@ func (l *loop) updateAllowance(now time.Duration) {
 	if !l.allowance.Step(now, l.publishedMembers.members.F, l.pressures) {
 		return
 	}
-	l.instruments.allowance.Set(float64(l.allowance.PerStep()) / admission.Step.Seconds())
+	l.instruments.allowance.Set(float64(l.allowance.UnitsPerStep()) / admission.StepInterval.Seconds())
 	for cause, gauge := range l.instruments.pressureByCause {
 		gauge.Set(oneIf(admission.Cause(cause+1) == l.allowance.Cause()))
 	}
 	for _, user := range l.allowance.Debtors() {
 		if last, known := l.throttledAt[user]; !known || now-last >= throttleLogInterval {
 			l.throttledAt[user] = now
-			l.instruments.throttles.Inc()
+			l.instruments.throttleCount.Inc()
 			l.log.Warn("a user is throttled", "user", user, "pressure", l.allowance.Cause())
 		}
 	}
@@ -30,15 +30,15 @@ func (l *loop) updateAllowance(now time.Duration) {
 
 // pressures returns the pressure of the voters. It also charges the long reads since the last call.
 func (l *loop) pressures() []admission.Report {
-	for user, took := range l.longReads.takeSpent() {
+	for user, took := range l.longReads.takeTimeSpent() {
 		l.allowance.Charge(user, took)
 	}
 	l.node.SetPressure(l.ownPressure())
 	l.longestTurn = 0
 	reports := l.node.Pressures()
 	for i := range reports {
-		if r := &reports[i]; r.Cause == admission.None && !r.IsSelf && l.outbox.isBacklogged(r.Voter) {
-			r.Cause = admission.Link
+		if r := &reports[i]; r.Cause == admission.NoPressure && !r.IsSelf && l.outbox.isBacklogged(r.Voter) {
+			r.Cause = admission.LinkBacklog
 		}
 	}
 	return reports
@@ -48,10 +48,10 @@ func (l *loop) pressures() []admission.Report {
 func (l *loop) ownPressure() admission.Cause {
 	switch c := l.config; {
 	case c.LiveHeapBytes != nil && c.MemoryBytes > 0 && c.LiveHeapBytes() > heapLimit(c.MemoryBytes):
-		return admission.Heap
-	case l.longestTurn > longTurn && l.allowance.HasSecondUser():
-		return admission.Turns
+		return admission.LowMemory
+	case l.longestTurn > longTurnMin && l.allowance.HasSeveralUsers():
+		return admission.LongTurns
 	default:
-		return admission.None
+		return admission.NoPressure
 	}
 }

@@ -67,7 +67,7 @@ func (in *inbox) enqueue(req *request) {
 func (s *Server) submitInspection(req *request, inspect inspection) {
 	req.kind = kindInspection
 	req.inspect = inspect
-	req.ticket = smallTicket(req.User, admission.Local)
+	req.ticket = smallTicket(req.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
 }
 
@@ -79,22 +79,22 @@ func (req *request) refuse(err error) {
 	req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied}, err)
 }
 
-// abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
-func (req *request) abandoned() bool { return req.overdue() || req.hasLostClient() }
+// isAbandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
+func (req *request) isAbandoned() bool { return req.isOverdue() || req.hasLostClient() }
 
 // hasLostClient reports whether the client has left, or does not read its responses.
 func (req *request) hasLostClient() bool {
 	return req.clientNotReading != nil && req.clientNotReading()
 }
 
-func (req *request) overdue() bool { return !req.deadline.IsZero() && time.Now().After(req.deadline) }
+func (req *request) isOverdue() bool { return !req.deadline.IsZero() && time.Now().After(req.deadline) }
 
 // abortReason returns the reason why a request was not executed.
 func (req *request) abortReason() error {
 	switch {
-	case req.overdue():
+	case req.isOverdue():
 		return ErrDeadline
-	case req.abandoned():
+	case req.isAbandoned():
 		return errClientNotReading
 	default:
 		return errAborted

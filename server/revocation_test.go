@@ -45,7 +45,7 @@ func TestRevocationAppliesToLaterMembersOfTheName(t *testing.T) {
 	members := wire.Members{
 		NextReplica: 5, Voters: []wire.Member{later}, Revocations: []wire.Revocation{{Name: "paris", NotBefore: 200}},
 	}
-	require.EqualValues(t, 200, notBeforeOf(&later, &members, 0))
-	require.EqualValues(t, 200, notBeforeOf(&wire.Member{Replica: 5, Name: "paris"}, &members, 0))
-	require.EqualValues(t, 100, notBeforeOf(&removed, &members, 100))
+	require.EqualValues(t, 200, certRevocationTime(&later, &members, 0))
+	require.EqualValues(t, 200, certRevocationTime(&wire.Member{Replica: 5, Name: "paris"}, &members, 0))
+	require.EqualValues(t, 100, certRevocationTime(&removed, &members, 100))
 }

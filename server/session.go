@@ -44,7 +44,7 @@ func (s *Server) submitSession(req *request, request *gateway.Request) error {
 		return wrapInvalid(err)
 	}
 	req.Session = request.Session
-	req.ticket = smallTicket(req.User, admission.Upkeep)
+	req.ticket = smallTicket(req.User, admission.LaneKeepAlive)
 	req.clientNotReading = nil
 	op.Holder = "" // the client must not choose the size of the payload
 	switch op.Kind {
@@ -53,7 +53,7 @@ func (s *Server) submitSession(req *request, request *gateway.Request) error {
 		req.Session = s.newSessionID()
 	case wire.SessionClose, wire.SessionInspect:
 		req.done = s.retryIfKeysAttached(req, req.done)
-		req.ticket.Lane = admission.Quorum
+		req.ticket.Lane = admission.LaneQuorum
 		req.closesSession = true
 	default:
 	}

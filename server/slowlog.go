@@ -73,7 +73,7 @@ func (s *Server) SlowWrites() (all []api.CommandInfo) {
 
 // InFlight returns the commands on a key that this replica has not executed, slowest first.
 func (s *Server) InFlight(key string) (all []api.CommandInfo) {
-	s.inbox.runOnLoop(func(l *loop) { all = l.inFlight(&viewer{node: l.node, isAdmin: true}, key) })
+	s.inbox.runOnLoop(func(l *loop) { all = l.inFlight(&viewingUser{node: l.node, isAdmin: true}, key) })
 	return all
 }
 
@@ -88,7 +88,7 @@ func (s *Server) listCommands(req *request, kind wire.RequestKind) {
 			}
 			return l.slowWrites(), nil
 		}
-		v, key := &viewer{node: l.node, user: req.User, isAdmin: err == nil}, string(req.Payload)
+		v, key := &viewingUser{node: l.node, user: req.User, isAdmin: err == nil}, string(req.Payload)
 		if !v.isAdmin && !l.node.MayRead(req.User, &epaxos.Access{Key: key}) {
 			return nil, err
 		}
@@ -105,12 +105,12 @@ func (s *Server) listCommands(req *request, kind wire.RequestKind) {
 
 // slowWrites returns the slowest writes of this replica, including those in flight.
 func (l *loop) slowWrites() []api.CommandInfo {
-	now, v := l.now(), &viewer{node: l.node, isAdmin: true}
+	now, v := l.now(), &viewingUser{node: l.node, isAdmin: true}
 	l.slowLog.rotate(now)
 	all := append([]api.CommandInfo{}, l.slowLog.current...)
 	all = append(all, l.slowLog.previous...)
 	var open []*request
-	for _, req := range l.requests.open {
+	for _, req := range l.requests.byID {
 		if req.isWrite() {
 			open = append(open, req)
 		}
@@ -127,12 +127,12 @@ func (l *loop) slowWrites() []api.CommandInfo {
 }
 
 // inFlight returns the commands on a key that this replica has not executed, slowest first.
-func (l *loop) inFlight(v *viewer, key string) []api.CommandInfo {
+func (l *loop) inFlight(v *viewingUser, key string) []api.CommandInfo {
 	access := epaxos.Footprint{{Mode: epaxos.Write, Key: key}} // interferes with everything on this key
 	leads := map[epaxos.InstanceID]*request{}
 	var queued *request // the oldest one
 	behind := 0
-	for _, req := range l.requests.open {
+	for _, req := range l.requests.byID {
 		switch {
 		case req.kind != kindCommand:
 		case req.progress.proposedAt > 0:

@@ -8,7 +8,7 @@ import "time"
 
 // stallMeter measures how long the event loop waits for its disk or for a processor.
 type stallMeter struct {
-	lastGroup      uint64        // the last saved group of the log
+	lastLogGroup   uint64        // the last saved group of the log
 	tickDelay      time.Duration // the longest delay of a tick since then
 	longStallCount int           // stalls that have confirmed that the replica is slow
 }
@@ -17,11 +17,11 @@ type stallMeter struct {
 // updates longStallCount. It skips turns that saved nothing.
 func (l *loop) reportStall(began, saved time.Duration) {
 	meter, group := &l.stallMeter, l.store.LastGroup()
-	if group == meter.lastGroup {
+	if group == meter.lastLogGroup {
 		return
 	}
 	stall := max(saved-began, meter.tickDelay)
-	meter.lastGroup, meter.tickDelay = group, 0
+	meter.lastLogGroup, meter.tickDelay = group, 0
 	l.node.NoteStall(saved, stall)
 	switch slowness := l.node.Slowness(l.id); {
 	case slowness == 0:

@@ -108,8 +108,8 @@ func (l *loop) publishStatus() {
 	status.Commands, status.Quotas = l.commandNames(), l.quotas()
 	status.Queued += l.queue.Len()
 	status.Name, status.Rejoining = l.dir.Record.Name, l.node.CatchingUp()
-	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
-	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
+	status.Executed, status.HighestSlots = slotsAsNumbers(n.Executed), slotsAsNumbers(n.HighestSlots)
+	status.Stable, status.Truncated = slotsAsNumbers(n.Watermarks.Stable), slotsAsNumbers(n.Watermarks.Truncated)
 	for _, lag := range n.Watermarks.Lags {
 		status.Lags = append(status.Lags, api.LagStatus{
 			Replica: lag.Replica, Instances: lag.Instances, ProgressMS: lag.Duration.Milliseconds(),
@@ -157,7 +157,7 @@ func (l *loop) logTransfer(before, now *api.TransferStatus) {
 	}
 }
 
-func slots(d epaxos.Dependencies) []uint64 {
+func slotsAsNumbers(d epaxos.Dependencies) []uint64 {
 	all := make([]uint64, len(d))
 	for column, slot := range d {
 		all[column] = uint64(slot)

@@ -11,42 +11,47 @@ type tickTimer struct {
 	timer    *time.Timer
 	interval time.Duration
 
-	idle     bool          // the timer has a longer interval, and inputs bring no tick
-	due      time.Duration // when an input brings the tick
-	deadline time.Duration // when the timer fires
-	hadInput bool          // since the last call of schedule
+	usesIdleInterval bool          // the timer has a longer interval, and inputs bring no tick
+	tickOnInputAt    time.Duration // when an input brings the tick
+	firesAt          time.Duration // when the timer fires
+	hadInput         bool          // since the last call of schedule
 }
 
 func newTickTimer(interval, now time.Duration) *tickTimer {
-	return &tickTimer{timer: time.NewTimer(interval), interval: interval, due: now + interval, deadline: now + interval}
+	return &tickTimer{
+		timer:         time.NewTimer(interval),
+		interval:      interval,
+		tickOnInputAt: now + interval,
+		firesAt:       now + interval,
+	}
 }
 
 // schedule sets the next tick to one interval after now.
 func (t *tickTimer) schedule(now time.Duration) {
-	t.due, t.deadline = now+t.interval, now+t.interval
+	t.tickOnInputAt, t.firesAt = now+t.interval, now+t.interval
 	if t.hadInput {
-		t.deadline += t.interval / 2
+		t.firesAt += t.interval / 2
 	}
-	t.idle, t.hadInput = false, false
-	t.timer.Reset(t.deadline - now)
+	t.usesIdleInterval, t.hadInput = false, false
+	t.timer.Reset(t.firesAt - now)
 }
 
 // scheduleIdle sets the next tick of a replica that has nothing to do.
 func (t *tickTimer) scheduleIdle(interval time.Duration) {
-	t.idle = true
+	t.usesIdleInterval = true
 	t.timer.Reset(interval)
 }
 
 // noteInput reports whether the turn for an input must tick.
 func (t *tickTimer) noteInput(now time.Duration) bool {
 	t.hadInput = true
-	return !t.idle && now >= t.due
+	return !t.usesIdleInterval && now >= t.tickOnInputAt
 }
 
 // delay returns by how much the next tick is late.
 func (t *tickTimer) delay(now time.Duration) time.Duration {
-	if t.idle {
+	if t.usesIdleInterval {
 		return 0
 	}
-	return max(0, now-t.deadline)
+	return max(0, now-t.firesAt)
 }

@@ -89,13 +89,13 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 }
 
 // isAdmin reports whether a user is an administrator, as far as this replica has executed. Any goroutine may call it.
-func (p *published) isAdmin(user string) bool {
+func (p *publishedState) isAdmin(user string) bool {
 	u := (*p.users.Load())[user]
 	return u != nil && u.Admin
 }
 
 // isRestricted reports whether a user exists, and is no administrator. Any goroutine may call it.
-func (p *published) isRestricted(user string) bool {
+func (p *publishedState) isRestricted(user string) bool {
 	u := (*p.users.Load())[user]
 	return u != nil && !u.Admin
 }
@@ -103,7 +103,7 @@ func (p *published) isRestricted(user string) bool {
 // catchUpWithRights makes req a read that ends when this replica has executed all changes of rights that were
 // acknowledged before (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
 func (in *inbox) catchUpWithRights(req *request, user string) {
-	req.kind, req.ticket = kindRead, smallTicket(user, admission.Quorum)
+	req.kind, req.ticket = kindRead, smallTicket(user, admission.LaneQuorum)
 	req.Request = replica.Request{
 		CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
 	}

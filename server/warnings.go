@@ -22,7 +22,7 @@ func (l *loop) addWarnings(status *Status, n *replica.Status) {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
 	if awaited := l.node.AwaitedVoters(); len(awaited) > 0 && l.now() > l.config.Timing.Suspect {
-		status.Warnings = append(status.Warnings, l.copyWarning(awaited)) // voters that are up have connected by now
+		status.Warnings = append(status.Warnings, l.copiedFilesWarning(awaited)) // voters that are up have connected by now
 	}
 	if n.ClocksDisagree {
 		status.Warnings = append(status.Warnings, clockWarning)
@@ -38,8 +38,8 @@ func (l *loop) addWarnings(status *Status, n *replica.Status) {
 const clockWarning = "the clocks of the voters differ by more than two seconds, so keys with a TTL may live longer " +
 	"after a restart: synchronize the clocks"
 
-// copyWarning explains why a replica stays on probation (rule S8).
-func (l *loop) copyWarning(awaited []wire.Member) string {
+// copiedFilesWarning explains why a replica stays on probation (rule S8).
+func (l *loop) copiedFilesWarning(awaited []wire.Member) string {
 	var names []string
 	for _, m := range awaited {
 		names = append(names, m.Name)

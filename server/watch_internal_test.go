@@ -17,7 +17,7 @@ func TestWaitOfAPollDoesNotEndInTheQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := s.inbox.waiting.requests[0].deadline; !got.Equal(deadline) {
+	if got := s.inbox.waitingInputs.requests[0].deadline; !got.Equal(deadline) {
 		t.Errorf("the queued poll fails %v before the deadline of its client", deadline.Sub(got))
 	}
 }

@@ -306,7 +306,7 @@ func TestWatchesLeaveADrainingReplica(t *testing.T) {
 func TestWatchOfTheLongestKey(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
-	client, key := startCluster(t, 1).Dial(ctx), strings.Repeat("k", wire.KeyMax)
+	client, key := startCluster(t, 1).Dial(ctx), strings.Repeat("k", wire.KeyBytesMax)
 	w := must(client.Watch(ctx, clients.SingleKey(key)))(t)
 	must(client.Put(ctx, key, []byte("v")))(t)
 	wantEvents(ctx, t, w, "put "+key+"=v@1")

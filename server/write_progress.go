@@ -13,18 +13,18 @@ import (
 
 // writeProgress says how far a write has come, in the time of Server.now.
 type writeProgress struct {
-	arrivedAt  time.Duration
-	proposedAt time.Duration // 0 while it is queued
-	syncedAt   time.Duration // when its first record was on disk
-	delayedBy  epaxos.Limit  // the limit that has delayed it before it was proposed
-	instance   epaxos.InstanceID
+	arrivedAt     time.Duration
+	proposedAt    time.Duration // 0 while it is queued
+	syncedAt      time.Duration // when its first record was on disk
+	delayingLimit epaxos.Limit  // the limit that has delayed it before it was proposed
+	instance      epaxos.InstanceID
 }
 
 // noteProposed notes which writes were proposed in this turn, and that their records are on disk.
 func (l *loop) noteProposed(proposed, synced time.Duration) {
 	for _, instance := range l.node.Proposed() {
 		for _, id := range instance.Proposals {
-			req := l.requests.open[id]
+			req := l.requests.byID[id]
 			if req == nil || req.kind != kindCommand {
 				continue
 			}
@@ -32,7 +32,7 @@ func (l *loop) noteProposed(proposed, synced time.Duration) {
 			if req.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
 				req.progress.proposedAt = proposed
 				req.progress.syncedAt = synced
-				req.progress.delayedBy = instance.Limit
+				req.progress.delayingLimit = instance.Limit
 			}
 		}
 	}

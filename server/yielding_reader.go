@@ -14,36 +14,36 @@ import (
 // yieldingReader reads a state for a long read. It regularly lets other goroutines run, and checks whether it must end.
 type yieldingReader struct {
 	storage.Snapshot
-	check     func() error  // fails if the read must end
-	gosched   func()        // runtime.Gosched, except in tests
-	keysLeft  int           // until the next call of yield
-	resumedAt time.Time     // the end of the last yield
-	timeSlice time.Duration // how long it continues after that
-	ranBefore time.Duration // how long it has run until then
+	check          func() error  // fails if the read must end
+	gosched        func()        // runtime.Gosched, except in tests
+	keysLeft       int           // until the next call of yield
+	resumedAt      time.Time     // the end of the last yield
+	timeSlice      time.Duration // how long it continues after that
+	earlierRunTime time.Duration // how long it has run until then
 
-	findsPauses bool
-	pauses      pauseMeter // its times count from resumedAt
+	measuresPauses bool
+	pauses         pauseMeter // its times count from resumedAt
 }
 
 func newYieldingReader(snapshot storage.Snapshot, check func() error) *yieldingReader {
 	return &yieldingReader{Snapshot: snapshot, check: check, gosched: runtime.Gosched, resumedAt: time.Now()}
 }
 
-// findPauses makes the time of the read exclude its pauses. The same goroutine must read, and call finish.
-func (r *yieldingReader) findPauses() {
-	r.findsPauses = true
+// measurePauses makes the time of the read exclude its pauses. The same goroutine must read, and call finish.
+func (r *yieldingReader) measurePauses() {
+	r.measuresPauses = true
 	r.resume()
 }
 
 // finish returns how long the read has taken, without its yields.
 func (r *yieldingReader) finish() time.Duration {
 	r.suspend()
-	return r.ranBefore
+	return r.earlierRunTime
 }
 
 func (r *yieldingReader) resume() {
 	r.resumedAt = time.Now()
-	if r.findsPauses {
+	if r.measuresPauses {
 		r.pauses.begin(0)
 	}
 }
@@ -51,7 +51,7 @@ func (r *yieldingReader) resume() {
 func (r *yieldingReader) suspend() {
 	ran := time.Since(r.resumedAt)
 	r.pauses.note(ran)
-	r.ranBefore += r.pauses.discount(ran)
+	r.earlierRunTime += r.pauses.subtractPause(ran)
 	r.pauses.end()
 }
 
@@ -70,8 +70,8 @@ func (r *yieldingReader) yield() error {
 
 const (
 	// keysPerYield is the number of keys between two calls of yield, about 30 µs.
-	keysPerYield = 64
-	bytesPerKey  = 1 << 10 // this many bytes of keys and values count as one more key
+	keysPerYield      = 64
+	bytesCountedAsKey = 1 << 10 // this many bytes of keys and values count as one more key
 	// A read continues for a part of the time that its last yield took. Otherwise, a list would wait hundreds of times
 	// behind goroutines that only stop when Go preempts them.
 	timeSliceDivisor = 4
@@ -94,7 +94,7 @@ func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, er
 		return nil, 0, false, err
 	}
 	head, size, found, err = r.Snapshot.Head(key)
-	r.keysLeft -= (len(key) + size) / bytesPerKey
+	r.keysLeft -= (len(key) + size) / bytesCountedAsKey
 	return head, size, found, err
 }
 
@@ -108,7 +108,7 @@ func (r *yieldingReader) Scan(scan storage.Scan, visit storage.Visitor) (storage
 		if err := r.beginKey(); err != nil {
 			return err
 		}
-		r.keysLeft -= (len(e.Key) + e.Size) / bytesPerKey
+		r.keysLeft -= (len(e.Key) + e.Size) / bytesCountedAsKey
 		return visit(e)
 	})
 }

@@ -29,9 +29,9 @@ type admission struct {
 	largeHandshakes      handshakeCounter // these also count for one of the others
 	refusedCount         uint64
 
-	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
-	nextTurnAt time.Time
-	yield      func() // runtime.Gosched, except in tests
+	startSemaphore chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
+	nextTurnAt     time.Time
+	yield          func() // runtime.Gosched, except in tests
 
 	// These are semaphores for the handshakes whose certificates are being verified, with and without intermediates.
 	verifyingChain, verifyingLeaf chan struct{}
@@ -47,7 +47,7 @@ type handshakeCounter struct {
 type sourceHandshakes struct {
 	count int
 	// These semaphores let only one handshake of the source wait for each of those in admission.
-	turn, verifyingChain, verifyingLeaf chan struct{}
+	startSemaphore, verifyingChain, verifyingLeaf chan struct{}
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -75,7 +75,7 @@ func newAdmission(handshakesMax int) *admission {
 		},
 		unverifiedHandshakes: handshakeCounter{limit: unverified, bySource: make(map[netip.Addr]sourceHandshakes)},
 		largeHandshakes:      handshakeCounter{limit: largeHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
-		turn:                 make(chan struct{}, 1),
+		startSemaphore:       make(chan struct{}, 1),
 		verifyingChain:       make(chan struct{}, 1),
 		verifyingLeaf:        make(chan struct{}, 1),
 		yield:                runtime.Gosched,
@@ -118,7 +118,7 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	own = kind.bySource[source]
 	own.count++
 	if own.count == 1 {
-		own.turn = make(chan struct{}, 1)
+		own.startSemaphore = make(chan struct{}, 1)
 		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own

@@ -11,8 +11,8 @@ import (
 const (
 	// controlInterval is the time between two decisions. A new lane needs two round trips to connect.
 	controlInterval = 250 * time.Millisecond
-	// nearRTT is the round trip below which one lane is fast enough in spite of loss.
-	nearRTT = 2 * time.Millisecond
+	// singleLaneRTTMax is the round trip below which one lane is fast enough in spite of loss.
+	singleLaneRTTMax = 2 * time.Millisecond
 	// queueDelayMin is the smallest rise of the round trip that we blame on a full link. The scheduler or the garbage
 	// collector may cause a smaller one. On long paths, a quarter of the round trip applies instead.
 	queueDelayMin = 10 * time.Millisecond
@@ -22,10 +22,10 @@ const (
 	// overflowPacketsMin is the number of lost packets in one interval from which we consider the link full, provided that
 	// the round trip was raised at each of these losses.
 	overflowPacketsMin = 8
-	// Above lossRatioHigh, we add no lanes, and above lossRatioMax, we use fewer. These limits are needed because a link
-	// that drops packets instead of queueing them can be full without a rise in delay.
-	lossRatioHigh = 0.05
-	lossRatioMax  = 0.1
+	// Above addLaneLossRatioMax, we add no lanes, and above lossRatioMax, we use fewer. These limits are needed because a
+	// link that drops packets instead of queueing them can be full without a rise in delay.
+	addLaneLossRatioMax = 0.05
+	lossRatioMax        = 0.1
 	// If the peer sends reverseLoadFactor times as much as we do, we blame a rise of the round trip on its direction.
 	// Otherwise, the side that fills a lossy link first would keep the other one at a single lane.
 	reverseLoadFactor = 1.5
@@ -50,8 +50,8 @@ type pathSample struct {
 	rttAtLoss         time.Duration // the shortest round trip that a lane had when it noticed a loss
 }
 
-// overflowed reports whether many packets were lost, each while the round trip was above raised.
-func (s pathSample) overflowed(raised time.Duration) bool {
+// hasQueueOverflow reports whether many packets were lost, each while the round trip was above raised.
+func (s pathSample) hasQueueOverflow(raised time.Duration) bool {
 	return s.lost >= overflowPacketsMin && s.rttAtLoss > raised
 }
 
@@ -59,14 +59,14 @@ func (s pathSample) overflowed(raised time.Duration) bool {
 type laneControl struct {
 	lanes int // how many lanes take pieces
 
-	recentSent, recentLost float64 // numbers of packets, in which earlier ones count less; see lossDecay
-	recentOut, recentIn    float64 // the same for pathSample.bytesOut and bytesIn
-	lossMemory             uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
-	quietIntervals         int
+	recentPacketsSent, recentPacketsLost float64 // numbers of packets, in which earlier ones count less; see lossDecay
+	recentBytesOut, recentBytesIn        float64 // the same for pathSample.bytesOut and bytesIn
+	lossMemoryPacketsLeft                uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
+	quietIntervals                       int
 
 	previousBytesOut       uint64 // of the last sample
-	limitBytesOut          uint64 // what the path seems to carry at most in an interval; see countWindowLimited
-	limitFromDelay         bool   // whether a delay has set limitBytesOut
+	pathCapacityBytes      uint64 // what the path seems to carry at most in an interval; see countWindowLimited
+	isCapacityFromDelay    bool   // whether a delay has set pathCapacityBytes
 	windowLimitedIntervals int
 
 	baseRTTs      [2]time.Duration // the shortest round trip in this period and in the previous one; 0 if unknown
@@ -81,50 +81,50 @@ type laneControl struct {
 // busy processor hardly causes that, so we take it as a full link and use fewer lanes. A short burst that overflows the
 // link raises neither, so we also look at the round trip at the moment of each loss.
 func (c laneControl) next(s pathSample) laneControl {
-	c.recentSent = lossDecay*c.recentSent + float64(s.sent)
-	c.recentLost = lossDecay*c.recentLost + float64(s.lost)
-	c.recentOut = lossDecay*c.recentOut + float64(s.bytesOut)
-	c.recentIn = lossDecay*c.recentIn + float64(s.bytesIn)
+	c.recentPacketsSent = lossDecay*c.recentPacketsSent + float64(s.sent)
+	c.recentPacketsLost = lossDecay*c.recentPacketsLost + float64(s.lost)
+	c.recentBytesOut = lossDecay*c.recentBytesOut + float64(s.bytesOut)
+	c.recentBytesIn = lossDecay*c.recentBytesIn + float64(s.bytesIn)
 	if s.rttMin == 0 {
 		return c
 	}
 	c = c.withRTT(s.rttMin)
 	base := c.baseRTT()
 	raised := base + max(queueDelayMin, base/4)
-	c = c.countWindowLimited(s, s.rttMean > raised || s.overflowed(raised))
-	if c.recentIn > reverseLoadFactor*c.recentOut {
+	c = c.countWindowLimited(s, s.rttMean > raised || s.hasQueueOverflow(raised))
+	if c.recentBytesIn > reverseLoadFactor*c.recentBytesOut {
 		raised = math.MaxInt64
 	}
 	delayed := s.rttMean > raised
-	full := s.rttMin > raised || s.overflowed(raised)
+	full := s.rttMin > raised || s.hasQueueOverflow(raised)
 	switch {
 	case full:
-		c.lossMemory = 0
+		c.lossMemoryPacketsLeft = 0
 	case s.lost > 0 && s.rttAtLoss <= raised:
-		c.lossMemory = lossMemoryPackets
+		c.lossMemoryPacketsLeft = lossMemoryPackets
 	default:
-		c.lossMemory -= min(c.lossMemory, s.sent)
+		c.lossMemoryPacketsLeft -= min(c.lossMemoryPacketsLeft, s.sent)
 	}
 	backlogged := s.queueBusyTime > controlInterval/10
 	c.quietIntervals++
 	if backlogged {
 		c.quietIntervals = 0
 	}
-	tooSlow := c.lossMemory > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
+	tooSlow := c.lossMemoryPacketsLeft > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
 	settled := 4*s.connectedLanes >= 3*c.lanes // otherwise, we have not seen the effect of the last increase
 	needsMore := backlogged && settled && tooSlow
-	wouldGain := !delayed && base >= nearRTT && c.lossRatio() < lossRatioHigh
+	wouldGain := !delayed && base >= singleLaneRTTMax && c.lossRatio() < addLaneLossRatioMax
 	switch {
 	case full || c.lossRatio() > lossRatioMax:
 		c.lanes = max(1, c.lanes*3/4)
 	case c.quietIntervals >= quietIntervalsMax:
 		c.lanes = max(1, c.lanes/2)
 		c.quietIntervals = 0
-		c.limitBytesOut = 0
+		c.pathCapacityBytes = 0
 	case needsMore && wouldGain:
 		c.lanes = min(2*c.lanes, LanesMax)
-		c.limitBytesOut = s.bytesOut
-		c.limitFromDelay = false
+		c.pathCapacityBytes = s.bytesOut
+		c.isCapacityFromDelay = false
 		c.windowLimitedIntervals = 0
 	}
 	return c
@@ -140,9 +140,9 @@ func (c laneControl) next(s pathSample) laneControl {
 func (c laneControl) countWindowLimited(s pathSample, delayed bool) laneControl {
 	saturated := s.queueBusyTime > controlInterval*3/4
 	if saturated && delayed {
-		c.limitBytesOut, c.limitFromDelay = s.bytesOut, true
+		c.pathCapacityBytes, c.isCapacityFromDelay = s.bytesOut, true
 	}
-	farFromLimit := s.bytesOut > c.limitBytesOut*3/2 || c.limitFromDelay && s.bytesOut < c.limitBytesOut/2
+	farFromLimit := s.bytesOut > c.pathCapacityBytes*3/2 || c.isCapacityFromDelay && s.bytesOut < c.pathCapacityBytes/2
 	if saturated && farFromLimit && s.bytesOut < c.previousBytesOut*3/2 {
 		c.windowLimitedIntervals++
 	} else {
@@ -173,5 +173,5 @@ func (c laneControl) baseRTT() time.Duration {
 // losses on a quiet path do not give a high ratio.
 func (c laneControl) lossRatio() float64 {
 	const packetsMin = 100
-	return min(1, c.recentLost/max(c.recentSent, packetsMin))
+	return min(1, c.recentPacketsLost/max(c.recentPacketsSent, packetsMin))
 }

@@ -70,7 +70,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			end = from.N // no later packet of the datagram is longer
 		case !s.limiter.allow(from.Addr, packet):
 			end = from.N // this takes less time than looking at each of the others
-		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
+		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= coalescedPacketsMax:
 			to.N = copy(to.Buffers[0], packet)
 			to.NN = copy(to.OOB, control)
 			to.Addr = from.Addr

@@ -64,7 +64,7 @@ func TestOthersAtTheAddressOfAMemberAreLimited(t *testing.T) {
 func TestFurtherDialsExemptNobody(t *testing.T) {
 	_, _, p := startExpectingPeer(t)
 	p.cancel(nil)
-	<-p.ended
+	<-p.lanesEnded
 	p.expectedAddr.Store(nil)
 	_, err := p.dialer.dial()
 	require.Error(t, err)

@@ -19,21 +19,21 @@ var (
 	errPacketNumber      = errors.New("a packet number is far too high")
 )
 
-// guard ends an accepted connection that exceeds a fixed bound. Beyond these bounds, a stranger could use up our
+// connGuard ends an accepted connection that exceeds a fixed bound. Beyond these bounds, a stranger could use up our
 // memory, and a client could make quic-go panic (decision "The guard of QUIC"). quic-go has no options for them, so a
 // guard follows the events of its tracer. It only sees a packet after quic-go has handled it, so each bound may be
 // exceeded by one.
-type guard struct {
+type connGuard struct {
 	createdAt  time.Time
 	hostClosed <-chan struct{}
 
 	// Only the goroutine of the connection uses these fields.
-	abortTLS       func()      // makes crypto/tls look at no further packet; nil once it has succeeded
-	admitLarge     func() bool // counts the handshake as a large one if there is room; nil once it was called
-	handshakeBytes int
-	cryptoFrames   int
-	metrics        qlog.MetricsUpdated // the last ones
-	progressAt     time.Time           // of the last sample of the round trip, or of the first packet in flight
+	abortTLS            func()      // makes crypto/tls look at no further packet; nil once it has succeeded
+	admitLargeHandshake func() bool // counts the handshake as a large one if there is room; nil once it was called
+	handshakeBytes      int
+	cryptoFrames        int
+	metrics             qlog.MetricsUpdated // the last ones
+	progressAt          time.Time           // of the last sample of the round trip, or of the first packet in flight
 
 	mu        sync.Mutex
 	violation error      // the first one
@@ -46,14 +46,18 @@ type guardKey struct{}
 // block.
 func withGuard(ctx context.Context, admitLarge func() bool) context.Context {
 	ctx, abort := context.WithCancel(ctx) // crypto/tls uses this context
-	return context.WithValue(ctx, guardKey{}, &guard{createdAt: time.Now(), abortTLS: abort, admitLarge: admitLarge})
+	return context.WithValue(ctx, guardKey{}, &connGuard{
+		createdAt:           time.Now(),
+		abortTLS:            abort,
+		admitLargeHandshake: admitLarge,
+	})
 }
 
 // guardTracer returns a quic.Config.Tracer for connections whose context comes from withGuard. No guard blocks after
 // the end of host.
 func guardTracer(host context.Context) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(ctx context.Context, _ bool, _ quic.ConnectionID) qlogwriter.Trace {
-		g := ctx.Value(guardKey{}).(*guard)
+		g := ctx.Value(guardKey{}).(*connGuard)
 		g.hostClosed = host.Done()
 		return g
 	}
@@ -61,7 +65,7 @@ func guardTracer(host context.Context) func(context.Context, bool, quic.Connecti
 
 // armGuard allows the guard of an accepted connection to close it. Until then, it can only abort the handshake.
 func armGuard(conn *quic.Conn) {
-	if g, guarded := conn.QlogTrace().(*guard); guarded {
+	if g, guarded := conn.QlogTrace().(*connGuard); guarded {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.conn = conn
@@ -70,7 +74,7 @@ func armGuard(conn *quic.Conn) {
 }
 
 // RecordEvent implements qlogwriter.Recorder. The reader of the socket also calls it, but only for dropped packets.
-func (g *guard) RecordEvent(event qlogwriter.Event) {
+func (g *connGuard) RecordEvent(event qlogwriter.Event) {
 	var err error
 	switch e := event.(type) {
 	case qlog.PacketReceived:
@@ -83,11 +87,11 @@ func (g *guard) RecordEvent(event qlogwriter.Event) {
 		}
 	}
 	if err != nil {
-		g.end(err)
+		g.abortConn(err)
 	}
 }
 
-func (g *guard) checkPacket(e *qlog.PacketReceived) error {
+func (g *connGuard) checkPacket(e *qlog.PacketReceived) error {
 	if e.Header.PacketType != qlog.PacketType1RTT {
 		g.handshakeBytes += e.Raw.Length
 	}
@@ -97,18 +101,19 @@ func (g *guard) checkPacket(e *qlog.PacketReceived) error {
 			g.cryptoFrames, cryptoEnd = g.cryptoFrames+1, max(cryptoEnd, f.Offset+f.Length)
 		}
 	}
+	hasLargeCertificates := e.Header.PacketType == qlog.PacketTypeHandshake && cryptoEnd > smallCertificatesBytesMax
 	switch {
 	case g.handshakeBytes > handshakePacketBytesMax, g.cryptoFrames > cryptoFramesMax:
 		return errHandshakeFlood
-	case cryptoEnd > cryptoBytesMax:
+	case cryptoEnd > tlsMessageBytesMax:
 		return errHandshakeTooLarge
 	case e.Header.PacketNumber > packetNumberMax:
 		return errPacketNumber
 	case g.metrics.BytesInFlight > 0 && time.Since(g.progressAt) > packetAgeMax:
 		return errAckTooLate
-	case e.Header.PacketType == qlog.PacketTypeHandshake && cryptoEnd > smallCertificatesBytesMax && g.admitLarge != nil:
-		admit := g.admitLarge
-		g.admitLarge = nil
+	case hasLargeCertificates && g.admitLargeHandshake != nil:
+		admit := g.admitLargeHandshake
+		g.admitLargeHandshake = nil
 		if !admit() {
 			return errTooManyHandshakes
 		}
@@ -118,7 +123,7 @@ func (g *guard) checkPacket(e *qlog.PacketReceived) error {
 
 // checkMetrics bounds the round trip. quic-go never takes a sample from a packet that is older than that of the
 // previous sample. So the next one is at most the last one plus the time since progressAt, which checkPacket bounds.
-func (g *guard) checkMetrics(e *qlog.MetricsUpdated) error {
+func (g *connGuard) checkMetrics(e *qlog.MetricsUpdated) error {
 	if g.metrics.BytesInFlight == 0 || e.LatestRTT != g.metrics.LatestRTT {
 		g.progressAt = time.Now()
 	}
@@ -129,8 +134,8 @@ func (g *guard) checkMetrics(e *qlog.MetricsUpdated) error {
 	return nil
 }
 
-// end aborts the handshake, or closes the connection.
-func (g *guard) end(violation error) {
+// abortConn aborts the handshake, or closes the connection.
+func (g *connGuard) abortConn(violation error) {
 	if g.abortTLS != nil {
 		g.abortTLS()
 		if errors.Is(violation, errHandshakeFlood) {
@@ -147,7 +152,7 @@ func (g *guard) end(violation error) {
 
 // awaitHandshakeTimeout blocks the connection until quic-go gives up its handshake. quic-go only notices an abort when
 // it has the next bytes for TLS. Until then, it would keep any number of frames behind a gap.
-func (g *guard) awaitHandshakeTimeout() {
+func (g *connGuard) awaitHandshakeTimeout() {
 	const timeout = 2*handshakeIdleTimeout + time.Second // after that of quic-go
 	select {
 	case <-time.After(timeout - time.Since(g.createdAt)):
@@ -156,17 +161,17 @@ func (g *guard) awaitHandshakeTimeout() {
 }
 
 // closeIfViolated needs mu. Closing waits for the goroutine of the connection, which may be the caller.
-func (g *guard) closeIfViolated() {
+func (g *connGuard) closeIfViolated() {
 	if g.violation != nil && g.conn != nil {
 		go closeConn(g.conn, CloseProtocol, g.violation.Error())
 	}
 }
 
 // AddProducer implements qlogwriter.Trace.
-func (g *guard) AddProducer() qlogwriter.Recorder { return g }
+func (g *connGuard) AddProducer() qlogwriter.Recorder { return g }
 
 // SupportsSchemas implements qlogwriter.Trace.
-func (g *guard) SupportsSchemas(schema string) bool { return schema == qlog.EventSchema }
+func (g *connGuard) SupportsSchemas(schema string) bool { return schema == qlog.EventSchema }
 
 // Close implements qlogwriter.Recorder.
-func (g *guard) Close() error { return nil }
+func (g *connGuard) Close() error { return nil }

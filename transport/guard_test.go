@@ -20,11 +20,11 @@ func TestHandshakesHaveALimitedSize(t *testing.T) {
 	crypto := func(offset int64) qlog.Frame { return qlog.Frame{Frame: &qlog.CryptoFrame{Offset: offset, Length: 1}} }
 	padded := packetOf(qlog.PacketTypeInitial)
 	padded.Raw.Length = handshakePacketBytesMax
-	last := packetOf(qlog.PacketTypeInitial, crypto(cryptoBytesMax-1))
+	last := packetOf(qlog.PacketTypeInitial, crypto(tlsMessageBytesMax-1))
 	many := packetOf(qlog.PacketTypeInitial, slices.Repeat([]qlog.Frame{crypto(1)}, cryptoFramesMax)...)
 	for name, packets := range map[string][2]qlog.PacketReceived{
 		"padding": {padded, padded},
-		"offset":  {last, packetOf(qlog.PacketTypeInitial, crypto(cryptoBytesMax))},
+		"offset":  {last, packetOf(qlog.PacketTypeInitial, crypto(tlsMessageBytesMax))},
 		"frames":  {many, last},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -46,13 +46,13 @@ func TestGuardDoesNotBlockAClosedHost(t *testing.T) {
 		host, closeHost := context.WithCancel(t.Context())
 		closeHost()
 		began := time.Now()
-		guardTracer(host)(withGuard(t.Context(), nil), false, quic.ConnectionID{}).(*guard).end(errHandshakeFlood)
+		guardTracer(host)(withGuard(t.Context(), nil), false, quic.ConnectionID{}).(*connGuard).abortConn(errHandshakeFlood)
 		require.Zero(t, time.Since(began))
 	})
 }
 
 func TestPacketNumbersAreLimited(t *testing.T) {
-	g, packet := &guard{}, packetOf(qlog.PacketType1RTT)
+	g, packet := &connGuard{}, packetOf(qlog.PacketType1RTT)
 	for _, packet.Header.PacketNumber = range []qlog.PacketNumber{packetNumberMax, packetNumberMax + 1} {
 		require.NoError(t, g.violation)
 		g.RecordEvent(packet)
@@ -61,7 +61,7 @@ func TestPacketNumbersAreLimited(t *testing.T) {
 }
 
 func TestRoundTripIsLimited(t *testing.T) {
-	g := &guard{}
+	g := &connGuard{}
 	g.RecordEvent(qlog.MetricsUpdated{LatestRTT: 2 * rttMax})
 	require.Equal(t, errAckTooLate, g.violation, "violation of boundedness: the client may now be silent for long")
 
@@ -77,7 +77,7 @@ func TestRoundTripIsLimited(t *testing.T) {
 		"no samples": {func(i int) qlog.MetricsUpdated { return qlog.MetricsUpdated{BytesInFlight: 1 + i%2} }, errAckTooLate},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := &guard{}
+			g := &connGuard{}
 			for step := range 16 {
 				g.RecordEvent(c.metrics(step))
 				time.Sleep(packetAgeMax / 4)
@@ -95,13 +95,13 @@ func TestGuardClosesItsConnection(t *testing.T) {
 			cluster, network := newFakeCluster(t, 1)
 			host := cluster.startFake(network, 1, nil)
 			far := dialAsClient(t, cluster, network, host)
-			g := far.QlogTrace().(*guard)
+			g := far.QlogTrace().(*connGuard)
 			synctest.Wait()
 			if !isArmed {
 				g.conn = nil
 			}
 			require.Nil(t, g.abortTLS, "violation of boundedness: the listener can forget an open connection")
-			g.end(errPacketNumber)
+			g.abortConn(errPacketNumber)
 			if !isArmed {
 				armGuard(far)
 			}

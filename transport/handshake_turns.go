@@ -58,10 +58,10 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 
 // awaitTurn waits until a handshake may start its key exchange.
 func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
-	return runInTurn(ctx, func() error { a.awaitInterval(); return nil }, s.source.turn, a.turn)
+	return runInTurn(ctx, func() error { a.awaitInterval(); return nil }, s.source.startSemaphore, a.startSemaphore)
 }
 
-// awaitInterval limits the rate of key exchanges. The caller must hold a.turn.
+// awaitInterval limits the rate of key exchanges. The caller must hold a.startSemaphore.
 func (a *admission) awaitInterval() {
 	wait := time.Until(a.nextTurnAt)
 	time.Sleep(wait)

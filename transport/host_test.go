@@ -269,7 +269,7 @@ func TestAHostNeedsItsOwnCertificate(t *testing.T) {
 		"no socket":             func(c *Config) { c.Conn = nil },
 		"no callbacks":          func(c *Config) { c.Receive = nil },
 		"early suspicion":       func(c *Config) { c.SuspectAfter = c.HeartbeatInterval / 2 },
-		"a frame above 1 GiB":   func(c *Config) { c.FrameBytesMax = frameBytesLimit + 1 },
+		"a frame above 1 GiB":   func(c *Config) { c.FrameBytesMax = configuredFrameBytesMax + 1 },
 	} {
 		config := cluster.config(1, &replica{})
 		config.Conn = listen(t, "127.0.0.1:0")

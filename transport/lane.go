@@ -39,7 +39,7 @@ type lane struct {
 	pieces      []piece
 	batch       []byte
 	buffers     compressionBuffers
-	packetsSent uint64 // packets of conn that sender.observe has counted so far
+	packetsSent uint64 // packets of conn that sender.addLaneStats has counted so far
 	packetsLost uint64
 }
 
@@ -64,7 +64,7 @@ func (l *lane) exchangeHellos() (answer []byte, err error) {
 		return nil, err
 	}
 	p := l.sender.peer
-	own := hello{group: l.sender.group, lane: l.number}
+	own := hello{laneGroupID: l.sender.laneGroupID, lane: l.number}
 	own.route = route{from: p.host.config.Self, to: p.member.Replica, toIncarnation: p.member.Incarnation}
 	if l.number == 0 {
 		if own.body, err = p.ownHello(); err != nil {
@@ -144,7 +144,7 @@ func (l *lane) writeLoop() error {
 		if _, err := l.stream.Write(l.batch); err != nil {
 			return err
 		}
-		s.observe(l)
+		s.addLaneStats(l)
 	}
 }
 
@@ -154,7 +154,7 @@ func (l *lane) appendPieces() {
 	stats := l.conn.ConnectionStats()
 	l.pieces = p.queue.take(l.pieces[:0], l.number, pieceBytesFor(stats.CongestionWindow, stats.SmoothedRTT))
 	for i := range l.pieces {
-		if after := l.pieces[i].after; after != nil {
+		if after := l.pieces[i].barrierFrameCounts; after != nil {
 			l.batch = appendBarrier(l.batch, after)
 		}
 		l.batch = p.host.compressor.appendPiece(l.batch, &l.pieces[i], &l.buffers)

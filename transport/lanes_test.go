@@ -205,7 +205,7 @@ func newRawGroup(t *testing.T, cluster *testCluster, network *fakeNet, addr stri
 // greet dials a lane and sends its hello.
 func (g *rawGroup) greet(group uint64, lane int) {
 	g.conns[lane] = g.dial(g.cluster, 1, g.cluster.identities.Replicas[1], identity.PeerProtocol)
-	g.streams[lane] = g.send(g.conns[lane], appendHello(nil, hello{group: group, lane: lane, route: g.cluster.route(2, 1)}))
+	g.streams[lane] = g.send(g.conns[lane], appendHello(nil, hello{laneGroupID: group, lane: lane, route: g.cluster.route(2, 1)}))
 }
 
 func (g *rawGroup) open(group uint64, lanes ...int) {

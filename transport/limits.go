@@ -20,9 +20,9 @@ const (
 	// handshakeWaitMax is how long a handshake may wait for one step. Its caller is about to give up by then.
 	handshakeWaitMax = handshakeIdleTimeout / 2
 
-	// cryptoBytesMax limits the messages for TLS. crypto/tls accepts 256 KiB of certificates from anybody, and parses
+	// tlsMessageBytesMax limits the messages for TLS. crypto/tls accepts 256 KiB of certificates from anybody, and parses
 	// them into 75 times their size before any callback.
-	cryptoBytesMax = 20 << 10
+	tlsMessageBytesMax = 20 << 10
 	// A handshake is large if its certificates and its signature exceed smallCertificatesBytesMax. Their callers choose
 	// when they are parsed, so largeHandshakesMax of them can take their memory at the same moment.
 	smallCertificatesBytesMax = 4 << 10
@@ -31,9 +31,9 @@ const (
 	cryptoFramesMax = 128
 	// handshakePacketBytesMax limits the packets of a handshake, including their padding and retransmissions.
 	handshakePacketBytesMax = 64 << 10
-	// longHeadersMax limits coalesced packets (RFC 9000, section 12.2). A handshake needs three. There is room for 120,
-	// and quic-go would parse each of them.
-	longHeadersMax = 4
+	// coalescedPacketsMax limits coalesced packets (RFC 9000, section 12.2). A handshake needs three. There is room for
+	// 120, and quic-go would parse each of them.
+	coalescedPacketsMax = 4
 )
 
 // These avoid faults of quic-go 0.67 (docs/internals/upstream.md).
@@ -82,8 +82,8 @@ const (
 	LanesMax = 16
 	// HelloBytesMax is the largest size of a hello, which we read before we know that the caller is a member.
 	HelloBytesMax = 64 << 10
-	// frameBytesLimit limits Config.FrameBytesMax, so that lengths and offsets fit into an int32.
-	frameBytesLimit = 1 << 30
+	// configuredFrameBytesMax limits Config.FrameBytesMax, so that lengths and offsets fit into an int32.
+	configuredFrameBytesMax = 1 << 30
 	// BarrierBytesMax is the largest body of class Barrier. It is never split, because one lane must wait for all of it.
 	BarrierBytesMax = pieceBytesMin
 

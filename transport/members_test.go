@@ -177,7 +177,7 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 		if leaving.send(Flow{Class: Small}, body) || leaving.send(Flow{Class: Bulk}, body) {
 			t.Error("frames can still be queued for a removed member")
 		}
-		<-leaving.ended
+		<-leaving.lanesEnded
 		if s := one.status(t, 3); s.QueueBytes == 0 {
 			t.Errorf("the queue of a member that stayed: %+v", s)
 		}

@@ -46,13 +46,13 @@ const (
 // Initial packet makes quic-go build a connection. Any packet for a full queue or a closed connection makes it allocate
 // a new buffer of 1.5 KiB. It is not safe for concurrent use.
 type packetLimiter struct {
-	seed  maphash.Seed
-	clock time.Duration // of the buckets; it is slower while the reader is behind
+	seed        maphash.Seed
+	bucketClock time.Duration // of the buckets; it is slower while the reader is behind
 	// The time of the last read, and for how long all reads have been full.
-	readAt, backlog time.Duration
-	drained         bool // the last read was not full
+	readAt, backlog  time.Duration
+	wasSocketDrained bool // the last read was not full
 	// For each kind, the time at which its bucket is full again. Sources with the same hash share their buckets.
-	sources [4096][packetKindCount]time.Duration
+	bucketsFullAt [4096][packetKindCount]time.Duration
 }
 
 // advance must be called after each read of the socket. now must never decrease. drained reports whether the read
@@ -60,14 +60,14 @@ type packetLimiter struct {
 func (l *packetLimiter) advance(now time.Duration, drained bool) {
 	elapsed := now - l.readAt
 	l.backlog += elapsed
-	if l.drained {
+	if l.wasSocketDrained {
 		l.backlog = 0
 	}
-	l.readAt, l.drained = now, drained
+	l.readAt, l.wasSocketDrained = now, drained
 	if l.isBehind() {
 		elapsed /= overloadDivisor
 	}
-	l.clock += elapsed
+	l.bucketClock += elapsed
 }
 
 func (l *packetLimiter) isBehind() bool { return l.backlog > socketBacklogMax }
@@ -87,12 +87,12 @@ func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
 	if kind != smallPacket { // otherwise, a client could make us drop the votes of a member in its IPv6 network
 		source = sourceOf(from)
 	}
-	buckets := &l.sources[maphash.Comparable(l.seed, source.As16())%uint64(len(l.sources))]
+	buckets := &l.bucketsFullAt[maphash.Comparable(l.seed, source.As16())%uint64(len(l.bucketsFullAt))]
 	rate := packetRates[kind]
 	if l.isBehind() {
 		rate.burst = rate.burstWhileBehind
 	}
-	return rate.take(l.clock, &buckets[kind])
+	return rate.take(l.bucketClock, &buckets[kind])
 }
 
 func (r packetRate) take(now time.Duration, fullAt *time.Duration) bool {

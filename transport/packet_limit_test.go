@@ -69,7 +69,7 @@ func TestShortBacklogsDoNotLowerTheRates(t *testing.T) {
 		now += socketBacklogMax / readsPerBacklog
 		l.advance(now, i%readsPerBacklog == 0)
 	}
-	require.Equal(t, now, l.clock)
+	require.Equal(t, now, l.bucketClock)
 }
 
 func TestIPv6NetworkOnlySharesTheRatesOfHandshakes(t *testing.T) {

@@ -101,10 +101,10 @@ type laneCounts [LanesMax]uint64
 
 // piece is a body, or a part of one, that a lane has taken.
 type piece struct {
-	pieceHeader // zero if data is a whole body
-	data        []byte
-	spans       []wire.Span // the spans of the whole body, not only those in data
-	after       *laneCounts // only for a Barrier: the frames that must be handled first
+	pieceHeader        // zero if data is a whole body
+	data               []byte
+	spans              []wire.Span // the spans of the whole body, not only those in data
+	barrierFrameCounts *laneCounts // only for a Barrier: the frames that must be handled first
 }
 
 // queue contains the bodies for one peer. A lane takes a few pieces whenever it can write. Thus the order is decided as
@@ -115,15 +115,15 @@ type queue struct {
 
 	classBytes [classCount]atomic.Int64 // only changed under mu
 
-	mu         sync.Mutex
-	flows      []fifo // the flows with entries, in the order of their turns
-	connected  bool
-	closed     bool
-	entryCount int
-	pushCount  uint64
-	splitCount uint64
-	split      splitUsage
-	taken      laneCounts
+	mu          sync.Mutex
+	flows       []fifo // the flows with entries, in the order of their turns
+	connected   bool
+	closed      bool
+	entryCount  int
+	pushCount   uint64
+	splitCount  uint64
+	splitBytes  splitUsage
+	takenFrames laneCounts
 
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
 	busyTime  time.Duration // time with entries since the last call of takeBusyTime
@@ -183,14 +183,14 @@ func (q *queue) hasRoom(flow Flow, bodyBytes int) bool {
 	case class == Bulk:
 		return used < bulkQueueBytes
 	case class == Query:
-		return used < queryQueueBytes || used-q.largestOther(flow) < queryQueueBytes/4
+		return used < queryQueueBytes || used-q.largestOtherFlowBytes(flow) < queryQueueBytes/4
 	default:
-		return q.bytes(Small)+q.bytes(Large) < q.commandBytesMax || used-q.largestOther(flow) < q.commandBytesMax/4
+		return q.bytes(Small)+q.bytes(Large) < q.commandBytesMax || used-q.largestOtherFlowBytes(flow) < q.commandBytesMax/4
 	}
 }
 
-// largestOther returns the bytes of the largest other flow of the same class.
-func (q *queue) largestOther(flow Flow) (bytes int64) {
+// largestOtherFlowBytes returns the bytes of the largest other flow of the same class.
+func (q *queue) largestOtherFlowBytes(flow Flow) (bytes int64) {
 	for i := range q.flows {
 		if f := &q.flows[i]; f.Class == flow.Class && f.User != flow.User {
 			bytes = max(bytes, f.bytes)
@@ -222,7 +222,7 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 		f := &q.flows[at]
 		p := q.takePiece(f, pieceBytes)
 		if f.Class == Barrier {
-			p.after = new(q.taken)
+			p.barrierFrameCounts = new(q.takenFrames)
 		}
 		size := frameHeaderBytes + len(p.data)
 		f.turnBytes += size
@@ -234,7 +234,7 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 		if q.flows[at].head == nil {
 			q.removeFlow(at)
 		}
-		q.taken[lane]++
+		q.takenFrames[lane]++
 		pieces, total = append(pieces, p), total+size
 	}
 	if q.entryCount > 0 {
@@ -252,7 +252,7 @@ func (q *queue) endTurn(at int) {
 	//lint:retained all flows are appended again
 	moved, kept := buffer[:0], q.flows[:0]
 	for _, f := range q.flows {
-		if ended.sharesTurnsWith(f) && q.split.hasRoom(&f) {
+		if ended.sharesTurnsWith(f) && q.splitBytes.hasRoom(&f) {
 			moved = append(moved, f)
 		} else {
 			kept = append(kept, f)
@@ -282,7 +282,7 @@ func (q *queue) nextFlow() int {
 			barrier = i
 		case f.Class.takesTurns():
 			oldest = min(oldest, f.head.number)
-			if inTurn < 0 && q.split.hasRoom(f) {
+			if inTurn < 0 && q.splitBytes.hasRoom(f) {
 				inTurn = i
 			}
 		}
@@ -308,14 +308,14 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		if e.splitID == 0 {
 			q.splitCount++
 			e.splitID = q.splitCount
-			q.split.add(f, 1)
+			q.splitBytes.add(f, 1)
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
 	e.takenBytes += len(p.data)
 	if e.takenBytes == len(e.body) {
 		if e.splitID != 0 {
-			q.split.add(f, -1)
+			q.splitBytes.add(f, -1)
 		}
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
 		q.classBytes[f.Class].Add(-e.bytes())
@@ -343,7 +343,7 @@ func (q *queue) takeBusyTime() time.Duration {
 func (q *queue) connect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.connected, q.taken = true, laneCounts{}
+	q.connected, q.takenFrames = true, laneCounts{}
 	q.busyTime, q.busySince = 0, time.Now()
 }
 
@@ -356,7 +356,7 @@ func (q *queue) disconnect() (dropped int) {
 	}
 	dropped = q.entryCount
 	q.flows = nil
-	q.split = splitUsage{}
+	q.splitBytes = splitUsage{}
 	q.connected = false
 	q.entryCount = 0
 	return dropped

@@ -104,7 +104,7 @@ func TestAFullFlowLeavesRoomForOtherUsers(t *testing.T) {
 }
 
 func TestBodiesOfManyUsersFitIntoTheReceiver(t *testing.T) {
-	q, r := newConnectedQueue(64<<20), reassembler{bodyBytesMax: wire.PeerFrameMax}
+	q, r := newConnectedQueue(64<<20), reassembler{bodyBytesMax: wire.PeerFrameBytesMax}
 	missing := 0
 	for q.push(Flow{Large, strconv.Itoa(missing)}, make([]byte, 4<<20)) {
 		missing++
@@ -117,7 +117,7 @@ func TestBodiesOfManyUsersFitIntoTheReceiver(t *testing.T) {
 		}
 	}
 	require.Zero(t, missing)
-	require.Zero(t, q.split)
+	require.Zero(t, q.splitBytes)
 }
 
 func TestShortBodiesDoNotWaitForLongOnes(t *testing.T) {
@@ -169,7 +169,7 @@ func TestBarrierLeavesAfterEarlierBodiesExceptBulk(t *testing.T) {
 	pushText(t, q, Small, "s", 10)
 	q.take(nil, 3, 1000)
 	pushText(t, q, Barrier, "|", 10)
-	require.Equal(t, &laneCounts{0: 7, 3: 1}, q.take(nil, 1, 1000)[0].after)
+	require.Equal(t, &laneCounts{0: 7, 3: 1}, q.take(nil, 1, 1000)[0].barrierFrameCounts)
 }
 
 func TestAFullClassLeavesRoomForTheOthers(t *testing.T) {

@@ -14,17 +14,17 @@ import (
 // receiver is the accepting end of a lane group. It joins the pieces of split bodies, and delays each body of class
 // Barrier until the bodies before it have been handled.
 type receiver struct {
-	peer  *peer
-	group uint64
+	peer        *peer
+	laneGroupID uint64
 
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	running sync.WaitGroup // the goroutines of the lanes
+	ctx            context.Context
+	cancel         context.CancelCauseFunc
+	laneGoroutines sync.WaitGroup // the goroutines of the lanes
 
 	mu            sync.Mutex
-	open          [LanesMax]bool
+	isLaneOpen    [LanesMax]bool
 	handledFrames laneCounts    // data frames whose bodies have been delivered, dropped, or wait for other pieces
-	progress      chan struct{} // closed when handledFrames changes; nil if no barrier waits
+	frameHandled  chan struct{} // closed when handledFrames changes; nil if no barrier waits
 	reassembler   reassembler
 }
 
@@ -66,17 +66,17 @@ func (p *peer) beginGroup(conn *quic.Conn, h hello) (*receiver, error) {
 	if err := config.CheckHello(p.member.Replica, h.body); err != nil {
 		return nil, helloError{err}
 	}
-	r := &receiver{peer: p, group: h.group, reassembler: reassembler{bodyBytesMax: config.FrameBytesMax}}
+	r := &receiver{peer: p, laneGroupID: h.laneGroupID, reassembler: reassembler{bodyBytesMax: config.FrameBytesMax}}
 	r.ctx, r.cancel = context.WithCancelCause(p.ctx)
-	r.open[0] = true
-	r.running.Add(1)
+	r.isLaneOpen[0] = true
+	r.laneGoroutines.Add(1)
 	p.mu.Lock()
 	previous := p.receiver
 	p.receiver, p.observedAddr = r, conn.RemoteAddr().String()
 	p.mu.Unlock()
 	if previous != nil {
 		previous.cancel(closeReason{CloseSuperseded, "the same replica has connected again"})
-		previous.running.Wait()
+		previous.laneGoroutines.Wait()
 	}
 	return r, nil
 }
@@ -86,34 +86,34 @@ func (p *peer) joinGroup(h hello) (*receiver, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.receiver
-	if r == nil || r.group != h.group || r.ctx.Err() != nil {
+	if r == nil || r.laneGroupID != h.laneGroupID || r.ctx.Err() != nil {
 		return nil, closeReason{CloseSuperseded, "the lane group has ended"}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.open[h.lane] {
+	if r.isLaneOpen[h.lane] {
 		// The dialer has seen the end of the previous connection, and we have not, so its last frames may be lost.
 		why := closeReason{CloseLaneFailed, fmt.Sprintf("lane %d was opened again before its end", h.lane)}
 		r.cancel(why)
 		return nil, why
 	}
-	r.open[h.lane] = true
-	r.running.Add(1)
+	r.isLaneOpen[h.lane] = true
+	r.laneGoroutines.Add(1)
 	return r, nil
 }
 
 func (r *receiver) endLane(lane int) {
-	defer r.running.Done()
+	defer r.laneGoroutines.Done()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.open[lane] = false
+	r.isLaneOpen[lane] = false
 	if r.ctx.Err() != nil {
 		r.reassembler = reassembler{bodyBytesMax: r.reassembler.bodyBytesMax} // the missing pieces can no longer arrive
 	}
 }
 
 func (r *receiver) answerHello(g incomingHello) (err error) {
-	answer := hello{group: g.group, lane: g.lane, route: g.route}
+	answer := hello{laneGroupID: g.laneGroupID, lane: g.lane, route: g.route}
 	if g.lane == 0 {
 		if answer.body, err = r.peer.ownHello(); err != nil {
 			return err
@@ -123,7 +123,7 @@ func (r *receiver) answerHello(g incomingHello) (err error) {
 		return err
 	}
 	if g.lane == 0 {
-		r.peer.dialer.endSilentGroup()
+		r.peer.dialer.endSilentLaneGroup()
 		r.peer.dialer.redialNow()
 	}
 	r.peer.markAlive()
@@ -194,9 +194,9 @@ func (r *receiver) handleData(lane int, kind frameKind, body []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.handledFrames[lane]++
-	if r.progress != nil {
-		close(r.progress)
-		r.progress = nil
+	if r.frameHandled != nil {
+		close(r.frameHandled)
+		r.frameHandled = nil
 	}
 	return nil
 }
@@ -258,10 +258,10 @@ func (r *receiver) progressTowards(counts *laneCounts) <-chan struct{} {
 	defer r.mu.Unlock()
 	for lane, count := range counts {
 		if r.handledFrames[lane] < count {
-			if r.progress == nil {
-				r.progress = make(chan struct{})
+			if r.frameHandled == nil {
+				r.frameHandled = make(chan struct{})
 			}
-			return r.progress
+			return r.frameHandled
 		}
 	}
 	return nil

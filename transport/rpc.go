@@ -183,7 +183,7 @@ func sendRPC(ctx context.Context, d *dial.Dialer, addr string, request io.Reader
 // rpcError names the address and the cause for which an RPC has failed after its handshake.
 func rpcError(ctx context.Context, conn *quic.Conn, err error) error {
 	if ctx.Err() != nil {
-		err = dial.ErrSilent
+		err = dial.ErrNoResponse
 	}
 	return fmt.Errorf("%s: %w", conn.RemoteAddr(), translateError(err))
 }

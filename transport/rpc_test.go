@@ -127,7 +127,7 @@ func TestPortCloseEndsWaitingHandshakes(t *testing.T) {
 		require.NoError(t, err)
 		slot, ok := earlier.Value(slotKey{}).(*handshakeSlot)
 		require.True(t, ok)
-		slot.source.turn <- struct{}{}
+		slot.source.startSemaphore <- struct{}{}
 
 		dialer := &quic.Transport{Conn: remote}
 		defer dialer.Close()

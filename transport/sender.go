@@ -15,9 +15,9 @@ import (
 // frames on it may be lost, so the sender closes all lanes of the group. Otherwise, the receiver could wait forever for
 // a lost frame: for the missing piece of a split body, or for a frame that a Barrier must follow.
 type sender struct {
-	peer  *peer
-	group uint64
-	addr  *net.UDPAddr // where the first lane has reached the peer
+	peer        *peer
+	laneGroupID uint64
+	addr        *net.UDPAddr // where the first lane has reached the peer
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -38,7 +38,7 @@ type laneSlot struct {
 }
 
 func newSender(p *peer, addr *net.UDPAddr) *sender {
-	s := &sender{peer: p, group: rand.Uint64(), addr: addr}
+	s := &sender{peer: p, laneGroupID: rand.Uint64(), addr: addr}
 	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
 	s.usedLanes.Store(1)
 	p.sampleBytesIn.Store(0)
@@ -104,8 +104,8 @@ func (s *sender) dialLane(number int) (*lane, error) {
 	return l, err
 }
 
-// observe adds the statistics of a lane to the sample. The lane calls it after each write.
-func (s *sender) observe(l *lane) {
+// addLaneStats adds the statistics of a lane to the sample. The lane calls it after each write.
+func (s *sender) addLaneStats(l *lane) {
 	stats := l.conn.ConnectionStats()
 	// QUIC's count of lost packets decreases if a packet turns out to be only late, so ignore decreases.
 	sent, lost := stats.PacketsSent-l.packetsSent, max(stats.PacketsLost, l.packetsLost)-l.packetsLost

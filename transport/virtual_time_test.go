@@ -125,7 +125,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 		}
 		network.setDown(cluster.identities.Members[1].Addr, true)
 		reason := <-reasons
-		if !errors.Is(reason, dial.ErrSilent) {
+		if !errors.Is(reason, dial.ErrNoResponse) {
 			t.Errorf("down because: %v", reason)
 		}
 		one.Send(2, Flow{Class: Small}, []byte("queued during the outage"))

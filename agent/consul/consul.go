@@ -61,7 +61,7 @@ type Handler struct {
 	users         *agent.Users
 	options       Options
 	memoryPool    *memory.Pool
-	metrics       *metrics.Protocol
+	metrics       *metrics.ProtocolCollector
 	reads         *readRegistry
 	watches       *watchRegistry
 	indexes       *indexTable
@@ -81,7 +81,7 @@ func NewHandlerWithOptions(users *agent.Users, options Options) *Handler {
 	}
 	pool := memory.NewPool()
 	h := &Handler{
-		users: users, options: options, memoryPool: pool, metrics: metrics.NewProtocol("consul", pool),
+		users: users, options: options, memoryPool: pool, metrics: metrics.NewProtocolCollector("consul", pool),
 		watches: newWatchRegistry(pool), indexes: newIndexTable(),
 	}
 	h.reads = newReadRegistry(pool, h.read)
@@ -122,7 +122,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("X-Consul-KnownLeader", "true")
 	w.Header().Set("X-Consul-LastContact", "0")
 	var err error
-	if r.user, r.query, err = httpgate.Admit(h.users, w, req, token); errors.Is(err, httpgate.ErrUnknownSecret) {
+	if r.user, r.query, err = httpgate.Admit(h.users, w, req, requestToken); errors.Is(err, httpgate.ErrUnknownSecret) {
 		err = errorf(http.StatusForbidden, "ACL not found") // some clients match Consul's texts
 	}
 	if err == nil {
@@ -131,7 +131,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		r.body, err = httpgate.ReadBody(w, req, r.query, r.memory, valueBytesMax, bufferCopies)
 		err = cmp.Or(err, r.checkScope(req.Header))
 	}
-	if err == nil && (differ(req.Header.Values("X-Consul-Token")) || differ(req.Header.Values("Authorization"))) {
+	hasConflictingTokens := hasDifferentValues(req.Header.Values("X-Consul-Token")) ||
+		hasDifferentValues(req.Header.Values("Authorization"))
+	if err == nil && hasConflictingTokens {
 		err = errorf(http.StatusBadRequest, "Conflicting tokens: send the header only once")
 	}
 	if err == nil {
@@ -142,13 +144,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		if r.ctx.Err() == nil { // it is normal that a program abandons a blocking query
 			h.metrics.Errors.WithLabelValues(strconv.Itoa(e.Status)).Inc()
 		}
-		httpgate.Send(w, e.Status, "text/plain; charset=utf-8", []byte(httpgate.Shorten(e.Text)))
+		httpgate.Send(w, e.Status, "text/plain; charset=utf-8", []byte(httpgate.ShortenErrorText(e.Text)))
 	}
 }
 
-// token returns the token of a request. Consul also ignores tokens unless it has ACLs.
-func token(req *http.Request, query url.Values) string {
-	return cmp.Or(query.Get("token"), req.Header.Get("X-Consul-Token"), httpgate.Bearer(req, query))
+// requestToken returns the token of a request. Consul also ignores tokens unless it has ACLs.
+func requestToken(req *http.Request, query url.Values) string {
+	return cmp.Or(query.Get("token"), req.Header.Get("X-Consul-Token"), httpgate.BearerToken(req, query))
 }
 
 // reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.

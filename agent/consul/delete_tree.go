@@ -11,8 +11,8 @@ import (
 // A lock delay continues if its key is deleted. So the deletion of a tree must leave out the delay markers of sessions
 // that have ended. It does delete those of current holders, whose locks end without a delay.
 
-// runningDelays returns those of the pairs that are delay markers of keys without a holder.
-func (r *request) runningDelays(pairs []clients.Pair) (running []clients.Pair, err error) {
+// runningLockDelays returns those of the pairs that are delay markers of keys without a holder.
+func (r *request) runningLockDelays(pairs []clients.Pair) (running []clients.Pair, err error) {
 	markers := slices.DeleteFunc(slices.Clone(pairs), func(p clients.Pair) bool {
 		return !strings.HasSuffix(p.Key, delayMarker) || p.Key == delayMarker
 	})
@@ -39,9 +39,9 @@ func (r *request) runningDelays(pairs []clients.Pair) (running []clients.Pair, e
 	return running, nil
 }
 
-// deleteAround returns the operations that delete a span except for some of its markers, which must be sorted. The
-// conditions are false if a marker belongs to a new holder by now.
-func deleteAround(
+// deleteExceptMarkers returns the operations that delete a span except for some of its markers, which must be sorted.
+// The conditions are false if a marker belongs to a new holder by now.
+func deleteExceptMarkers(
 	span clients.Span, markers []clients.Pair, deleteOp func(clients.Span) clients.Op,
 ) (guards []clients.Compare, deletes []clients.Op) {
 	for _, marker := range markers {
@@ -69,7 +69,7 @@ func (r *request) deleteTree(prefix string) error {
 // deleteSpan deletes the keys of a span, and moves its beginning past them.
 func (r *request) deleteSpan(span *clients.Span) error {
 	reserved := r.memory.Bytes()
-	markers, err := r.scanRunningDelays(*span)
+	markers, err := r.scanLockDelays(*span)
 	for err == nil {
 		markers = slices.DeleteFunc(markers, func(p clients.Pair) bool { return p.Key < span.From })
 		part := *span
@@ -79,14 +79,14 @@ func (r *request) deleteSpan(span *clients.Span) error {
 			inPart, next = markers[:rangesPerTxnMax-1], markers[rangesPerTxnMax-1].Key
 			part.End = next
 		}
-		guards, deletes := deleteAround(part, inPart, clients.OpDeletePage)
+		guards, deletes := deleteExceptMarkers(part, inPart, clients.OpDeletePage)
 		var result clients.TxnResult
 		if result, err = r.user.Client.Txn(r.ctx).If(guards...).Then(deletes...).Commit(); err != nil {
 			break
 		}
 		if !result.Succeeded {
 			r.memory.Set(reserved)
-			markers, err = r.scanRunningDelays(*span)
+			markers, err = r.scanLockDelays(*span)
 			continue
 		}
 		if i := slices.IndexFunc(result.Results, func(r clients.Result) bool { return r.Page.More() }); i >= 0 {
@@ -102,14 +102,14 @@ func (r *request) deleteSpan(span *clients.Span) error {
 	return err
 }
 
-// scanRunningDelays is like runningDelays, for all keys of a span.
-func (r *request) scanRunningDelays(span clients.Span) (all []clients.Pair, err error) {
+// scanLockDelays is like runningLockDelays, for all keys of a span.
+func (r *request) scanLockDelays(span clients.Span) (all []clients.Pair, err error) {
 	for more := true; more; {
 		page, err := r.user.Client.Range(r.ctx, span, clients.KeysOnly())
 		if err != nil {
 			return nil, err
 		}
-		running, err := r.runningDelays(page.Pairs)
+		running, err := r.runningLockDelays(page.Pairs)
 		if err != nil {
 			return nil, err
 		}

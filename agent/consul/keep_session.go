@@ -18,8 +18,8 @@ const (
 	agentSessionTTL = 30 * time.Second
 	renewInterval   = agentSessionTTL / 3
 	retryInterval   = time.Second
-	// keptSessionBytes is the memory for renewing a session. It cancels the allowance, which is for connections.
-	keptSessionBytes = memory.AllowanceBytes + 2*goroutineBytes
+	// sessionRenewalBytes is the memory for renewing a session. It cancels the allowance, which is for connections.
+	sessionRenewalBytes = memory.UncountedBytes + 2*goroutineBytes
 )
 
 // ResumeSessions takes over the sessions without a TTL that belong to the node of the handler, so that they survive a
@@ -54,7 +54,7 @@ func (h *Handler) resumeSessions(user *agent.User, span *clients.Span) error {
 // returns false if the user has no memory for this.
 func (h *Handler) keepSession(user *agent.User, id, delayLease clients.LeaseID, after time.Duration) bool {
 	reserved, client := h.memoryPool.Reserve(user.Name), user.PriorityClient
-	if !reserved.Take(keptSessionBytes) {
+	if !reserved.Take(sessionRenewalBytes) {
 		return false
 	}
 	go func() {

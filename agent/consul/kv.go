@@ -65,7 +65,7 @@ func (r *request) deleteKV(key string) error {
 
 // executeSingle executes one operation, and replies whether it has succeeded.
 func (r *request) executeSingle(op kvOp) error {
-	if done, err := r.writeBlind(&op); err != nil {
+	if done, err := r.tryBlindWrite(&op); err != nil {
 		return err
 	} else if done {
 		return r.reply(true)
@@ -80,10 +80,10 @@ func (r *request) executeSingle(op kvOp) error {
 	return r.reply(len(t.failures) == 0)
 }
 
-// writeBlind tries to execute an operation in one round trip. This is possible if the key has never been locked,
+// tryBlindWrite tries to execute an operation in one round trip. This is possible if the key has never been locked,
 // because the write then does not depend on the old value. If done is false and there is no error, nothing was written,
 // and the caller must use a transaction.
-func (r *request) writeBlind(op *kvOp) (done bool, err error) {
+func (r *request) tryBlindWrite(op *kvOp) (done bool, err error) {
 	e := entry{Flags: op.Flags, value: op.Value}
 	txn, write := r.newTxn(op.isSemaphoreStep()), clients.OpPut(op.Key, e.encode())
 	if strings.HasPrefix(op.Verb, "delete") {

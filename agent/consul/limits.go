@@ -34,7 +34,7 @@ const (
 	// sessionBytesMax limits the request for a session, whose description is read for each lock.
 	sessionBytesMax = 4 << 10
 	// storedSessionBytesMax leaves room for escaping each byte of a request.
-	storedSessionBytesMax = (escapeBytes + 1) * sessionBytesMax
+	storedSessionBytesMax = (jsonEscapeBytesMax + 1) * sessionBytesMax
 )
 
 // Limits of a user.

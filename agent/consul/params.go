@@ -23,8 +23,8 @@ const (
 
 const oldSeparatorParam = "seperator" //nolint:misspell // Consul still accepts its first spelling
 
-// switchParams have no value, or one such as "true" or "0".
-var switchParams = []string{"recurse", "keys", "raw", "stale", "consistent", "leader", "pretty"}
+// booleanParams have no value, or one such as "true" or "0".
+var booleanParams = []string{"recurse", "keys", "raw", "stale", "consistent", "leader", "pretty"}
 
 // checkParams refuses parameters that are neither common nor among those of the route, and those with several values.
 // It removes the switches that are off.
@@ -34,9 +34,9 @@ func (r *request) checkParams(ofRoute string) error {
 		switch {
 		case !hasWord(commonParams, name) && !hasWord(ofRoute, name):
 			return errorf(http.StatusBadRequest, "Invalid query parameter: %.40q is not supported for this request", name)
-		case differ(values):
+		case hasDifferentValues(values):
 			return errorf(http.StatusBadRequest, "Conflicting values of query parameter %q", name)
-		case values[0] == "" || !slices.Contains(switchParams, name):
+		case values[0] == "" || !slices.Contains(booleanParams, name):
 		case notBoolean != nil:
 			return errorf(http.StatusBadRequest, "Invalid %s: must have no value, or be true or false", name)
 		case !on:
@@ -55,8 +55,8 @@ func hasWord(list, word string) bool {
 	return false
 }
 
-// differ reports whether there are several different values.
-func differ(values []string) bool {
+// hasDifferentValues reports whether there are several different values.
+func hasDifferentValues(values []string) bool {
 	return slices.ContainsFunc(values, func(value string) bool { return value != values[0] })
 }
 

@@ -19,12 +19,12 @@ const (
 
 // query contains all that the answer to a GET depends on. Requests with equal queries share reads and watches.
 type query struct {
-	user      *agent.User
-	kind      queryKind
-	span      clients.Span
-	separator string // for queryNames
-	stale     bool
-	pretty    bool
+	user            *agent.User
+	kind            queryKind
+	span            clients.Span
+	separator       string // for queryNames
+	allowsStaleRead bool
+	indentsJSON     bool
 }
 
 type queryKind uint8
@@ -52,8 +52,8 @@ func (r *request) serveQuery(q query) error {
 		return err
 	}
 	q.user = r.user
-	q.stale = stale
-	q.pretty = r.query.Has("pretty")
+	q.allowsStaleRead = stale
+	q.indentsJSON = r.query.Has("pretty")
 	if knownIndex != 0 {
 		return r.serveBlockingQuery(q, knownIndex, wait)
 	}
@@ -82,7 +82,7 @@ func (r *request) serveBlockingQuery(q query, knownIndex uint64, wait time.Durat
 		}
 		if state.index.Load() != knownIndex || waiting.Err() != nil {
 			// A stale read must use the replica of the watch. Others may not have the change yet.
-			read, err := r.reads.join(r.ctx, q, cmp.Or(state.client, r.user.Client), later(arrived, state.publishedAt))
+			read, err := r.reads.join(r.ctx, q, cmp.Or(state.client, r.user.Client), laterTime(arrived, state.publishedAt))
 			if err != nil {
 				return err
 			}
@@ -104,7 +104,7 @@ func (r *request) serveBlockingQuery(q query, knownIndex uint64, wait time.Durat
 	}
 }
 
-func later(a, b time.Time) time.Time {
+func laterTime(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}

@@ -32,14 +32,14 @@ type reader struct {
 	snapshot *clients.Snapshot // if nil, the answer must fit into one page
 	memory   *memory.Reservation
 
-	content *maphash.Hash // the keys and versions that determine the index
-	index   uint64        // only set if the query is for one key that exists
-	age     time.Duration
+	contentHash    *maphash.Hash // the keys and versions that determine the index
+	singleKeyIndex uint64        // only set if the query is for one key that exists
+	stateAge       time.Duration
 }
 
 // read implements readFunc.
 func (h *Handler) read(ctx context.Context, key readKey, reserved *memory.Reservation) (answer, error) {
-	r := reader{query: key.query, ctx: ctx, client: key.client, memory: reserved, content: h.indexes.newContentHash()}
+	r := reader{query: key.query, ctx: ctx, client: key.client, memory: reserved, contentHash: h.indexes.newContentHash()}
 	if key.withSnapshot {
 		snapshot, release, err := h.createSnapshot(ctx, key.user, key.client)
 		if err != nil {
@@ -52,10 +52,10 @@ func (h *Handler) read(ctx context.Context, key readKey, reserved *memory.Reserv
 	if err != nil {
 		return answer{}, err
 	}
-	if r.index == 0 {
-		r.index = h.indexes.indexOf(key.query, r.content)
+	if r.singleKeyIndex == 0 {
+		r.singleKeyIndex = h.indexes.indexOf(key.query, r.contentHash)
 	}
-	return answer{body: body, index: r.index, age: r.age}, nil
+	return answer{body: body, index: r.singleKeyIndex, age: r.stateAge}, nil
 }
 
 // createSnapshot waits until the user may have another snapshot, and creates it. release does not wait, because it must
@@ -103,7 +103,7 @@ func (r *reader) readBody() ([]byte, error) {
 // readKey only reads the markers of the key if it uses a lock marker, because a range read may cost a command.
 func (r *reader) readKey() ([]byte, error) {
 	result, err := r.client.Get(r.ctx, r.span.From, r.consistency())
-	r.age = result.Age
+	r.stateAge = result.Age
 	if err != nil || !result.Found {
 		return nil, err
 	}
@@ -117,11 +117,11 @@ func (r *reader) readKey() ([]byte, error) {
 	} else if err := r.reserve(len(result.Value)); err != nil {
 		return nil, err
 	}
-	r.index = e.index
+	r.singleKeyIndex = e.index
 	if r.kind == queryRawValue {
 		return append([]byte{}, e.value...), nil
 	}
-	return marshal([]kvPair{e.toKVPair()}, r.pretty)
+	return marshal([]kvPair{e.toKVPair()}, r.indentsJSON)
 }
 
 func (r *reader) readTree() ([]byte, error) {
@@ -132,9 +132,9 @@ func (r *reader) readTree() ([]byte, error) {
 	pairs := make([]kvPair, len(entries))
 	for i, e := range entries {
 		pairs[i] = e.toKVPair()
-		addToHash(r.content, e.key, e.index)
+		addToHash(r.contentHash, e.key, e.index)
 	}
-	return marshal(pairs, r.pretty)
+	return marshal(pairs, r.indentsJSON)
 }
 
 func (r *reader) readEntries() ([]entry, error) {
@@ -175,7 +175,7 @@ func (r *reader) readNames() ([]byte, error) {
 			}
 		}
 		if visible || strings.HasSuffix(name, lockMarker) {
-			addToHash(r.content, name, version)
+			addToHash(r.contentHash, name, version)
 		}
 		if visible {
 			if err := r.reserve(escapedBytes(name) + nameOverheadBytes); err != nil {
@@ -187,7 +187,7 @@ func (r *reader) readNames() ([]byte, error) {
 	if len(names) == 0 && prefix != "" {
 		return nil, nil
 	}
-	return marshal(names, r.pretty)
+	return marshal(names, r.indentsJSON)
 }
 
 // hasVisibleKey reports whether a folder has a key that the API shows.
@@ -215,10 +215,10 @@ func (r *reader) readSessions() ([]byte, error) {
 	for _, pair := range pairs {
 		if s := storedSessionOf(pair.Value, pair.Version); s != nil {
 			sessions = append(sessions, s.session)
-			addToHash(r.content, pair.Key, pair.Version)
+			addToHash(r.contentHash, pair.Key, pair.Version)
 		}
 	}
-	return marshal(sessions, r.pretty)
+	return marshal(sessions, r.indentsJSON)
 }
 
 // scan iterates over the keys of a span at one moment. Without a snapshot, they must fit into one page.
@@ -228,7 +228,7 @@ func (r *reader) scan(span clients.Span, options ...clients.RangeOption) iter.Se
 	}
 	return func(yield func(clients.Pair, error) bool) {
 		page, err := r.client.Range(r.ctx, span, append(options, r.consistency())...)
-		r.age = page.Age
+		r.stateAge = page.Age
 		if page.More() {
 			err = errNeedsSnapshot
 		}
@@ -245,7 +245,7 @@ func (r *reader) scan(span clients.Span, options ...clients.RangeOption) iter.Se
 }
 
 func (r *reader) consistency() clients.Consistency {
-	if r.stale {
+	if r.allowsStaleRead {
 		return clients.Stale
 	}
 	return clients.Linearizable
@@ -265,15 +265,15 @@ func (r *reader) reserve(bytes int) error {
 
 func pairBytes(p clients.Pair) int { return escapedBytes(p.Key) + len(p.Value) + pairOverheadBytes }
 
-// escapeBytes is the length of the longest escape sequence for one byte in JSON.
-const escapeBytes = len(`\u0000`)
+// jsonEscapeBytesMax is the length of the longest escape sequence for one byte in JSON.
+const jsonEscapeBytesMax = len(`\u0000`)
 
 // escapedBytes estimates the length of a text in JSON. It ignores the escape sequences that only double their byte.
 func escapedBytes(text string) int {
 	size := len(text)
 	for _, c := range text {
 		if c < ' ' || c == '<' || c == '>' || c == '&' || c == utf8.RuneError {
-			size += escapeBytes - 1
+			size += jsonEscapeBytesMax - 1
 		}
 	}
 	return size

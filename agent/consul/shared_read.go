@@ -31,11 +31,11 @@ type readKey struct {
 
 // readGroup contains the reads for one query.
 type readGroup struct {
-	slots chan struct{} // a semaphore for the reads in flight
+	inFlightSlots chan struct{} // a semaphore for the reads in flight
 
 	// These are protected by readRegistry.mu.
-	readCount int
-	newest    *sharedRead // may be nil
+	readCount  int
+	newestRead *sharedRead // may be nil
 }
 
 // sharedRead is one read of the cluster.
@@ -46,7 +46,7 @@ type sharedRead struct {
 	cancel context.CancelFunc
 
 	// These are protected by readRegistry.mu.
-	began        time.Time // zero while it waits for a slot
+	beganAt      time.Time // zero while it waits for a slot
 	requestCount int       // once it is 0, the read is cancelled
 }
 
@@ -99,31 +99,32 @@ func (reg *readRegistry) findOrStart(key readKey, after time.Time) *sharedRead {
 		if key.withSnapshot {
 			slots = 1
 		}
-		group = &readGroup{slots: make(chan struct{}, slots)}
+		group = &readGroup{inFlightSlots: make(chan struct{}, slots)}
 		reg.groups[key] = group
 	}
-	if read := group.newest; read != nil && read.requestCount > 0 && (read.began.IsZero() || read.began.After(after)) {
+	read := group.newestRead
+	if read != nil && read.requestCount > 0 && (read.beganAt.IsZero() || read.beganAt.After(after)) {
 		read.requestCount++
 		return read
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	group.newest = &sharedRead{done: make(chan struct{}), cancel: cancel, requestCount: 1}
+	group.newestRead = &sharedRead{done: make(chan struct{}), cancel: cancel, requestCount: 1}
 	group.readCount++
-	go reg.run(ctx, key, group, group.newest)
-	return group.newest
+	go reg.run(ctx, key, group, group.newestRead)
+	return group.newestRead
 }
 
 // run executes a read, and holds its memory until ctx ends because the last request has left.
 func (reg *readRegistry) run(ctx context.Context, key readKey, group *readGroup, read *sharedRead) {
 	reserved := reg.memoryPool.Reserve(key.user.Name)
 	select {
-	case group.slots <- struct{}{}:
+	case group.inFlightSlots <- struct{}{}:
 		reg.mu.Lock()
-		read.began = time.Now()
+		read.beganAt = time.Now()
 		reg.mu.Unlock()
 		read.answer, read.err = reg.read(ctx, key, reserved)
 		reserved.Set(len(read.answer.body))
-		<-group.slots
+		<-group.inFlightSlots
 		close(read.done)
 		<-ctx.Done()
 	case <-ctx.Done():
@@ -131,8 +132,8 @@ func (reg *readRegistry) run(ctx context.Context, key readKey, group *readGroup,
 	reserved.Set(0)
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	if group.newest == read {
-		group.newest = nil
+	if group.newestRead == read {
+		group.newestRead = nil
 	}
 	group.readCount--
 	if group.readCount == 0 {

@@ -63,7 +63,7 @@ func TestSharedReadOutlivesItsFirstRequest(t *testing.T) {
 		read, err := reg.join(t.Context(), q, nil, changed)
 		require.NoError(t, err)
 		require.Len(t, reads, 1)
-		require.Equal(t, len(read.answer.body)-memory.AllowanceBytes, reg.memoryPool.Total())
+		require.Equal(t, len(read.answer.body)-memory.UncountedBytes, reg.memoryPool.Total())
 		reg.leave(read)
 	})
 }

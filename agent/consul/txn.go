@@ -51,15 +51,15 @@ func (r *request) serveTxn(string) error {
 // transaction is one attempt to execute some operations.
 type transaction struct {
 	*request
-	fetched           map[string]clients.Result       // the keys that were read, not all at the same moment
+	fetchedKeys       map[string]clients.Result       // the keys that were read, not all at the same moment
 	readSet           map[string]bool                 // the keys of fetched that the outcome depends on
-	treeGuards        []clients.Compare               // conditions on the trees to delete
-	delays            map[clients.Span][]clients.Pair // their runningDelays
-	staged            map[string]*stagedEntry
+	treeConditions    []clients.Compare               // conditions on the trees to delete
+	lockDelays        map[clients.Span][]clients.Pair // their runningLockDelays
+	stagedEntries     map[string]*stagedEntry
 	deletedPrefixes   []string                 // prefixes that have been deleted
-	growingLeases     map[clients.LeaseID]bool // leases that get more keys
+	leasesWithNewKeys map[clients.LeaseID]bool // leases that get more keys
 	writes            []clients.Op
-	isFinal           bool // whether one of them is a step of a semaphore
+	hasSemaphoreStep  bool // whether one of them is a step of a semaphore
 	resultBuilders    []resultBuilder
 	stagedResultBytes int // what the results take from staged entries
 	treeResultBytes   int // what they are expected to take from trees, including their staged entries
@@ -78,8 +78,12 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 	for first := time.Now(); time.Since(first) < retryTimeout; {
 		r.memory.Set(before)
 		t := &transaction{
-			request: r, fetched: map[string]clients.Result{}, readSet: map[string]bool{}, staged: map[string]*stagedEntry{},
-			growingLeases: map[clients.LeaseID]bool{}, delays: map[clients.Span][]clients.Pair{},
+			request:           r,
+			fetchedKeys:       map[string]clients.Result{},
+			readSet:           map[string]bool{},
+			stagedEntries:     map[string]*stagedEntry{},
+			leasesWithNewKeys: map[clients.LeaseID]bool{},
+			lockDelays:        map[clients.Span][]clients.Pair{},
 		}
 		began := time.Now()
 		if err := t.prepare(ops); err != nil {
@@ -100,7 +104,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 				wire.LeaseKeysMax, wire.LeaseBytesMax)
 		case errors.Is(err, clients.ErrLimit): // released keys count against the limit until LeaseInfo cleans them up
 			pruned = true
-			for id := range t.growingLeases {
+			for id := range t.leasesWithNewKeys {
 				_, _ = r.user.Client.LeaseInfo(r.ctx, id) // the next attempt reports any problem
 			}
 		case done || err != nil:
@@ -135,7 +139,7 @@ func (t *transaction) prepare(ops []kvOp) error {
 	}
 	for i := range ops {
 		if err := t.apply(&ops[i]); err != nil {
-			t.failures = append(t.failures, txnFailure{i, httpgate.Shorten(err.Error()), err})
+			t.failures = append(t.failures, txnFailure{i, httpgate.ShortenErrorText(err.Error()), err})
 		}
 	}
 	if len(t.failures) > 0 {
@@ -169,13 +173,13 @@ func (t *transaction) readKeys(keys []string) error {
 	}
 	reads.Wait()
 	for i, key := range keys {
-		t.fetched[key] = results[i]
+		t.fetchedKeys[key] = results[i]
 	}
 	return cmp.Or(errs...)
 }
 
 // prepareTrees reads the trees of the operations, and returns an error if they have more keys than one command can
-// delete. It sets treeResultBytes and delays, and adds a condition to treeGuards for each tree to delete.
+// delete. It sets treeResultBytes and lockDelays, and adds a condition to treeConditions for each tree to delete.
 func (t *transaction) prepareTrees(ops []kvOp) error {
 	deletable := treeDeleteBytesMax
 	trees, err := t.readTrees(ops)
@@ -186,7 +190,7 @@ func (t *transaction) prepareTrees(ops []kvOp) error {
 		if tree.More() {
 			return errTxnTooLarge
 		}
-		if !tree.deleted {
+		if !tree.isDeleted {
 			t.treeResultBytes += pageBytes(tree.Page)
 			continue
 		}
@@ -196,8 +200,8 @@ func (t *transaction) prepareTrees(ops []kvOp) error {
 		if deletable < 0 {
 			return errTxnTooLarge
 		}
-		t.treeGuards = append(t.treeGuards, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
-		if t.delays[tree.span], err = t.runningDelays(tree.Pairs); err != nil {
+		t.treeConditions = append(t.treeConditions, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
+		if t.lockDelays[tree.span], err = t.runningLockDelays(tree.Pairs); err != nil {
 			return err
 		}
 	}
@@ -214,8 +218,8 @@ func pageBytes(page clients.Page) (bytes int) {
 // treePage is the first page of a span that a transaction reads or deletes.
 type treePage struct {
 	clients.Page
-	span    clients.Span
-	deleted bool
+	span      clients.Span
+	isDeleted bool
 }
 
 // readTrees reads the trees of all operations in one request. Of those to delete, it only reads the keys.
@@ -226,8 +230,8 @@ func (t *transaction) readTrees(ops []kvOp) (trees []treePage, err error) {
 			continue
 		}
 		for _, span := range treeSpans(op.Key) {
-			tree, read := treePage{span: span, deleted: op.Verb == "delete-tree"}, clients.OpRange(span)
-			if tree.deleted {
+			tree, read := treePage{span: span, isDeleted: op.Verb == "delete-tree"}, clients.OpRange(span)
+			if tree.isDeleted {
 				read = clients.OpRange(span, clients.KeysOnly())
 			}
 			trees = append(trees, tree)
@@ -252,13 +256,13 @@ var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
 // false if the transaction must be repeated. It also checks the versions after a failed operation, because the failure
 // may be due to reads from different moments.
 func (t *transaction) commit() (done bool, err error) {
-	guards := t.treeGuards
+	guards := t.treeConditions
 	for _, key := range slices.Sorted(maps.Keys(t.readSet)) {
-		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.fetched[key].Version))
+		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.fetchedKeys[key].Version))
 	}
 	var committed clients.TxnResult
 	if len(guards) > 1 || len(t.writes) > 0 {
-		committed, err = t.newTxn(t.isFinal).If(guards...).Then(t.writes...).Commit()
+		committed, err = t.newTxn(t.hasSemaphoreStep).If(guards...).Then(t.writes...).Commit()
 		if err != nil || !committed.Succeeded {
 			return false, err
 		}

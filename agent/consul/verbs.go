@@ -20,27 +20,27 @@ type stagedEntry struct {
 // uncommittedIndex is the index of a staged entry that has been written. The cluster chooses the real one.
 const uncommittedIndex = math.MaxUint64
 
-// readGuarded returns a key that prepare has read, and makes the commit depend on it.
-func (t *transaction) readGuarded(key string) clients.Result {
+// readIntoReadSet returns a key that prepare has read, and makes the commit depend on it.
+func (t *transaction) readIntoReadSet(key string) clients.Result {
 	t.readSet[key] = true
-	return t.fetched[key]
+	return t.fetchedKeys[key]
 }
 
 // stage returns a key as the earlier operations of the transaction have left it. It reads the key on its first use.
 func (t *transaction) stage(key string) *stagedEntry {
-	d := t.staged[key]
+	d := t.stagedEntries[key]
 	if d != nil {
 		return d
 	}
 	d = &stagedEntry{key: key}
 	if !slices.ContainsFunc(t.deletedPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
-		result := t.readGuarded(key)
+		result := t.readIntoReadSet(key)
 		d.entry = parseEntry(key, result.Value, result.Version)
 		if d.usesLockMarker() {
-			d.applyLockMarker(t.readGuarded(key + lockMarker).Value)
+			d.applyLockMarker(t.readIntoReadSet(key + lockMarker).Value)
 		}
 	}
-	t.staged[key] = d
+	t.stagedEntries[key] = d
 	return d
 }
 
@@ -107,7 +107,7 @@ func (e *entry) checkCondition(op *kvOp) error {
 // put writes the value and the flags of an operation. The key keeps its holder.
 func (t *transaction) put(d *stagedEntry, op *kvOp) {
 	d.value, d.Flags = op.Value, op.Flags
-	t.isFinal = t.isFinal || op.isSemaphoreStep()
+	t.hasSemaphoreStep = t.hasSemaphoreStep || op.isSemaphoreStep()
 	var options []clients.PutOption
 	if d.Ephemeral {
 		options = append(options, clients.WithLease(d.Holder))
@@ -123,7 +123,7 @@ func (t *transaction) put(d *stagedEntry, op *kvOp) {
 
 func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 	id := parseSessionID(op.Session)
-	description := t.readGuarded(t.sessionKey(id))
+	description := t.readIntoReadSet(t.sessionKey(id))
 	s := storedSessionOf(description.Value, description.Version)
 	switch {
 	case s == nil || id.IsZero() || description.Lease != id:
@@ -137,13 +137,13 @@ func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 		return fmt.Errorf("failed to lock key %q due to lock delay", d.key)
 	}
 	d.LockIndex++
-	t.growingLeases[id] = true
+	t.leasesWithNewKeys[id] = true
 	d.Holder, d.Ephemeral = id, s.Behavior == "delete"
 	if !d.Ephemeral {
 		t.writes = append(t.writes, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
 	}
 	if !s.DelayLease.IsZero() {
-		t.growingLeases[s.DelayLease] = true
+		t.leasesWithNewKeys[s.DelayLease] = true
 		t.writes = append(t.writes, clients.OpPut(d.key+delayMarker, id[:], clients.WithLease(s.DelayLease)))
 	}
 	t.put(d, op)
@@ -161,12 +161,12 @@ func (t *transaction) unlock(d *stagedEntry) {
 // inLockDelay reports whether a key was in its lock delay before this transaction: it had a delay marker, but the
 // session in the marker no longer held it.
 func (t *transaction) inLockDelay(key string) bool {
-	marker := t.readGuarded(key + delayMarker)
+	marker := t.readIntoReadSet(key + delayMarker)
 	if !marker.Found {
 		return false
 	}
-	before := parseEntry(key, t.readGuarded(key).Value, 0)
-	before.applyLockMarker(t.readGuarded(key + lockMarker).Value)
+	before := parseEntry(key, t.readIntoReadSet(key).Value, 0)
+	before.applyLockMarker(t.readIntoReadSet(key + lockMarker).Value)
 	return !bytes.Equal(marker.Value, before.Holder[:])
 }
 
@@ -184,9 +184,9 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	})
 }
 
-// growthOf returns by how much a written entry and its markers may enlarge a tree.
-func (t *transaction) growthOf(d *stagedEntry) int {
-	keyBytes, old := escapedBytes(d.key)+pairOverheadBytes, t.fetched[d.key]
+// treeGrowthBytes returns by how much a written entry and its markers may enlarge a tree.
+func (t *transaction) treeGrowthBytes(d *stagedEntry) int {
+	keyBytes, old := escapedBytes(d.key)+pairOverheadBytes, t.fetchedKeys[d.key]
 	growth := max(len(headerMagic)+binary.Size(d.header)+len(d.value)-len(old.Value), 0)
 	if !old.Found {
 		growth += keyBytes
@@ -201,9 +201,9 @@ func (t *transaction) growthOf(d *stagedEntry) int {
 // writes. A deletion also drops the staged entries in the tree.
 func (t *transaction) applyTree(op *kvOp) {
 	if op.Verb == "get-tree" {
-		for key, d := range t.staged {
+		for key, d := range t.stagedEntries {
 			if d.index == uncommittedIndex && strings.HasPrefix(key, op.Key) {
-				t.treeResultBytes += t.growthOf(d)
+				t.treeResultBytes += t.treeGrowthBytes(d)
 			}
 		}
 		for _, span := range treeSpans(op.Key) {
@@ -216,13 +216,13 @@ func (t *transaction) applyTree(op *kvOp) {
 		return
 	}
 	for _, span := range treeSpans(op.Key) {
-		guards, deletes := deleteAround(span, t.delays[span], clients.OpDeleteRange)
-		t.treeGuards, t.writes = append(t.treeGuards, guards...), append(t.writes, deletes...)
+		guards, deletes := deleteExceptMarkers(span, t.lockDelays[span], clients.OpDeleteRange)
+		t.treeConditions, t.writes = append(t.treeConditions, guards...), append(t.writes, deletes...)
 	}
 	t.deletedPrefixes = append(t.deletedPrefixes, op.Key)
-	for key := range t.staged {
+	for key := range t.stagedEntries {
 		if strings.HasPrefix(key, op.Key) {
-			delete(t.staged, key)
+			delete(t.stagedEntries, key)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (sw *sharedWatch) publish(next *watchState) {
 // publishChanges publishes a new state when the watch has begun and after each change. It always returns an error.
 func (sw *sharedWatch) publishChanges(ctx context.Context, client *clients.Client) error {
 	var options []clients.WatchOption
-	if sw.stale {
+	if sw.allowsStaleRead {
 		options = append(options, clients.AllowStale())
 	}
 	w, err := client.Watch(ctx, sw.span, options...)
@@ -94,8 +94,8 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	switch {
 	case reg.ctx.Err() != nil:
 		return nil, errClosed
-	// Add AllowanceBytes to cancel the free allowance, which is only meant for connections.
-	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
+	// Add UncountedBytes to cancel the free allowance, which is only meant for connections.
+	case !reserved.Take(memory.UncountedBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
 		return nil, errOutOfMemory
 	}
 	q.span.From, q.separator = strings.Clone(q.span.From), strings.Clone(q.separator) // the watch outlives the request
@@ -103,7 +103,7 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	if !ok {
 		reserved.Set(0)
 		return nil, errorf(http.StatusTooManyRequests,
-			"Blocking queries are waiting for %d different keys: watch a common prefix instead", waiters.PerUserMax)
+			"Blocking queries are waiting for %d different keys: watch a common prefix instead", waiters.WatchesPerUserMax)
 	}
 	ctx, stop := context.WithCancel(reg.ctx)
 	f := &sharedWatch{query: q, stop: stop, queryCount: 1}
@@ -142,7 +142,7 @@ func (reg *watchRegistry) remove(f *sharedWatch) {
 }
 
 // runWatch runs a shared watch until it fails or is stopped.
-func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *waiters.Reservation) {
+func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *waiters.SharedClient) {
 	defer l.Release()
 	client, err := l.Client()
 	if err == nil {

@@ -23,8 +23,8 @@ type failure struct {
 	status int
 }
 
-// reasons lists the status and the code for each error. The first match applies.
-var reasons = []struct {
+// errorMappings lists the status and the code for each error. The first match applies.
+var errorMappings = []struct {
 	err    error
 	status int
 	code   string
@@ -61,12 +61,12 @@ var codesOfStatus = map[int]string{
 // newError converts an error. One that is not of package clients, and does not wrap one, has had no effect.
 func (r *request) newError(err error) *failure {
 	if own, ok := errors.AsType[*httpgate.Error](err); ok {
-		return refusal(own.Status, own.Text)
+		return notAppliedFailure(own.Status, own.Text)
 	}
-	f := refusal(http.StatusServiceUnavailable, strings.TrimPrefix(err.Error(), "epaxos: "))
-	for _, reason := range reasons {
+	f := notAppliedFailure(http.StatusServiceUnavailable, strings.TrimPrefix(err.Error(), "epaxos: "))
+	for _, reason := range errorMappings {
 		if errors.Is(err, reason.err) {
-			f = refusal(reason.status, f.Text)
+			f = notAppliedFailure(reason.status, f.Text)
 			f.Code, f.Retryable = reason.code, f.Retryable || reason.code == "held"
 			break
 		}
@@ -97,10 +97,13 @@ func (r *request) newError(err error) *failure {
 	return f
 }
 
-// refusal returns the error for a request that has had no effect.
-func refusal(status int, text string) *failure {
+// notAppliedFailure returns the error for a request that has had no effect.
+func notAppliedFailure(status int, text string) *failure {
 	return &failure{
-		status: status, Text: httpgate.Shorten(text), Code: codesOfStatus[status], Outcome: clients.NotApplied.String(),
+		status:    status,
+		Text:      httpgate.ShortenErrorText(text),
+		Code:      codesOfStatus[status],
+		Outcome:   clients.NotApplied.String(),
 		Retryable: isTemporary(status),
 	}
 }
@@ -110,7 +113,7 @@ func isTemporary(status int) bool {
 		status == http.StatusGatewayTimeout
 }
 
-func invalid(err error) error { return invalidf("%v", err) }
+func invalidRequest(err error) error { return invalidf("%v", err) }
 
 func invalidf(format string, args ...any) error {
 	return httpgate.Errorf(http.StatusBadRequest, format, args...)

@@ -42,7 +42,7 @@ func readHistory(ctx context.Context, r *request) (_ any, err error) {
 	case in.Key != nil:
 		span = clients.SingleKey(string(*in.Key))
 	case in.Validate() != nil:
-		return nil, invalid(in.Validate())
+		return nil, invalidRequest(in.Validate())
 	}
 	var since time.Time
 	if in.Since != nil {

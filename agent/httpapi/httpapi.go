@@ -40,24 +40,24 @@ type Options struct {
 
 // Handler is an http.Handler for the API. It is safe for concurrent use.
 type Handler struct {
-	users      *agent.Users
-	options    Options
-	operations operations
-	origins    http.CrossOriginProtection
-	memory     *memory.Pool
-	metrics    *metrics.Protocol
-	waiters    *waiters.Pool
-	shared     map[*agent.User]userState
+	users            *agent.Users
+	options          Options
+	operations       operations
+	crossOriginGuard http.CrossOriginProtection
+	memory           *memory.Pool
+	metrics          *metrics.ProtocolCollector
+	waiters          *waiters.Pool
+	userStates       map[*agent.User]userState
 
-	ctx     context.Context // ends with Close
-	stop    context.CancelFunc
-	locking sync.RWMutex // each request that waits for a lock holds it for reading
+	ctx           context.Context // ends with Close
+	stop          context.CancelFunc
+	lockWaitersMu sync.RWMutex // each request that waits for a lock holds it for reading
 }
 
 // userState is what the requests of one user share.
 type userState struct {
-	values        *sharedValues
-	excessResults chan struct{} // a semaphore, see respond
+	values            *sharedValues
+	excessResultSlots chan struct{} // a semaphore, see respond
 }
 
 // NewHandler returns a handler for the given users. A bearer token selects a user, see agent.Users.Login.
@@ -65,10 +65,13 @@ func NewHandler(users *agent.Users, options Options) *Handler {
 	options.Timeout = cmp.Or(options.Timeout, 10*time.Second)
 	h := &Handler{users: users, options: options, memory: memory.NewPool(), waiters: waiters.NewPool()}
 	h.ctx, h.stop = context.WithCancel(context.Background())
-	h.metrics, h.operations = metrics.NewProtocol("http", h.memory), newOperations(&options)
-	h.shared = map[*agent.User]userState{}
+	h.metrics, h.operations = metrics.NewProtocolCollector("http", h.memory), newOperations(&options)
+	h.userStates = map[*agent.User]userState{}
 	for _, user := range users.All() {
-		h.shared[user] = userState{newSharedValues(h.memory.Reserve(user.Name)), make(chan struct{}, excessResultsMax)}
+		h.userStates[user] = userState{
+			values:            newSharedValues(h.memory.Reserve(user.Name)),
+			excessResultSlots: make(chan struct{}, unreservedResultsMax),
+		}
 	}
 	return h
 }
@@ -76,8 +79,8 @@ func NewHandler(users *agent.Users, options Options) *Handler {
 // Close ends all watches, and the requests that wait for a lock. Other requests are not affected.
 func (h *Handler) Close() {
 	h.stop()
-	h.locking.Lock() // those that have waited for a lock need their client to leave its queue
-	defer h.locking.Unlock()
+	h.lockWaitersMu.Lock() // those that have waited for a lock need their client to leave its queue
+	defer h.lockWaitersMu.Unlock()
 	h.waiters.Close()
 }
 
@@ -92,14 +95,14 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 // request is one HTTP request.
 type request struct {
 	*Handler
-	w          http.ResponseWriter
-	user       *agent.User
-	reserved   *memory.Reservation
-	parameters url.Values
-	body       []byte
+	w           http.ResponseWriter
+	user        *agent.User
+	reservation *memory.Reservation
+	parameters  url.Values
+	body        []byte
 
-	mayWrite bool // whether it may change the state of the cluster
-	streamed bool // whether the response has gone to w already
+	mayWrite    bool // whether it may change the state of the cluster
+	hasStreamed bool // whether the response has gone to w already
 }
 
 // ServeHTTP implements http.Handler.
@@ -110,8 +113,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r := &request{Handler: h, w: w}
 	err := r.admit(req)
 	if err == nil {
-		r.reserved = h.memory.Reserve(r.user.Name)
-		defer r.reserved.Set(0)
+		r.reservation = h.memory.Reserve(r.user.Name)
+		defer r.reservation.Set(0)
 		err = r.serve(req)
 	}
 	if err != nil {
@@ -125,14 +128,14 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 
 // admit finds the user.
 func (r *request) admit(req *http.Request) (err error) {
-	r.user, r.parameters, err = httpgate.Admit(r.users, r.w, req, httpgate.Bearer)
+	r.user, r.parameters, err = httpgate.Admit(r.users, r.w, req, httpgate.BearerToken)
 	secrets := len(req.Header.Values("Authorization")) + len(req.Header.Values("X-Consul-Token"))
 	switch {
 	case err != nil:
 		return err
-	case r.origins.Check(req) != nil: // a web page can send a POST to loopback
+	case r.crossOriginGuard.Check(req) != nil: // a web page can send a POST to loopback
 		return httpgate.Errorf(http.StatusForbidden, "Permission denied: the request comes from a page of another origin")
-	case r.users.HasSecrets() && (secrets > 1 || secrets == 1 && httpgate.Bearer(req, nil) == ""):
+	case r.users.HasSecrets() && (secrets > 1 || secrets == 1 && httpgate.BearerToken(req, nil) == ""):
 		// It would get the rights of another user than it has asked for.
 		return httpgate.Errorf(http.StatusForbidden, `Permission denied: send one secret, as "Authorization: Bearer SECRET"`)
 	}
@@ -141,26 +144,28 @@ func (r *request) admit(req *http.Request) (err error) {
 
 // serve executes an admitted request, and sends the response unless it returns an error.
 func (r *request) serve(req *http.Request) error {
-	body, err := httpgate.ReadBody(r.w, req, r.parameters, r.reserved, bodyBytesMax, bodyCopies)
+	body, err := httpgate.ReadBody(r.w, req, r.parameters, r.reservation, bodyBytesMax, bodyCopies)
 	if err != nil {
 		return err
 	}
 	// We accept JSON under any content type, such as the default of curl, and after a byte order mark.
 	r.body = bytes.TrimPrefix(body, []byte("\uFEFF"))
 	result, err := r.route(req)
-	if err != nil || r.streamed {
+	if err != nil || r.hasStreamed {
 		return err
 	}
 	return r.respond(req.Context(), result)
 }
 
-// wait returns a client for a request that waits, and a context that ends with the handler. The client has seen all
-// that the user's main client has. The caller must call release unless there is an error.
-func (r *request) wait(ctx context.Context) (_ context.Context, _ *clients.Client, release func(), err error) {
+// clientForWaiting returns a client for a request that waits, and a context that ends with the handler. The client has
+// seen all that the user's main client has. The caller must call release unless there is an error.
+func (r *request) clientForWaiting(
+	ctx context.Context,
+) (_ context.Context, _ *clients.Client, release func(), err error) {
 	place, ok := r.waiters.Reserve(r.user)
 	if !ok {
 		return nil, nil, nil, httpgate.Errorf(http.StatusTooManyRequests,
-			"This user has %d watches and waiting requests: watch a common prefix instead", waiters.PerUserMax)
+			"This user has %d watches and waiting requests: watch a common prefix instead", waiters.WatchesPerUserMax)
 	}
 	client, err := place.Client()
 	if err != nil {

@@ -96,7 +96,7 @@ func (in *takeRequest) limits() (limits recipes.JobLimits, err error) {
 		}
 	}
 	if in.Timeout != nil {
-		limits.Timeout, err = seconds("timeout_s", *in.Timeout, jobDelayMax)
+		limits.Timeout, err = durationFromSeconds("timeout_s", *in.Timeout, jobDelayMax)
 	}
 	return limits, err
 }
@@ -108,11 +108,11 @@ func takeJob(ctx context.Context, r *request, in takeRequest) (out taken, _ erro
 	}
 	client, wait := r.user.Client, time.Duration(0)
 	if in.Wait != 0 {
-		if wait, err = seconds("wait_s", in.Wait, clients.LeaseTTLMax); err != nil {
+		if wait, err = durationFromSeconds("wait_s", in.Wait, clients.LeaseTTLMax); err != nil {
 			return out, err
 		}
 		var release func()
-		if ctx, client, release, err = r.wait(ctx); err != nil {
+		if ctx, client, release, err = r.clientForWaiting(ctx); err != nil {
 			return out, err
 		}
 		defer release()
@@ -145,7 +145,7 @@ func failJob(ctx context.Context, r *request, in failRequest) (fenced, error) {
 }
 
 func retryJob(ctx context.Context, r *request, in retryRequest) (out fenced, _ error) {
-	delay, err := seconds("delay_s", in.Delay, jobDelayMax)
+	delay, err := durationFromSeconds("delay_s", in.Delay, jobDelayMax)
 	if err != nil && in.Delay != 0 {
 		return out, err
 	}
@@ -153,7 +153,7 @@ func retryJob(ctx context.Context, r *request, in retryRequest) (out fenced, _ e
 }
 
 func extendJob(ctx context.Context, r *request, in extendRequest) (out extended, _ error) {
-	timeout, err := seconds("timeout_s", in.Timeout, jobDelayMax)
+	timeout, err := durationFromSeconds("timeout_s", in.Timeout, jobDelayMax)
 	if err != nil {
 		return out, err
 	}
@@ -174,19 +174,19 @@ func listFailedJobs(ctx context.Context, r *request, in failedRequest) (out jobP
 			return out, err
 		}
 		out.Jobs = append(out.Jobs, kvjson.NewJob(j))
-		bytes += elementBytes + len(j.Key) + len(j.Payload) + len(j.Reason)
+		bytes += decodedElementBytes + len(j.Key) + len(j.Payload) + len(j.Reason)
 	}
 	return out, nil
 }
 
 func repeatJob(ctx context.Context, r *request, in repeatRequest) (out repeated, _ error) {
-	period, err := seconds("period_s", in.Period, jobDelayMax)
+	period, err := durationFromSeconds("period_s", in.Period, jobDelayMax)
 	switch {
 	case err != nil:
 		return out, err
 	case period%time.Millisecond != 0:
 		return out, invalidf("period_s is %v, but must be a whole number of milliseconds", in.Period)
-	case in.FieldsSet() != 1:
+	case in.CountSetFields() != 1:
 		return out, invalidf("job/repeat requires either value or value_base64")
 	}
 	queue := recipes.NewJobQueue(in.Queue)

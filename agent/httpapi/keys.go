@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// summaries describes each of kvjson.OpKinds.
-var summaries = map[string]string{
+// opSummaries describes each of kvjson.OpKinds.
+var opSummaries = map[string]string{
 	"get":           "Read a key",
 	"put":           "Set a key to value or value_base64",
 	"put-if-absent": "Like put, but only if the key does not exist",
@@ -36,7 +36,7 @@ var summaries = map[string]string{
 func (all operations) addKeys() {
 	for name, kind := range kvjson.OpKinds {
 		all[name] = &operation{
-			summary: summaries[name], parameters: writeParameters, body: opSchema(name, false),
+			summary: opSummaries[name], parameters: writeParameters, body: opSchema(name, false),
 			result: reflect.TypeFor[kvjson.Result](),
 			serve:  func(ctx context.Context, r *request) (any, error) { return r.execute(ctx, name) },
 		}
@@ -60,7 +60,7 @@ func (r *request) execute(ctx context.Context, name string) (any, error) {
 		return nil, invalidf("op is %.40q, but the path says %s", op.Name, name)
 	}
 	if err := op.Validate(); err != nil {
-		return nil, invalid(err)
+		return nil, invalidRequest(err)
 	}
 	ctx, option, err := r.prepare(ctx, op)
 	if err != nil {
@@ -77,14 +77,14 @@ func (r *request) execute(ctx context.Context, name string) (any, error) {
 
 func commit(ctx context.Context, r *request) (any, error) {
 	var txn kvjson.Txn
-	if err := r.reserveElements(); err != nil {
+	if err := r.reserveListMemory(); err != nil {
 		return nil, err
 	}
 	if err := r.decode(&txn); err != nil {
 		return nil, err
 	}
 	if err := txn.Validate(); err != nil {
-		return nil, invalid(err)
+		return nil, invalidRequest(err)
 	}
 	ctx, option, err := r.prepare(ctx, slices.Concat(txn.Then, txn.Else)...)
 	if err != nil {
@@ -103,7 +103,7 @@ func (r *request) prepare(ctx context.Context, ops ...kvjson.Op) (context.Contex
 	case err != nil || !r.mayWrite:
 	case option != clients.Linearizable:
 		err = invalidf("the transaction may write, so it cannot have the consistency, token or snapshot of a read")
-	case slices.ContainsFunc(ops, func(s kvjson.Op) bool { return kvjson.OpKinds[s.Name].ReturnsStored }):
+	case slices.ContainsFunc(ops, func(s kvjson.Op) bool { return kvjson.OpKinds[s.Name].ReturnsStoredValues }):
 		err = r.checkRoomForResult()
 	}
 	return ctx, option, err
@@ -118,7 +118,7 @@ func (all operations) addCommand(command commands.Command) {
 				return nil, invalidf("the body is required: send the arguments in JSON")
 			}
 			ctx, option, err := r.clientOptions(ctx)
-			if err = cmp.Or(err, r.reserveElements(), r.checkRoomForResult()); err != nil {
+			if err = cmp.Or(err, r.reserveListMemory(), r.checkRoomForResult()); err != nil {
 				return nil, err
 			}
 			result, err := command.CallJSON(ctx, r.user.Client, r.body, option)
@@ -127,10 +127,10 @@ func (all operations) addCommand(command commands.Command) {
 	}
 }
 
-// reserveElements reserves the memory for the lists in the body, before it is decoded. Each element follows a comma,
+// reserveListMemory reserves the memory for the lists in the body, before it is decoded. Each element follows a comma,
 // and the decoder stops at its limit.
-func (r *request) reserveElements() error {
-	if !r.reserved.Take(elementBytes * min(bytes.Count(r.body, []byte(",")), wire.ValueElementsMax)) {
+func (r *request) reserveListMemory() error {
+	if !r.reservation.Take(decodedElementBytes * min(bytes.Count(r.body, []byte(",")), wire.ValueElementsMax)) {
 		return httpgate.ErrOutOfMemory
 	}
 	return nil

@@ -24,8 +24,8 @@ func (all operations) addLeases() {
 	all.add("lease/revoke", "End a lease, and delete its keys and locks", revokeLease)
 }
 
-// seconds converts a field that must be between a millisecond and limit.
-func seconds(field string, value float64, limit time.Duration) (time.Duration, error) {
+// durationFromSeconds converts a field that must be between a millisecond and limit.
+func durationFromSeconds(field string, value float64, limit time.Duration) (time.Duration, error) {
 	if value < time.Millisecond.Seconds() || value > limit.Seconds() {
 		return 0, invalidf("%s is %v, but must be between 0.001 and %.0f", field, value, limit.Seconds())
 	}
@@ -33,7 +33,7 @@ func seconds(field string, value float64, limit time.Duration) (time.Duration, e
 }
 
 func grantLease(ctx context.Context, r *request, in ttlRequest) (out kvjson.Lease, _ error) {
-	ttl, err := seconds("ttl_s", in.TTL, clients.LeaseTTLMax)
+	ttl, err := durationFromSeconds("ttl_s", in.TTL, clients.LeaseTTLMax)
 	if err != nil {
 		return out, err
 	}
@@ -48,7 +48,7 @@ func grantLease(ctx context.Context, r *request, in ttlRequest) (out kvjson.Leas
 func keepLease(ctx context.Context, r *request, in leaseRequest) (out kvjson.Lease, _ error) {
 	id, err := clients.ParseLeaseID(in.Lease)
 	if err != nil {
-		return out, invalid(err)
+		return out, invalidRequest(err)
 	}
 	ttl, err := r.user.PriorityClient.KeepAliveOnce(ctx, id)
 	return kvjson.Lease{Lease: in.Lease, State: "alive", TTL: ttl.Seconds()}, err
@@ -57,7 +57,7 @@ func keepLease(ctx context.Context, r *request, in leaseRequest) (out kvjson.Lea
 func revokeLease(ctx context.Context, r *request, in leaseRequest) (out kvjson.Lease, _ error) {
 	id, err := clients.ParseLeaseID(in.Lease)
 	if err != nil {
-		return out, invalid(err)
+		return out, invalidRequest(err)
 	}
 	return kvjson.Lease{Lease: in.Lease, State: "revoked"}, r.user.PriorityClient.RevokeLease(ctx, id)
 }

@@ -11,8 +11,8 @@ const (
 	bodyBytesMax = 2 * clients.PayloadMax
 	// heartbeatInterval keeps proxies from closing an idle watch, which many do after a minute.
 	heartbeatInterval = 15 * time.Second
-	// excessResultsMax limits the results of a user that are being sent although it has no room for them.
-	excessResultsMax = 4
+	// unreservedResultsMax limits the results of a user that are being sent although it has no room for them.
+	unreservedResultsMax = 4
 	// sharedValueBytesMin is the smallest value that streams share. The rest of an event has about this size.
 	sharedValueBytesMin = 256
 	// recentValuesBytesMax is how much of a user's last values we keep for further streams: a few responses of a replica.
@@ -29,6 +29,6 @@ const (
 	bodyCopies = 4
 	// responseCopies are the response of the cluster, and its JSON.
 	responseCopies = 2
-	// elementBytes is for a field or an element of a list when it is decoded, and for its part of the result.
-	elementBytes = 384
+	// decodedElementBytes is for a field or an element of a list when it is decoded, and for its part of the result.
+	decodedElementBytes = 384
 )

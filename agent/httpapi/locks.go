@@ -60,7 +60,7 @@ func lock(ctx context.Context, r *request, in lockRequest) (out kvjson.Lock, err
 }
 
 func campaign(ctx context.Context, r *request, in campaignRequest) (out kvjson.Lock, err error) {
-	if in.FieldsSet() != 1 {
+	if in.CountSetFields() != 1 {
 		return out, errNeedsValue
 	}
 	out.Name = in.Name
@@ -80,17 +80,17 @@ func (r *request) acquire(
 ) (token uint64, _ error) {
 	lease, err := clients.ParseLeaseID(leaseText)
 	if err != nil {
-		return 0, invalid(err)
+		return 0, invalidRequest(err)
 	}
 	client, timeout := r.user.Client, r.options.Timeout
 	if wait != 0 {
-		if timeout, err = seconds("wait_s", wait, clients.LeaseTTLMax); err != nil {
+		if timeout, err = durationFromSeconds("wait_s", wait, clients.LeaseTTLMax); err != nil {
 			return 0, err
 		}
-		r.locking.RLock()
-		defer r.locking.RUnlock()
+		r.lockWaitersMu.RLock()
+		defer r.lockWaitersMu.RUnlock()
 		var release func()
-		if ctx, client, release, err = r.wait(ctx); err != nil {
+		if ctx, client, release, err = r.clientForWaiting(ctx); err != nil {
 			return 0, err
 		}
 		defer release()
@@ -115,9 +115,9 @@ func resign(ctx context.Context, r *request, in tokenRequest) (out fenced, err e
 func proclaim(ctx context.Context, r *request, in proclaimRequest) (out fenced, _ error) {
 	lease, err := clients.ParseLeaseID(in.Lease)
 	if err != nil {
-		return out, invalid(err)
+		return out, invalidRequest(err)
 	}
-	if in.FieldsSet() != 1 {
+	if in.CountSetFields() != 1 {
 		return out, errNeedsValue
 	}
 	out.Succeeded, err = recipes.ProclaimToken(ctx, r.user.Client, lease, in.Name, in.Token, in.Data())

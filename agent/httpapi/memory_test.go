@@ -105,7 +105,7 @@ func TestStreamsShareAValue(t *testing.T) {
 		copies[&part[0]] = true
 	}
 	require.Len(t, copies, 1)
-	require.InDelta(t, size, f.handler.MemoryPool().Total(), memory.AllowanceBytes)
+	require.InDelta(t, size, f.handler.MemoryPool().Total(), memory.UncountedBytes)
 	stop()
 	running.Wait()
 	poll.Until(t, "the release of all memory", func() (any, bool) { return nil, f.handler.MemoryPool().Total() == 0 })

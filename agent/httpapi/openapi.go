@@ -28,7 +28,7 @@ func (all operations) describe() *huma.OpenAPI {
 	}
 	for name, op := range all {
 		described := &huma.Operation{
-			Method: op.method(), Path: base + name, OperationID: strings.ReplaceAll(name, "/", "-"), Summary: op.summary,
+			Method: op.method(), Path: basePath + name, OperationID: strings.ReplaceAll(name, "/", "-"), Summary: op.summary,
 			Parameters: op.parameters, Responses: map[string]*huma.Response{
 				"200":     {Description: "The result", Content: content("application/json", op.result)},
 				"default": {Description: "An error", Content: content("application/json", reflect.TypeFor[failure]())},
@@ -70,7 +70,7 @@ func valueSchema(t reflect.Type, isResult bool, outer []reflect.Type) *huma.Sche
 	if slices.Contains(outer, t) {
 		return &huma.Schema{}
 	}
-	return panics.Or(&huma.Schema{}, func() *huma.Schema { // huma refuses some tags
+	return panics.CallOrFallback(&huma.Schema{}, func() *huma.Schema { // huma refuses some tags
 		s := huma.SchemaFromType(inlineRegistry{newRegistry(), isResult, append(slices.Clip(outer), t)}, t)
 		if s.Properties != nil {
 			s.AdditionalProperties = isResult
@@ -85,12 +85,12 @@ func valueSchema(t reflect.Type, isResult bool, outer []reflect.Type) *huma.Sche
 // inlineRegistry describes the parts of a type with valueSchema.
 type inlineRegistry struct {
 	huma.Registry
-	isResult bool
-	outer    []reflect.Type
+	isResult       bool
+	enclosingTypes []reflect.Type
 }
 
 func (r inlineRegistry) Schema(t reflect.Type, _ bool, _ string) *huma.Schema {
-	return valueSchema(t, r.isResult, r.outer)
+	return valueSchema(t, r.isResult, r.enclosingTypes)
 }
 
 func newRegistry() huma.Registry {

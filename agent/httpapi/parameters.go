@@ -15,22 +15,22 @@ import (
 
 // Parameters are those in the query, and the two headers that we define.
 var (
-	idempotencyKey = header("Idempotency-Key",
+	idempotencyKey = headerParam("Idempotency-Key",
 		"Any string, with or without double quotes: a write that is repeated with it takes effect once.")
-	lastEventID = header("Last-Event-ID", "Like token, which it replaces.")
+	lastEventID = headerParam("Last-Event-ID", "Like token, which it replaces.")
 
 	writeParameters = []*huma.Param{idempotencyKey}
 	// readParameters are for operations that may only read. A read is safe to repeat, so it keeps the promise of a key.
 	readParameters = []*huma.Param{
-		query("consistency", "The default is linearizable.", "linearizable", "session", "stale"),
-		query("token", "The token of an earlier result, which a session read must include."),
-		query("snapshot", "The ID of a snapshot to read from."),
+		queryParam("consistency", "The default is linearizable.", "linearizable", "session", "stale"),
+		queryParam("token", "The token of an earlier result, which a session read must include."),
+		queryParam("snapshot", "The ID of a snapshot to read from."),
 		idempotencyKey,
 	}
 )
 
-// query describes a string in the query. If there are choices, it must be one of them.
-func query(name, doc string, choices ...any) *huma.Param {
+// queryParam describes a string in the query. If there are choices, it must be one of them.
+func queryParam(name, doc string, choices ...any) *huma.Param {
 	return &huma.Param{Name: name, In: "query", Description: doc, Schema: &huma.Schema{Type: "string", Enum: choices}}
 }
 
@@ -38,11 +38,11 @@ func queryFlag(name, doc string) *huma.Param {
 	return &huma.Param{Name: name, In: "query", Description: doc, Schema: &huma.Schema{Type: "boolean"}}
 }
 
-func header(name, doc string) *huma.Param {
+func headerParam(name, doc string) *huma.Param {
 	return &huma.Param{Name: name, In: "header", Description: doc, Schema: &huma.Schema{Type: "string"}}
 }
 
-func mayBeEmpty(p *huma.Param) *huma.Param {
+func allowEmptyValue(p *huma.Param) *huma.Param {
 	p.AllowEmptyValue = true
 	return p
 }

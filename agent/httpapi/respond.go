@@ -15,7 +15,7 @@ import (
 // checkRoomForResult refuses a write whose result may be large, unless the user has room for it. After the effect, the
 // result is sent in any case.
 func (r *request) checkRoomForResult() error {
-	if !r.reserved.Fits(responseCopies * wire.ResultMax) {
+	if !r.reservation.Fits(responseCopies * wire.ResultBytesMax) {
 		return httpgate.ErrOutOfMemory
 	}
 	return nil
@@ -29,16 +29,16 @@ func (r *request) respond(ctx context.Context, result any) error {
 		return &clients.Error{Code: clients.CodeProtocol, Outcome: clients.Applied, Detail: "the result has no JSON"}
 	}
 	switch size := response.Len(); {
-	case r.reserved.Take(responseCopies * size):
+	case r.reservation.Take(responseCopies * size):
 		httpgate.Send(r.w, http.StatusOK, "application/json", response.Bytes())
 		return nil
 	case !r.mayWrite:
 		return httpgate.ErrOutOfMemory
 	default:
 		response = bytes.Buffer{}
-		r.reserved.Set(r.reserved.Bytes() + min(size, wire.ResultMax))
+		r.reservation.Set(r.reservation.Bytes() + min(size, wire.ResultBytesMax))
 	}
-	turns := r.shared[r.user].excessResults
+	turns := r.userStates[r.user].excessResultSlots
 	select {
 	case turns <- struct{}{}:
 		defer func() { <-turns }()

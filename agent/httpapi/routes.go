@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	base        = Prefix + "v1/"
+	basePath    = Prefix + "v1/"
 	openAPIName = "openapi.json"
 )
 
@@ -38,7 +38,7 @@ func (op *operation) method() string {
 	return http.MethodPost
 }
 
-// operations contains the operations by their paths after base.
+// operations contains the operations by their paths after basePath.
 type operations map[string]*operation
 
 func newOperations(options *Options) operations {
@@ -74,11 +74,11 @@ func (all operations) add[In, Out any](name, summary string, serve func(context.
 			if err := r.decode(&in); err != nil {
 				return nil, err
 			}
-			if err := fields.Check(name, fieldsOfIn.Set(&in)); err != nil {
-				return nil, invalid(err)
+			if err := fields.Check(name, fieldsOfIn.NonZero(&in)); err != nil {
+				return nil, invalidRequest(err)
 			}
-			for field, value := range fieldsOfIn.Set(&in) { // each error would copy a long one
-				if value.Kind() == reflect.String && value.Len() > wire.KeyMax {
+			for field, value := range fieldsOfIn.NonZero(&in) { // each error would copy a long one
+				if value.Kind() == reflect.String && value.Len() > wire.KeyBytesMax {
 					return nil, invalidf("%s is too long: it has %d bytes", field, value.Len())
 				}
 			}
@@ -100,16 +100,16 @@ func (r *request) decode(body any) error {
 
 // route passes an admitted request to its operation.
 func (r *request) route(req *http.Request) (any, error) {
-	name := strings.TrimPrefix(req.URL.Path, base)
+	name := strings.TrimPrefix(req.URL.Path, basePath)
 	op := r.operations[name]
 	command, isCall := strings.CutPrefix(name, "call/")
 	switch {
 	case op == nil && isCall && req.Method == http.MethodPost:
 		return nil, httpgate.Errorf(http.StatusNotFound, "The program of this agent has no command %.200q: "+
-			"run the agent with a program that has it; %s lists its commands", command, base+openAPIName)
+			"run the agent with a program that has it; %s lists its commands", command, basePath+openAPIName)
 	case op == nil || op.method() != req.Method:
 		return nil, httpgate.Errorf(http.StatusNotFound, "There is no %.10s %.200q: a watch uses GET, and all other "+
-			"operations use POST; see %s", req.Method, req.URL.Path, base+openAPIName)
+			"operations use POST; see %s", req.Method, req.URL.Path, basePath+openAPIName)
 	case op.body == nil && len(r.body) > 0:
 		return nil, invalidf("%s has no body: put its parameters into the query", name)
 	}

@@ -27,7 +27,7 @@ func (all operations) addSessions() {
 }
 
 func openSession(ctx context.Context, r *request, in ttlRequest) (out session, _ error) {
-	ttl, err := seconds("ttl_s", in.TTL, clients.LeaseTTLMax)
+	ttl, err := durationFromSeconds("ttl_s", in.TTL, clients.LeaseTTLMax)
 	if err != nil {
 		return out, err
 	}
@@ -38,7 +38,7 @@ func openSession(ctx context.Context, r *request, in ttlRequest) (out session, _
 func checkpoint(ctx context.Context, r *request, in checkpointRequest) (out session, _ error) {
 	id, err := clients.ParseSessionID(in.Session)
 	if err != nil {
-		return out, invalid(err)
+		return out, invalidRequest(err)
 	}
 	return session{Session: in.Session}, r.user.Client.Raw().CheckpointSession(ctx, id, in.Number)
 }
@@ -46,7 +46,7 @@ func checkpoint(ctx context.Context, r *request, in checkpointRequest) (out sess
 func closeSession(ctx context.Context, r *request, in session) (out session, _ error) {
 	id, err := clients.ParseSessionID(in.Session)
 	if err != nil {
-		return out, invalid(err)
+		return out, invalidRequest(err)
 	}
 	return session{Session: in.Session}, r.user.Client.Raw().CloseSession(ctx, id)
 }
@@ -60,7 +60,7 @@ type settled struct {
 func settle(ctx context.Context, r *request, in settleRequest) (out settled, _ error) {
 	id, err := clients.ParseRequestID(in.Request)
 	if err != nil {
-		return out, invalid(err)
+		return out, invalidRequest(err)
 	}
 	resolution, err := r.user.Client.Outcome(ctx, id)
 	return settled{Request: in.Request, Outcome: resolution.Outcome.String()}, err

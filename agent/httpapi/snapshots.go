@@ -42,7 +42,7 @@ func releaseSnapshot(ctx context.Context, r *request, in snapshot) (released, er
 }
 
 func createSnapshot(ctx context.Context, r *request, in ttlRequest) (out snapshot, _ error) {
-	ttl, err := seconds("ttl_s", in.TTL, clients.SnapshotTTLMax)
+	ttl, err := durationFromSeconds("ttl_s", in.TTL, clients.SnapshotTTLMax)
 	if err != nil {
 		return out, err
 	}

@@ -19,13 +19,13 @@ func (all operations) addWatch() {
 	all["watch"] = &operation{
 		summary: "Stream each change of some keys as a server-sent event", result: reflect.TypeFor[kvjson.Event](),
 		parameters: []*huma.Param{
-			query("key", "Watch one key. Without key, prefix, from and to, all keys are watched."),
-			mayBeEmpty(query("prefix", "Watch the keys with this prefix.")),
-			mayBeEmpty(query("from", "The first key that is watched.")),
-			query("to", "The first key that is not watched."),
+			queryParam("key", "Watch one key. Without key, prefix, from and to, all keys are watched."),
+			allowEmptyValue(queryParam("prefix", "Watch the keys with this prefix.")),
+			allowEmptyValue(queryParam("from", "The first key that is watched.")),
+			queryParam("to", "The first key that is not watched."),
 			queryFlag("state", "Unless the watch continues another one, begin with the current keys and the event current."),
 			queryFlag("stale", "Keep waiting while there is no quorum."),
-			query("token", "Continue after the event with this ID."),
+			queryParam("token", "Continue after the event with this ID."),
 			lastEventID,
 		},
 		serve: func(ctx context.Context, r *request) (any, error) { return nil, r.watch(ctx) },
@@ -39,7 +39,7 @@ func (r *request) watch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, client, release, err := r.wait(ctx)
+	ctx, client, release, err := r.clientForWaiting(ctx)
 	if err != nil {
 		return err
 	}
@@ -48,11 +48,11 @@ func (r *request) watch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.streamed = true
+	r.hasStreamed = true
 	r.w.Header().Set("Content-Type", "text/event-stream")
 	r.w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	// With this ID, a program loses nothing even if it is disconnected before the first change.
-	err = r.streamID(watch)
+	err = r.streamPosition(watch)
 	for err == nil {
 		err = r.streamNextEvents(ctx, watch)
 	}
@@ -76,7 +76,7 @@ func (r *request) watchedSpan() (clients.Span, error) {
 		return clients.SingleKey(key), nil
 	case hasRange:
 		if err := keys.Validate(); err != nil {
-			return clients.Span{}, invalid(err)
+			return clients.Span{}, invalidRequest(err)
 		}
 	}
 	return keys.Span(), nil
@@ -114,44 +114,44 @@ func (r *request) startWatch(ctx context.Context, client *clients.Client, span c
 func (r *request) streamNextEvents(ctx context.Context, watch *clients.Watch) error {
 	waiting, cancel := context.WithTimeout(ctx, heartbeatInterval)
 	defer cancel()
-	m := messages{values: r.shared[r.user].values, parts: make([][]byte, 1)}
+	m := eventBuffer{values: r.userStates[r.user].values, parts: make([][]byte, 1)}
 	defer m.release()
-	defer r.reserved.Set(r.reserved.Bytes())
+	defer r.reservation.Set(r.reservation.Bytes())
 	for more := true; more; more = watch.Buffered() > 0 {
 		event, err := watch.Next(waiting)
 		if err != nil && waiting.Err() != nil && ctx.Err() == nil {
-			return r.streamID(watch)
+			return r.streamPosition(watch)
 		} else if err != nil {
 			return err
 		}
-		if ownBytes, ok := m.add(&event, watch.Token()); !ok || !r.reserved.Take(ownBytes) {
+		if ownBytes, ok := m.add(&event, watch.Token()); !ok || !r.reservation.Take(ownBytes) {
 			return httpgate.ErrOutOfMemory
 		}
 	}
 	return r.stream(m.parts...)
 }
 
-// streamID sends the position of a watch without an event.
-func (r *request) streamID(watch *clients.Watch) error {
+// streamPosition sends the position of a watch without an event.
+func (r *request) streamPosition(watch *clients.Watch) error {
 	return r.stream(fmt.Appendf(nil, "id: %v\n\n", watch.Token()))
 }
 
-// messages collects server-sent events.
-type messages struct {
-	values *sharedValues
-	parts  [][]byte // text of this stream and shared values in turn; the last one is text
-	held   []*sharedValue
+// eventBuffer collects server-sent events.
+type eventBuffer struct {
+	values     *sharedValues
+	parts      [][]byte // text of this stream and shared values in turn; the last one is text
+	heldValues []*sharedValue
 }
 
 // add adds an event, and returns the size of what it does not share. It fails if the user has no memory for the value.
-func (m *messages) add(e *clients.Event, token clients.WatchToken) (ownBytes int, ok bool) {
+func (m *eventBuffer) add(e *clients.Event, token clients.WatchToken) (ownBytes int, ok bool) {
 	var shared *sharedValue
 	if len(e.Value) >= sharedValueBytesMin {
 		shared = m.values.hold(e)
 		if shared == nil {
 			return 0, false
 		}
-		m.held, e.Value = append(m.held, shared), nil
+		m.heldValues, e.Value = append(m.heldValues, shared), nil
 	}
 	data, text := kvjson.NewEvent(e, token), &m.parts[len(m.parts)-1]
 	if shared != nil {
@@ -163,12 +163,12 @@ func (m *messages) add(e *clients.Event, token clients.WatchToken) (ownBytes int
 	if shared != nil { // the value becomes the last field
 		const end = "}\n\n"
 		*text = append((*text)[:len(*text)-len(end)], ',')
-		m.parts = append(m.parts, shared.field, []byte(end))
+		m.parts = append(m.parts, shared.jsonField, []byte(end))
 	}
 	return ownBytes, true
 }
 
-func (m *messages) release() { m.values.release(m.held) }
+func (m *eventBuffer) release() { m.values.release(m.heldValues) }
 
 // stream sends parts of the response at once.
 func (r *request) stream(parts ...[]byte) error {

@@ -72,7 +72,7 @@ func (f *fixture) doTogether(pipelines []string) (replies []string) {
 			queues.mu.Lock()
 			defer queues.mu.Unlock()
 			q := queues.byName["redis/0/hot"]
-			return nil, q != nil && len(q.waiting) == i
+			return nil, q != nil && len(q.waitingJobs) == i
 		})
 	}
 	resume()
@@ -100,7 +100,7 @@ func TestWaitingScriptsJoinTheNextAttempt(t *testing.T) {
 			poll.Until(t, "the job to be queued", func() (any, bool) {
 				queues.mu.Lock()
 				defer queues.mu.Unlock()
-				return nil, len(queues.byName["redis/0/hot"].waiting) == 1
+				return nil, len(queues.byName["redis/0/hot"].waitingJobs) == 1
 			})
 		case 2:
 			other.expect("set hot 10", "OK")

@@ -230,8 +230,8 @@ func executeInChunks(cmd *command, r request) reply {
 				bytes += len(value)
 			}
 			values = append(values, part...)
-			if bytes > budgetBytes {
-				return respErrorf("ERR the values exceed %d MiB: read fewer keys at a time", budgetBytes>>20)
+			if bytes > invocationBudgetBytes {
+				return respErrorf("ERR the values exceed %d MiB: read fewer keys at a time", invocationBudgetBytes>>20)
 			}
 		}
 	}

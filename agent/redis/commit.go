@@ -21,11 +21,11 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	defer cancel()
 	txn := b.client.Txn(commitCtx)
 	e.addRemoteOps(txn)
-	b.addLocalKeys(txn, e.view, e.missingWatched)
+	b.addLocalKeys(txn, e.view, e.missingWatchedKeys)
 	keys := b.localKeys() // the keys of the next snapshot
-	for key, use := range e.plan.remote {
+	for key, use := range e.plan.remoteKeys {
 		conditions := use.conditions(key)
-		if use.writes {
+		if use.hasWrite {
 			conditions = append(conditions, clients.Unclaimed(key, b.claims.Rank))
 		}
 		if len(conditions) > 0 { // without any, additions commute
@@ -33,24 +33,25 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 			keys = append(keys, key)
 		}
 	}
-	if !b.exact {
+	if !b.forbidsExtraKeys {
 		txn.Then(b.claims.ReleaseOps()...)
 	}
-	claimOps, claimed := b.claims.FailureOps(keys, !b.exact)
+	claimOps, claimed := b.claims.OpsForFailedCommit(keys, !b.forbidsExtraKeys)
 	sentAt := time.Now()
 	result, err := txn.Else(claimOps...).Else(getOps(keys)...).Commit()
-	if failed, ok := errors.AsType[*clients.OpError](err); ok && !result.Succeeded && e.plan.remote[failed.Key] != nil {
-		b.local[failed.Key] = true // so that the next attempt only fails the invocation that is wrong
+	failed, isOpError := errors.AsType[*clients.OpError](err)
+	if isOpError && !result.Succeeded && e.plan.remoteKeys[failed.Key] != nil {
+		b.declaredLocalKeys[failed.Key] = true // so that the next attempt only fails the invocation that is wrong
 		return false, nil
 	}
-	if failed, ok := errors.AsType[*clients.ConditionError](err); ok && e.plan.remote[failed.Key] != nil {
+	if failed, ok := errors.AsType[*clients.ConditionError](err); ok && e.plan.remoteKeys[failed.Key] != nil {
 		b.makeIncrementsLocal(e.plan)
 		return false, nil
 	}
 	if !result.Succeeded && !isRefusal(err) {
-		b.claims.Hold(claimed)
+		b.claims.NoteClaimed(claimed)
 	}
-	if !e.writes() {
+	if !e.hasWrites() {
 		err = readError(err)
 	}
 	if err != nil {
@@ -59,14 +60,14 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	if !result.Succeeded {
 		b.setSnapshot(keys, result.Results[len(result.Results)-len(keys):])
 		// Jobs that join a batch with undeclared keys would probably bring further ones, and fail its next guess.
-		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil && len(b.undeclared) == 0 {
+		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil && len(b.undeclaredKeys) == 0 {
 			b.offerWaitingJobs(func(j *job) bool { return b.join(j, sentAt) })
 		}
 		return false, err
 	}
 	e.setRemoteResults(result.Results)
-	if !b.exact {
-		b.claims.Released()
+	if !b.forbidsExtraKeys {
+		b.claims.NoteReleased()
 	}
 	return true, nil
 }
@@ -75,9 +76,9 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 // in Redis, only that invocation must fail, and not even it if an earlier invocation sets the key. The cluster only
 // names the first such key, so the next attempt reads all that are incremented.
 func (b *batch) makeIncrementsLocal(p *plan) {
-	for key, use := range p.remote {
-		if use.increments {
-			b.local[key] = true
+	for key, use := range p.remoteKeys {
+		if use.hasIncrement {
+			b.declaredLocalKeys[key] = true
 		}
 	}
 }
@@ -86,7 +87,7 @@ func (b *batch) makeIncrementsLocal(p *plan) {
 func (b *batch) addLocalKeys(txn *clients.Txn, v *view, missingWatched map[string]watchedKey) {
 	for key, e := range v.entries {
 		txn.If(cmp.Or(missingWatched[key], watchedKey{version: e.version}).condition(key))
-		if !e.written {
+		if !e.isWritten {
 			continue
 		}
 		b.claims.Observe(key, b.snapshot[key].Version, b.snapshot[key].Claim, false, true)
@@ -111,23 +112,23 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 			_, known := e.view.snapshot[key]
 			changed := known && now.Version != entry.version
 			guessedWrong = guessedWrong || !known && now.Found
-			explained = b.claims.Observe(key, now.Version, now.Claim, changed, entry.written) || changed || explained
-		} else if use := e.plan.remote[key]; use != nil {
+			explained = b.claims.Observe(key, now.Version, now.Claim, changed, entry.isWritten) || changed || explained
+		} else if use := e.plan.remoteKeys[key]; use != nil {
 			if !use.satisfiedBy(now) {
-				b.local[key], explained = true, true
+				b.declaredLocalKeys[key], explained = true, true
 			}
-			explained = b.claims.Observe(key, now.Version, now.Claim, false, use.writes) || explained
+			explained = b.claims.Observe(key, now.Version, now.Claim, false, use.hasWrite) || explained
 		}
 	}
 	switch {
 	case explained:
 	case guessedWrong:
-		b.discoveries++
+		b.keySearchRounds++
 	default: // the same transaction could fail again
-		b.local.addAll(maps.Keys(e.plan.remote))
+		b.declaredLocalKeys.addAll(maps.Keys(e.plan.remoteKeys))
 	}
-	if b.claims.IsIgnored() && b.canSplit() { // the other invocations must not fail with those that use this key
-		return errSplit
+	if b.claims.AreClaimsIgnored() && b.canSplit() { // the other invocations must not fail with those that use this key
+		return errMustSplitBatch
 	}
 	b.claims.Pause(ctx)
 	return nil
@@ -136,7 +137,7 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 // releaseClaims removes the claims that no commit has removed.
 func (b *batch) releaseClaims() {
 	if ops := b.claims.ReleaseOps(); len(ops) > 0 {
-		ctx, cancel := context.WithTimeout(b.server.ctx, b.claims.Patience)
+		ctx, cancel := context.WithTimeout(b.server.ctx, b.claims.ClaimTimeout)
 		defer cancel()
 		_, _ = b.client.Txn(ctx).Then(ops...).Commit() // if it fails, others release the claims
 	}

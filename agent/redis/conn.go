@@ -21,8 +21,8 @@ const (
 )
 
 const (
-	// pollTime is how long we wait for input that is probably there already.
-	pollTime = time.Millisecond
+	// inputPollTimeout is how long we wait for input that is probably there already.
+	inputPollTimeout = time.Millisecond
 	// After a batch of at least gatherInvocationsMin commands, the next one may wait up to gatherTimeMax, see
 	// executeAndPoll.
 	gatherInvocationsMin = 4
@@ -43,23 +43,23 @@ type conn struct {
 	errNoAuth            respError // why the client needs a secret; empty if it needs none
 	mustLogIn            bool      // whether it needs a secret, and has not sent one
 	unauthenticatedBytes int       // bytes received while mustLogIn was set
-	unauthenticatedCount int       // commands received in that time
+	commandsBeforeLogin  int       // commands received in that time
 	db                   int
 	multi                *multiState // nil outside of MULTI
 	watched              map[string]watchedKey
 	watchFailed          bool      // whether a WATCH has failed, so that EXEC must not succeed
-	aloneUntil           time.Time // until then, it shares no batch with other connections
-	closing              bool
+	unsharedBatchUntil   time.Time // until then, it shares no batch with other connections
+	isClosing            bool
 
 	pendingInvocations     []invocation // commands that are parsed, but not executed
 	pendingBytes           int
 	pendingOperationsBytes int           // their part of workMemory, see command.operationsBytes
-	midCommand             bool          // whether a part of a command has arrived
+	hasPartialCommand      bool          // whether a part of a command has arrived
 	commandBytesRead       int           // received bytes of that command
 	commandArgCount        int           // its complete arguments
 	commandWaitTime        time.Duration // time spent waiting for the rest of that command
-	bufferFilled           bool          // whether the last read filled the buffer
-	gatherCount            int           // fewer pending commands wait for further ones, until gatherUntil
+	lastReadFilledBuffer   bool          // whether the last read filled the buffer
+	gatherTargetCount      int           // fewer pending commands wait for further ones, until gatherUntil
 	gatherUntil            time.Time
 
 	inputMemory *memory.Reservation // commands and watched keys
@@ -81,7 +81,7 @@ func newConn(s *Server, socket net.Conn, id int64) *conn {
 // setUser changes the user. If the new one has no room for the connection or for what it holds, the connection ends.
 func (c *conn) setUser(user *agent.User) error {
 	if !c.server.sockets.Assign(c.socket, user.Name) {
-		c.closing = true
+		c.isClosing = true
 		return errTooManyClients
 	}
 	state := c.server.stateOf(user)
@@ -89,7 +89,7 @@ func (c *conn) setUser(user *agent.User) error {
 	c.user, c.assignedToUser = state, true
 	c.mu.Unlock()
 	if !c.inputMemory.Transfer(user.Name) || !c.workMemory.Transfer(user.Name) || !c.outbox.memory.Transfer(user.Name) {
-		c.closing = true
+		c.isClosing = true
 		return errOutOfMemory
 	}
 	return nil
@@ -109,17 +109,17 @@ func (c *conn) checkAnonymous() {
 func (c *conn) serve() {
 	c.checkAnonymous()
 	in, refused := bufio.NewReader(c), false
-	for !c.closing {
+	for !c.isClosing {
 		// Restart the timeout for each command, except inside a large transaction. Such a transaction holds a part of
 		// Server.memory, so all its commands must arrive within one timeout.
-		c.midCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0
-		if !c.midCommand {
+		c.hasPartialCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0
+		if !c.hasPartialCommand {
 			c.commandWaitTime = 0
 		}
 		var args []string
 		_, err := in.Peek(1)
 		if err == nil {
-			c.midCommand = true
+			c.hasPartialCommand = true
 			args, err = readCommand(in, func() { c.commandArgCount++ })
 			c.commandArgCount = 0 // from here on, reserveArgs counts the memory of the arguments
 		}
@@ -168,7 +168,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	if !c.reserveInput() {
 		return 0, errOutOfMemory
 	}
-	if !c.midCommand {
+	if !c.hasPartialCommand {
 		return c.receive(p, time.Time{})
 	}
 	began := time.Now()
@@ -183,10 +183,10 @@ func (c *conn) Read(p []byte) (int, error) {
 // gatherDeadline reports whether the pending commands wait for further ones, and until when.
 func (c *conn) gatherDeadline() (deadline time.Time, waits bool) {
 	now := time.Now()
-	if len(c.pendingInvocations) < c.gatherCount && now.Before(c.gatherUntil) {
+	if len(c.pendingInvocations) < c.gatherTargetCount && now.Before(c.gatherUntil) {
 		return c.gatherUntil, len(c.pendingInvocations) > 0
 	}
-	return now.Add(pollTime), len(c.pendingInvocations) > 0 && c.bufferFilled
+	return now.Add(inputPollTimeout), len(c.pendingInvocations) > 0 && c.lastReadFilledBuffer
 }
 
 // executeAndPoll is like executePending. If the client has sent more without waiting for the replies, it reads that
@@ -195,12 +195,12 @@ func (c *conn) gatherDeadline() (deadline time.Time, waits bool) {
 func (c *conn) executeAndPoll(p []byte) (n int) {
 	began, invocationCount := time.Now(), len(c.pendingInvocations)
 	c.encodePending()
-	c.gatherCount = 0
+	c.gatherTargetCount = 0
 	wait := min(time.Since(began)/3, gatherTimeMax)
-	if invocationCount >= gatherInvocationsMin && wait > 4*pollTime && !c.closing {
-		n, _ = c.receive(p, time.Now().Add(pollTime))
+	if invocationCount >= gatherInvocationsMin && wait > 4*inputPollTimeout && !c.isClosing {
+		n, _ = c.receive(p, time.Now().Add(inputPollTimeout))
 		if n > 0 { // the next read repeats an error
-			c.gatherCount, c.gatherUntil = invocationCount*3/4, time.Now().Add(wait)
+			c.gatherTargetCount, c.gatherUntil = invocationCount*3/4, time.Now().Add(wait)
 		}
 	}
 	c.flush()
@@ -247,8 +247,8 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		c.unauthenticatedBytes += n
 	}
 	c.commandBytesRead += n
-	c.bufferFilled = n == len(p)
-	if c.bufferFilled {
+	c.lastReadFilledBuffer = n == len(p)
+	if c.lastReadFilledBuffer {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
 	return n, err
@@ -259,15 +259,15 @@ func (c *conn) handleCommand(args []string) {
 	// commands in its body.
 	if strings.EqualFold(args[0], "post") || strings.EqualFold(args[0], "host:") {
 		c.server.options.Logger.Warn("closed a Redis connection that sent an HTTP request", "from", c.socket.RemoteAddr())
-		c.pendingInvocations, c.closing = nil, true
+		c.pendingInvocations, c.isClosing = nil, true
 		return
 	}
 	c.server.metrics.Requests.Inc()
 	next := c.dispatch(args)
 	c.pendingBytes += sizeOfArgs(args)
 	if c.mustLogIn {
-		c.unauthenticatedCount++
-		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax
+		c.commandsBeforeLogin++
+		c.isClosing = c.isClosing || c.commandsBeforeLogin >= unauthenticatedCommandsMax
 	}
 	c.pendingInvocations = append(c.pendingInvocations, next)
 	// With the operations, each batch would end just above the keys of one transaction, and be split.

@@ -23,7 +23,7 @@ func ping(r request) reply {
 func echo(r request) reply { return r.args[1] }
 
 func serverTime(r request) reply {
-	t := time.Now().Add(-r.clockLead())
+	t := time.Now().Add(-r.clockAheadOfCluster())
 	return []reply{strconv.FormatInt(t.Unix(), 10), strconv.Itoa(t.Nanosecond() / 1000)}
 }
 
@@ -40,7 +40,7 @@ func selectDB(r request) reply {
 }
 
 func quit(r request) reply {
-	r.conn.closing = true
+	r.conn.isClosing = true
 	return statusOK
 }
 
@@ -83,7 +83,7 @@ func (c *conn) login(name, secret string) reply {
 	}
 	c.mustLogIn = false
 	c.unauthenticatedBytes = 0
-	c.unauthenticatedCount = 0
+	c.commandsBeforeLogin = 0
 	return statusOK
 }
 

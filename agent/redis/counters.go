@@ -53,7 +53,7 @@ func epaxosAdd(r request) invocation {
 	o := op{kind: opAdd, key: r.key(1), delta: delta}
 	if len(r.args) > 3 {
 		u, timed := timeUnits[r.lowerArg(3)]
-		if !timed || u.absolute || len(r.args) != 5 {
+		if !timed || u.isUnixTime || len(r.args) != 5 {
 			return errorInvocation(errSyntax)
 		}
 		var err error

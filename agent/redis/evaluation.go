@@ -13,16 +13,16 @@ type evaluation struct {
 	batch     *batch
 	plan      *plan
 	view      *view // the local keys
-	nearest   *view // the keys that EPAXOS.PEEK reads, with the additions of the invocations so far
+	peekView  *view // the keys that EPAXOS.PEEK reads, with the additions of the invocations so far
 	workBytes int   // the budget that all invocations have used
 
-	missingWatched map[string]watchedKey // the local keys whose last versions the commit must check
+	missingWatchedKeys map[string]watchedKey // the local keys whose last versions the commit must check
 
-	outcomes       []invocationOutcome // one for each invocation
-	settledCount   int                 // invocations before the first one that has needed a missing key
-	remoteOps      []op
-	invocationEnds []int          // for each invocation, the number of remoteOps up to its end
-	remoteResults  []remoteResult // one for each of remoteOps
+	outcomes              []invocationOutcome // one for each invocation
+	countBeforeMissingKey int                 // invocations before the first one that has needed a missing key
+	remoteOps             []op
+	remoteOpEnds          []int          // for each invocation, the number of remoteOps up to its end
+	remoteResults         []remoteResult // one for each of remoteOps
 }
 
 // invocationOutcome is the reply of an invocation, or the results from which makeReply computes it after the commit.
@@ -40,7 +40,11 @@ type remoteResult struct {
 
 func (b *batch) newEvaluation(p *plan) *evaluation {
 	return &evaluation{
-		batch: b, plan: p, view: b.newView(b.snapshot), nearest: b.newView(b.peeked), missingWatched: map[string]watchedKey{},
+		batch:              b,
+		plan:               p,
+		view:               b.newView(b.snapshot),
+		peekView:           b.newView(b.peekedResults),
+		missingWatchedKeys: map[string]watchedKey{},
 	}
 }
 
@@ -51,10 +55,10 @@ func (e *evaluation) runJobs(ctx context.Context) (expensive *job, err error) {
 	for _, j := range b.jobs {
 		err := e.runJob(ctx, j)
 		switch slow := errors.Is(err, errScriptTimeout) || errors.Is(err, errNoInterpreter); {
-		case b.shared && (slow || errors.Is(err, errOverBudget)):
+		case b.isFromQueue && (slow || errors.Is(err, errOverBudget)):
 			return j, nil
 		case slow && b.canSplit():
-			return nil, errSplit
+			return nil, errMustSplitBatch
 		case err != nil:
 			return nil, err
 		}
@@ -68,23 +72,23 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 	b := e.batch
 	if b.canSplit() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, b.server.options.Timeout/jobsPerTimeout)
+		ctx, cancel = context.WithTimeout(ctx, b.server.options.Timeout/jobTimeDivisor)
 		defer cancel()
 	}
 	e.view.ctx = ctx
 	j.memory.Set(j.parsedBytes)
 	workBefore := e.workBytes
 	for i := range j.invocations {
-		inv, budget := &j.invocations[i], budgetBytes
-		if b.shared {
-			budget = sharedBytesMax - (e.workBytes - workBefore)
+		inv, budget := &j.invocations[i], invocationBudgetBytes
+		if b.isFromQueue {
+			budget = sharedWorkBytesMax - (e.workBytes - workBefore)
 		}
-		if e.workBytes > budgetBytes && inv.usesCluster() && b.canSplit() {
-			return errSplit
+		if e.workBytes > invocationBudgetBytes && inv.usesCluster() && b.canSplit() {
+			return errMustSplitBatch
 		}
 		switch err := e.runInvocation(j, inv, budget); {
 		case err == nil:
-		case errors.Is(err, errOverBudget) && b.shared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
+		case errors.Is(err, errOverBudget) && b.isFromQueue, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
 			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):
 			return err
 		default: // the invocation was aborted
@@ -102,7 +106,7 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 	var outcome invocationOutcome
 	keptBytes := 0
 	switch {
-	case e.hasChanged(inv.watched):
+	case e.hasChanged(inv.watchedKeys):
 		outcome.reply = nullArray{}
 	case inv.run != nil:
 		outcome.reply = inv.run(v)
@@ -116,10 +120,10 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 			}
 		}
 	}
-	e.invocationEnds = append(e.invocationEnds, len(e.remoteOps))
+	e.remoteOpEnds = append(e.remoteOpEnds, len(e.remoteOps))
 	e.workBytes += v.chargedBytes
 	if !v.hasMissingKeys {
-		e.settledCount++
+		e.countBeforeMissingKey++
 	}
 	if v.err != nil {
 		keptBytes = 0
@@ -134,7 +138,7 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 		v.undoInvocation()
 	}
 	if errors.Is(v.err, errOutOfMemory) { // this ends the batch, even if the invocation has guessed
-		v.entries, v.before = nil, nil
+		v.entries, v.previousEntries = nil, nil
 	}
 	e.outcomes = append(e.outcomes, outcome)
 	return v.err
@@ -143,17 +147,17 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 // hasChanged reports whether a watched key has changed. For remote keys and for last versions, the commit checks this.
 func (e *evaluation) hasChanged(watched map[string]watchedKey) bool {
 	for key, w := range watched {
-		if e.batch.local[key] {
-			if entry := e.view.head(key); entry.written || entry.version != w.version {
+		if e.batch.declaredLocalKeys[key] {
+			if entry := e.view.getMetadata(key); entry.isWritten || entry.version != w.version {
 				return true
 			}
 		}
 	}
 	for key, w := range watched {
 		// Of several last versions, the lowest one fails the commit.
-		if other, ok := e.missingWatched[key]; e.batch.local[key] && w.hasLastVersion &&
+		if other, ok := e.missingWatchedKeys[key]; e.batch.declaredLocalKeys[key] && w.hasLastVersion &&
 			(!ok || w.lastVersion < other.lastVersion) {
-			e.missingWatched[key] = w
+			e.missingWatchedKeys[key] = w
 		}
 	}
 	return false
@@ -161,12 +165,12 @@ func (e *evaluation) hasChanged(watched map[string]watchedKey) bool {
 
 // apply executes an operation on a local key, or adds it to the commit.
 func (e *evaluation) apply(j *job, o op, result *clients.Result) {
-	if e.batch.local[o.key] {
+	if e.batch.declaredLocalKeys[o.key] {
 		*result = e.view.apply(o)
 		return
 	}
-	if use := e.plan.remote[o.key]; use == nil || use.peeksAtNearest() {
-		*result = e.nearest.apply(o)
+	if use := e.plan.remoteKeys[o.key]; use == nil || use.peeksOutsideTxn() {
+		*result = e.peekView.apply(o)
 		if o.kind == opPeek {
 			return
 		}
@@ -174,13 +178,13 @@ func (e *evaluation) apply(j *job, o op, result *clients.Result) {
 	e.remoteOps, e.remoteResults = append(e.remoteOps, o), append(e.remoteResults, remoteResult{j, result})
 }
 
-func (e *evaluation) writes() bool {
+func (e *evaluation) hasWrites() bool {
 	return e.writesLocalKeys() || slices.ContainsFunc(e.remoteOps, op.isWrite)
 }
 
 func (e *evaluation) writesLocalKeys() bool {
 	for _, entry := range e.view.entries {
-		if entry.written {
+		if entry.isWritten {
 			return true
 		}
 	}
@@ -194,12 +198,12 @@ func (e *evaluation) addRemoteOps(txn *clients.Txn) {
 	for i, o := range e.remoteOps {
 		ops[i] = o.toClientOp()
 	}
-	if len(e.invocationEnds) == 1 || e.writesLocalKeys() {
+	if len(e.remoteOpEnds) == 1 || e.writesLocalKeys() {
 		txn.Then(ops...)
 		return
 	}
 	begin := 0
-	for _, end := range e.invocationEnds {
+	for _, end := range e.remoteOpEnds {
 		txn.ThenSeparately(ops[begin:end]...)
 		begin = end
 	}

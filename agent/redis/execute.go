@@ -15,8 +15,8 @@ const (
 	errContended      = respError("NOTAPPLIED other clients kept changing the keys; nothing was written")
 	errTooManyKeys    = respError("ERR the keys of a command, transaction or script exceed 512 KiB, where each key " +
 		"counts at least 256 bytes; nothing was written")
-	// errSplit asks for a smaller batch. A single invocation that runs alone never fails with it.
-	errSplit = respError("NOTAPPLIED the batch has to be split")
+	// errMustSplitBatch asks for a smaller batch. A single invocation that runs alone never fails with it.
+	errMustSplitBatch = respError("NOTAPPLIED the batch has to be split")
 )
 
 // errorReply converts an error to a reply. We avoid the code TRYAGAIN of Redis: if the first command of a pipeline
@@ -46,7 +46,13 @@ func errorReply(err error) respError {
 // because of its size. A part of it may succeed.
 func isRefusal(err error) bool {
 	for _, refusal := range []error{
-		errSplit, errTooManyKeys, errOutOfMemory, errOverBudget, clients.ErrForbidden, clients.ErrInvalid, clients.ErrQuota,
+		errMustSplitBatch,
+		errTooManyKeys,
+		errOutOfMemory,
+		errOverBudget,
+		clients.ErrForbidden,
+		clients.ErrInvalid,
+		clients.ErrQuota,
 	} {
 		if errors.Is(err, refusal) {
 			_, fromCluster := errors.AsType[*clients.Error](err)
@@ -70,7 +76,7 @@ func (c *conn) executePending() {
 // flush sends the encoded replies. If that fails, the connection ends.
 func (c *conn) flush() (ok bool) {
 	ok = c.out.Flush() == nil
-	c.closing = c.closing || !ok
+	c.isClosing = c.isClosing || !ok
 	return ok
 }
 
@@ -130,12 +136,12 @@ func prefixLength(invocations []invocation, limit int) (length, count int) {
 // others again.
 func (c *conn) execute(invocations []invocation) (*job, error) {
 	j := &job{invocations: invocations, memory: c.workMemory, parsedBytes: c.workMemory.Bytes(), arrivedAt: time.Now()}
-	small := j.parsedBytes+c.inputMemory.Bytes() < sharedInputBytesMax
-	if names := j.queueNames(); len(names) > 0 && small && j.arrivedAt.After(c.aloneUntil) {
+	small := j.parsedBytes+c.inputMemory.Bytes() < queuedJobInputBytesMax
+	if names := j.queueNames(); len(names) > 0 && small && j.arrivedAt.After(c.unsharedBatchUntil) {
 		if err := c.user.queues.execute(j, names); !isRefusal(err) {
 			return j, err
 		}
-		c.aloneUntil = time.Now().Add(c.server.options.Timeout)
+		c.unsharedBatchUntil = time.Now().Add(c.server.options.Timeout)
 	}
 	return j, newBatch(c.server, c.user, []*job{j}, false).execute()
 }

@@ -9,18 +9,18 @@ import (
 
 // expiry is the end of a key's life. The zero value means that it does not expire.
 type expiry struct {
-	at     time.Time
-	ttl    time.Duration // set in addition if the client gave a duration, which then starts with the write
-	keep   bool          // the key keeps the expiry that it has
-	isLock bool          // SET NX has created the key with a TTL, so no undo may change it
+	at            time.Time
+	ttl           time.Duration // set in addition if the client gave a duration, which then starts with the write
+	keepsExisting bool          // the key keeps the expiry that it has
+	isLock        bool          // SET NX has created the key with a TTL, so no undo may change it
 }
 
-var keepExpiry = expiry{keep: true}
+var keepExpiry = expiry{keepsExisting: true}
 
 func (x expiry) putOptions() []clients.PutOption {
 	var option clients.PutOption
 	switch {
-	case x.keep:
+	case x.keepsExisting:
 		option = clients.KeepTTL()
 	case x.ttl > 0:
 		option = clients.WithTTL(x.ttl)
@@ -62,8 +62,8 @@ func (x expiry) updateOp(key string) op {
 
 // timeUnit is a way to write an expiry as a number.
 type timeUnit struct {
-	millis   int64
-	absolute bool
+	millis     int64
+	isUnixTime bool
 }
 
 var (
@@ -75,9 +75,11 @@ var (
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": millis, "exat": unixSeconds, "pxat": unixMillis}
 )
 
-// clockLead returns how far our clock is ahead of the cluster's, or 0. We cannot know which of them a program means by
-// a time of day, so we take the one that is behind: then no key expires early.
-func (r request) clockLead() time.Duration { return max(r.conn.server.clockError(r.conn.user.User), 0) }
+// clockAheadOfCluster returns how far our clock is ahead of the cluster's, or 0. We cannot know which of them a program
+// means by a time of day, so we take the one that is behind: then no key expires early.
+func (r request) clockAheadOfCluster() time.Duration {
+	return max(r.conn.server.clockError(r.conn.user.User), 0)
+}
 
 // parseExpiry parses argument i as an expiry in the unit u. The number must not be less than minimum.
 func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
@@ -86,16 +88,16 @@ func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 		return expiry{}, errNotInteger
 	}
 	nowMillis := time.Now().UnixMilli()
-	base := nowMillis * boolToInt(!u.absolute)
+	base := nowMillis * boolToInt(!u.isUnixTime)
 	if n < max(minimum, math.MinInt64/u.millis) || n > (math.MaxInt64-base)/u.millis {
 		return expiry{}, respErrorf("ERR invalid expire time in '%s' command", r.name)
 	}
 	at := min(max(base+n*u.millis, 1), nowMillis+ttlMax.Milliseconds())
 	x := expiry{at: time.UnixMilli(at)}
-	if u.absolute {
-		x.at = x.at.Add(r.clockLead())
+	if u.isUnixTime {
+		x.at = x.at.Add(r.clockAheadOfCluster())
 	}
-	if !u.absolute && n > 0 {
+	if !u.isUnixTime && n > 0 {
 		x.ttl = time.Duration(at-nowMillis) * time.Millisecond
 	}
 	return x, nil
@@ -125,7 +127,7 @@ func expire(u timeUnit) func(request) invocation {
 			return singleOpInvocation(o, func(result clients.Result) reply { return boolToInt(result.Found) })
 		}
 		return viewInvocation(func(v *view) reply {
-			old := v.head(o.key).expiry.at
+			old := v.getMetadata(o.key).expiry.at
 			never := old.IsZero()
 			refused := conditions["nx"] && !never || conditions["xx"] && never ||
 				conditions["gt"] && (never || !x.at.After(old)) || conditions["lt"] && !never && !x.at.Before(old)
@@ -142,7 +144,7 @@ func persist(r request) invocation {
 
 func timeToLive(u timeUnit) func(request) invocation {
 	return func(r request) invocation {
-		lead := r.clockLead()
+		lead := r.clockAheadOfCluster()
 		return singleOpInvocation(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
 			switch {
 			case !result.Found:
@@ -151,7 +153,7 @@ func timeToLive(u timeUnit) func(request) invocation {
 				return int64(-1)
 			}
 			n := result.Expires.Add(-lead).UnixMilli()
-			if !u.absolute { // the key exists until the cluster deletes it, whatever our clock says
+			if !u.isUnixTime { // the key exists until the cluster deletes it, whatever our clock says
 				n = max(result.Expires.UnixMilli()-time.Now().UnixMilli(), 1)
 			}
 			return (n + u.millis/2) / u.millis

@@ -14,10 +14,10 @@ type invocation struct {
 	ops       []op
 	makeReply func([]clients.Result) reply // receives a result for each operation
 
-	run    func(*view) reply
-	digest string // identifies the script that run executes, if any
+	run          func(*view) reply
+	scriptDigest string // identifies the script that run executes, if any
 
-	watched map[string]watchedKey // if one of these keys has changed, there is no effect and the reply is nullArray
+	watchedKeys map[string]watchedKey // if one of these keys has changed, there is no effect and the reply is nullArray
 }
 
 func (inv *invocation) usesCluster() bool { return inv.run != nil || len(inv.keys) > 0 }
@@ -63,10 +63,10 @@ func combineInvocations(invocations []invocation) invocation {
 	for _, inv := range invocations {
 		keys = append(keys, inv.keys...)
 		ops = append(ops, inv.ops...)
-		digest = cmp.Or(digest, inv.digest)
+		digest = cmp.Or(digest, inv.scriptDigest)
 	}
 	if slices.ContainsFunc(invocations, func(inv invocation) bool { return inv.run != nil }) {
-		return invocation{keys: keys, digest: digest, run: func(v *view) reply {
+		return invocation{keys: keys, scriptDigest: digest, run: func(v *view) reply {
 			replies := make([]reply, len(invocations))
 			for i, inv := range invocations {
 				replies[i] = v.runInvocation(inv)

@@ -52,7 +52,7 @@ func rename(r request) invocation {
 		if !e.found {
 			return respError("ERR no such key")
 		}
-		moves := from != to && (replace || !v.head(to).found)
+		moves := from != to && (replace || !v.getMetadata(to).found)
 		if moves {
 			v.put(to, e.value, expiry{at: e.expiry.at, ttl: e.expiry.ttl})
 			v.delete(from)
@@ -178,7 +178,7 @@ func listKeys(r request) reply {
 
 func (r request) readMatchingKeys() reply {
 	var all []reply
-	for from, bytes := "", 0; bytes < budgetBytes; {
+	for from, bytes := "", 0; bytes < invocationBudgetBytes; {
 		names, next, err := r.readKeyPage(r.args[1], from, 0)
 		if err != nil {
 			return errorReply(err)
@@ -189,7 +189,7 @@ func (r request) readMatchingKeys() reply {
 		}
 		bytes += sizeOfReply(names)
 	}
-	return respErrorf("ERR the matching keys exceed %d MiB: use SCAN", budgetBytes>>20)
+	return respErrorf("ERR the matching keys exceed %d MiB: use SCAN", invocationBudgetBytes>>20)
 }
 
 func dbSize(r request) reply {

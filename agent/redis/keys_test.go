@@ -50,6 +50,6 @@ func TestAskersShareTheNextRead(t *testing.T) {
 		close(resume)
 		askers.Wait()
 		require.Equal(t, []reply{1, 2, 2, 2, 2}, replies)
-		require.Empty(t, shared.running)
+		require.Empty(t, shared.runningReads)
 	})
 }

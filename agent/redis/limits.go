@@ -9,7 +9,7 @@ import (
 
 // Limits of the cluster.
 const (
-	valueBytesMax = wire.ValueMax
+	valueBytesMax = wire.ValueBytesMax
 	// txnOpsMax applies to the conditions of a transaction, and to its operations.
 	txnOpsMax = wire.OpsMax
 	// txnKeyBytesMax applies to all keys of a transaction.
@@ -18,8 +18,8 @@ const (
 	ttlMax = wire.TTLMillisMax * time.Millisecond
 	// The cluster omits values if a result gets too large, and refuses to copy too much for changes of the expiry. So the
 	// remote operations of a transaction divide these bytes between them.
-	returnedBytesMax = 768 << 10
-	copiedBytesMax   = wire.GrowthBytesMax
+	txnReturnedBytesMax = 768 << 10
+	expiryCopyBytesMax  = wire.GrowthBytesMax
 )
 
 // Limits of a command.
@@ -38,8 +38,8 @@ const (
 	// We check the length of a number before we copy or parse a value, because a script can repeat this.
 	intBytesMax   = 64      // as in the cluster
 	floatBytesMax = 5 << 10 // as in Redis
-	// budgetBytes limits what an invocation can allocate on a view, including the work of its scripts.
-	budgetBytes = 64 << 20
+	// invocationBudgetBytes limits what an invocation can allocate on a view, including the work of its scripts.
+	invocationBudgetBytes = 64 << 20
 	// replyDepthMax limits the recursion for the reply of a script.
 	replyDepthMax = 100
 	// shebangBytesMax limits the first line of a script. The compiler does not see it, so its limit does not apply.
@@ -50,13 +50,13 @@ const (
 const (
 	// pendingBytesMax limits the commands of a pipeline that we collect before we execute them.
 	pendingBytesMax = 512 << 10
-	// mergedKeysMax is the number of keys or invocations up to which a batch takes further jobs from a queue.
-	mergedKeysMax = 1024
-	// sharedInputBytesMax limits the commands of a job in a queue, because others wait while they are sent.
-	sharedInputBytesMax = 512 << 10
-	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
-	// that several invocations read together.
-	sharedBytesMax = 8 << 20
+	// sharedBatchKeysMax is the number of keys or invocations up to which a batch takes further jobs from a queue.
+	sharedBatchKeysMax = 1024
+	// queuedJobInputBytesMax limits the commands of a job in a queue, because others wait while they are sent.
+	queuedJobInputBytesMax = 512 << 10
+	// sharedWorkBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the
+	// values that several invocations read together.
+	sharedWorkBytesMax = 8 << 20
 	// returnedValueBytesMax limits a value that a remote operation returns, because we reserve memory for it in advance.
 	returnedValueBytesMax = 32 << 10
 )

@@ -15,10 +15,10 @@ import (
 func TestErrorsNameTheLimit(t *testing.T) {
 	f := startFixture(t)
 	for want, args := range map[string][]string{
-		fmt.Sprintf(`^-ERR the key "redis/0/k.* limit is %d`, wire.KeyMax): {"get", strings.Repeat("k", wire.KeyMax)},
-		fmt.Sprintf(`^-ERR the value .* limit is %d`, wire.ValueMax):       {"set", "a", strings.Repeat("v", wire.ValueMax+1)},
-		fmt.Sprintf(`a command can have %d MiB`, commandBytesMax>>20):      {"set", "a", strings.Repeat("v", 8*commandBytesMax)},
-		fmt.Sprintf(`a command can have %d arguments`, argumentsMax):       make([]string, argumentsMax+1),
+		fmt.Sprintf(`^-ERR the key "redis/0/k.* limit is %d`, wire.KeyBytesMax): {"get", strings.Repeat("k", wire.KeyBytesMax)},
+		fmt.Sprintf(`^-ERR the value .* limit is %d`, wire.ValueBytesMax):       {"set", "a", strings.Repeat("v", wire.ValueBytesMax+1)},
+		fmt.Sprintf(`a command can have %d MiB`, commandBytesMax>>20):           {"set", "a", strings.Repeat("v", 8*commandBytesMax)},
+		fmt.Sprintf(`a command can have %d arguments`, argumentsMax):            make([]string, argumentsMax+1),
 	} {
 		c := f.dial()
 		_, err := io.WriteString(c, encodeCommand(args)+"quit\r\n")

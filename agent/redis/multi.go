@@ -8,9 +8,9 @@ import (
 
 // multiState contains the commands between MULTI and EXEC.
 type multiState struct {
-	queue  []queuedCommand
-	bytes  int
-	failed bool
+	queue     []queuedCommand
+	bytes     int
+	hasFailed bool
 }
 
 type queuedCommand struct {
@@ -30,7 +30,7 @@ func (m *multiState) enqueue(cmd *command, args []string, err error) reply {
 		m.queue, m.bytes = append(m.queue, queuedCommand{cmd, args}), m.bytes+sizeOfArgs(args)
 		return simpleString("QUEUED")
 	}
-	m.failed = true
+	m.hasFailed = true
 	return errorReply(err)
 }
 
@@ -59,7 +59,7 @@ func exec(r request) invocation {
 		return errorInvocation(respError("ERR EXEC without MULTI"))
 	}
 	discard(r)
-	if m.failed || watchFailed {
+	if m.hasFailed || watchFailed {
 		return errorInvocation(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
 	parsed := 2*m.bytes + len(m.queue)*2*invocationOverheadBytes + costOfKeys(maps.Keys(watched))
@@ -75,7 +75,7 @@ func exec(r request) invocation {
 		invocations[i] = q.cmd.parse(request{conn: c, name: q.cmd.name, args: q.args, db: &db})
 	}
 	whole := combineInvocations(invocations)
-	whole.keys, whole.watched = slices.AppendSeq(whole.keys, maps.Keys(watched)), watched
+	whole.keys, whole.watchedKeys = slices.AppendSeq(whole.keys, maps.Keys(watched)), watched
 	if db == c.db {
 		return whole
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	allowanceBytes = memory.AllowanceBytes
+	allowanceBytes = memory.UncountedBytes
 )
 
 // outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading

@@ -10,64 +10,64 @@ import (
 
 const (
 	// An increment that overflows must only fail its own invocation. A transaction cannot overflow within these bounds.
-	safeNumberMax = 1 << 62
-	safeDeltaMax  = safeNumberMax / (2 * txnOpsMax)
+	overflowSafeValueMax = 1 << 62
+	overflowSafeDeltaMax = overflowSafeValueMax / (2 * txnOpsMax)
 )
 
 // plan describes the remote keys of a batch.
 type plan struct {
-	remote     map[string]*keyUse
+	remoteKeys map[string]*keyUse
 	peekedKeys []string // keys that EPAXOS.PEEK reads from the nearest replica; other invocations at most add to them
 }
 
 // keyUse is what the invocations of a batch do with a key. The cluster executes their operations like Redis if the key
 // satisfies some conditions beforehand. These are usually true. If not, the key has to be local.
 type keyUse struct {
-	reads, adds, peeks bool
-	writes             bool // apart from additions
-	increments         bool
-	mustExist          bool
-	deletes            bool
-	nearOverflow       bool // whether a value or delta is outside the safe bounds
-	writtenBytes       int  // size of the largest value that is written
+	hasRead, hasAdd, hasPeek bool
+	hasWrite                 bool // apart from additions
+	hasIncrement             bool
+	mustExist                bool
+	hasDelete                bool
+	mayOverflow              bool // whether a value or delta is outside the safe bounds
+	writtenBytes             int  // size of the largest value that is written
 
-	watched     bool
-	watchedAs   watchedKey
-	watchedLate bool // whether a transaction watches the key after another invocation has written or watched it
+	isWatched         bool
+	stateAtWatch      watchedKey
+	isWatchedAfterUse bool // whether a transaction watches the key after another invocation has written or watched it
 
-	returnedCount, copiedCount int // operations that return the value, and that change its expiry
-	valueBytesMax              int // limit for the value, if there are such operations
+	valueReturnCount, expiryChangeCount int // operations that return the value, and that change its expiry
+	valueBytesMax                       int // limit for the value, if there are such operations
 }
 
 // newPlan makes all keys local whose operations the cluster cannot execute, and returns the plan for the others.
 func (b *batch) newPlan() (*plan, error) {
-	p := &plan{remote: b.collectUses()}
+	p := &plan{remoteKeys: b.collectUses()}
 	p.limitValues(b)
-	conditionCount, opCount := 2*len(b.local), len(b.local)
-	for key, use := range p.remote {
+	conditionCount, opCount := 2*len(b.declaredLocalKeys), len(b.declaredLocalKeys)
+	for key, use := range p.remoteKeys {
 		if use.invalidatesConditions() {
-			b.local[key] = true
-			delete(p.remote, key)
-		} else if use.peeksAtNearest() {
+			b.declaredLocalKeys[key] = true
+			delete(p.remoteKeys, key)
+		} else if use.peeksOutsideTxn() {
 			p.peekedKeys = append(p.peekedKeys, key)
-			if !use.adds {
-				delete(p.remote, key)
+			if !use.hasAdd {
+				delete(p.remoteKeys, key)
 			}
 		}
 		conditionCount += max(len(use.conditions(key))+1, 2)
 	}
 	for inv := range b.invocations() {
 		for _, o := range inv.ops {
-			opCount += int(boolToInt(p.remote[o.key] != nil))
+			opCount += int(boolToInt(p.remoteKeys[o.key] != nil))
 		}
 	}
-	if len(p.remote) == 0 || max(conditionCount, opCount) <= txnOpsMax {
+	if len(p.remoteKeys) == 0 || max(conditionCount, opCount) <= txnOpsMax {
 		return p, nil
 	}
 	if b.canSplit() {
-		return nil, errSplit
+		return nil, errMustSplitBatch
 	}
-	b.local.addAll(maps.Keys(p.remote))
+	b.declaredLocalKeys.addAll(maps.Keys(p.remoteKeys))
 	return &plan{}, nil
 }
 
@@ -76,14 +76,14 @@ func (b *batch) collectUses() map[string]*keyUse {
 	uses := map[string]*keyUse{}
 	for inv := range b.invocations() {
 		for _, key := range inv.keys {
-			if !b.local[key] && uses[key] == nil {
+			if !b.declaredLocalKeys[key] && uses[key] == nil {
 				uses[key] = &keyUse{valueBytesMax: math.MaxInt}
 			}
 		}
-		for key, w := range inv.watched {
+		for key, w := range inv.watchedKeys {
 			if use := uses[key]; use != nil {
-				use.watchedLate = use.watched || use.writes || use.adds
-				use.watched, use.watchedAs = true, w
+				use.isWatchedAfterUse = use.isWatched || use.hasWrite || use.hasAdd
+				use.isWatched, use.stateAtWatch = true, w
 			}
 		}
 		for _, o := range inv.ops {
@@ -96,17 +96,18 @@ func (b *batch) collectUses() map[string]*keyUse {
 }
 
 func (u *keyUse) add(o op) {
-	u.reads = u.reads || o.kind == opGet
-	u.adds = u.adds || o.kind == opAdd
-	u.peeks = u.peeks || o.kind == opPeek
-	u.writes = u.writes || o.isWrite() && o.kind != opAdd
-	u.increments = u.increments || o.kind == opIncrement
+	u.hasRead = u.hasRead || o.kind == opGet
+	u.hasAdd = u.hasAdd || o.kind == opAdd
+	u.hasPeek = u.hasPeek || o.kind == opPeek
+	u.hasWrite = u.hasWrite || o.isWrite() && o.kind != opAdd
+	u.hasIncrement = u.hasIncrement || o.kind == opIncrement
 	u.mustExist = u.mustExist || o.kind == opPutIfPresent
-	u.deletes = u.deletes || o.kind == opDelete
-	u.nearOverflow = u.nearOverflow || o.delta > safeDeltaMax || o.delta < -safeDeltaMax || isNearOverflow(o.value)
+	u.hasDelete = u.hasDelete || o.kind == opDelete
+	hasLargeDelta := o.delta > overflowSafeDeltaMax || o.delta < -overflowSafeDeltaMax
+	u.mayOverflow = u.mayOverflow || hasLargeDelta || isNearOverflow(o.value)
 	u.writtenBytes = max(u.writtenBytes, len(o.value))
-	u.returnedCount += int(boolToInt(o.needsOldValue || !o.isWrite()))
-	u.copiedCount += int(boolToInt(o.kind == opExpire))
+	u.valueReturnCount += int(boolToInt(o.needsOldValue || !o.isWrite()))
+	u.expiryChangeCount += int(boolToInt(o.kind == opExpire))
 }
 
 func isNearOverflow(value []byte) bool {
@@ -114,33 +115,35 @@ func isNearOverflow(value []byte) bool {
 		return false
 	}
 	n, err := strconv.ParseInt(string(value), 10, 64)
-	return err == nil && (n >= safeNumberMax || n <= -safeNumberMax)
+	return err == nil && (n >= overflowSafeValueMax || n <= -overflowSafeValueMax)
 }
 
-// peeksAtNearest reports whether EPAXOS.PEEK must keep the key out of the transaction. If the transaction reads or
+// peeksOutsideTxn reports whether EPAXOS.PEEK must keep the key out of the transaction. If the transaction reads or
 // writes it anyway, EPAXOS.PEEK acts like GET.
-func (u *keyUse) peeksAtNearest() bool { return u.peeks && !u.reads && !u.writes && !u.watched }
+func (u *keyUse) peeksOutsideTxn() bool {
+	return u.hasPeek && !u.hasRead && !u.hasWrite && !u.isWatched
+}
 
 // limitValues sets valueBytesMax for all keys, and reserves memory for the values that they may return.
 func (p *plan) limitValues(b *batch) {
 	returnedCount, copiedCount := 0, 0
-	for _, use := range p.remote {
-		if use.peeksAtNearest() {
-			use.returnedCount = 0
+	for _, use := range p.remoteKeys {
+		if use.peeksOutsideTxn() {
+			use.valueReturnCount = 0
 		}
-		returnedCount, copiedCount = returnedCount+use.returnedCount, copiedCount+use.copiedCount
+		returnedCount, copiedCount = returnedCount+use.valueReturnCount, copiedCount+use.expiryChangeCount
 	}
-	returnedBytes := min(returnedCount*returnedValueBytesMax, returnedBytesMax)
+	returnedBytes := min(returnedCount*returnedValueBytesMax, txnReturnedBytesMax)
 	b.resultMemory.Set(0)
 	if !b.resultMemory.Take(returnedBytes) {
 		returnedBytes = 0
 	}
-	for _, use := range p.remote {
-		if use.returnedCount > 0 {
+	for _, use := range p.remoteKeys {
+		if use.valueReturnCount > 0 {
 			use.valueBytesMax = returnedBytes / returnedCount
 		}
-		if use.copiedCount > 0 {
-			use.valueBytesMax = min(use.valueBytesMax, copiedBytesMax/copiedCount)
+		if use.expiryChangeCount > 0 {
+			use.valueBytesMax = min(use.valueBytesMax, expiryCopyBytesMax/copiedCount)
 		}
 	}
 }
@@ -148,19 +151,21 @@ func (p *plan) limitValues(b *batch) {
 // invalidatesConditions reports whether one operation may make a condition of another one false. The cluster only
 // checks them before the first operation.
 func (u *keyUse) invalidatesConditions() bool {
-	return u.watchedLate || u.mustExist && u.deletes || u.increments && u.nearOverflow || u.writtenBytes > u.valueBytesMax
+	deletesRequiredKey := u.mustExist && u.hasDelete
+	incrementMayOverflow := u.hasIncrement && u.mayOverflow
+	return u.isWatchedAfterUse || deletesRequiredKey || incrementMayOverflow || u.writtenBytes > u.valueBytesMax
 }
 
 func (u *keyUse) conditions(key string) (all []clients.Compare) {
-	if u.watched {
-		all = append(all, u.watchedAs.condition(key))
+	if u.isWatched {
+		all = append(all, u.stateAtWatch.condition(key))
 	}
 	if u.mustExist {
 		all = append(all, clients.Exists(key))
 	}
-	if u.increments {
-		all = append(all, clients.CompareNumber(key, clients.Less, safeNumberMax),
-			clients.CompareNumber(key, clients.Greater, -safeNumberMax))
+	if u.hasIncrement {
+		all = append(all, clients.CompareNumber(key, clients.Less, overflowSafeValueMax),
+			clients.CompareNumber(key, clients.Greater, -overflowSafeValueMax))
 	}
 	if u.valueBytesMax < math.MaxInt {
 		all = append(all, clients.CompareSize(key, clients.LessOrEqual, uint64(u.valueBytesMax)))
@@ -170,11 +175,11 @@ func (u *keyUse) conditions(key string) (all []clients.Compare) {
 
 // satisfiedBy reports whether the conditions are known to be true for a state of the key.
 func (u *keyUse) satisfiedBy(state clients.Result) bool {
-	if u.increments {
-		if n, err := intOf(state); err != nil || n >= safeNumberMax || n <= -safeNumberMax {
+	if u.hasIncrement {
+		if n, err := intOf(state); err != nil || n >= overflowSafeValueMax || n <= -overflowSafeValueMax {
 			return false
 		}
 	}
-	return (!u.watched || state.Version == u.watchedAs.version) && (!u.mustExist || state.Found) &&
+	return (!u.isWatched || state.Version == u.stateAtWatch.version) && (!u.mustExist || state.Found) &&
 		(u.valueBytesMax == math.MaxInt || !state.Omitted && len(state.Value) <= u.valueBytesMax)
 }

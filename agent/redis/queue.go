@@ -21,8 +21,8 @@ type job struct {
 	arrivedAt   time.Time
 	replies     []reply // a reply for each invocation, if the job has succeeded
 
-	names []string   // the result of queueNames, for a job in a queue
-	done  chan error // receives the result of a job in a queue
+	queueKeys []string   // the result of queueNames, for a job in a queue
+	done      chan error // receives the result of a job in a queue
 }
 
 // queueNames returns the keys of the invocations that need a view. For a script that declares no keys, its digest
@@ -34,7 +34,7 @@ func (j *job) queueNames() (names []string) {
 		case len(inv.keys) > 0:
 			names = append(names, inv.keys...)
 		default:
-			names = append(names, inv.digest)
+			names = append(names, inv.scriptDigest)
 		}
 	}
 	return names
@@ -53,21 +53,21 @@ type queues struct {
 
 // queue contains the jobs that wait for a batch. One goroutine serves it until it is empty.
 type queue struct {
-	waiting []*job
-	names   []string // its entries in queues.byName
+	waitingJobs     []*job
+	registeredNames []string // its entries in queues.byName
 }
 
 // execute executes a job in a shared batch. After a refusal, the job must run alone to find out its replies.
 func (qs *queues) execute(j *job, names []string) error {
-	j.names, j.done = names, make(chan error, 1)
+	j.queueKeys, j.done = names, make(chan error, 1)
 	qs.mu.Lock()
 	if i := slices.IndexFunc(names, func(name string) bool { return qs.byName[name] != nil }); i >= 0 {
 		q := qs.byName[names[i]]
-		q.waiting = append(q.waiting, j)
+		q.waitingJobs = append(q.waitingJobs, j)
 	} else {
-		q := &queue{waiting: []*job{j}}
+		q := &queue{waitingJobs: []*job{j}}
 		first := qs.takeJobs(q)
-		qs.server.serving.Go(func() { qs.serve(q, first) })
+		qs.server.goroutines.Go(func() { qs.serve(q, first) })
 	}
 	qs.mu.Unlock()
 	return <-j.done
@@ -85,13 +85,13 @@ func (qs *queues) serve(q *queue, jobs []*job) {
 // takeJobs removes the jobs of the next batch from a queue, and directs later jobs with their names to this queue. The
 // caller must hold qs.mu.
 func (qs *queues) takeJobs(q *queue) (jobs []*job) {
-	for _, name := range q.names {
+	for _, name := range q.registeredNames {
 		delete(qs.byName, name)
 	}
-	q.names = nil
-	for size := 0; len(q.waiting) > 0 && size < mergedKeysMax; {
-		j := q.waiting[0]
-		q.waiting[0], q.waiting = nil, q.waiting[1:]
+	q.registeredNames = nil
+	for size := 0; len(q.waitingJobs) > 0 && size < sharedBatchKeysMax; {
+		j := q.waitingJobs[0]
+		q.waitingJobs[0], q.waitingJobs = nil, q.waitingJobs[1:]
 		if time.Since(j.arrivedAt) > qs.server.options.Timeout {
 			j.done <- errQueueTimeout
 			continue
@@ -100,9 +100,9 @@ func (qs *queues) takeJobs(q *queue) (jobs []*job) {
 		for _, inv := range j.invocations {
 			size += max(len(inv.keys), 1)
 		}
-		for _, name := range j.names {
+		for _, name := range j.queueKeys {
 			if qs.byName[name] == nil {
-				qs.byName[name], q.names = q, append(q.names, name)
+				qs.byName[name], q.registeredNames = q, append(q.registeredNames, name)
 			}
 		}
 	}
@@ -117,7 +117,7 @@ func (qs *queues) executeShared(q *queue, jobs []*job) {
 		b.offerWaitingJobs = func(accept func(*job) bool) {
 			qs.mu.Lock()
 			defer qs.mu.Unlock()
-			q.waiting = slices.DeleteFunc(q.waiting, accept)
+			q.waitingJobs = slices.DeleteFunc(q.waitingJobs, accept)
 		}
 	}
 	err := b.execute()

@@ -51,7 +51,7 @@ func FuzzReadCommand(f *testing.F) {
 			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
 			v := new(batch).newView(nil)
 			v.ctx = t.Context()
-			v.beginInvocation(c.workMemory, budgetBytes)
+			v.beginInvocation(c.workMemory, invocationBudgetBytes)
 			for _, key := range parsed.keys {
 				v.entries[key] = &entry{found: true, value: []byte("12345")}
 			}

@@ -64,7 +64,7 @@ func TestCopiesAreChargedBeforeTheyAreMade(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		replies := c.do(pipeline)
 		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(8*budgetBytes), "%.40s", pipeline)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(8*invocationBudgetBytes), "%.40s", pipeline)
 		require.True(t, strings.HasSuffix(replies, "ERR"), "%.40s", pipeline)
 	}
 }

@@ -57,8 +57,8 @@ func (c *conn) compileScript(source string) (*script, error) {
 // parentheses on its stack, which can take 500 times the length of the source.
 func (u *userState) newScript(source, digest string) (*script, error) {
 	if len(source) > shortScriptBytesMax {
-		u.longCompilation.Lock()
-		defer u.longCompilation.Unlock()
+		u.longCompilationMu.Lock()
+		defer u.longCompilationMu.Unlock()
 	}
 	return newScript(source, digest)
 }
@@ -182,7 +182,7 @@ func eval(r request) invocation {
 		return abortInvocation(errOutOfMemory)
 	}
 	seed := rand.Uint64() // the same for all attempts, so that they choose the same random keys
-	return invocation{keys: keys, digest: digest, run: func(v *view) reply {
+	return invocation{keys: keys, scriptDigest: digest, run: func(v *view) reply {
 		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
 			v.err = errNoInterpreter
 			return nil
@@ -310,7 +310,7 @@ func (sr *scriptRun) callCommand(l *lua.LState) reply {
 		return nil
 	}
 	for i, arg := range args {
-		args[i] = detach(lua.LString(arg))
+		args[i] = cloneLuaString(lua.LString(arg))
 	}
 	switch cmd, err := sr.conn.server.lookupCommand(args); {
 	case cmd == nil:
@@ -328,7 +328,7 @@ func (sr *scriptRun) callCommand(l *lua.LState) reply {
 
 func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	field := func(name, text string) lua.LValue {
-		sr.view.chargeBudget(sandbox.TableBytes)
+		sr.view.chargeBudget(sandbox.EmptyTableBytes)
 		table := l.CreateTable(0, 1)
 		table.RawSetString(name, sr.toLua(l, text))
 		return table
@@ -351,7 +351,7 @@ func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	case mapReply:
 		return sr.toLua(l, []reply(r))
 	case []reply:
-		sr.view.chargeBudget(sandbox.TableBytes)
+		sr.view.chargeBudget(sandbox.EmptyTableBytes)
 		table := l.CreateTable(len(r), 0)
 		for _, element := range r {
 			table.Append(sr.toLua(l, element))
@@ -362,9 +362,9 @@ func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	}
 }
 
-// detach copies a string that outlives its script. It may be a part of a much larger one, which no limit counts by
-// then. The caller must have charged for the copy.
-func detach(s lua.LString) string { return strings.Clone(string(s)) }
+// cloneLuaString copies a string that outlives its script. It may be a part of a much larger one, which no limit counts
+// by then. The caller must have charged for the copy.
+func cloneLuaString(s lua.LString) string { return strings.Clone(string(s)) }
 
 func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 	switch value := value.(type) {
@@ -372,7 +372,7 @@ func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 		return int64(value)
 	case lua.LString:
 		if sr.view.chargeBudget(len(value)) {
-			return detach(value)
+			return cloneLuaString(value)
 		}
 	case lua.LBool:
 		if value {
@@ -380,10 +380,10 @@ func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 		}
 	case *lua.LTable:
 		if text, ok := value.RawGetString("err").(lua.LString); ok && sr.view.chargeBudget(len(text)) {
-			return respError(detach(text))
+			return respError(cloneLuaString(text))
 		}
 		if text, ok := value.RawGetString("ok").(lua.LString); ok && sr.view.chargeBudget(len(text)) {
-			return simpleString(detach(text))
+			return simpleString(cloneLuaString(text))
 		}
 		for _, kind := range []string{"double", "map", "set", "big_number", "verbatim_string"} {
 			if value.RawGetString(kind) != lua.LNil && sr.view.err == nil {
@@ -391,7 +391,7 @@ func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 			}
 		}
 		if depth == replyDepthMax {
-			if sr.view.err == nil && len(sr.view.before) > 0 {
+			if sr.view.err == nil && len(sr.view.previousEntries) > 0 {
 				sr.view.err = respError("ERR the reply of the script is nested too deeply; nothing was written")
 			}
 			return respError("ERR reached lua stack limit")

@@ -68,10 +68,10 @@ type Server struct {
 	cancel        context.CancelFunc
 	acceptCtx     context.Context // ends with Shutdown or Close
 	stopAccepting context.CancelFunc
-	serving       sync.WaitGroup
+	goroutines    sync.WaitGroup
 
 	memory     *memory.Pool
-	metrics    *metrics.Protocol
+	metrics    *metrics.ProtocolCollector
 	sockets    *conns.Pool
 	userStates sync.Map // a *userState for each *agent.User
 
@@ -83,12 +83,12 @@ type Server struct {
 // userState is what the connections of one user share. No user can see or evict that of another one.
 type userState struct {
 	*agent.User
-	queues           queues
-	sharedReads      sharedReads
-	scanCursors      cache[string] // the key at which each SCAN continues
-	scripts          cache[*script]
-	interpreterSlots semaphore
-	longCompilation  sync.Mutex // held while a long script is compiled, which takes much memory
+	queues            queues
+	sharedReads       sharedReads
+	scanCursors       cache[string] // the key at which each SCAN continues
+	scripts           cache[*script]
+	interpreterSlots  semaphore
+	longCompilationMu sync.Mutex // held while a long script is compiled, which takes much memory
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
@@ -110,7 +110,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 		clockError: func(u *agent.User) time.Duration { return u.Client.ClockError() },
 		memory:     memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
-	s.metrics = metrics.NewProtocol("redis", s.memory)
+	s.metrics = metrics.NewProtocolCollector("redis", s.memory)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.acceptCtx, s.stopAccepting = context.WithCancel(s.ctx)
 	return s
@@ -142,7 +142,7 @@ func (s *Server) Serve(listener net.Listener) error {
 
 func (s *Server) startConn(socket net.Conn) {
 	if s.users.RequiresSecret() {
-		s.sockets.LimitStrangers(socket)
+		s.sockets.AwaitAnonymousRoom(socket)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +151,7 @@ func (s *Server) startConn(socket net.Conn) {
 		return
 	}
 	if !s.sockets.Add(socket) {
-		s.serving.Go(func() {
+		s.goroutines.Go(func() {
 			defer socket.Close()
 			_ = socket.SetDeadline(time.Now().Add(time.Second))
 			_, _ = socket.Write([]byte("-" + errTooManyClients + "\r\n"))
@@ -162,7 +162,7 @@ func (s *Server) startConn(socket net.Conn) {
 	c := newConn(s, socket, s.lastConnID)
 	s.conns[c.id] = c
 	s.metrics.Connections.Inc()
-	s.serving.Go(func() {
+	s.goroutines.Go(func() {
 		defer s.metrics.Connections.Dec()
 		defer socket.Close()
 		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
@@ -182,7 +182,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.stopAccepting()
 	s.mu.Unlock()
-	s.serving.Wait()
+	s.goroutines.Wait()
 	return ctx.Err()
 }
 

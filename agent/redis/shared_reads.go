@@ -5,8 +5,8 @@ import "sync"
 // sharedReads lets connections that ask for the same expensive reply share one read. The zero value is ready for use,
 // and safe for concurrent use.
 type sharedReads struct {
-	mu      sync.Mutex
-	running map[string]*sharedRead
+	mu           sync.Mutex
+	runningReads map[string]*sharedRead
 }
 
 type sharedRead struct {
@@ -19,13 +19,13 @@ type sharedRead struct {
 // the caller knows of. Calls with the same name must read the same, and must not change the reply.
 func (s *sharedReads) do(name string, read func() reply) reply {
 	s.mu.Lock()
-	earlier, own := s.running[name], &sharedRead{done: make(chan struct{})}
+	earlier, own := s.runningReads[name], &sharedRead{done: make(chan struct{})}
 	switch {
 	case earlier == nil:
-		if s.running == nil {
-			s.running = map[string]*sharedRead{}
+		if s.runningReads == nil {
+			s.runningReads = map[string]*sharedRead{}
 		}
-		s.running[name] = own
+		s.runningReads[name] = own
 		s.mu.Unlock()
 	case earlier.next == nil:
 		earlier.next = own
@@ -40,9 +40,9 @@ func (s *sharedReads) do(name string, read func() reply) reply {
 	own.reply = read()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running[name] = own.next
+	s.runningReads[name] = own.next
 	if own.next == nil {
-		delete(s.running, name)
+		delete(s.runningReads, name)
 	}
 	close(own.done)
 	return own.reply

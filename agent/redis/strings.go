@@ -53,7 +53,7 @@ func set(r request) invocation {
 			o.needsOldValue = true
 		case word == "keepttl" && timeOption == "":
 			o.expiry = keepExpiry
-		case timed && i+1 < len(r.args) && !o.expiry.keep && (timeOption == "" || timeOption == word):
+		case timed && i+1 < len(r.args) && !o.expiry.keepsExisting && (timeOption == "" || timeOption == word):
 			i++
 			timeOption, timeIndex = word, i
 		default:
@@ -158,7 +158,7 @@ func msetNX(r request) invocation {
 	}
 	puts := mset(r)
 	return viewInvocation(func(v *view) reply {
-		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.head(key).found }) {
+		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.getMetadata(key).found }) {
 			return int64(0)
 		}
 		v.runInvocation(puts)

@@ -11,53 +11,53 @@ import (
 const (
 	errOverBudget = respError("ERR the command, script or transaction needs too much memory or too many " +
 		"instructions: the limit is 64 MiB, of which an instruction takes 16 bytes; nothing was written")
-	errIncomplete = respError("NOTAPPLIED a key has not been read yet") // no client sees it, because the batch tries again
+	errKeyNotRead = respError("NOTAPPLIED a key has not been read yet") // no client sees it, because the batch tries again
 )
 
 // view contains the keys of a snapshot with the changes of the invocations so far. It never waits for the cluster. If
 // an invocation needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So
 // one evaluation is often right, and otherwise usually finds everything that the batch has to read for the next one.
 type view struct {
-	ctx      context.Context // ends the scripts of the current job
-	snapshot map[string]clients.Result
-	entries  map[string]*entry // the keys that invocations have used
-	declared keySet
-	keyBytes int  // the keyCost of the declared keys and of all entries
-	exact    bool // whether to abort an invocation instead of guessing
+	ctx            context.Context // ends the scripts of the current job
+	snapshot       map[string]clients.Result
+	entries        map[string]*entry // the keys that invocations have used
+	declaredKeys   keySet
+	keyBytes       int  // the keyCost of the declared keys and of all entries
+	forbidsGuesses bool // whether to abort an invocation instead of guessing
 
 	hasMissingKeys bool     // whether some entries are not in the snapshot
 	omittedKeys    []string // keys whose values were needed, but are omitted in the snapshot
 
 	// These fields describe the current invocation.
-	before        map[string]entry    // the entries that it has changed, as they were before
-	memory        *memory.Reservation // nil if the view charges nothing
-	budgetBytes   int
-	chargedBytes  int   // the used part of budgetBytes
-	reservedBytes int   // bytes taken from memory
-	newKeyBytes   int   // the memory for the undeclared keys that it has added to entries
-	err           error // if it is set, the reply is meaningless and the invocation must be undone
+	previousEntries map[string]entry    // the entries that it has changed, as they were before
+	memory          *memory.Reservation // nil if the view charges nothing
+	budgetBytes     int
+	chargedBytes    int   // the used part of budgetBytes
+	reservedBytes   int   // bytes taken from memory
+	newKeyBytes     int   // the memory for the undeclared keys that it has added to entries
+	err             error // if it is set, the reply is meaningless and the invocation must be undone
 }
 
 // entry is a key in a view. Values are shared with replies, and must not be changed in place.
 type entry struct {
-	version uint64 // the key's version in the cluster
-	found   bool
-	value   []byte
-	omitted bool   // whether value is unknown, and not in view.omittedKeys
-	expiry  expiry // expiry.keep is set until an invocation changes the expiry
-	written bool
+	version        uint64 // the key's version in the cluster
+	found          bool
+	value          []byte
+	isValueOmitted bool   // whether value is unknown, and not in view.omittedKeys
+	expiry         expiry // expiry.keepsExisting is set until an invocation changes the expiry
+	isWritten      bool
 }
 
 func (b *batch) newView(snapshot map[string]clients.Result) *view {
 	return &view{
-		snapshot: snapshot, declared: b.declared, keyBytes: b.declaredCost, exact: b.exact,
-		entries: map[string]*entry{}, before: map[string]entry{},
+		snapshot: snapshot, declaredKeys: b.declaredKeys, keyBytes: b.declaredKeysCost, forbidsGuesses: b.forbidsExtraKeys,
+		entries: map[string]*entry{}, previousEntries: map[string]entry{},
 	}
 }
 
 func (v *view) beginInvocation(memory *memory.Reservation, budgetBytes int) {
-	if len(v.before) > 0 {
-		v.before = map[string]entry{}
+	if len(v.previousEntries) > 0 {
+		v.previousEntries = map[string]entry{}
 	}
 	v.memory = memory
 	v.budgetBytes = budgetBytes
@@ -68,28 +68,28 @@ func (v *view) beginInvocation(memory *memory.Reservation, budgetBytes int) {
 }
 
 func (v *view) undoInvocation() {
-	for key, e := range v.before {
+	for key, e := range v.previousEntries {
 		*v.entries[key] = e
 	}
 }
 
 // writtenBytes returns the size of the values that the current invocation has written.
 func (v *view) writtenBytes() (bytes int) {
-	for key := range v.before {
+	for key := range v.previousEntries {
 		bytes += len(v.entries[key].value)
 	}
 	return bytes
 }
 
-// head returns a key without making sure that it has its value.
-func (v *view) head(key string) *entry {
+// getMetadata returns a key without making sure that it has its value.
+func (v *view) getMetadata(key string) *entry {
 	if v.err != nil {
 		return &entry{}
 	}
 	if e := v.entries[key]; e != nil {
 		return e
 	}
-	if !v.declared[key] {
+	if !v.declaredKeys[key] {
 		if v.keyBytes+keyCost(key) > txnKeyBytesMax {
 			v.err = errTooManyKeys
 			return &entry{}
@@ -103,15 +103,19 @@ func (v *view) head(key string) *entry {
 		v.noteGuess()
 	}
 	v.entries[key] = &entry{
-		version: r.Version, found: r.Found, value: r.Value, omitted: r.Omitted, expiry: expiry{at: r.Expires, keep: true},
+		version:        r.Version,
+		found:          r.Found,
+		value:          r.Value,
+		isValueOmitted: r.Omitted,
+		expiry:         expiry{at: r.Expires, keepsExisting: true},
 	}
 	return v.entries[key]
 }
 
 func (v *view) get(key string) *entry {
-	e := v.head(key)
-	if e.omitted {
-		e.omitted, v.omittedKeys = false, append(v.omittedKeys, key)
+	e := v.getMetadata(key)
+	if e.isValueOmitted {
+		e.isValueOmitted, v.omittedKeys = false, append(v.omittedKeys, key)
 		v.noteGuess()
 	}
 	return e
@@ -119,39 +123,39 @@ func (v *view) get(key string) *entry {
 
 // noteGuess is called when the view assumes something about a key that it has not read. An exact view fails instead.
 func (v *view) noteGuess() {
-	if v.exact {
-		v.err = errIncomplete
+	if v.forbidsGuesses {
+		v.err = errKeyNotRead
 	}
 }
 
-// change returns the entry of a key that the current invocation is about to write.
-func (v *view) change(key string) *entry {
-	e := v.head(key)
+// entryForWrite returns the entry of a key that the current invocation is about to write.
+func (v *view) entryForWrite(key string) *entry {
+	e := v.getMetadata(key)
 	if v.err != nil {
 		return &entry{}
 	}
-	if _, saved := v.before[key]; !saved {
-		v.before[key] = *e
+	if _, saved := v.previousEntries[key]; !saved {
+		v.previousEntries[key] = *e
 	}
-	e.written = true
+	e.isWritten = true
 	return e
 }
 
 func (v *view) put(key string, value []byte, x expiry) {
 	v.chargeBudget(len(value))
-	e := v.change(key)
+	e := v.entryForWrite(key)
 	e.found = true
 	e.value = value
-	e.omitted = false
-	if !x.keep {
+	e.isValueOmitted = false
+	if !x.keepsExisting {
 		e.expiry.replace(x)
 	}
 }
 
 func (v *view) delete(key string) {
-	if v.head(key).found {
-		e := v.change(key)
-		*e = entry{version: e.version, written: true}
+	if v.getMetadata(key).found {
+		e := v.entryForWrite(key)
+		*e = entry{version: e.version, isWritten: true}
 	}
 }
 
@@ -191,7 +195,7 @@ func (v *view) runInvocation(inv invocation) reply {
 
 // apply executes an operation as the cluster would.
 func (v *view) apply(o op) clients.Result {
-	e := v.head(o.key)
+	e := v.getMetadata(o.key)
 	if o.needsOldValue || o.kind == opIncrement || o.kind == opAdd {
 		e = v.get(o.key)
 	}
@@ -208,7 +212,7 @@ func (v *view) apply(o op) clients.Result {
 	case opExpire:
 		if e.found && !(o.expiry.at.IsZero() && e.expiry.at.IsZero()) {
 			v.get(o.key) // the commit writes the value again
-			v.change(o.key).expiry.replace(o.expiry)
+			v.entryForWrite(o.key).expiry.replace(o.expiry)
 		}
 	case opIncrement, opAdd:
 		n, err := intOf(result)
@@ -219,7 +223,7 @@ func (v *view) apply(o op) clients.Result {
 		result.Value = strconv.AppendInt(nil, n+o.delta, 10)
 		v.put(o.key, result.Value, keepExpiry)
 		if e.expiry.at.IsZero() {
-			v.change(o.key).expiry = o.expiry
+			v.entryForWrite(o.key).expiry = o.expiry
 		}
 	}
 	return result

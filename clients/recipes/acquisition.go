@@ -23,12 +23,12 @@ type acquisition struct {
 	name    string // prefix of all keys
 	id      string
 
-	holderKey      string     // exists as long as the attempt holds the lock
-	extraKeys      []keyValue // additional keys that exist together with holderKey
-	tokenKey       string     // written on success; its version is the token; if empty, holderKey is used
-	blockers       []blocker  // these must not exist
-	blockingQueues []string   // earlier waiters in these queues go first
-	ownQueue       string     // the attempt's own queue
+	holderKey      string        // exists as long as the attempt holds the lock
+	extraKeys      []keyValue    // additional keys that exist together with holderKey
+	tokenKey       string        // written on success; its version is the token; if empty, holderKey is used
+	blockingKeys   []blockingKey // these must not exist
+	blockingQueues []string      // earlier waiters in these queues go first
+	ownQueue       string        // the attempt's own queue
 
 	ticket        uint64
 	waiterKey     string // key of the place in the queue; empty if there is none
@@ -40,20 +40,20 @@ type keyValue struct {
 	value []byte
 }
 
-// blocker is a key, or all keys with a prefix, that must not exist.
-type blocker struct {
+// blockingKey is a key, or all keys with a prefix, that must not exist.
+type blockingKey struct {
 	key      string
 	isPrefix bool
 }
 
-func (b blocker) absentCondition() clients.Compare {
+func (b blockingKey) absentCondition() clients.Compare {
 	if b.isPrefix {
 		return clients.Empty(clients.Prefix(b.key))
 	}
 	return clients.Absent(b.key)
 }
 
-func (b blocker) readOp() clients.Op {
+func (b blockingKey) readOp() clients.Op {
 	if b.isPrefix {
 		return clients.OpRange(clients.Prefix(b.key), clients.Limit(1), clients.KeysOnly())
 	}
@@ -118,7 +118,7 @@ func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error)
 		for _, queue := range a.blockingQueues {
 			readOps = append(readOps, clients.OpRange(a.predecessors(queue), clients.KeysOnly()))
 		}
-		for _, o := range a.blockers {
+		for _, o := range a.blockingKeys {
 			readOps = append(readOps, o.readOp())
 		}
 		t := txn{then: readOps}
@@ -156,7 +156,7 @@ func (a *acquisition) predecessors(queue string) clients.Span {
 
 func (a *acquisition) conditions() []clients.Compare {
 	var conditions []clients.Compare
-	for _, o := range a.blockers {
+	for _, o := range a.blockingKeys {
 		conditions = append(conditions, o.absentCondition())
 	}
 	for _, queue := range a.blockingQueues {
@@ -213,7 +213,7 @@ func (a *acquisition) awaitPredecessor(ctx context.Context, r commitResult) erro
 			return awaitChange(ctx, a.session.store, keyVersion{last.Key, last.Version})
 		}
 	}
-	for i, o := range a.blockers {
+	for i, o := range a.blockingKeys {
 		observed := r.Results[predecessorsResultIndex+len(a.blockingQueues)+i]
 		switch {
 		case len(observed.Page.Pairs) > 0:
@@ -250,7 +250,7 @@ func (a *acquisition) release(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return a.session.cleanUp(ctx, err, a.cleanupTxn())
-	case !r.Succeeded && r.earlierCopy == nil:
+	case !r.Succeeded && r.earlierCopyErr == nil:
 		return ErrLost
 	}
 	return nil

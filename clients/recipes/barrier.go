@@ -62,7 +62,7 @@ func (h *Hold) open(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case !r.Succeeded && r.earlierCopy == nil:
+	case !r.Succeeded && r.earlierCopyErr == nil:
 		return ErrLost
 	}
 	return nil

@@ -13,40 +13,42 @@ import (
 // of the oldest jobs, and learns the size of this window from its losses. A taker that is alone has a window of
 // one job, so the order is exact.
 
-// contention is what one taker has learned from its takes.
-type contention struct {
-	window   float64       // among how many jobs it chooses
-	hasLost  bool          // whether any take has lost a job
-	takeTime time.Duration // of the last take without a loss
+// takeContention is what one taker has learned from its takes.
+type takeContention struct {
+	choiceWindowJobs float64       // among how many jobs it chooses
+	hasLostJob       bool          // whether any take has lost a job
+	lastTakeDuration time.Duration // of the last take without a loss
 }
 
-func newContention() contention { return contention{window: 1, takeTime: takeTimeInitial} }
+func newContention() takeContention {
+	return takeContention{choiceWindowJobs: 1, lastTakeDuration: takeTimeInitial}
+}
 
 // noteTake adapts to a take that has asked for some jobs, and has lost some of them.
-func (c *contention) noteTake(asked, lost int, took time.Duration) {
+func (c *takeContention) noteTake(asked, lost int, took time.Duration) {
 	if lost == 0 {
-		c.window = max(c.window*windowAfterWin, 1)
-		c.takeTime = took
+		c.choiceWindowJobs = max(c.choiceWindowJobs*windowFactorAfterWin, 1)
+		c.lastTakeDuration = took
 		return
 	}
-	c.window = min(windowAfterLoss*max(c.window, float64(asked)), windowMax)
-	if !c.hasLost {
-		c.hasLost = true
-		c.window = max(c.window, windowAtFirstLoss)
+	c.choiceWindowJobs = min(windowFactorAfterLoss*max(c.choiceWindowJobs, float64(asked)), choiceWindowMax)
+	if !c.hasLostJob {
+		c.hasLostJob = true
+		c.choiceWindowJobs = max(c.choiceWindowJobs, choiceWindowAtFirstLoss)
 	}
 }
 
 // listSize returns how many jobs to list in order to choose some.
-func (c *contention) listSize(wanted int) int { return max(int(c.window), wanted) }
+func (c *takeContention) listSize(wanted int) int { return max(int(c.choiceWindowJobs), wanted) }
 
 // canReuse reports whether what is left of a list still offers enough choice.
-func (c *contention) canReuse(left, wanted int, age time.Duration) bool {
-	return left >= max(int(c.window)/2, wanted) && age < listRoundTrips*c.takeTime
+func (c *takeContention) canReuse(left, wanted int, age time.Duration) bool {
+	return left >= max(int(c.choiceWindowJobs)/2, wanted) && age < listAgeRoundTripsMax*c.lastTakeDuration
 }
 
 // choose removes up to wanted jobs from a list. They are neighbours, so that a take rarely meets more than one other.
 // They may continue at the beginning, so that the oldest job has the same chance as any other.
-func (c *contention) choose(listed []clients.Pair, wanted int) (chosen, rest []clients.Pair) {
+func (c *takeContention) choose(listed []clients.Pair, wanted int) (chosen, rest []clients.Pair) {
 	if len(listed) <= wanted {
 		return listed, nil
 	}
@@ -57,20 +59,20 @@ func (c *contention) choose(listed []clients.Pair, wanted int) (chosen, rest []c
 	return chosen, slices.Delete(listed, first, end)[wrapped:]
 }
 
-// pause returns for how long to let other takers go first, if fewer jobs are due than the window has. A taker that
-// wants several jobs pauses like the quickest of as many takers.
-func (c *contention) pause(due, wanted int) time.Duration {
-	crowded := min(int(c.window), pauseBelowJobs)
+// pauseDuration returns for how long to let other takers go first, if fewer jobs are due than the window has. A taker
+// that wants several jobs pauses like the quickest of as many takers.
+func (c *takeContention) pauseDuration(due, wanted int) time.Duration {
+	crowded := min(int(c.choiceWindowJobs), dueJobsWithoutPauseMin)
 	if due >= crowded {
 		return 0
 	}
-	longest := min(c.takeTime*time.Duration(crowded/due), takePauseMax)
+	longest := min(c.lastTakeDuration*time.Duration(crowded/due), takePauseMax)
 	return rand.N(longest/time.Duration(wanted) + 1)
 }
 
 // takeInterval returns the time from one take to the next.
-func (c *contention) takeInterval() time.Duration {
-	interval := min(c.takeTime, takePauseMax) / takesPerRoundTrip
+func (c *takeContention) takeInterval() time.Duration {
+	interval := min(c.lastTakeDuration, takePauseMax) / takesPerRoundTrip
 	if interval < timerResolution {
 		return 0
 	}

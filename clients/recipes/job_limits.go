@@ -14,8 +14,8 @@ const (
 // JobCountMax is where the counts of JobQueue.Stats end, so that a long queue costs no more than a short one.
 const JobCountMax = 10_000
 
-// periodMax limits the period of a recurring job. More is probably meant in another unit.
-const periodMax = 366 * 24 * time.Hour
+// repeatPeriodMax limits the period of a recurring job. More is probably meant in another unit.
+const repeatPeriodMax = 366 * 24 * time.Hour
 
 // One transaction that reads or takes jobs.
 const (
@@ -30,22 +30,22 @@ const (
 	timerResolution = time.Millisecond
 )
 
-// How takers avoid each other, see contention.
+// How takers avoid each other, see takeContention.
 const (
-	// windowAtFirstLoss saves some losses if many takers start together.
-	windowAtFirstLoss = 32
-	// windowMax is the bound that docs/jobs.md promises for the order.
-	windowMax = 2048
+	// choiceWindowAtFirstLoss saves some losses if many takers start together.
+	choiceWindowAtFirstLoss = 32
+	// choiceWindowMax is the bound that docs/jobs.md promises for the order.
+	choiceWindowMax = 2048
 	// These change the window after a take. It settles where one take in 20 loses a job.
-	windowAfterLoss = 4
-	windowAfterWin  = 0.93
+	windowFactorAfterLoss = 4
+	windowFactorAfterWin  = 0.93
 
-	// pauseBelowJobs is from how many due jobs on a taker never pauses, however large its window is.
-	pauseBelowJobs  = 256
-	takeTimeInitial = 2 * time.Millisecond
-	takePauseMax    = time.Second
-	// listRoundTrips is for how many round trips a list is used at most.
-	listRoundTrips = 12
+	// dueJobsWithoutPauseMin is from how many due jobs on a taker never pauses, however large its window is.
+	dueJobsWithoutPauseMin = 256
+	takeTimeInitial        = 2 * time.Millisecond
+	takePauseMax           = time.Second
+	// listAgeRoundTripsMax is for how many round trips a list is used at most.
+	listAgeRoundTripsMax = 12
 )
 
 const (
@@ -53,8 +53,8 @@ const (
 	relistInterval = 10 * time.Second
 	// repeatPauseMax limits the wait for the next period, because the clock may be set, or the machine be suspended.
 	repeatPauseMax = time.Minute
-	// takerLifetime is for how long a taker without workers keeps what it has learned about the other ones.
-	takerLifetime = time.Minute
+	// idleTakerLifetime is for how long a taker without workers keeps what it has learned about the other ones.
+	idleTakerLifetime = time.Minute
 )
 
 // The search for jobs from before format level 4, see unindexedJobs.

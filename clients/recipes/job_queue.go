@@ -59,15 +59,15 @@ func (q *JobQueue) Key(id string, due time.Time) string {
 	return wire.JobKey{Queue: q.name, Folder: wire.JobsWaiting, Time: roundedUp, ID: id}.String()
 }
 
-// amongJobs matches the names whose keys would lie among the jobs of another queue, see span.
-var amongJobs = regexp.MustCompile(`/(waiting|failed)/\d`)
+// reservedNamePattern matches the names whose keys would lie among the jobs of another queue, see span.
+var reservedNamePattern = regexp.MustCompile(`/(waiting|failed)/\d`)
 
 // Validate returns ErrName if the name of the queue is empty, or has a digit after /waiting/ or /failed/.
 func (q *JobQueue) Validate() error {
 	switch {
 	case q.name == "":
 		return fmt.Errorf("%w: that of the job queue is empty", ErrName)
-	case amongJobs.MatchString(q.name):
+	case reservedNamePattern.MatchString(q.name):
 		return fmt.Errorf("%w: the job queue %.200q has a digit after /waiting/ or /failed/, so its keys would be among "+
 			"the jobs of another queue", ErrName, q.name)
 	}
@@ -84,9 +84,9 @@ func (q *JobQueue) firstKeyAfter(t time.Time) string {
 	return wire.JobKey{Queue: q.name, Folder: wire.JobsWaiting, Time: t.Add(time.Millisecond)}.String()
 }
 
-// dueFrom returns from when on a worker may take a listed job. A job without a due time need not wait for the time of
-// its arrival, which is from the clock of a replica.
-func dueFrom(listed clients.Pair) time.Time {
+// earliestTakeTime returns from when on a worker may take a listed job. A job without a due time need not wait for the
+// time of its arrival, which is from the clock of a replica.
+func earliestTakeTime(listed clients.Pair) time.Time {
 	name, _ := wire.ParseJobKey(listed.Key)
 	if listed.Due.IsZero() || name.IsNew() {
 		return name.Time

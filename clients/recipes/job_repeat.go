@@ -60,7 +60,7 @@ func (q *JobQueue) checkRecurring(id string, period time.Duration) error {
 	switch {
 	case id == "" || strings.Contains(id, "/"): // with a slash, its key could be that of another queue
 		return fmt.Errorf("%w: the ID %.200q of a recurring job is empty, or contains a slash", ErrName, id)
-	case period <= 0 || period > periodMax || period%time.Millisecond != 0:
+	case period <= 0 || period > repeatPeriodMax || period%time.Millisecond != 0:
 		return fmt.Errorf("the period of job %.200q is %v, but must be positive, at most 366 days, and in whole milliseconds",
 			id, period)
 	}

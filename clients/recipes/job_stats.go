@@ -78,7 +78,7 @@ func (c *jobCounter) countDue(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		due := dueFrom(pair)
+		due := earliestTakeTime(pair)
 		if due.After(c.now) {
 			c.Later = min(c.Later+1, c.limit)
 			continue

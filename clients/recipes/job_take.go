@@ -62,9 +62,9 @@ func isTemporary(err error) bool {
 
 // worker is a call of TakeWithin that waits.
 type worker struct {
-	ctx    context.Context
-	until  time.Time
-	answer chan workerAnswer // has no buffer, so the taker knows whether the worker has received its job
+	ctx          context.Context
+	waitDeadline time.Time
+	answer       chan workerAnswer // has no buffer, so the taker knows whether the worker has received its job
 }
 
 type workerAnswer struct {
@@ -86,7 +86,7 @@ func waitForJob(ctx context.Context, id takerID, until time.Time) (*Job, error) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	w := &worker{ctx: ctx, until: until, answer: make(chan workerAnswer)}
+	w := &worker{ctx: ctx, waitDeadline: until, answer: make(chan workerAnswer)}
 	t := takers.join(id, w)
 	select {
 	case answer := <-w.answer:
@@ -113,9 +113,9 @@ type takerRegistry struct {
 var takers = takerRegistry{byID: map[takerID]*takerEntry{}}
 
 type takerEntry struct {
-	taker    *taker
-	arrivals []*worker   // that the taker has not seen yet
-	removal  *time.Timer // nil while the goroutine of the taker runs
+	taker        *taker
+	newWorkers   []*worker   // that the taker has not seen yet
+	removalTimer *time.Timer // nil while the goroutine of the taker runs
 }
 
 // join passes a worker to its taker, and starts that if necessary.
@@ -128,14 +128,14 @@ func (r *takerRegistry) join(id takerID, w *worker) *taker {
 		entry = &takerEntry{taker: newTaker(id)}
 		r.byID[id] = entry
 		go entry.taker.run()
-	case entry.removal != nil:
-		entry.removal.Stop()
-		entry.removal = nil
+	case entry.removalTimer != nil:
+		entry.removalTimer.Stop()
+		entry.removalTimer = nil
 		go entry.taker.run()
 	default:
 		entry.taker.wakeUp()
 	}
-	entry.arrivals = append(entry.arrivals, w)
+	entry.newWorkers = append(entry.newWorkers, w)
 	return entry.taker
 }
 
@@ -144,8 +144,8 @@ func (r *takerRegistry) takeArrivals(id takerID) []*worker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	entry := r.byID[id]
-	arrivals := entry.arrivals
-	entry.arrivals = nil
+	arrivals := entry.newWorkers
+	entry.newWorkers = nil
 	return arrivals
 }
 
@@ -155,13 +155,13 @@ func (r *takerRegistry) suspend(id takerID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	entry := r.byID[id]
-	if len(entry.arrivals) > 0 {
+	if len(entry.newWorkers) > 0 {
 		return false
 	}
-	entry.removal = time.AfterFunc(takerLifetime, func() {
+	entry.removalTimer = time.AfterFunc(idleTakerLifetime, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.byID[id] == entry && entry.removal != nil {
+		if r.byID[id] == entry && entry.removalTimer != nil {
 			delete(r.byID, id)
 		}
 	})

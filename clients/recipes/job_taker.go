@@ -33,14 +33,14 @@ type taker struct {
 	workers  []*worker // in the order of their arrival
 	inFlight map[string]bool
 
-	listed     []clients.Pair // what is left of the last list
-	listedAt   time.Time
-	nextDue    time.Time // of the first job that was not due then
-	hasTaken   bool      // whether that list has led to a take
-	unindexed  unindexedJobs
-	contention contention
-	notBefore  time.Time // of the next round
-	hasPaused  bool      // whether it has let other takers go first since its last take
+	listedJobs       []clients.Pair // what is left of the last list
+	listedAt         time.Time
+	nextDue          time.Time // of the first job that was not due then
+	hasTakenFromList bool      // whether that list has led to a take
+	unindexed        unindexedJobs
+	contention       takeContention
+	nextRoundAt      time.Time // of the next round
+	hasPaused        bool      // whether it has let other takers go first since its last take
 
 	watch *queueWatch // only while no job is due
 }
@@ -87,21 +87,21 @@ func (t *taker) run() {
 		if !t.awaitRound() {
 			continue
 		}
-		if err := t.round(ctx); err != nil {
+		if err := t.runRound(ctx); err != nil {
 			t.fail(err)
 		}
 	}
 }
 
-// unserved returns the workers for which no take is in flight.
-func (t *taker) unserved() []*worker { return t.workers[min(len(t.inFlight), len(t.workers)):] }
+// unservedWorkers returns the workers for which no take is in flight.
+func (t *taker) unservedWorkers() []*worker { return t.workers[min(len(t.inFlight), len(t.workers)):] }
 
 // awaitRound waits until the next round is due, and returns true. If something else happens first, it handles that, and
 // returns false.
 func (t *taker) awaitRound() bool {
 	var due <-chan time.Time
-	if unserved := t.unserved(); len(unserved) > 0 {
-		at := t.notBefore
+	if unserved := t.unservedWorkers(); len(unserved) > 0 {
+		at := t.nextRoundAt
 		if t.watch != nil {
 			at = firstDeadline(unserved)
 		}
@@ -125,18 +125,18 @@ func (t *taker) awaitRound() bool {
 }
 
 func firstDeadline(workers []*worker) time.Time {
-	return slices.MinFunc(workers, func(a, b *worker) int { return a.until.Compare(b.until) }).until
+	return slices.MinFunc(workers, func(a, b *worker) int { return a.waitDeadline.Compare(b.waitDeadline) }).waitDeadline
 }
 
-// round takes jobs for the workers that are not served, or finds out when to look again.
-func (t *taker) round(ctx context.Context) error {
-	wanted := min(len(t.unserved()), batchJobsMax)
-	if !t.contention.canReuse(len(t.listed), wanted, time.Since(t.listedAt)) {
+// runRound takes jobs for the workers that are not served, or finds out when to look again.
+func (t *taker) runRound(ctx context.Context) error {
+	wanted := min(len(t.unservedWorkers()), batchJobsMax)
+	if !t.contention.canReuse(len(t.listedJobs), wanted, time.Since(t.listedAt)) {
 		if err := t.list(ctx, wanted); err != nil {
 			return err
 		}
-		if len(t.listed) == 0 {
-			return t.idle(ctx)
+		if len(t.listedJobs) == 0 {
+			return t.handleEmptyList(ctx)
 		}
 		t.stopWatching()
 		if t.letOthersGoFirst(wanted) {
@@ -144,17 +144,17 @@ func (t *taker) round(ctx context.Context) error {
 		}
 	}
 	var chosen []clients.Pair
-	chosen, t.listed = t.contention.choose(t.listed, wanted)
+	chosen, t.listedJobs = t.contention.choose(t.listedJobs, wanted)
 	jobs, _, err := readJobs(ctx, t.client, chosen)
 	if err != nil {
 		return err
 	}
 	now := agreedNow(t.client)
 	jobs = slices.DeleteFunc(jobs, func(j storedJob) bool {
-		return dueFrom(clients.Pair{Key: j.Key, Due: j.state.Due}).After(now) // it was extended since the list
+		return earliestTakeTime(clients.Pair{Key: j.Key, Due: j.state.Due}).After(now) // it was extended since the list
 	})
 	if len(jobs) == 0 {
-		t.listed = nil // other takers probably have most of the rest, too
+		t.listedJobs = nil // other takers probably have most of the rest, too
 		return nil
 	}
 	t.beginTake(ctx, jobs, now)
@@ -166,9 +166,9 @@ func (t *taker) round(ctx context.Context) error {
 // A session read may wait for the takes of other takers. So it first tries a stale one, for as long as its lists lead
 // to takes. Only a session read can show that no job is due, because it includes those that the client has enqueued.
 func (t *taker) list(ctx context.Context, wanted int) error {
-	if t.hasTaken {
-		t.hasTaken = false
-		if err := t.listWith(ctx, wanted, clients.Stale); err != nil || len(t.listed) > 0 {
+	if t.hasTakenFromList {
+		t.hasTakenFromList = false
+		if err := t.listWith(ctx, wanted, clients.Stale); err != nil || len(t.listedJobs) > 0 {
 			return err
 		}
 	}
@@ -177,72 +177,73 @@ func (t *taker) list(ctx context.Context, wanted int) error {
 
 func (t *taker) listWith(ctx context.Context, wanted int, read clients.Consistency) error {
 	limit := t.contention.listSize(wanted)
-	t.listed = nil
+	t.listedJobs = nil
 	t.listedAt = time.Now()
 	page, err := t.queue.listIndex(ctx, t.client, clients.Pair{}, limit+len(t.inFlight), read)
 	if err != nil {
 		return err
 	}
-	choice := jobChoice{read: read, now: agreedNow(t.client), inFlight: t.inFlight}
+	choice := jobCandidates{consistency: read, now: agreedNow(t.client), inFlight: t.inFlight}
 	choice.nextDue = choice.now.Add(relistInterval)
 	choice.add(page.Pairs)
 	if err := t.unindexed.search(ctx, &t.queue, t.client, &choice); err != nil {
 		return err
 	}
-	t.listed = choice.oldest(limit)
+	t.listedJobs = choice.oldest(limit)
 	t.nextDue = choice.nextDue
 	return nil
 }
 
-// jobChoice collects the jobs of one list.
-type jobChoice struct {
-	read     clients.Consistency
-	now      time.Time
-	inFlight map[string]bool
-	due      []clients.Pair
-	nextDue  time.Time // when there may be a further one
+// jobCandidates collects the jobs of one list.
+type jobCandidates struct {
+	consistency clients.Consistency
+	now         time.Time
+	inFlight    map[string]bool
+	dueJobs     []clients.Pair
+	nextDue     time.Time // when there may be a further one
 }
 
-func (c *jobChoice) add(listed []clients.Pair) {
+func (c *jobCandidates) add(listed []clients.Pair) {
 	for _, pair := range listed {
-		isLater := pair.Due.After(c.now) && c.noteIfLater(dueFrom(pair))
+		isLater := pair.Due.After(c.now) && c.noteIfLater(earliestTakeTime(pair))
 		if !isLater && !c.inFlight[pair.Key] {
-			c.due = append(c.due, pair)
+			c.dueJobs = append(c.dueJobs, pair)
 		}
 	}
 }
 
 // noteIfLater reports whether a time is still to come.
-func (c *jobChoice) noteIfLater(due time.Time) bool {
+func (c *jobCandidates) noteIfLater(due time.Time) bool {
 	if due.After(c.now) && due.Before(c.nextDue) {
 		c.nextDue = due
 	}
 	return due.After(c.now)
 }
 
-func (c *jobChoice) oldest(limit int) []clients.Pair {
-	slices.SortStableFunc(c.due, func(a, b clients.Pair) int { return a.Due.Compare(b.Due) })
-	return c.due[:min(len(c.due), limit)]
+func (c *jobCandidates) oldest(limit int) []clients.Pair {
+	slices.SortStableFunc(c.dueJobs, func(a, b clients.Pair) int { return a.Due.Compare(b.Due) })
+	return c.dueJobs[:min(len(c.dueJobs), limit)]
 }
 
 // letOthersGoFirst delays the next round, once for each take, if there are too few jobs to avoid the other takers. One
 // of these probably takes them meanwhile.
 func (t *taker) letOthersGoFirst(wanted int) (pauses bool) {
-	pause := min(t.contention.pause(len(t.listed), wanted), time.Until(firstDeadline(t.unserved())))
+	pause := min(t.contention.pauseDuration(len(t.listedJobs), wanted), time.Until(firstDeadline(t.unservedWorkers())))
 	if t.hasPaused || pause < timerResolution {
 		return false
 	}
 	t.hasPaused = true
-	t.listed = nil
-	t.notBefore = time.Now().Add(pause)
+	t.listedJobs = nil
+	t.nextRoundAt = time.Now().Add(pause)
 	return true
 }
 
-// idle follows a list without a job. It ends the waits that were over before that list, and watches for the others.
-func (t *taker) idle(ctx context.Context) (err error) {
+// handleEmptyList follows a list without a job. It ends the waits that were over before that list, and watches for the
+// others.
+func (t *taker) handleEmptyList(ctx context.Context) (err error) {
 	t.hasPaused = false
-	t.dismiss(ErrEmpty, func(w *worker) bool { return !w.until.After(t.listedAt) })
-	if len(t.unserved()) == 0 || t.watch != nil {
+	t.failWorkers(ErrEmpty, func(w *worker) bool { return !w.waitDeadline.After(t.listedAt) })
+	if len(t.unservedWorkers()) == 0 || t.watch != nil {
 		return nil
 	}
 	watch, err := t.client.Watch(ctx, t.queue.span(wire.JobsWaiting))
@@ -250,8 +251,8 @@ func (t *taker) idle(ctx context.Context) (err error) {
 		return err
 	}
 	// A job may have come before the watch has begun.
-	if err := t.list(ctx, 1); err != nil || len(t.listed) > 0 {
-		t.listed = nil
+	if err := t.list(ctx, 1); err != nil || len(t.listedJobs) > 0 {
+		t.listedJobs = nil
 		return err
 	}
 	t.watch = startQueueWatch(watch, t.queue.firstKeyAfter(t.nextDue), t.nextDue.Sub(agreedNow(t.client)))
@@ -268,9 +269,9 @@ func (t *taker) beginTake(ctx context.Context, jobs []storedJob, now time.Time) 
 	for _, job := range jobs {
 		t.inFlight[job.Key] = true
 	}
-	t.hasTaken = true
+	t.hasTakenFromList = true
 	t.hasPaused = false
-	t.notBefore = time.Now().Add(t.contention.takeInterval())
+	t.nextRoundAt = time.Now().Add(t.contention.takeInterval())
 	go func() { t.outcomes <- takeJobs(ctx, t.client, t.limits, jobs, now) }()
 }
 
@@ -346,14 +347,14 @@ func (t *taker) finish(outcome takeOutcome) {
 // fail returns an error to the workers that are not served. TakeWithin decides whether they come back.
 func (t *taker) fail(err error) {
 	t.stopWatching()
-	t.listed = nil
+	t.listedJobs = nil
 	t.unindexed = unindexedJobs{} // the cluster may have been restored from an old backup
-	t.dismiss(err, func(*worker) bool { return true })
+	t.failWorkers(err, func(*worker) bool { return true })
 }
 
-// dismiss returns an error to some of the workers that are not served.
-func (t *taker) dismiss(err error, isDismissed func(*worker) bool) {
-	unserved := t.unserved()
+// failWorkers returns an error to some of the workers that are not served.
+func (t *taker) failWorkers(err error, isDismissed func(*worker) bool) {
+	unserved := t.unservedWorkers()
 	served := len(t.workers) - len(unserved)
 	left := slices.DeleteFunc(unserved, func(w *worker) bool {
 		if !isDismissed(w) {

@@ -16,23 +16,23 @@ import (
 
 // unindexedJobs is how far one taker has searched. The zero value begins at the first key.
 type unindexedJobs struct {
-	from        string // no such job has an earlier key
-	isDone      bool
-	listsToSkip int // before it reads the next page, unless no other job is due
+	searchFromKey string // no such job has an earlier key
+	isDone        bool
+	listsToSkip   int // before it reads the next page, unless no other job is due
 }
 
 // search adds the first of these jobs to a choice. If that has no job yet, it finds one if there is one. Otherwise, it
 // reads at most one page.
-func (u *unindexedJobs) search(ctx context.Context, q *JobQueue, client *clients.Client, choice *jobChoice) error {
-	if u.isDone || len(choice.due) > 0 && u.listsToSkip > 0 {
+func (u *unindexedJobs) search(ctx context.Context, q *JobQueue, client *clients.Client, choice *jobCandidates) error {
+	if u.isDone || len(choice.dueJobs) > 0 && u.listsToSkip > 0 {
 		u.listsToSkip--
 		return nil
 	}
 	u.listsToSkip = listsPerUnindexedPage - 1
 	span := q.span(wire.JobsWaiting)
-	span.From = max(span.From, u.from)
+	span.From = max(span.From, u.searchFromKey)
 	for hasFound := false; !choice.noteIfLater(keyTime(span.From)); {
-		page, err := client.Range(ctx, span, clients.KeysOnly(), clients.Limit(unindexedPageKeys), choice.read)
+		page, err := client.Range(ctx, span, clients.KeysOnly(), clients.Limit(unindexedPageKeys), choice.consistency)
 		if err != nil {
 			return err
 		}
@@ -41,15 +41,15 @@ func (u *unindexedJobs) search(ctx context.Context, q *JobQueue, client *clients
 		case hasFound:
 		case len(found) > 0:
 			hasFound = true
-			u.from, u.listsToSkip = found[0].Key, 0
+			u.searchFromKey, u.listsToSkip = found[0].Key, 0
 		default:
-			u.from, u.isDone = page.Next, !page.More()
+			u.searchFromKey, u.isDone = page.Next, !page.More()
 		}
 		for i := range found {
 			found[i].Due = keyTime(found[i].Key)
 		}
 		choice.add(found)
-		if len(choice.due) > 0 || !page.More() {
+		if len(choice.dueJobs) > 0 || !page.More() {
 			break
 		}
 		span.From = page.Next

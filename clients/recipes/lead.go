@@ -36,7 +36,7 @@ func (c Candidate) lead(ctx context.Context, s store, run func(context.Context, 
 			if lost, err := c.runTerm(ctx, session, run); !lost {
 				return err
 			}
-		} else if !mayPass(err) {
+		} else if !mayRetryLease(err) {
 			return err
 		}
 		if err := sleep(ctx, backoffMax); err != nil {
@@ -45,9 +45,9 @@ func (c Candidate) lead(ctx context.Context, s store, run func(context.Context, 
 	}
 }
 
-// mayPass reports whether it makes sense to ask for a lease again. If the outcome is unknown, a lease may exist that
-// nobody uses, and that expires.
-func mayPass(err error) bool {
+// mayRetryLease reports whether it makes sense to ask for a lease again. If the outcome is unknown, a lease may exist
+// that nobody uses, and that expires.
+func mayRetryLease(err error) bool {
 	return !errors.Is(err, clients.ErrClosed) && (clients.IsRetryable(err) || errors.Is(err, clients.ErrOutcomeUnknown))
 }
 
@@ -64,7 +64,7 @@ func (c Candidate) runTerm(
 	if err != nil {
 		return errors.Is(err, ErrLost), err
 	}
-	leading, release := bind(ctx, term.lock.loss)
+	leading, release := mergeContexts(ctx, term.lock.loss)
 	defer release()
 	err = run(leading, term)
 	return term.Err() != nil || errors.Is(err, ErrLost), err

@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// watchDelay is how long a lock is held before its holder watches its key. So a lock that changes hands quickly causes
-// no further requests.
-const watchDelay = 50 * time.Millisecond
+// keyWatchDelay is how long a lock is held before its holder watches its key. So a lock that changes hands quickly
+// causes no further requests.
+const keyWatchDelay = 50 * time.Millisecond
 
 // Lock is an acquired lock.
 type Lock struct {
@@ -27,7 +27,7 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 	}
 	l := &Lock{acquisition: a, token: token, loss: a.session.takeLossSignal()}
 	watching, stop := context.WithCancel(a.session.ctx)
-	delayed := time.AfterFunc(watchDelay, func() {
+	delayed := time.AfterFunc(keyWatchDelay, func() {
 		a.session.runInBackground(func(context.Context) {
 			defer stop()
 			l.watch(watching)

@@ -113,7 +113,7 @@ func TestReleaseIsNoLoss(t *testing.T) {
 		channels := map[<-chan struct{}]bool{hold.Lost(): true}
 		for i := range 20 {
 			lock := s.lock(0)
-			time.Sleep(time.Duration(i) * watchDelay / 10)
+			time.Sleep(time.Duration(i) * keyWatchDelay / 10)
 			s.unlock(lock)
 			channels[lock.Lost()] = true
 		}

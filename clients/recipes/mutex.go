@@ -36,6 +36,6 @@ func (m *Mutex) newAcquisition(extra ...keyValue) *acquisition {
 	holder := holderKey(m.name)
 	return &acquisition{
 		session: m.session, name: m.name, id: m.session.newID(), holderKey: holder, extraKeys: extra,
-		blockers: []blocker{{key: holder}}, blockingQueues: []string{"waiters"}, ownQueue: "waiters",
+		blockingKeys: []blockingKey{{key: holder}}, blockingQueues: []string{"waiters"}, ownQueue: "waiters",
 	}
 }

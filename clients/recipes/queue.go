@@ -126,9 +126,9 @@ func (q *Queue) itemKey(number uint64) string {
 // effect, and the caller learns that the first one was executed. When the lease ends, the receipt is deleted and no
 // further changes are executed.
 type receipt struct {
-	key     string
-	value   string
-	invalid bool // whether the value of the key is unknown, so that the receipt must not be reused
+	key            string
+	value          string
+	isValueUnknown bool // whether the value of the key is unknown, so that the receipt must not be reused
 }
 
 // withReceipt calls use with an idle or new receipt, and with a context that ends with the session. It keeps the
@@ -144,7 +144,7 @@ func (q *Queue) withReceipt(ctx context.Context, use func(context.Context, *rece
 		return err
 	}
 	err = use(ctx, &rcpt)
-	if !rcpt.invalid {
+	if !rcpt.isValueUnknown {
 		q.mu.Lock()
 		q.idleReceipts = append(q.idleReceipts, rcpt)
 		q.mu.Unlock()
@@ -183,22 +183,22 @@ func (q *Queue) commitOnce(ctx context.Context, rcpt *receipt, t txn) (done bool
 	r, err := commit(ctx, q.session.store, t)
 	switch {
 	case err != nil:
-		_, rcpt.invalid = errors.AsType[*unknownOutcomeError](err)
+		_, rcpt.isValueUnknown = errors.AsType[*unknownOutcomeError](err)
 		return false, nil, err
 	case r.Succeeded:
 		rcpt.value = id
 		return true, nil, nil
 	case !r.Results[0].Found: // the receipt was deleted with the lease
-		rcpt.invalid = true
-		if r.earlierCopy != nil {
-			return false, nil, r.earlierCopy.withReason(ErrLost)
+		rcpt.isValueUnknown = true
+		if r.earlierCopyErr != nil {
+			return false, nil, r.earlierCopyErr.withReason(ErrLost)
 		}
 		return false, nil, ErrLost
 	case string(r.Results[0].Value) == id:
 		rcpt.value = id
 		return true, nil, nil
 	case string(r.Results[0].Value) != rcpt.value:
-		rcpt.invalid = true
+		rcpt.isValueUnknown = true
 		return false, nil, fmt.Errorf("key %s was changed by another program", rcpt.key)
 	}
 	return false, r.Results[1:], nil

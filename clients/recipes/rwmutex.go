@@ -26,7 +26,7 @@ func NewRWMutex(s *Session, name string) *RWMutex { return &RWMutex{session: s, 
 func (m *RWMutex) Lock(ctx context.Context) (*Lock, error) {
 	a := m.newAcquisition("writing")
 	a.holderKey = m.name + "/writer"
-	a.blockers = []blocker{{key: a.holderKey}, {key: m.name + "/readers/", isPrefix: true}}
+	a.blockingKeys = []blockingKey{{key: a.holderKey}, {key: m.name + "/readers/", isPrefix: true}}
 	a.blockingQueues = []string{"writing", "reading"}
 	return m.lock(ctx, a, "lock")
 }
@@ -36,7 +36,7 @@ func (m *RWMutex) Lock(ctx context.Context) (*Lock, error) {
 func (m *RWMutex) RLock(ctx context.Context) (*Lock, error) {
 	a := m.newAcquisition("reading")
 	a.holderKey = m.name + "/readers/" + a.id
-	a.blockers = []blocker{{key: m.name + "/writer"}}
+	a.blockingKeys = []blockingKey{{key: m.name + "/writer"}}
 	a.blockingQueues = []string{"writing"}
 	return m.lock(ctx, a, "lock for reading")
 }

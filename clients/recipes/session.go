@@ -21,10 +21,10 @@ type Session struct {
 	stop context.CancelCauseFunc
 	wg   sync.WaitGroup
 
-	mu           sync.Mutex
-	closed       bool
-	lastID       uint64       // the number in the last result of newID
-	spareSignals []lossSignal // of locks that were released
+	mu               sync.Mutex
+	closed           bool
+	lastID           uint64       // the number in the last result of newID
+	spareLossSignals []lossSignal // of locks that were released
 }
 
 func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, error) {
@@ -94,8 +94,8 @@ type lossSignal struct {
 func (s *Session) takeLossSignal() (signal lossSignal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if last := len(s.spareSignals) - 1; last >= 0 {
-		signal, s.spareSignals = s.spareSignals[last], s.spareSignals[:last]
+	if last := len(s.spareLossSignals) - 1; last >= 0 {
+		signal, s.spareLossSignals = s.spareLossSignals[last], s.spareLossSignals[:last]
 		return signal
 	}
 	signal.Context, signal.raise = context.WithCancelCause(s.ctx)
@@ -105,14 +105,16 @@ func (s *Session) takeLossSignal() (signal lossSignal) {
 func (s *Session) returnLossSignal(signal lossSignal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.spareSignals = append(s.spareSignals, signal)
+	s.spareLossSignals = append(s.spareLossSignals, signal)
 }
 
 // bindContext returns a context that ends with ctx and with the session.
-func (s *Session) bindContext(ctx context.Context) (context.Context, func()) { return bind(ctx, s.ctx) }
+func (s *Session) bindContext(ctx context.Context) (context.Context, func()) {
+	return mergeContexts(ctx, s.ctx)
+}
 
-// bind returns a context that ends with ctx and with other.
-func bind(ctx, other context.Context) (context.Context, func()) {
+// mergeContexts returns a context that ends with ctx and with other.
+func mergeContexts(ctx, other context.Context) (context.Context, func()) {
 	bound, cancel := context.WithCancelCause(ctx)
 	unbind := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
 	return bound, func() {

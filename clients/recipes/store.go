@@ -52,8 +52,8 @@ const (
 // commitResult is the result of a transaction with a known outcome.
 type commitResult struct {
 	clients.TxnResult
-	// earlierCopy is set if an earlier copy may have taken effect before this one.
-	earlierCopy *unknownOutcomeError
+	// earlierCopyErr is set if an earlier copy may have taken effect before this one.
+	earlierCopyErr *unknownOutcomeError
 }
 
 // commit executes a transaction that can take effect twice in a row without doing any harm. When it returns a result,

@@ -34,7 +34,7 @@ func sparseFootprint(random *rand.Rand, keyCount int) (f epaxos.Footprint) {
 // checkQuery compares the candidates for a footprint with a linear search.
 func checkQuery(t *testing.T, c *column, f epaxos.Footprint, after, limit epaxos.Slot) {
 	var got, want []epaxos.Slot
-	q := query{footprint: f, wideOnly: !isWide(f)}
+	q := conflictQuery{footprint: f, wideOnly: !isWide(f)}
 	for slot := after + 1; slot <= limit; slot++ {
 		if w := c.vertexAt(slot); w.state < ordered && (w.wide || !q.wideOnly) && w.command.Footprint.Interferes(f) {
 			want = append(want, slot)

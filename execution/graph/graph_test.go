@@ -45,7 +45,7 @@ func (s *graphTest) expectExecuted(want string) {
 	}
 }
 
-// If a vertex in the middle of a visited list is ordered, its entry in prefixMins must be removed as well. Otherwise,
+// If a vertex in the middle of a visited list is ordered, its entry in lowestStackIndexUpTo must be removed as well. Otherwise,
 // the later entries would no longer line up with their vertices.
 func TestSlotListRemovesFromTheMiddle(t *testing.T) {
 	var l slotList

@@ -10,10 +10,11 @@ func CheckValue(saved []byte) (ours bool, err error) {
 		return false, nil
 	}
 	rec, err := parseKeyState(saved)
-	if err == nil && rec.expiry.ttlMillis == 0 && rec.expiry.start != 0 { // we have taken the value for this field
+	// We have taken the value for this field.
+	if err == nil && rec.expiry.ttlMillis == 0 && rec.expiry.startUnixMillis != 0 {
 		err = errMalformedValue
 	}
-	if rec.job.missingBytes() > 0 {
+	if rec.job.missingReasonBytes() > 0 {
 		err = errMalformedValue
 	}
 	return true, err

@@ -15,13 +15,13 @@ func (e *executor) setClaim(op *wire.Op) wire.Result {
 	}
 	switch {
 	case !rec.found || !changes || rec.job.isSet(): // a job has its state in the place of a claim
-	case e.grownBytes+rec.valueSize > wire.GrowthBytesMax:
+	case e.growthBytes+rec.valueSize > wire.GrowthBytesMax:
 		return wire.Result{Status: wire.OpLimitExceeded, Found: true, Version: rec.version}
 	default:
-		e.grownBytes += rec.valueSize
+		e.growthBytes += rec.valueSize
 		rec = e.get(op.Key)
 		rec.claim = claim
-		if e.view.FormatLevel() >= wire.FormatOfWholeWrites {
+		if e.view.FormatLevel() >= wire.FormatOfAtomicWrites {
 			e.view.Rewrite(string(op.Key), rec.encode())
 		} else {
 			rec.version++

@@ -15,10 +15,10 @@ import (
 // Rule E3: replicas execute additions in different orders, and must store the same expiry.
 func TestAdditionsWithATTLCommute(t *testing.T) {
 	additions := []expiry{
-		{}, {ttlMillis: 5, deadline: 9, start: 1}, {ttlMillis: 7, deadline: 9}, {ttlMillis: 7, deadline: 9, start: 2},
-		{ttlMillis: 7, deadline: 8, start: 3},
+		{}, {ttlMillis: 5, deadline: 9, startUnixMillis: 1}, {ttlMillis: 7, deadline: 9}, {ttlMillis: 7, deadline: 9, startUnixMillis: 2},
+		{ttlMillis: 7, deadline: 8, startUnixMillis: 3},
 	}
-	for _, before := range []expiry{{}, {stamp: 1, ttlMillis: 6, deadline: 9}} {
+	for _, before := range []expiry{{}, {versionStamp: 1, ttlMillis: 6, deadline: 9}} {
 		for _, a := range additions {
 			for _, b := range additions {
 				here, there := before, before
@@ -38,8 +38,8 @@ func TestLargestHeaderFitsIntoTheHead(t *testing.T) {
 	rec := keyState{
 		found: true, version: version, lease: epaxos.SessionID{1}, claim: math.MaxUint64,
 		expiry: expiry{
-			stamp: version, ttlMillis: wire.TTLMillisMax, fromAdd: true, deadline: math.MaxInt64,
-			start: uint64(time.Duration(math.MaxInt64).Milliseconds()),
+			versionStamp: version, ttlMillis: wire.TTLMillisMax, isSetByAdd: true, deadline: math.MaxInt64,
+			startUnixMillis: uint64(time.Duration(math.MaxInt64).Milliseconds()),
 		},
 	}
 	require.LessOrEqual(t, len(rec.encode()), execution.HeadBytes)
@@ -47,7 +47,7 @@ func TestLargestHeaderFitsIntoTheHead(t *testing.T) {
 
 // A command that sets a TTL without an agreed time stores no deadline. An undo must not bring such a key back for good.
 func TestEventShowsATTLWithoutADeadline(t *testing.T) {
-	rec := keyState{found: true, version: 1, expiry: expiry{stamp: 1, ttlMillis: 60_000}}
+	rec := keyState{found: true, version: 1, expiry: expiry{versionStamp: 1, ttlMillis: 60_000}}
 	e, _, err := Machine{}.Event(&execution.Change{Kind: execution.ChangePut, Value: rec.encode()})
 	require.NoError(t, err)
 	require.EqualValues(t, 1, e.ExpiresAt, "violation of watch: the key seems to have no TTL")

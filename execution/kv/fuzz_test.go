@@ -69,7 +69,7 @@ func FuzzKV(f *testing.F) {
 		if err != nil {
 			return
 		}
-		old = old[:min(len(old), wire.ValueMax)]
+		old = old[:min(len(old), wire.ValueBytesMax)]
 		put := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: key, Value: old})
 		command := &epaxos.Command{
 			Requests:  []epaxos.Request{{Payload: put}, {Payload: payload}, {Payload: payload}},

@@ -96,7 +96,7 @@ func (e *executor) takeJob(op *wire.Op) wire.Result {
 	if !isUnchanged || rec.valueSize != len(op.Value) { // a move must not add data, see onlyMovesJobs
 		return rec.result(wire.OpCompareFailed)
 	}
-	return e.relocate(op, &rec, op.Value)
+	return e.changeJobKey(op, &rec, op.Value)
 }
 
 // moveJob ends an attempt without acknowledging the job, or puts a failed job back.
@@ -105,11 +105,11 @@ func (e *executor) moveJob(op *wire.Op) wire.Result {
 	if !rec.hasVersion(op.Job.Version) {
 		return rec.result(wire.OpCompareFailed)
 	}
-	return e.relocate(op, &rec, e.get(op.Key).value)
+	return e.changeJobKey(op, &rec, e.get(op.Key).value)
 }
 
-// relocate gives a job its next key, unless another job with the same ID has that. from must be from getHead.
-func (e *executor) relocate(op *wire.Op, from *keyState, payload []byte) wire.Result {
+// changeJobKey gives a job its next key, unless another job with the same ID has that. from must be from getHead.
+func (e *executor) changeJobKey(op *wire.Op, from *keyState, payload []byte) wire.Result {
 	target := e.getHead(op.Job.To)
 	if target.found {
 		return from.result(wire.OpCompareFailed)
@@ -189,7 +189,7 @@ func movesJob(kind wire.OpKind) bool { return kind == wire.OpTakeJob || kind == 
 // onlyMovesJobs reports whether an operation adds no data, except for a reason to each job that exists (rule U9).
 func onlyMovesJobs(op wire.Op) bool {
 	if op.Kind != wire.OpTxn {
-		return movesJob(op.Kind) || op.Kind == wire.OpExtendJob || !grows(op)
+		return movesJob(op.Kind) || op.Kind == wire.OpExtendJob || !mayGrowState(op)
 	}
 	for _, branch := range [...][]wire.Op{op.Then, op.Else} {
 		for _, step := range branch {

@@ -27,7 +27,7 @@ const (
 	jobStateBytes  = 8
 	dueShift       = 16
 	runningBit     = 1 << 15
-	reasonSizeBits = runningBit - 1
+	reasonSizeMask = runningBit - 1
 )
 
 func (j *jobState) isSet() bool { return j.DueMillis != 0 }
@@ -48,7 +48,7 @@ func parseJobState(b []byte) (j jobState, rest []byte, ok bool) {
 	fields := binary.BigEndian.Uint64(b)
 	j.DueMillis = fields >> dueShift
 	j.IsRunning = fields&runningBit != 0
-	j.reasonSize = int(fields & reasonSizeBits)
+	j.reasonSize = int(fields & reasonSizeMask)
 	return j, b[jobStateBytes:], j.isSet() && j.reasonSize <= wire.JobReasonMax
 }
 
@@ -62,8 +62,8 @@ func (j *jobState) cutReason(rest []byte) (payload []byte) {
 	return rest[size:]
 }
 
-// missingBytes returns how much of the reason was not in the head.
-func (j *jobState) missingBytes() int { return j.reasonSize - len(j.Reason) }
+// missingReasonBytes returns how much of the reason was not in the head.
+func (j *jobState) missingReasonBytes() int { return j.reasonSize - len(j.Reason) }
 
 // afterChange returns the state of a job whose payload has changed. It keeps its place, but its attempt is over.
 func (j *jobState) afterChange() jobState {

@@ -105,7 +105,7 @@ func (rec *keyState) encode() []byte {
 	if rec.job.isSet() {
 		version, head = version|jobBit, rec.job.append(head)
 	}
-	if rec.expiry.stamp != 0 {
+	if rec.expiry.versionStamp != 0 {
 		version, head = version|expiryBit, rec.expiry.append(head)
 	}
 	if rec.isLock {

@@ -11,7 +11,7 @@ import (
 // operation, which changes belong together, and which of them somebody may have acted on.
 
 // commandNames are those that the command line uses.
-var commandNames = [wire.OpLast + 1]string{
+var commandNames = [wire.OpKindMax + 1]string{
 	wire.OpPut:           "put",
 	wire.OpDelete:        "del",
 	wire.OpCompareAndSet: "cas",
@@ -35,14 +35,14 @@ func (e *executor) beginRequest(op *wire.Op) {
 	if op.IsUndo() {
 		e.label.Command = wire.CommandUndo
 	}
-	e.separatesKeys = op.Kind == wire.OpDeleteRange
+	e.hasPartPerDeletedKey = op.Kind == wire.OpDeleteRange
 	e.view.Label(e.label)
 }
 
 // beginBranch notes whether a transaction only deletes pages, which may end at any key.
 func (e *executor) beginBranch(branch []wire.Op) {
 	isNoPage := func(op wire.Op) bool { return op.Kind != wire.OpDeleteRange || op.Limit == 0 }
-	e.separatesKeys = !slices.ContainsFunc(branch, isNoPage)
+	e.hasPartPerDeletedKey = !slices.ContainsFunc(branch, isNoPage)
 }
 
 // applyMark labels the changes of the next operation of a transaction.
@@ -57,7 +57,7 @@ func (e *executor) applyMark(mark *wire.Mark) {
 // beginRangeKey labels the next key that the delete of a range removes. It is never final because of that key, so an
 // undo also brings back the locks and the running jobs that were deleted with their prefix.
 func (e *executor) beginRangeKey() {
-	if e.separatesKeys {
+	if e.hasPartPerDeletedKey {
 		e.label.Part++
 		e.view.Label(e.label)
 	}

@@ -236,7 +236,7 @@ func TestTransactionBranches(t *testing.T) {
 	if !got.Succeeded || !reflect.DeepEqual(texts, want) {
 		t.Errorf("succeeded %t: %q, want %q", got.Succeeded, texts, want)
 	}
-	require.Equal(t, wire.Undone(wire.OpWrongType, false, 1), b.do(txn))
+	require.Equal(t, wire.UndoneTxnResult(wire.OpWrongType, false, 1), b.do(txn))
 }
 
 func TestFootprints(t *testing.T) {
@@ -287,19 +287,19 @@ func TestFootprints(t *testing.T) {
 
 // Footprint must reject operations that are invalid or exceed a limit.
 func TestFootprintRejectsInvalidOperations(t *testing.T) {
-	long := strings.Repeat("x", wire.KeyMax+1)
+	long := strings.Repeat("x", wire.KeyBytesMax+1)
 	tests := []struct {
 		name string
 		op   wire.Op
 	}{
 		{"empty key", put("", "v")},
 		{"long key", get(long)},
-		{"large value", put("k", strings.Repeat("x", wire.ValueMax+1))},
+		{"large value", put("k", strings.Repeat("x", wire.ValueBytesMax+1))},
 		{"unknown kind", wire.Op{Kind: 99, Key: []byte("k")}},
 		{"no compare", wire.Op{Kind: wire.OpCompareAndSet, Key: []byte("k")}},
 		{"unknown target", compareAndSet("k", "v", wire.Compare{Target: 9, Relation: wire.Equal})},
 		{"unknown relation", compareAndSet("k", "v", wire.Compare{Target: wire.CompareValue, Relation: 9})},
-		{"large operand", compareAndSet("k", "v", valueIs("k", strings.Repeat("x", wire.ValueMax+1)))},
+		{"large operand", compareAndSet("k", "v", valueIs("k", strings.Repeat("x", wire.ValueBytesMax+1)))},
 		{"compares another key", wire.Op{
 			Kind: wire.OpCompareAndSet, Key: []byte("k"), Compares: []wire.Compare{valueIs("l", "")},
 		}},
@@ -307,13 +307,13 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 		{"many ranges", wire.Op{Kind: wire.OpTxn, Else: slices.Repeat([]wire.Op{readRange("a", "b")}, wire.RangesMax+1)}},
 		{"many leases", wire.Op{Kind: wire.OpTxn, Then: leasedPuts(wire.TxnLeaseOpsMax+1, "k")}},
 		{"long keys in many lists", wire.Op{Kind: wire.OpTxn, Else: slices.Concat(
-			leasedPuts(wire.TxnLeaseBytesMax/wire.KeyMax, strings.Repeat("k", wire.KeyMax)), leasedPuts(1, "l"))}},
+			leasedPuts(wire.TxnLeaseBytesMax/wire.KeyBytesMax, strings.Repeat("k", wire.KeyBytesMax)), leasedPuts(1, "l"))}},
 		{"empty key to compare", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{valueIs("", "")}}},
 		{"unknown target in a transaction", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{{Key: []byte("k")}}}},
 		{"bad operation inside", wire.Op{Kind: wire.OpTxn, Else: []wire.Op{put("", "")}}},
 		{"transaction inside", wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpTxn}}}},
 		{"empty key to add to", wire.Op{Kind: wire.OpAdd}},
-		{"large value to append", wire.Op{Kind: wire.OpAppend, Key: []byte("k"), Value: make([]byte, wire.ValueMax+1)}},
+		{"large value to append", wire.Op{Kind: wire.OpAppend, Key: []byte("k"), Value: make([]byte, wire.ValueBytesMax+1)}},
 		{"empty range", readRange("b", "b")},
 		{"range backwards", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("b"), End: []byte("a")}},
 		{"range from a long key", readRange(long, "")},
@@ -428,7 +428,7 @@ func BenchmarkPut(b *testing.B) {
 // The effects must be the same.
 func TestTransactionResultIsBounded(t *testing.T) {
 	b := newKVTest(t)
-	value := strings.Repeat("x", wire.ResultMax/2)
+	value := strings.Repeat("x", wire.ResultBytesMax/2)
 	var ops []wire.Op
 	for _, key := range []string{"a", "b", "c", "d"} {
 		b.do(put(key, value))
@@ -443,7 +443,7 @@ func TestTransactionResultIsBounded(t *testing.T) {
 			omitted++
 		}
 	}
-	if total > wire.ResultMax || omitted != 2 || result.Results[4].Version != 2 {
+	if total > wire.ResultBytesMax || omitted != 2 || result.Results[4].Version != 2 {
 		t.Errorf("%d bytes of values, %d left out, last version %d", total, omitted, result.Results[4].Version)
 	}
 }
@@ -454,7 +454,7 @@ func TestTransactionLosesNoValue(t *testing.T) {
 		for level, want := range map[uint32]wire.OpStatus{wire.FormatFirst: wire.OpOK, wire.Format: wire.OpLimitExceeded} {
 			b := newKVTest(t)
 			b.state.SetFormat(level)
-			value := strings.Repeat("x", wire.ResultMax/2)
+			value := strings.Repeat("x", wire.ResultBytesMax/2)
 			var ops []wire.Op
 			for _, key := range []string{"a", "b", "c"} {
 				b.do(put(key, value))

@@ -45,7 +45,7 @@ func (m modelKV) do(op *wire.Op) (text string) {
 		shown, suffix = 0, " none"
 	}
 	set := func(value, answer, suffix string) string {
-		keeps := op.Expiry.Keep || op.Kind == wire.OpAdd || !op.Kind.Expirable()
+		keeps := op.Expiry.Keep || op.Kind == wire.OpAdd || !op.Kind.CanSetExpiry()
 		m[key] = modelValue{value: value, version: rec.version + 1, expires: op.Expiry.TTLMillis > 0 || keeps && rec.expires}
 		return fmt.Sprintf("ok v%d %q%s", rec.version+1, answer, suffix)
 	}
@@ -151,7 +151,7 @@ func (m modelKV) doRange(op *wire.Op) (text string) {
 func drawOp(t *rapid.T) wire.Op {
 	key := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "key")
 	value := rapid.SampledFrom([]string{"", "7", "-9223372036854775808", "text"}).Draw(t, "value")
-	kind := wire.OpKind(rapid.IntRange(int(wire.OpGet), int(wire.OpLast)).Draw(t, "kind"))
+	kind := wire.OpKind(rapid.IntRange(int(wire.OpGet), int(wire.OpKindMax)).Draw(t, "kind"))
 	if kind.IsForJobs() { // they need other keys, see drawJobChange
 		kind = wire.OpPut
 	}
@@ -178,9 +178,9 @@ func drawOp(t *rapid.T) wire.Op {
 
 // drawExpiry sometimes adds an expiry to an operation.
 func drawExpiry(t *rapid.T, op wire.Op) wire.Op {
-	if op.Kind.Expirable() {
+	if op.Kind.CanSetExpiry() {
 		op.Expiry = rapid.SampledFrom([]wire.Expiry{
-			{}, {TTLMillis: 1, AtUnixMillis: 5}, {TTLMillis: 1, AtUnixMillis: 6}, {TTLMillis: 2, AtUnixMillis: 5}, {Keep: op.Kind.Leasable()},
+			{}, {TTLMillis: 1, AtUnixMillis: 5}, {TTLMillis: 1, AtUnixMillis: 6}, {TTLMillis: 2, AtUnixMillis: 5}, {Keep: op.Kind.CanAttachLease()},
 		}).Draw(t, "expiry")
 	}
 	return op
@@ -266,7 +266,7 @@ func (m modelKV) checkTxn(t *rapid.T, ops []wire.Op, got wire.Result) modelKV {
 		want = append(want, after.do(&ops[i]))
 		if status, _, _ := strings.Cut(want[i], " "); status == "wrong-type" || status == "limited" {
 			require.True(t, strings.HasPrefix(formatResult(got), status), "%+v: %s", ops, formatResult(got))
-			require.Equal(t, wire.Undone(got.Status, true, i), got)
+			require.Equal(t, wire.UndoneTxnResult(got.Status, true, i), got)
 			return m
 		}
 	}

@@ -21,8 +21,8 @@ const scanKeyBytes = 256
 // A new scan costs much more than the next key of a scan. So we step over the first keys of a folder, and only seek to
 // its end if there are more.
 const (
-	folderStepsMax = 4
-	seekKeys       = 8 // keys that a seek counts towards wire.ScanKeysMax, which keeps a page within the budget
+	keysBeforeFolderSeekMax = 4
+	keysChargedPerSeek      = 8 // keys that a seek counts towards wire.ScanKeysMax, which keeps a page within the budget
 )
 
 // copyBufferBytes is how much memory we allocate at once for copies of keys and values.
@@ -66,19 +66,19 @@ func (e *executor) scanFolders(op *wire.Op, visit func(key string, rec keyState)
 		next = e.scan(r, func(key string, rec keyState) bool {
 			if inFolder(key) {
 				steps++
-				return steps < folderStepsMax
+				return steps < keysBeforeFolderSeekMax
 			}
 			folder, steps = op.Folders.Of(key), 0
 			return visit(key, rec)
 		})
-		if steps < folderStepsMax && !inFolder(string(next)) {
+		if steps < keysBeforeFolderSeekMax && !inFolder(string(next)) {
 			return next
 		}
 		r.From = wire.PrefixEnd(folder)
 		if r.From == "" || r.To != "" && r.From >= r.To {
 			return nil
 		}
-		e.scanKeysLeft = max(0, e.scanKeysLeft-seekKeys)
+		e.scanKeysLeft = max(0, e.scanKeysLeft-keysChargedPerSeek)
 		if e.scanKeysLeft == 0 {
 			return []byte(r.From)
 		}
@@ -129,7 +129,7 @@ func (e *executor) readRange(op *wire.Op) wire.Result {
 // endAfter returns the lowest valid end of a range that contains a key, or "" for the greatest possible key. A reverse
 // page continues there if a transaction had no room for any of its keys. Others continue at their last key (rule X20).
 func endAfter(key string) string {
-	if len(key) < wire.KeyMax {
+	if len(key) < wire.KeyBytesMax {
 		return key + "\x00"
 	}
 	return wire.PrefixEnd(key)
@@ -144,7 +144,7 @@ func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, ke
 	if options == wire.RangeKeys {
 		value = nil
 	}
-	size := len(key) + len(value) + wire.PairOverhead
+	size := len(key) + len(value) + wire.PairOverheadBytes
 	if options == wire.RangeTTLs {
 		size += wire.PairTTLBytes
 	}
@@ -188,11 +188,11 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 	var firstOmitted []byte
 	next := e.scan(rangeOf(op), func(key string, rec keyState) bool {
 		size := 2*len(key) + deleteOverheadBytes
-		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.grownBytes+size > wire.GrowthBytesMax {
+		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.growthBytes+size > wire.GrowthBytesMax {
 			firstOmitted = []byte(key)
 			return false
 		}
-		e.grownBytes += size
+		e.growthBytes += size
 		deletions = append(deletions, deletion{key, rec.version + 1})
 		return true
 	})

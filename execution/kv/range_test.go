@@ -104,7 +104,7 @@ func TestRangesInTransactions(t *testing.T) {
 // If a range is read in several pages, each key must be returned once, and each page must fit into a frame.
 func TestRangeAnswersAreBounded(t *testing.T) {
 	b := newKVTest(t)
-	value := strings.Repeat("x", wire.ResultMax/2)
+	value := strings.Repeat("x", wire.ResultBytesMax/2)
 	for i := range 5 {
 		b.do(put(fmt.Sprintf("k%d", i), value))
 	}
@@ -117,7 +117,7 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 			keys = append(keys, string(p.Key))
 			size += len(p.Key) + len(p.Value)
 		}
-		if size > wire.ReadResultMax || len(r.Pairs) == 0 {
+		if size > wire.ReadResultBytesMax || len(r.Pairs) == 0 {
 			t.Fatalf("page %d has %d keys and %d bytes", pages, len(r.Pairs), size)
 		}
 		if r.NextKey == nil {
@@ -198,7 +198,7 @@ func TestFoldersAreSkipped(t *testing.T) {
 		{2, wire.ScanKeysMax, 1, 1},
 		{wire.ScanKeysMax / 2, 2, 1, 1},
 		{wire.ScanKeysMax/3 + 2, 3, 1, 2}, // the first page ends inside a folder
-		{1300, folderStepsMax + 2, scanKeyBytes - 10, 2},
+		{1300, keysBeforeFolderSeekMax + 2, scanKeyBytes - 10, 2},
 	} {
 		b := newKVTest(t)
 		var want []string
@@ -243,7 +243,7 @@ func TestReversePagesHaveEachKeyOnce(t *testing.T) {
 	for _, c := range []struct{ keys, valueBytes, limit, pages int }{
 		{10, 0, 3, 4},
 		{9, 0, 3, 3},
-		{3, wire.ValueMax, 0, 3},
+		{3, wire.ValueBytesMax, 0, 3},
 		{wire.ScanKeysMax + 1, 0, 0, 2},
 	} {
 		b := newKVTest(t)
@@ -261,10 +261,10 @@ func TestReversePagesHaveEachKeyOnce(t *testing.T) {
 
 // If a transaction has no room left for a key, its page must still say where to continue.
 func TestReversePageWithoutKeysContinues(t *testing.T) {
-	longest, greatest := strings.Repeat("k", wire.KeyMax), strings.Repeat("\xff", wire.KeyMax)
+	longest, greatest := strings.Repeat("k", wire.KeyBytesMax), strings.Repeat("\xff", wire.KeyBytesMax)
 	for key, wantEnd := range map[string]string{"k": "k\x00", longest: longest[1:] + "l", greatest: ""} {
 		b := newKVTest(t)
-		b.do(put(key, strings.Repeat("v", wire.ValueMax)))
+		b.do(put(key, strings.Repeat("v", wire.ValueBytesMax)))
 		reverse := wire.Op{Kind: wire.OpRange, Reverse: true}
 		page := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get(key), reverse}}).Results[1]
 		require.Empty(t, page.Pairs)
@@ -313,7 +313,7 @@ func TestGrowthIsBounded(t *testing.T) {
 		t.Errorf("beyond a value's limit: got %s, want %s", got, want)
 	}
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{appendTo("a", "x"), appendTo("b", "x"), appendTo("c", "x")}})
-	require.Equal(t, wire.Undone(wire.OpLimitExceeded, true, 1), got)
+	require.Equal(t, wire.UndoneTxnResult(wire.OpLimitExceeded, true, 1), got)
 	many := 2 * wire.GrowthBytesMax / deleteOverheadBytes
 	for i := range many {
 		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&keyState{found: true, version: 1}).encode())

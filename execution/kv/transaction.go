@@ -20,7 +20,7 @@ func (e *executor) transaction(txn *wire.Op) wire.Result {
 	}
 	branch := txn.Branch(result.Succeeded)
 	level := e.view.FormatLevel()
-	if level < wire.FormatOfWholeWrites && !e.attachToLeases(branch) {
+	if level < wire.FormatOfAtomicWrites && !e.attachToLeases(branch) {
 		return wire.Result{Status: wire.OpLimitExceeded}
 	}
 	e.beginBranch(branch)
@@ -41,8 +41,8 @@ func (e *executor) transaction(txn *wire.Op) wire.Result {
 		e.resultBytes += len(r.Value)
 		switch failure := op.Failure(r); {
 		case failure == wire.OpOK:
-		case level >= wire.FormatOfWholeWrites:
-			return wire.Undone(failure, result.Succeeded, i)
+		case level >= wire.FormatOfAtomicWrites:
+			return wire.UndoneTxnResult(failure, result.Succeeded, i)
 		case level != wire.FormatFirst && r.Status == wire.OpResultTooLarge && op.Kind != wire.OpIncrement:
 			e.view.Undo()
 			return wire.Result{Status: wire.OpLimitExceeded}

@@ -47,7 +47,7 @@ func TestWriteThatCannotBeDoneUndoesItsTransaction(t *testing.T) {
 					require.Equal(t, []bool{false, true}, []bool{b.do(get("job")).Found, b.do(get("after")).Found})
 					return
 				}
-				require.Equal(t, wire.Undone(c.status, true, 2), got)
+				require.Equal(t, wire.UndoneTxnResult(c.status, true, 2), got)
 				require.Empty(t, b.state.TakeChanges())
 				all := wire.Op{Kind: wire.OpRange, Options: wire.RangeCount}
 				require.EqualValues(t, 1003, b.do(all).Count)

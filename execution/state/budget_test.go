@@ -54,7 +54,7 @@ func newBudgetTest(t *testing.T) *budgetTest {
 	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1})
 	for i := range 3 {
 		b.do(0, 0, wire.Op{
-			Kind: wire.OpPut, Key: fmt.Append(nil, "big", i), Value: make([]byte, wire.ValueMax), Lease: budgetLease,
+			Kind: wire.OpPut, Key: fmt.Append(nil, "big", i), Value: make([]byte, wire.ValueBytesMax), Lease: budgetLease,
 			Expiry: wire.Expiry{TTLMillis: 5},
 		})
 	}
@@ -194,8 +194,8 @@ func TestLongScansNeedTheLargestBudget(t *testing.T) {
 	scan := func(end string) wire.Op {
 		return wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
 			{Kind: wire.OpRange, Key: []byte("k"), End: []byte(end), Options: wire.RangeCount},
-			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueMax)},
-			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueMax)},
+			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueBytesMax)},
+			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueBytesMax)},
 		}}
 	}
 	for _, test := range []struct {
@@ -217,7 +217,7 @@ func TestManyScansAndLongKeysNeedTheLargestBudget(t *testing.T) {
 	count := func(prefix string) wire.Op {
 		return wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(prefix + "z"), Options: wire.RangeCount}
 	}
-	padding := wire.Op{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueMax)}
+	padding := wire.Op{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueBytesMax)}
 	for _, test := range []struct {
 		prefix string
 		scans  int
@@ -240,7 +240,7 @@ func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loadCount)
 	}
 	again = b.do(1, again.NextBudget, take)
-	if len(first.Value) < wire.ValueMax || !slices.Equal(again.Value, first.Value) {
+	if len(first.Value) < wire.ValueBytesMax || !slices.Equal(again.Value, first.Value) {
 		t.Errorf("violation of once: results of %d and %d bytes", len(first.Value), len(again.Value))
 	}
 	recorded := first.RecordedBytes + b.do(2, 0, take).RecordedBytes

@@ -66,7 +66,7 @@ func (v *view) recordChange(change execution.Change, merged []byte) error {
 			return err
 		}
 		s.origins = append(s.origins, Origin{
-			Source: s.source, Label: v.label, Merged: merged,
+			Source: s.changeSource, Label: v.label, Merged: merged,
 			HasOld: old.found, IsOldUnsaved: old.dirty, Old: old.value, OldSize: old.valueSize,
 		})
 	}

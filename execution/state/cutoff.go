@@ -99,7 +99,7 @@ func (s *State) datedRights(u *wire.User) (rights []wire.DatedRight, err error) 
 // read them in a backup anyway.
 func (s *State) dateRights(id epaxos.InstanceID, before, after *wire.User) error {
 	s.visibilities = nil
-	if s.format < wire.FormatOfUndo {
+	if s.formatLevel < wire.FormatOfUndo {
 		return nil
 	}
 	old, err := s.datedRights(before)
@@ -111,16 +111,16 @@ func (s *State) dateRights(id epaxos.InstanceID, before, after *wire.User) error
 		s.Delete(epaxos.SpaceControl, key)
 		return nil
 	}
-	record := wire.DatedRights{LineageID: s.lineageID, List: redate(old, readablePrefixes(after), id)}
+	record := wire.DatedRights{LineageID: s.lineageID, List: updatedRights(old, readablePrefixes(after), id)}
 	s.Put(epaxos.SpaceControl, key, wire.AppendDatedRights(nil, &record))
 	return nil
 }
 
-// redate returns the dates for the prefixes that a user has after an instance. What it could read before keeps its
-// date.
+// updatedRights returns the dates for the prefixes that a user has after an instance. What it could read before keeps
+// its date.
 //
 // Invariant: if one right is within another, it is no younger. So the longest one that covers a prefix is the oldest.
-func redate(old []wire.DatedRight, prefixes []string, id epaxos.InstanceID) (rights []wire.DatedRight) {
+func updatedRights(old []wire.DatedRight, prefixes []string, id epaxos.InstanceID) (rights []wire.DatedRight) {
 	for _, prefix := range prefixes {
 		right, longest := wire.DatedRight{Prefix: prefix, Since: id}, -1
 		for _, r := range old {
@@ -167,13 +167,13 @@ func (s *State) addPurge(id epaxos.InstanceID, p *wire.Purge) error {
 		return err
 	}
 	keys, allKeys := wire.NewPurgedKeys(s.lineageID, p.Name, p.IsKey), wire.NewPurgedKeys(s.lineageID, "", false)
-	isReplaced := func(earlier wire.Purged) bool { return keys == allKeys || earlier.PurgedKeys == keys }
+	isReplaced := func(earlier wire.PurgeRecord) bool { return keys == allKeys || earlier.PurgedKeys == keys }
 	purges.List = slices.DeleteFunc(purges.List, isReplaced)
 	if len(purges.List) == wire.PurgesMax {
 		purges.List = purges.List[1:]
 		purges.List[0].PurgedKeys = allKeys
 	}
-	purges.List = append(purges.List, wire.Purged{Instance: id, PurgedKeys: keys})
+	purges.List = append(purges.List, wire.PurgeRecord{Instance: id, PurgedKeys: keys})
 	s.Put(epaxos.SpaceControl, wire.PurgesKey, wire.AppendPurges(nil, &purges))
 	s.purgeIndex, s.visibilities = nil, nil
 	return nil
@@ -181,25 +181,25 @@ func (s *State) addPurge(id epaxos.InstanceID, p *wire.Purge) error {
 
 // purgeIndex finds the purges of a key with one hash for each length of a purged name.
 type purgeIndex struct {
-	lineageID epaxos.LineageID
-	newest    []wire.Purged // one for each length and kind, newest first
-	instances map[wire.PurgedKeys]epaxos.InstanceID
+	lineageID    epaxos.LineageID
+	newestPurges []wire.PurgeRecord // one for each length and kind, newest first
+	instances    map[wire.PurgedKeys]epaxos.InstanceID
 }
 
 func newPurgeIndex(purges *wire.Purges) *purgeIndex {
 	index := &purgeIndex{lineageID: purges.LineageID, instances: map[wire.PurgedKeys]epaxos.InstanceID{}}
 	for _, p := range slices.Backward(purges.List) {
 		index.instances[p.PurgedKeys] = p.Instance
-		isAlike := func(newer wire.Purged) bool { return newer.Length == p.Length && newer.IsKey == p.IsKey }
-		if !slices.ContainsFunc(index.newest, isAlike) {
-			index.newest = append(index.newest, p)
+		isAlike := func(newer wire.PurgeRecord) bool { return newer.Length == p.Length && newer.IsKey == p.IsKey }
+		if !slices.ContainsFunc(index.newestPurges, isAlike) {
+			index.newestPurges = append(index.newestPurges, p)
 		}
 	}
 	return index
 }
 
 func (index *purgeIndex) hides(key string, before *wire.InstanceSet) bool {
-	for _, p := range index.newest {
+	for _, p := range index.newestPurges {
 		if before.Has(p.Instance) {
 			return false // all others are older
 		}

@@ -18,7 +18,7 @@ import (
 func (s *State) executeEffects(m *Machine, a attempt) (Result, error) {
 	e, err := wire.DecodeEffects(a.Effects)
 	if err != nil {
-		return Result{Status: Failed, Failure: newFailure(err).named(m, a.Payload)}, nil
+		return Result{Status: Failed, Failure: newFailure(err).withCommandName(m, a.Payload)}, nil
 	}
 	u, err := s.User(a.User)
 	if err != nil {
@@ -39,7 +39,7 @@ func (s *State) applyEffects(m *Machine, a attempt, e *wire.Effects) (Result, er
 	default:
 		return Result{Status: Deferred}, nil
 	}
-	s.source.IsFinal = e.Final
+	s.changeSource.IsFinal = e.Final
 	isStale := true // also if a step exceeds the budget, which it has not done at the leader
 	_, err := s.runFunction(m, a.footprint, a.budget, func(view execution.View) ([]byte, error) {
 		same, err := m.builtin.Repeat(view, e)
@@ -61,5 +61,5 @@ func (s *State) applyEffects(m *Machine, a attempt, e *wire.Effects) (Result, er
 	default:
 		failure = &Failure{Refusal: execution.Refusal(e.Refusal), text: e.Text}
 	}
-	return Result{Status: Failed, Failure: failure.named(m, a.Payload)}, nil
+	return Result{Status: Failed, Failure: failure.withCommandName(m, a.Payload)}, nil
 }

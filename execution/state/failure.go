@@ -31,15 +31,15 @@ func (f *Failure) Unwrap() error { return Failed }
 // newFailure returns the failure for an error of the state machine. It keeps nothing of err, whose methods belong to
 // the application.
 func newFailure(err error) *Failure {
-	f := &Failure{text: fmt.Sprintf("%.*v", wire.DetailMax, err)}
+	f := &Failure{text: fmt.Sprintf("%.*v", wire.DetailBytesMax, err)}
 	if refusal, _ := errors.AsType[execution.Refusal](err); len(refusal) <= execution.RefusalBytesMax {
 		f.Refusal = refusal
 	}
 	return f
 }
 
-// named returns f with the name of the command that a payload calls, if there is one.
-func (f *Failure) named(m *Machine, payload []byte) *Failure {
+// withCommandName returns f with the name of the command that a payload calls, if there is one.
+func (f *Failure) withCommandName(m *Machine, payload []byte) *Failure {
 	if id, isCall := m.CommandOf(payload); isCall {
 		f.text = fmt.Sprintf("command %q: %s", wire.CommandName(id), f.text)
 	}
@@ -51,11 +51,12 @@ func CallFailure(id, text string) error {
 	return &Failure{text: fmt.Sprintf("command %q: %s", wire.CommandName(id), text)}
 }
 
-// unwind is the panic with which a view ends Apply. The reason is in the view, because Apply may recover.
-type unwind struct{}
+// abortApplyPanic is the panic with which a view ends Apply. The reason is in the view, because Apply may recover.
+type abortApplyPanic struct{}
 
-// call runs code of the state machine. Its error or panic becomes v.err, unless the view has ended the request before.
-func (v *view) call(f func() error) {
+// callMachine runs code of the state machine. Its error or panic becomes v.err, unless the view has ended the request
+// before.
+func (v *view) callMachine(f func() error) {
 	defer func() {
 		if r := recover(); r != nil && v.err == nil && v.Remaining() >= 0 {
 			v.err = newFailure(panics.Error(r))
@@ -70,16 +71,16 @@ func (v *view) call(f func() error) {
 	}
 }
 
-// leave must be deferred by each method of execution.View that uses the state. A panic that begins there, and not in
-// call, is a fault of this replica, such as one of its store. After any error, leave ends Apply, which would otherwise
-// continue with wrong answers.
-func (v *view) leave() {
+// abortApplyOnError must be deferred by each method of execution.View that uses the state. A panic that begins there,
+// and not in callMachine, is a fault of this replica, such as one of its store. After any error, it ends Apply, which
+// would otherwise continue with wrong answers.
+func (v *view) abortApplyOnError() {
 	r := recover()
-	if r != nil && r != (unwind{}) {
+	if r != nil && r != (abortApplyPanic{}) {
 		v.err = fmt.Errorf("access the state: %w", panics.Error(r))
 	}
 	if r != nil || v.applying && v.err != nil {
-		panic(unwind{})
+		panic(abortApplyPanic{})
 	}
 }
 

@@ -37,7 +37,7 @@ func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 	f.state = New(&f.base)
 	f.state.LimitCache(0)
 	f.state.budgets = s.budgets
-	f.state.format = s.format
+	f.state.formatLevel = s.formatLevel
 	f.state.noTombstones = s.noTombstones
 	return f
 }
@@ -60,7 +60,7 @@ func (f *Forecast) Add(c *epaxos.Command, i int) {
 	if r.Number == 0 && !r.Session.IsZero() {
 		return
 	}
-	s.source = Source{Request: r}
+	s.changeSource = Source{Request: r}
 	a := attempt{Request: r, footprint: c.Footprint, budget: s.budgets.Of(c, i)}
 	if r.Effects == nil {
 		_, _ = s.RunWithin(f.machine, a.footprint, a.Payload, a.budget) // its execution reports any error
@@ -73,12 +73,12 @@ func (f *Forecast) Add(c *epaxos.Command, i int) {
 // wire.EndDeclined and a text if the cause lies with this replica.
 func (f *Forecast) Run(r *epaxos.Request, footprint epaxos.Footprint, budget int) (e wire.Effects) {
 	s, m := f.state, f.machine
-	if m.caller == nil {
+	if m.commandMachine == nil {
 		return wire.Effects{Ending: wire.EndDeclined, Text: "this program has no commands"}
 	}
-	s.source = Source{Request: r}
+	s.changeSource = Source{Request: r}
 	result, err := s.runFunction(m, footprint, budget, func(view execution.View) ([]byte, error) {
-		return m.caller.RunCall(view, r.Payload, footprint, &e)
+		return m.commandMachine.RunCall(view, r.Payload, footprint, &e)
 	})
 	failure, failed := errors.AsType[*Failure](err)
 	switch {
@@ -104,7 +104,7 @@ func (f *Forecast) Detach(footprint epaxos.Footprint, pin func() (storage.Reader
 	f.base.state = nil
 	saved, unsaved, err := pin()
 	if err == nil {
-		f.base.state = stateOf(saved, unsaved, footprint, f.state.format)
+		f.base.state = stateOf(saved, unsaved, footprint, f.state.formatLevel)
 	}
 	return err
 }
@@ -124,7 +124,7 @@ type baseReader struct {
 	state *State // nil after Close
 }
 
-func (r *baseReader) use(read func(*State) error) error {
+func (r *baseReader) withLockedState(read func(*State) error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.state == nil {
@@ -134,7 +134,7 @@ func (r *baseReader) use(read func(*State) error) error {
 }
 
 func (r *baseReader) Get(key []byte) (value []byte, found bool, err error) {
-	err = r.use(func(s *State) error {
+	err = r.withLockedState(func(s *State) error {
 		value, found, err = s.Get(epaxos.Space(key[0]), string(key[1:]))
 		return err
 	})
@@ -142,7 +142,7 @@ func (r *baseReader) Get(key []byte) (value []byte, found bool, err error) {
 }
 
 func (r *baseReader) Head(key []byte) (head []byte, size int, found bool, err error) {
-	err = r.use(func(s *State) error {
+	err = r.withLockedState(func(s *State) error {
 		c, err := s.load(epaxos.Space(key[0]), string(key[1:]))
 		if err == nil {
 			head = c.value
@@ -156,7 +156,7 @@ func (r *baseReader) Head(key []byte) (head []byte, size int, found bool, err er
 
 // Scan only scans one space, as State does. The state below counts the entries as its own work.
 func (r *baseReader) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
-	err = r.use(func(s *State) error {
+	err = r.withLockedState(func(s *State) error {
 		var visitErr, scanErr error
 		key := []byte{scan.From[0]}
 		result.Rest, scanErr = s.scanMerged(scan, func(e scanEntry) bool {

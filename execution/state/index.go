@@ -39,7 +39,7 @@ func (m *Machine) indexEntryOf(key string, value []byte) execution.IndexEntry {
 	if len(value) == 0 {
 		return execution.IndexEntry{}
 	}
-	return panics.Or(execution.IndexEntry{}, func() execution.IndexEntry {
+	return panics.CallOrFallback(execution.IndexEntry{}, func() execution.IndexEntry {
 		e, ok := m.indexer.IndexEntry(key, headOf(value))
 		isValid := e.Key == key && strings.HasPrefix(key, e.Prefix) && e.Rank <= execution.IndexRankMax
 		if !ok || !isValid {
@@ -80,7 +80,7 @@ func (v *view) updateDerived(key string, value []byte) error {
 
 // ScanIndex implements execution.View.
 func (v *view) ScanIndex(from execution.IndexEntry, visit func(execution.IndexEntry) bool) {
-	defer v.leave()
+	defer v.abortApplyOnError()
 	prefix := from.Prefix
 	if !v.checkScan(prefix, wire.PrefixEnd(prefix)) {
 		return
@@ -95,7 +95,7 @@ func (v *view) ScanIndex(from execution.IndexEntry, visit func(execution.IndexEn
 		rest := e.key[len(prefix)+rankBytes:]
 		entry := execution.IndexEntry{Prefix: prefix, Rank: binary.BigEndian.Uint64([]byte(rank)), Key: prefix + rest}
 		more := false
-		v.call(func() error { // a panic of visit must not pass through the store
+		v.callMachine(func() error { // a panic of visit must not pass through the store
 			more = visit(entry)
 			return nil
 		})

@@ -27,7 +27,7 @@ const keyedHeaderBytes = 16
 var errMalformedKeyedRecord = errors.New("malformed record of an idempotency key")
 
 // IsKeyed reports whether a request has an idempotency key. Its Session is then the hash of this key.
-func IsKeyed(r *epaxos.Request) bool { return r.Number == wire.KeyedNumber }
+func IsKeyed(r *epaxos.Request) bool { return r.Number == wire.KeyedRequestNumber }
 
 func keyedRecordKey(r *epaxos.Request) string {
 	return epaxos.SessionID{}.Key() + r.Session.Key() + r.User

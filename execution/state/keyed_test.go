@@ -14,7 +14,7 @@ import (
 // keyed executes an increment with an idempotency key of shard 7, and returns its status.
 func (s *sessionTest) keyed(user string, key int, unixMillis uint64) state.Status {
 	hash := epaxos.SessionID{7, byte(key >> 8), byte(key)}
-	command := requestCommand(s.t, hash, wire.KeyedNumber, increment("k"))
+	command := requestCommand(s.t, hash, wire.KeyedRequestNumber, increment("k"))
 	command.Requests[0].User, command.Requests[0].UnixMillis = user, unixMillis
 	return s.execute(s.nextInstance(), command).Status
 }
@@ -86,6 +86,6 @@ func TestUserWhoLostARightGetsNoRecordedResult(t *testing.T) {
 // An older program looks for a session, and all replicas must agree.
 func TestKeyHasNoEffectBelowItsFormatLevel(t *testing.T) {
 	s := newSessionTest(t)
-	s.state.SetFormat(wire.FormatOfKeys - 1)
+	s.state.SetFormat(wire.FormatOfIdempotency - 1)
 	require.Equal(t, state.SessionGone, s.keyed("", 1, 1000), "violation of order: an older program skips it")
 }

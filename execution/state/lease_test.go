@@ -288,8 +288,8 @@ func TestLeaseLimits(t *testing.T) {
 	if r := s.do(putWithLease("even more", lease)); r.Status != wire.OpLimitExceeded {
 		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
 	}
-	key := strings.Repeat("k", wire.KeyMax-4)
-	for i := range wire.LeaseBytesMax / wire.KeyMax {
+	key := strings.Repeat("k", wire.KeyBytesMax-4)
+	for i := range wire.LeaseBytesMax / wire.KeyBytesMax {
 		s.put(fmt.Sprintf("%s%04d", key, i), long)
 	}
 	if r := s.do(putWithLease("k", long)); r.Status != wire.OpLimitExceeded {

@@ -23,27 +23,27 @@ type Machine struct {
 	app execution.StateMachine
 
 	// Each of these is app, or nil.
-	builtin     builtin
-	caller      caller
-	merger      execution.Merger
-	leaser      execution.Leaser
-	expirer     execution.Expirer
-	grower      execution.Grower
-	indexer     execution.Indexer
-	checksummer execution.Checksummer
-	shifter     execution.DeadlineShifter
-	versioner   execution.Versioner
-	watchable   execution.Watchable
+	builtin        builtinMachine
+	commandMachine commandMachine
+	merger         execution.Merger
+	leaser         execution.Leaser
+	expirer        execution.Expirer
+	grower         execution.Grower
+	indexer        execution.Indexer
+	checksummer    execution.Checksummer
+	shifter        execution.DeadlineShifter
+	versioner      execution.Versioner
+	watchable      execution.Watchable
 
-	isBuiltin     bool // whether app is the builtin itself, and not a machine that embeds it
-	mergeBytesMax int
-	offer         wire.Program
-	retired       []string
+	isBuiltin       bool // whether app is the builtin itself, and not a machine that embeds it
+	mergeBytesMax   int
+	offeredProgram  wire.Program
+	retiredCommands []string
 }
 
-// builtin is implemented by kv.Machine and by the machine of package commands. A machine that embeds kv.Machine has
-// these methods, too, but they know nothing of what it overrides.
-type builtin interface {
+// builtinMachine is implemented by kv.Machine and by the machine of package commands. A machine that embeds kv.Machine
+// has these methods, too, but they know nothing of what it overrides.
+type builtinMachine interface {
 	IsSame(running execution.StateMachine) bool
 	Describe(payload []byte) (execution.Description, error) // decodes the payload only once
 	IsDamage(err error) bool                                // whether an error shows that the saved state is damaged
@@ -51,8 +51,8 @@ type builtin interface {
 	Repeat(view execution.View, effects any) (same bool, err error) // effects is a *wire.Effects
 }
 
-// caller is implemented by the machine of package commands.
-type caller interface {
+// commandMachine is implemented by the machine of package commands.
+type commandMachine interface {
 	// RunCall is Apply for a call with this footprint. It sets the steps and the digest of e, even if it panics, and
 	// wire.EndDeclined if this program cannot run the call.
 	RunCall(view execution.View, payload []byte, footprint epaxos.Footprint, e *wire.Effects) ([]byte, error)
@@ -60,9 +60,9 @@ type caller interface {
 
 // NewMachine returns the adapter for a state machine.
 func NewMachine(app execution.StateMachine) *Machine {
-	m := &Machine{app: app, mergeBytesMax: math.MaxInt, offer: wire.Program{Machine: "unnamed"}}
-	m.builtin, _ = app.(builtin)
-	m.caller, _ = app.(caller)
+	m := &Machine{app: app, mergeBytesMax: math.MaxInt, offeredProgram: wire.Program{Machine: "unnamed"}}
+	m.builtin, _ = app.(builtinMachine)
+	m.commandMachine, _ = app.(commandMachine)
 	m.merger, _ = app.(execution.Merger)
 	m.leaser, _ = app.(execution.Leaser)
 	m.expirer, _ = app.(execution.Expirer)
@@ -76,19 +76,21 @@ func NewMachine(app execution.StateMachine) *Machine {
 		m.mergeBytesMax = limiter.MergeBytesMax()
 	}
 	if namer, ok := app.(execution.Namer); ok {
-		name := cmp.Or(namer.MachineName(), m.offer.Machine)
-		m.offer.Machine = name[:min(len(name), wire.NameMax)]
+		name := cmp.Or(namer.MachineName(), m.offeredProgram.Machine)
+		m.offeredProgram.Machine = name[:min(len(name), wire.NameBytesMax)]
 	}
 	if m.builtin != nil {
 		m.isBuiltin = m.builtin.IsSame(app)
-		m.offer.Commands, m.retired = m.builtin.Commands()
-		slices.Sort(m.offer.Commands)
+		m.offeredProgram.Commands, m.retiredCommands = m.builtin.Commands()
+		slices.Sort(m.offeredProgram.Commands)
 	}
 	return m
 }
 
 // Program returns the name of the machine with the commands that it offers, and its retired commands.
-func (m *Machine) Program() (offer wire.Program, retired []string) { return m.offer, m.retired }
+func (m *Machine) Program() (offer wire.Program, retired []string) {
+	return m.offeredProgram, m.retiredCommands
+}
 
 // AppliesEffects reports whether the machine is the key-value store or embeds it, so that a request may be a call.
 func (m *Machine) AppliesEffects() bool { return m.builtin != nil }
@@ -105,8 +107,8 @@ func (m *Machine) Describe(payload []byte) (execution.Description, error) {
 	}
 	d := execution.Description{Footprint: footprint}
 	if !footprint.ReadsOnly() {
-		d.Grows = m.grower == nil || panics.Or(true, func() bool { return m.grower.Grows(payload) })
-		d.SetsTTL = m.expirer != nil && panics.Or(true, func() bool { return m.expirer.SetsTTL(payload) })
+		d.Grows = m.grower == nil || panics.CallOrFallback(true, func() bool { return m.grower.Grows(payload) })
+		d.SetsTTL = m.expirer != nil && panics.CallOrFallback(true, func() bool { return m.expirer.SetsTTL(payload) })
 	}
 	if m.builtin != nil { // the machine may pass the request on to the one that it embeds
 		embedded, _ := m.describeBuiltin(payload) // a request of its own needs no level
@@ -153,7 +155,7 @@ func (m *Machine) checksum(payload []byte) uint32 {
 	if m.checksummer == nil {
 		return wire.PayloadChecksum(payload)
 	}
-	return panics.Or(0, func() uint32 { return m.checksummer.RequestChecksum(payload) })
+	return panics.CallOrFallback(0, func() uint32 { return m.checksummer.RequestChecksum(payload) })
 }
 
 // ShiftDeadlines returns a payload whose times are later by d, or else the payload itself.
@@ -161,7 +163,7 @@ func (m *Machine) ShiftDeadlines(payload []byte, d time.Duration) []byte {
 	if m.shifter == nil {
 		return payload
 	}
-	return panics.Or(payload, func() []byte { return m.shifter.ShiftDeadlines(payload, d) })
+	return panics.CallOrFallback(payload, func() []byte { return m.shifter.ShiftDeadlines(payload, d) })
 }
 
 // RaiseVersion returns a value or a tombstone with a version of at least floor, or else saved itself.
@@ -207,7 +209,7 @@ func (m *Machine) timerOf(key string, value []byte) wire.Timer {
 	if m.expirer == nil || len(value) == 0 {
 		return wire.Timer{Key: key}
 	}
-	e := panics.Or(execution.Expiry{}, func() execution.Expiry { return m.expirer.Expiry(headOf(value)) })
+	e := panics.CallOrFallback(execution.Expiry{}, func() execution.Expiry { return m.expirer.Expiry(headOf(value)) })
 	if e.TTL <= 0 {
 		return wire.Timer{Key: key}
 	}
@@ -217,8 +219,8 @@ func (m *Machine) timerOf(key string, value []byte) wire.Timer {
 	}
 }
 
-// expired returns the tombstone of a value that has a timer, or false if that fails.
-func (m *Machine) expired(value []byte) (tombstone []byte, ok bool) {
+// expiryTombstone returns the tombstone of a value that has a timer, or false if that fails.
+func (m *Machine) expiryTombstone(value []byte) (tombstone []byte, ok bool) {
 	tombstone, err := panics.Catch(func() ([]byte, error) { return m.expirer.Expired(headOf(value)), nil })
 	return tombstone, err == nil
 }

@@ -30,10 +30,10 @@ const (
 // purgeStep is the execution of one step.
 type purgeStep struct {
 	*State
-	machine   *Machine
-	purge     *wire.Purge
-	from, end string // the keys
-	shrunk    func(key string, bytes int)
+	machine        *Machine
+	purge          *wire.Purge
+	from, end      string // the keys
+	onRecordShrunk func(key string, bytes int)
 }
 
 // Purge executes a step of a purge in an instance, and returns the position of the next one. That is nil after the last
@@ -41,7 +41,7 @@ type purgeStep struct {
 func (s *State) Purge(
 	m *Machine, id epaxos.InstanceID, p *wire.Purge, shrunk func(key string, bytes int),
 ) (next []byte, err error) {
-	step := purgeStep{State: s, machine: m, purge: p, shrunk: shrunk}
+	step := purgeStep{State: s, machine: m, purge: p, onRecordShrunk: shrunk}
 	step.from, step.end = p.Range()
 	switch {
 	case len(p.Next) == 0:
@@ -143,9 +143,9 @@ func (p *purgeStep) purgeListEntry(id epaxos.SessionID, lease *wire.Session, key
 	if attached, err := p.isAttached(p.machine, id, key); err != nil || attached {
 		return err
 	}
-	p.unlist(id, lease, key)
+	p.removeFromLeaseList(id, lease, key)
 	p.putSession(id, lease)
-	p.shrunk(id.Key(), 0)
+	p.onRecordShrunk(id.Key(), 0)
 	return nil
 }
 
@@ -185,7 +185,7 @@ func (p *purgeStep) rewrite(key string, purged func([]byte) ([]byte, error)) err
 		return err
 	}
 	p.Put(epaxos.SpaceSession, key, after)
-	p.shrunk(key, len(before)-len(after))
+	p.onRecordShrunk(key, len(before)-len(after))
 	return nil
 }
 

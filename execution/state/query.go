@@ -40,7 +40,7 @@ func (s *State) UnsavedOf(footprint epaxos.Footprint) Unsaved {
 	}
 	var u Unsaved
 	add := func(space epaxos.Space, key string) {
-		if c := s.entries[string(s.storageKey(space, key))]; c != nil && (c.dirty || c.saving) {
+		if c := s.entries[string(s.storageKey(space, key))]; c != nil && (c.dirty || c.isBeingSaved) {
 			u = append(u, cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
 		}
 	}

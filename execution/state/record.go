@@ -57,7 +57,7 @@ func recordedResult(m *Machine, payload []byte, record *wire.SessionRecord) Resu
 	}
 	refusal := string(record.Result[len(failedMark):])
 	text := cmp.Or(refusal, "an earlier copy has failed: its replica logs the cause")
-	return Result{Status: Failed, Failure: (&Failure{execution.Refusal(refusal), text}).named(m, payload)}
+	return Result{Status: Failed, Failure: (&Failure{execution.Refusal(refusal), text}).withCommandName(m, payload)}
 }
 
 // purgedRecord returns a record without its result, or false if that certainly has no data of any key. The record still

@@ -367,7 +367,7 @@ func TestRequestsUseCurrentRights(t *testing.T) {
 	set("no administrator", wire.User{Name: "root", Write: []string{""}})
 	check("root", state.Executed, "a")
 	for i := range 3 {
-		long := wire.User{Name: string(rune('a' + i)), Read: slices.Repeat([]string{strings.Repeat("k", wire.KeyMax)}, wire.PrefixesMax)}
+		long := wire.User{Name: string(rune('a' + i)), Read: slices.Repeat([]string{strings.Repeat("k", wire.KeyBytesMax)}, wire.PrefixesMax)}
 		set([]string{"", "too many prefixes", "too many prefixes"}[i], long)
 	}
 	set("", wire.User{Name: "a"})

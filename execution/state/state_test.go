@@ -387,14 +387,14 @@ func checkCacheEntries(t *rapid.T, s *State) {
 	for c := s.lru.older; c != &s.lru; c = c.older {
 		clean += c.size()
 		known++
-		if c.dirty || c.saving || s.entries[c.key] != c {
+		if c.dirty || c.isBeingSaved || s.entries[c.key] != c {
 			t.Fatalf("cell %q is cached and pending", c.key)
 		}
 	}
 	for _, c := range s.dirty {
 		pending += len(c.key) + len(c.value)
 	}
-	for _, c := range s.saving {
+	for _, c := range s.savingEntries {
 		if !c.dirty {
 			known++
 		}

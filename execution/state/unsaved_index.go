@@ -15,9 +15,9 @@ import (
 
 // unsavedIndex contains the unsaved writes in the order of their keys.
 type unsavedIndex struct {
-	entries    []indexEntry
-	hasSaving  bool // whether entries contains State.saving
-	dirtyCount int  // how many of State.dirty it contains
+	entries          []indexEntry
+	hasSavingEntries bool // whether entries contains State.savingEntries
+	dirtyCount       int  // how many of State.dirty it contains
 }
 
 type indexEntry struct {
@@ -48,16 +48,16 @@ func (s *State) unsavedInRange(first, last string) []indexEntry {
 // sortedUnsaved updates the index and returns its entries. They are valid until the state changes.
 func (s *State) sortedUnsaved() []indexEntry {
 	x := &s.index
-	if !x.hasSaving {
-		for _, c := range s.saving { // they are sorted
+	if !x.hasSavingEntries {
+		for _, c := range s.savingEntries { // they are sorted
 			x.entries = append(x.entries, indexEntry{cacheEntry: c})
 		}
-		x.hasSaving = true
-		s.work += uint64(len(s.saving)) / indexEntriesPerWork
+		x.hasSavingEntries = true
+		s.work += uint64(len(s.savingEntries)) / indexEntriesPerWork
 	}
 	if added := s.dirty[x.dirtyCount:]; len(added) > 0 {
 		x.dirtyCount = len(s.dirty)
-		x.insert(slices.DeleteFunc(slices.Clone(added), func(c *cacheEntry) bool { return c.saving }))
+		x.insert(slices.DeleteFunc(slices.Clone(added), func(c *cacheEntry) bool { return c.isBeingSaved }))
 		s.work += uint64(len(added) + len(x.entries)/indexEntriesPerWork)
 	}
 	return x.entries
@@ -84,7 +84,7 @@ func (x *unsavedIndex) truncate(dirtyCount int) {
 	kept := 0
 	for _, e := range x.entries {
 		switch {
-		case e.dirty || e.saving:
+		case e.dirty || e.isBeingSaved:
 			x.entries[kept] = e
 			kept++
 		case kept > 0: // the store may have the removed key

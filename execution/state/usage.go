@@ -17,11 +17,11 @@ const KeyOverhead = 32
 
 // usage contains the counters of all users with a quota.
 type usage struct {
-	upToDate      bool // whether the counters match the current users and their prefixes
-	byPrefix      map[spacePrefix]*prefixUsage
-	byUser        map[string][]*prefixUsage
-	prefixLengths []int          // lengths of the prefixes, ascending
-	incomplete    []*prefixUsage // counters that do not cover their whole prefix yet
+	upToDate       bool // whether the counters match the current users and their prefixes
+	byPrefix       map[spacePrefix]*prefixUsage
+	byUser         map[string][]*prefixUsage
+	prefixLengths  []int          // lengths of the prefixes, ascending
+	partlyMeasured []*prefixUsage // counters that do not cover their whole prefix yet
 }
 
 // spacePrefix is a prefix in SpaceState or SpaceTombstones.
@@ -33,9 +33,9 @@ type spacePrefix struct {
 // prefixUsage counts the keys under one prefix. Until it is complete, it only covers those before nextKey.
 type prefixUsage struct {
 	spacePrefix
-	size     int64 // the sum of storedSize
-	nextKey  string
-	complete bool
+	size            int64 // the sum of storedSize
+	nextKey         string
+	isFullyMeasured bool
 }
 
 // usageChange is what a write has added to a counter.
@@ -88,27 +88,27 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 		}
 		*u = newUsage(users, u.byPrefix)
 	}
-	for until := s.work + work; len(u.incomplete) > 0 && s.work < until && err == nil; {
-		if err = s.measurePrefix(u.incomplete[0], until); u.incomplete[0].complete {
-			u.incomplete = u.incomplete[1:]
+	for until := s.work + work; len(u.partlyMeasured) > 0 && s.work < until && err == nil; {
+		if err = s.measurePrefix(u.partlyMeasured[0], until); u.partlyMeasured[0].isFullyMeasured {
+			u.partlyMeasured = u.partlyMeasured[1:]
 		}
 	}
-	return len(u.incomplete) == 0, err
+	return len(u.partlyMeasured) == 0, err
 }
 
 // measurePrefix extends a counter until it is complete, Work reaches a limit, or the scan is interrupted.
 func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
-	p.complete = true
+	p.isFullyMeasured = true
 	uncounted := Scan{Space: p.space, From: p.nextKey, To: wire.PrefixEnd(p.prefix), InParts: true}
 	rest, err := s.scanEntries(uncounted, func(e scanEntry) bool {
 		p.size += storedSize(p.space, e.key, e.valueSize, true)
 		if s.work >= workLimit {
-			p.nextKey, p.complete = e.key+"\x00", false
+			p.nextKey, p.isFullyMeasured = e.key+"\x00", false
 		}
-		return p.complete
+		return p.isFullyMeasured
 	})
 	if rest != "" {
-		p.nextKey, p.complete = rest, false
+		p.nextKey, p.isFullyMeasured = rest, false
 	}
 	return err
 }
@@ -141,8 +141,8 @@ func (u *usage) addUser(user *wire.User, space epaxos.Space, old map[spacePrefix
 			if p == nil {
 				p = &prefixUsage{spacePrefix: id, nextKey: prefix}
 			}
-			if !p.complete {
-				u.incomplete = append(u.incomplete, p)
+			if !p.isFullyMeasured {
+				u.partlyMeasured = append(u.partlyMeasured, p)
 			}
 			u.byPrefix[id], u.prefixLengths = p, append(u.prefixLengths, len(prefix))
 		}
@@ -158,7 +158,7 @@ func (s *State) countWrite(space epaxos.Space, key string, value []byte, found b
 			return
 		}
 		p := s.usage.byPrefix[spacePrefix{space, key[:n]}]
-		if p == nil || !p.complete && key >= p.nextKey {
+		if p == nil || !p.isFullyMeasured && key >= p.nextKey {
 			continue
 		}
 		old, err := s.sizeBeforeWrite(space, key, found)
@@ -168,7 +168,7 @@ func (s *State) countWrite(space epaxos.Space, key string, value []byte, found b
 		}
 		growth := storedSize(space, key, len(value), found) - old
 		p.size += growth
-		if s.undo.active {
+		if s.undo.isRecording {
 			s.undo.usageChanges = append(s.undo.usageChanges, usageChange{p, growth})
 		}
 	}

@@ -34,7 +34,7 @@ const (
 
 	keysMax       = 10_000_000
 	zipfMax       = 5
-	valueBytesMax = wire.ValueMax
+	valueBytesMax = wire.ValueBytesMax
 )
 
 // Validate checks the ranges of the percentages and sizes, and that the load has either a rate or clients.

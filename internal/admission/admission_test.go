@@ -85,7 +85,7 @@ func (r *replica) run(d time.Duration) {
 	}
 }
 
-var backlog = admission.Report{Voter: 1, Cause: admission.Backlog, IsSelf: true}
+var backlog = admission.Report{Voter: 1, Cause: admission.ExecutionBacklog, IsSelf: true}
 
 func TestWithoutPressureOnlyTheWindowLimitsAUser(t *testing.T) {
 	admin, tenant := &user{name: "admin", cost: 100}, &user{name: "tenant", cost: 100, measured: time.Second}
@@ -97,7 +97,7 @@ func TestWithoutPressureOnlyTheWindowLimitsAUser(t *testing.T) {
 func TestPressureOnlySlowsDownHeavyRestrictedUsers(t *testing.T) {
 	heavy, admin := &user{name: "heavy", cost: 100}, &user{name: "admin", cost: 100}
 	light := &user{name: "light", cost: 2, measured: 100 * time.Microsecond, perSecond: 300}
-	keepAlives := &user{name: "heavy", lane: admission.Upkeep, cost: 1, perSecond: 100}
+	keepAlives := &user{name: "heavy", lane: admission.LaneKeepAlive, cost: 1, perSecond: 100}
 	r := newReplica(heavy, admin, light, keepAlives)
 	r.run(time.Second)
 	unlimited := heavy.done
@@ -140,8 +140,8 @@ func TestHugeRequestsStartAndLeaveALimitedDebt(t *testing.T) {
 }
 
 func TestLanesOfAUserDoNotWaitForEachOther(t *testing.T) {
-	hot := &user{name: "shop", lane: admission.Contended, cost: 1}
-	others := []*user{{lane: admission.Quorum}, {lane: admission.Local}, {lane: admission.Upkeep}}
+	hot := &user{name: "shop", lane: admission.LaneContended, cost: 1}
+	others := []*user{{lane: admission.LaneQuorum}, {lane: admission.LaneLocal}, {lane: admission.LaneKeepAlive}}
 	for _, u := range others {
 		u.name, u.cost, u.perSecond = hot.name, 1, 100
 	}
@@ -154,7 +154,7 @@ func TestLanesOfAUserDoNotWaitForEachOther(t *testing.T) {
 
 func TestOnlyAsManySickVotersAreIgnoredAsMayFail(t *testing.T) {
 	link := func(voter epaxos.ReplicaID) admission.Report {
-		return admission.Report{Voter: voter, Cause: admission.Link}
+		return admission.Report{Voter: voter, Cause: admission.LinkBacklog}
 	}
 	for name, test := range map[string]struct {
 		reports []admission.Report
@@ -163,12 +163,12 @@ func TestOnlyAsManySickVotersAreIgnoredAsMayFail(t *testing.T) {
 		"one voter":    {[]admission.Report{link(2), {Voter: 3}}, true},
 		"two voters":   {[]admission.Report{link(2), link(3)}, false},
 		"this replica": {[]admission.Report{backlog}, false},
-		"a transfer":   {[]admission.Report{{Voter: 2, Cause: admission.Transfer}}, false},
+		"a transfer":   {[]admission.Report{{Voter: 2, Cause: admission.StateTransfer}}, false},
 	} {
 		r := newReplica()
 		r.pressure = reports(test.reports...)
 		r.run(5 * time.Second)
-		require.Equal(t, admission.AllowanceMin, r.allowance.PerStep(), name)
+		require.Equal(t, admission.AllowanceMin, r.allowance.UnitsPerStep(), name)
 		r.run(time.Minute)
 		require.Equal(t, test.ignored, r.allowance.IsIdle(), "violation of boundedness: %s", name)
 
@@ -176,20 +176,20 @@ func TestOnlyAsManySickVotersAreIgnoredAsMayFail(t *testing.T) {
 		r.run(time.Second)
 		r.pressure = reports(test.reports...)
 		r.run(5 * time.Second)
-		require.Equal(t, admission.AllowanceMin, r.allowance.PerStep(), "%s: a voter that has recovered counts again", name)
+		require.Equal(t, admission.AllowanceMin, r.allowance.UnitsPerStep(), "%s: a voter that has recovered counts again", name)
 	}
 }
 
 func TestUserIsAloneAgainAfterTheOtherHasLeft(t *testing.T) {
 	r := newReplica(&user{name: "loader", cost: 1000})
 	r.run(time.Second)
-	require.False(t, r.allowance.HasSecondUser())
+	require.False(t, r.allowance.HasSeveralUsers())
 	r.allowance.Charge("", time.Second)
-	require.False(t, r.allowance.HasSecondUser(), "the service is no user")
+	require.False(t, r.allowance.HasSeveralUsers(), "the service is no user")
 	r.allowance.Charge("admin", time.Microsecond)
-	require.True(t, r.allowance.HasSecondUser())
+	require.True(t, r.allowance.HasSeveralUsers())
 	r.run(10 * time.Second)
-	require.False(t, r.allowance.HasSecondUser())
+	require.False(t, r.allowance.HasSeveralUsers())
 }
 
 func TestCostFollowsTheWork(t *testing.T) {

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// Allowance is what each restricted user may spend in a Step. Administrators and the service have no limit.
+// Allowance is what each restricted user may spend in a StepInterval. Administrators and the service have no limit.
 type Allowance struct {
 	isRestricted func(user string) bool
-	perStep      int
+	unitsPerStep int
 	cause        Cause
-	sick         sickVoters
+	slowVoters   slowVoterDetector
 	now          time.Duration       // of the last step
 	accounts     map[string]*account // of the active users
 }
@@ -24,18 +24,18 @@ type account struct {
 
 // NewAllowance returns an allowance without a limit.
 func NewAllowance(isRestricted func(user string) bool) *Allowance {
-	return &Allowance{isRestricted: isRestricted, perStep: AllowanceMax, accounts: map[string]*account{}}
+	return &Allowance{isRestricted: isRestricted, unitsPerStep: AllowanceMax, accounts: map[string]*account{}}
 }
 
-// PerStep returns the allowance in units, and Cause why it has last fallen, or None.
-func (a *Allowance) PerStep() int { return a.perStep }
-func (a *Allowance) Cause() Cause { return a.cause }
+// UnitsPerStep returns the allowance in units, and Cause why it has last fallen, or NoPressure.
+func (a *Allowance) UnitsPerStep() int { return a.unitsPerStep }
+func (a *Allowance) Cause() Cause      { return a.cause }
 
 // IsIdle reports whether Step has nothing to do while there is no pressure.
-func (a *Allowance) IsIdle() bool { return a.perStep == AllowanceMax }
+func (a *Allowance) IsIdle() bool { return a.unitsPerStep == AllowanceMax }
 
-// HasSecondUser reports whether several users are active. A user who is alone need not keep the turns short.
-func (a *Allowance) HasSecondUser() bool { return len(a.accounts) > 1 }
+// HasSeveralUsers reports whether several users are active. A user who is alone need not keep the turns short.
+func (a *Allowance) HasSeveralUsers() bool { return len(a.accounts) > 1 }
 
 // Charge makes a user pay for time that was measured.
 func (a *Allowance) Charge(user string, took time.Duration) {
@@ -44,23 +44,25 @@ func (a *Allowance) Charge(user string, took time.Duration) {
 	}
 	one := a.accounts[user]
 	if one == nil {
-		one = &account{balance: a.earnedIn(1), isRestricted: a.isRestricted(user)}
+		one = &account{balance: a.timeGrantedIn(1), isRestricted: a.isRestricted(user)}
 		a.accounts[user] = one
 	}
 	one.activeAt = a.now
-	if one.isRestricted && a.perStep < AllowanceMax {
-		one.balance = max(one.balance-took, -a.earnedIn(owedSteps))
+	if one.isRestricted && a.unitsPerStep < AllowanceMax {
+		one.balance = max(one.balance-took, -a.timeGrantedIn(debtStepsMax))
 	}
 }
 
-func (a *Allowance) pay(user string, cost int) { a.Charge(user, time.Duration(cost)*Unit) }
+func (a *Allowance) pay(user string, cost int) { a.Charge(user, time.Duration(cost)*TimePerUnit) }
 
-// earnedIn returns the time that a user is granted in a number of steps.
-func (a *Allowance) earnedIn(steps int) time.Duration { return time.Duration(steps*a.perStep) * Unit }
+// timeGrantedIn returns the time that a user is granted in a number of steps.
+func (a *Allowance) timeGrantedIn(steps int) time.Duration {
+	return time.Duration(steps*a.unitsPerStep) * TimePerUnit
+}
 
 // InDebt reports whether the requests of a user must wait.
 func (a *Allowance) InDebt(user string) bool {
-	if a.perStep == AllowanceMax {
+	if a.unitsPerStep == AllowanceMax {
 		return false
 	}
 	one := a.accounts[user]
@@ -82,23 +84,24 @@ func (a *Allowance) Debtors() (users []string) {
 // Step adapts the allowance to the pressure of the voters, and pays it out, if that is due. The cluster tolerates the
 // loss of f voters. After a long turn, users get the allowance of a single step.
 func (a *Allowance) Step(now time.Duration, f int, reports func() []Report) (wasDue bool) {
-	if now-a.now < Step {
+	if now-a.now < StepInterval {
 		return false
 	}
-	a.now, a.cause = now, a.sick.relevantCause(now, reports(), f, a.perStep == AllowanceMin)
-	if a.cause == None {
-		a.perStep = min(a.perStep+increase, AllowanceMax)
+	a.now, a.cause = now, a.slowVoters.relevantCause(now, reports(), f, a.unitsPerStep == AllowanceMin)
+	if a.cause == NoPressure {
+		a.unitsPerStep = min(a.unitsPerStep+increasePerStep, AllowanceMax)
 	} else {
-		a.perStep = max(a.perStep*(100-decreasePercent)/100, AllowanceMin)
+		a.unitsPerStep = max(a.unitsPerStep*(100-decreasePercent)/100, AllowanceMin)
 	}
 	//lint:ordered each entry is handled independently
 	for user, one := range a.accounts {
-		one.balance = min(max(one.balance, -a.earnedIn(owedSteps))+a.earnedIn(1), a.earnedIn(savedSteps))
+		carriedOver := max(one.balance, -a.timeGrantedIn(debtStepsMax))
+		one.balance = min(carriedOver+a.timeGrantedIn(1), a.timeGrantedIn(creditStepsMax))
 		one.isRestricted = a.isRestricted(user)
-		if !one.isRestricted || a.perStep == AllowanceMax {
-			one.balance = a.earnedIn(1)
+		if !one.isRestricted || a.unitsPerStep == AllowanceMax {
+			one.balance = a.timeGrantedIn(1)
 		}
-		if now-one.activeAt > activePeriod && one.balance >= 0 {
+		if now-one.activeAt > userActivePeriod && one.balance >= 0 {
 			delete(a.accounts, user)
 		}
 	}

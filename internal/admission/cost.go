@@ -46,5 +46,5 @@ func (s Size) Cost() int {
 // WriteTime estimates the time for saving writes: a unit for each, and for each BytesPerUnit. A short request can
 // rewrite a large value, so its user pays this besides the Cost.
 func WriteTime(count, bytes int) time.Duration {
-	return time.Duration(count)*Unit + time.Duration(bytes)*Unit/BytesPerUnit
+	return time.Duration(count)*TimePerUnit + time.Duration(bytes)*TimePerUnit/BytesPerUnit
 }

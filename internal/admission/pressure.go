@@ -10,14 +10,14 @@ import (
 type Cause uint8
 
 const (
-	None     Cause = iota
-	Backlog        // it is behind with executing
-	Transfer       // it sends its state to a member, which only catches up if that is faster than the writes
-	Store          // its compactions are behind
-	Disk           // its disk, or that of a voter that it needs, is nearly full
-	Heap           // it is short of memory
-	Turns          // its turns are long, and a second user waits for them
-	Link           // our queue to it fills up
+	NoPressure        Cause = iota
+	ExecutionBacklog        // it is behind with executing
+	StateTransfer           // it sends its state to a member, which only catches up if that is faster than the writes
+	CompactionBacklog       // its compactions are behind
+	LowDiskSpace            // its disk, or that of a voter that it needs, is nearly full
+	LowMemory               // it is short of memory
+	LongTurns               // its turns are long, and a second user waits for them
+	LinkBacklog             // our queue to it fills up
 	CauseCount
 )
 
@@ -33,21 +33,21 @@ type Report struct {
 	IsSelf bool
 }
 
-// sickVoters finds the voters whose pressure users cannot relieve, because they have a slow disk or link. Up to f of
-// them are left to fall behind (rule M16). Otherwise, one of them would slow down the cluster for good.
-type sickVoters struct {
-	since map[epaxos.ReplicaID]time.Duration // since when each has had pressure at the lowest allowance
+// slowVoterDetector finds the voters whose pressure users cannot relieve, because they have a slow disk or link. Up to
+// f of them are left to fall behind (rule M16). Otherwise, one of them would slow down the cluster for good.
+type slowVoterDetector struct {
+	pressureSince map[epaxos.ReplicaID]time.Duration // since when each has had pressure at the lowest allowance
 }
 
-// relevantCause returns the cause of the first report that counts, or None.
-func (s *sickVoters) relevantCause(now time.Duration, reports []Report, f int, atMinimum bool) Cause {
-	cause, since := None, map[epaxos.ReplicaID]time.Duration(nil)
+// relevantCause returns the cause of the first report that counts, or NoPressure.
+func (s *slowVoterDetector) relevantCause(now time.Duration, reports []Report, f int, atMinimum bool) Cause {
+	cause, since := NoPressure, map[epaxos.ReplicaID]time.Duration(nil)
 	for _, r := range reports {
-		began, known := s.since[r.Voter]
-		isSick := known && now-began >= sickAfter
-		if r.Cause == None {
+		began, known := s.pressureSince[r.Voter]
+		isSick := known && now-began >= slowVoterAfter
+		if r.Cause == NoPressure {
 			continue
-		} else if !r.IsSelf && r.Cause != Transfer && (atMinimum || isSick) {
+		} else if !r.IsSelf && r.Cause != StateTransfer && (atMinimum || isSick) {
 			if since == nil {
 				since = map[epaxos.ReplicaID]time.Duration{}
 			}
@@ -60,10 +60,10 @@ func (s *sickVoters) relevantCause(now time.Duration, reports []Report, f int, a
 				continue
 			}
 		}
-		if cause == None {
+		if cause == NoPressure {
 			cause = r.Cause
 		}
 	}
-	s.since = since
+	s.pressureSince = since
 	return cause
 }

@@ -6,10 +6,10 @@ import "github.com/epaxos/epaxos/internal/share"
 type Lane uint8
 
 const (
-	Quorum    Lane = iota // commands and linearizable reads
-	Contended             // commands that wait for others on the same keys, perhaps for many round trips
-	Local                 // reads and polls that need no quorum, and must work without one
-	Upkeep                // what keeps sessions and leases alive; it does not wait for the allowance
+	LaneQuorum    Lane = iota // commands and linearizable reads
+	LaneContended             // commands that wait for others on the same keys, perhaps for many round trips
+	LaneLocal                 // reads and polls that need no quorum, and must work without one
+	LaneKeepAlive             // what keeps sessions and leases alive; it does not wait for the allowance
 	laneCount
 )
 
@@ -19,34 +19,34 @@ type Ticket struct {
 	Lane Lane
 	Cost int
 
-	inFlight *int // what its cost counts towards; nil unless it has started
+	inFlightCost *int // what its cost counts towards; nil unless it has started
 }
 
 // Release frees the window of a request that has ended, or that only waits for a change. It may be called at any time.
 func (t *Ticket) Release() {
-	if t.inFlight != nil {
-		*t.inFlight, t.inFlight = *t.inFlight-t.Cost, nil
+	if t.inFlightCost != nil {
+		*t.inFlightCost, t.inFlightCost = *t.inFlightCost-t.Cost, nil
 	}
 }
 
 // Queue holds the requests that have not started. Within a lane, those of a user start in the order of their arrival.
 type Queue[T any] struct {
-	allowance *Allowance
-	lanes     [laneCount]share.Queue[entry[T]]
-	inFlight  map[string]*[laneCount]int // for each user who has sent a request
-	lastLane  Lane
-	length    int
+	allowance     *Allowance
+	lanes         [laneCount]share.Queue[entry[T]]
+	inFlightCosts map[string]*[laneCount]int // for each user who has sent a request
+	lastLane      Lane
+	length        int
 }
 
 type entry[T any] struct {
-	ticket   *Ticket
-	inFlight *int
-	request  T
+	ticket       *Ticket
+	inFlightCost *int
+	request      T
 }
 
 // NewQueue returns an empty queue whose requests are paid from an allowance.
 func NewQueue[T any](allowance *Allowance) *Queue[T] {
-	return &Queue[T]{allowance: allowance, inFlight: map[string]*[laneCount]int{}}
+	return &Queue[T]{allowance: allowance, inFlightCosts: map[string]*[laneCount]int{}}
 }
 
 // Len returns the number of requests that wait.
@@ -54,10 +54,10 @@ func (q *Queue[T]) Len() int { return q.length }
 
 // Push adds a request. Its ticket must not change until it is released.
 func (q *Queue[T]) Push(t *Ticket, request T) {
-	inFlight := q.inFlight[t.User]
+	inFlight := q.inFlightCosts[t.User]
 	if inFlight == nil {
 		inFlight = new([laneCount]int)
-		q.inFlight[t.User] = inFlight
+		q.inFlightCosts[t.User] = inFlight
 	}
 	q.lanes[t.Lane].Push(t.User, entry[T]{t, &inFlight[t.Lane], request})
 	q.length++
@@ -68,13 +68,13 @@ func (q *Queue[T]) Push(t *Ticket, request T) {
 // alone, because it already fills a slow link for long.
 func (q *Queue[T]) Pop() (request T, ok bool) {
 	mayStart := func(e entry[T]) bool {
-		hasRoom := *e.inFlight == 0 || max(*e.inFlight, e.ticket.Cost) < InFlightCostMax
-		return hasRoom && (e.ticket.Lane == Upkeep || !q.allowance.InDebt(e.ticket.User))
+		hasRoom := *e.inFlightCost == 0 || max(*e.inFlightCost, e.ticket.Cost) < InFlightCostMax
+		return hasRoom && (e.ticket.Lane == LaneKeepAlive || !q.allowance.InDebt(e.ticket.User))
 	}
 	for range laneCount {
 		q.lastLane = (q.lastLane + 1) % laneCount
 		if e, ok := q.lanes[q.lastLane].Pop(mayStart); ok {
-			*e.inFlight, e.ticket.inFlight = *e.inFlight+e.ticket.Cost, e.inFlight
+			*e.inFlightCost, e.ticket.inFlightCost = *e.inFlightCost+e.ticket.Cost, e.inFlightCost
 			q.allowance.pay(e.ticket.User, e.ticket.Cost)
 			q.length--
 			return e.request, true

@@ -28,7 +28,7 @@ import (
 // bytes.
 const (
 	magic        = "epaxos-snapshot 1"
-	partBytesMax = wire.ClientFrameMax
+	partBytesMax = wire.ClientFrameBytesMax
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -47,8 +47,8 @@ type Info struct {
 	Digest    string // the SHA-256 at the end of the file, in hexadecimal
 
 	// Check sets these.
-	OtherMachine bool // whether it has values that the key-value machine has not written
-	outdated     bool // whether replicas can only read it after convert
+	HasNonKVValues  bool // whether it has values that the key-value machine has not written
+	needsConversion bool // whether replicas can only read it after convert
 }
 
 // addPart counts a part and its keys, which must ascend after last, the greatest key so far. It returns the new
@@ -76,19 +76,19 @@ func (i *Info) addPart(p *wire.SnapshotPart, last []byte) (newest []byte, err er
 
 // Writer writes a backup.
 type Writer struct {
-	out     *bufio.Writer
-	sum     hash.Hash
-	info    Info
-	lastKey []byte
-	done    bool
+	out         *bufio.Writer
+	checksum    hash.Hash
+	info        Info
+	lastKey     []byte
+	hasLastPart bool
 }
 
 // NewWriter returns a Writer for a new backup.
 func NewWriter(to io.Writer) *Writer { return newWriter(to, time.Now()) }
 
 func newWriter(to io.Writer, created time.Time) *Writer {
-	w := &Writer{sum: sha256.New(), info: Info{CreatedAt: created}}
-	w.out = bufio.NewWriterSize(io.MultiWriter(to, w.sum), 1<<16)
+	w := &Writer{checksum: sha256.New(), info: Info{CreatedAt: created}}
+	w.out = bufio.NewWriterSize(io.MultiWriter(to, w.checksum), 1<<16)
 	_, _ = w.out.WriteString(magic + " " + created.UTC().Format(time.RFC3339) + "\n") // Flush returns any error
 	return w
 }
@@ -96,7 +96,7 @@ func newWriter(to io.Writer, created time.Time) *Writer {
 // Add checks that an encoded part follows the previous ones, writes it, and returns it decoded.
 func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 	part, err = wire.DecodeSnapshotPart(body)
-	if err == nil && w.done {
+	if err == nil && w.hasLastPart {
 		err = fmt.Errorf("%w: a part after the last", ErrDamaged)
 	}
 	if err == nil {
@@ -105,7 +105,7 @@ func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 	if err != nil {
 		return part, err
 	}
-	w.done = part.Last
+	w.hasLastPart = part.Last
 	frame := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
 	frame = append(frame, body...)
 	frame = binary.BigEndian.AppendUint32(frame, crc32.Checksum(body, castagnoli))
@@ -115,7 +115,7 @@ func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 
 // Finish writes the counts and the SHA-256 that end a valid backup, and flushes it.
 func (w *Writer) Finish() error {
-	if !w.done {
+	if !w.hasLastPart {
 		return fmt.Errorf("%w: the last part is missing", ErrDamaged)
 	}
 	end := binary.BigEndian.AppendUint32(nil, 0)
@@ -127,7 +127,7 @@ func (w *Writer) Finish() error {
 	if err := w.out.Flush(); err != nil {
 		return err
 	}
-	digest := w.sum.Sum(nil)
+	digest := w.checksum.Sum(nil)
 	w.info.Digest = hex.EncodeToString(digest)
 	if _, err := w.out.Write(digest); err != nil {
 		return err

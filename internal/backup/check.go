@@ -20,7 +20,7 @@ var ErrUnreadable = errors.New("this version cannot restore it; use the one that
 // earlier formats that convert knows. visit, which may be nil, gets the parts in today's format.
 //
 // A backup does not name its state machine. If all values begin with a version, they must be those of the key-value
-// machine. Otherwise, it sets Info.OtherMachine, and only checks the entries of the service.
+// machine. Otherwise, it sets Info.HasNonKVValues, and only checks the entries of the service.
 func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err error) {
 	var c checker
 	checkAndVisit := func(p *wire.SnapshotPart) error {
@@ -34,8 +34,8 @@ func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err
 	} else {
 		info, err = read(in, checkAndVisit)
 	}
-	info.OtherMachine = c.otherMachine
-	if err == nil && !c.otherMachine {
+	info.HasNonKVValues = c.hasNonKVValues
+	if err == nil && !c.hasNonKVValues {
 		err = c.valueErr
 	}
 	return info, err
@@ -43,8 +43,8 @@ func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err
 
 // checker checks the parts of a backup one by one, and remembers what it has found out about their values.
 type checker struct {
-	otherMachine bool
-	valueErr     error // about the first value that the key-value machine cannot decode
+	hasNonKVValues bool
+	valueErr       error // about the first value that the key-value machine cannot decode
 }
 
 func (c *checker) checkPart(p *wire.SnapshotPart) error {
@@ -58,7 +58,7 @@ func (c *checker) checkPart(p *wire.SnapshotPart) error {
 		}
 		if space := epaxos.Space(e.Key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
 			ours, err := kv.CheckValue(e.Value)
-			c.otherMachine = c.otherMachine || !ours
+			c.hasNonKVValues = c.hasNonKVValues || !ours
 			if err != nil && c.valueErr == nil {
 				c.valueErr = fmt.Errorf("%w: the value of key %.80q has an unknown encoding", ErrUnreadable, e.Key[1:])
 			}

@@ -63,7 +63,7 @@ func TestCheckRefusesWhatReplicasCannotUse(t *testing.T) {
 func TestCheckAcceptsOtherStateMachines(t *testing.T) {
 	info, err := Check(backupOf(t, 1, "\x00a", withExpiry, "\x00b", "some text"), nil)
 	require.NoError(t, err)
-	require.True(t, info.OtherMachine)
+	require.True(t, info.HasNonKVValues)
 }
 
 func TestPrepareOnlyCopiesStreamsAndLeavesNothing(t *testing.T) {
@@ -97,7 +97,7 @@ func TestConvertedTTLDoesNotRestOnOneClock(t *testing.T) {
 		"right clocks": {}, "a slow client": {clientError: -day}, "a slow machine with the backup": {saverError: -day},
 	} {
 		for keyValue, want := range map[bool]uint64{true: start, false: 0} {
-			converter := converter{keyValue: keyValue, created: start + ttl - left + c.saverError, starts: map[string]int64{}}
+			converter := converter{isKeyValueMachine: keyValue, createdUnixMillis: start + ttl - left + c.saverError, ttlStartMillis: map[string]int64{}}
 			value := binary.AppendUvarint(binary.AppendUvarint([]byte(withExpiry+"\x01"), ttl<<1), uint64(start+ttl+c.clientError))
 			converted := converter.convertOfB62f05fd(wire.SnapshotEntry{Key: []byte("\x00a"), Value: value})
 			require.Equal(t, keyValue, !bytes.Equal(value, converted.Value), name)
@@ -117,7 +117,7 @@ func FuzzConvertPart(f *testing.F) {
 	f.Add(true, []byte("\x93\x92"+cluster+"\x98"+members+"\x07\x91\x92\xc4\x02\x00a\xc4\x0b"+withExpiry+"\x01\x02\x03\xc3"))
 	f.Fuzz(func(t *testing.T, hasLineage bool, body []byte) {
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(body)+1<<20, func() {
-			c := converter{earlierFormat: earlierFormat{hasLineage}, keyValue: true, starts: map[string]int64{}}
+			c := converter{earlierFormat: earlierFormat{hasLineage}, isKeyValueMachine: true, ttlStartMillis: map[string]int64{}}
 			c.convertPart(body)
 		})
 	})

@@ -54,7 +54,12 @@ func convert(in *bufio.Reader, out io.Writer, keyValue bool, visit func(*wire.Sn
 	if err != nil || format == nil {
 		return Info{}, cmp.Or(err, errors.New("it has changed while we read it"))
 	}
-	c := converter{earlierFormat: *format, keyValue: keyValue, created: created.UnixMilli(), starts: map[string]int64{}}
+	c := converter{
+		earlierFormat:     *format,
+		isKeyValueMachine: keyValue,
+		createdUnixMillis: created.UnixMilli(),
+		ttlStartMillis:    map[string]int64{},
+	}
 	all, w := io.TeeReader(in, sum), newWriter(out, created)
 	for {
 		body, err := readPart(all)
@@ -75,23 +80,23 @@ func convert(in *bufio.Reader, out io.Writer, keyValue bool, visit func(*wire.Sn
 			return Info{}, err
 		}
 	}
-	if err := readEnd(in, all, sum, &c.counts); err != nil {
+	if err := readEnd(in, all, sum, &c.expectedCounts); err != nil {
 		return Info{}, err
 	}
 	err = w.Finish()
-	w.info.outdated = true
+	w.info.needsConversion = true
 	return w.info, err
 }
 
 type converter struct {
 	earlierFormat
-	keyValue bool
-	created  int64 // time of the backup, in Unix milliseconds
+	isKeyValueMachine bool
+	createdUnixMillis int64 // time of the backup, in Unix milliseconds
 
-	counts       Info             // what the end of the old file must say
-	floor        uint64           // above the versions of all keys that we have left out
-	starts       map[string]int64 // when TTLs have begun by the clocks of their clients, in Unix milliseconds
-	hasFirstUser bool
+	expectedCounts Info             // what the end of the old file must say
+	versionFloor   uint64           // above the versions of all keys that we have left out
+	ttlStartMillis map[string]int64 // when TTLs have begun by the clocks of their clients, in Unix milliseconds
+	hasFirstUser   bool
 }
 
 func (c *converter) convertPart(body []byte) (wire.SnapshotPart, error) {
@@ -106,20 +111,22 @@ func (c *converter) convertPart(body []byte) (wire.SnapshotPart, error) {
 		case len(e.Key) == 0:
 			return part, errors.New("an empty key")
 		case !c.hasLineage:
-			c.counts.KeyCount, c.counts.Bytes = c.counts.KeyCount+1, c.counts.Bytes+uint64(len(e.Key)+len(e.Value))
+			c.expectedCounts.KeyCount++
+			c.expectedCounts.Bytes += uint64(len(e.Key) + len(e.Value))
 			part.Entries = c.appendOfC6335161(part.Entries, e)
 			continue
 		case epaxos.Space(e.Key[0]) == epaxos.SpaceState:
-			c.counts.KeyCount, c.counts.Bytes = c.counts.KeyCount+1, c.counts.Bytes+uint64(len(e.Key)-1+len(e.Value))
+			c.expectedCounts.KeyCount++
+			c.expectedCounts.Bytes += uint64(len(e.Key) - 1 + len(e.Value))
 		}
 		part.Entries = append(c.appendFirstUser(part.Entries, string(e.Key)), c.convertOfB62f05fd(e))
 	}
 	switch {
 	case old.Last && c.hasLineage:
 		part.Entries = c.appendFirstUser(part.Entries, "\xff")
-	case old.Last && c.floor > 0:
+	case old.Last && c.versionFloor > 0:
 		part.Entries = append(part.Entries, wire.SnapshotEntry{
-			Key: []byte{byte(epaxos.SpaceTombstones)}, Value: binary.BigEndian.AppendUint64(nil, c.floor|deletedBit),
+			Key: []byte{byte(epaxos.SpaceTombstones)}, Value: binary.BigEndian.AppendUint64(nil, c.versionFloor|deletedBit),
 		})
 	}
 	return part, err
@@ -187,7 +194,7 @@ const (
 
 // versionOf returns the version of a value with its flags, or 0 if it is not of the key-value machine.
 func (c *converter) versionOf(value []byte) uint64 {
-	if ours, _ := kv.CheckValue(value); !ours || !c.keyValue {
+	if ours, _ := kv.CheckValue(value); !ours || !c.isKeyValueMachine {
 		return 0
 	}
 	return binary.BigEndian.Uint64(value)
@@ -199,7 +206,7 @@ func (c *converter) appendOfC6335161(entries []wire.SnapshotEntry, e wire.Snapsh
 		return entries
 	}
 	if version := c.versionOf(e.Value); version&(deletedBit|leasedBit) != 0 {
-		c.floor = max(c.floor, version&^(deletedBit|leasedBit)+1)
+		c.versionFloor = max(c.versionFloor, version&^(deletedBit|leasedBit)+1)
 		return entries
 	}
 	return append(entries, e)
@@ -226,7 +233,7 @@ func (c *converter) convertOfB62f05fd(e wire.SnapshotEntry) wire.SnapshotEntry {
 		var start int64
 		if ttl := int64(fields[1] >> 1); ttl > 0 {
 			start = max(int64(fields[2])-ttl, 0)
-			c.starts[string(key)] = start
+			c.ttlStartMillis[string(key)] = start
 		}
 		e.Value = slices.Concat(e.Value[:end], binary.AppendUvarint(nil, uint64(start)), e.Value[end:])
 	case space == epaxos.SpaceTimers:
@@ -236,8 +243,8 @@ func (c *converter) convertOfB62f05fd(e wire.SnapshotEntry) wire.SnapshotEntry {
 		}
 		left := t.StartUnixMillis
 		t.StartUnixMillis = 0 // without two clocks, the TTL begins again
-		if start, found := c.starts[string(key)]; found && c.created > 0 {
-			t.StartUnixMillis = uint64(max(start, c.created-int64(t.TTLMillis-left)))
+		if start, found := c.ttlStartMillis[string(key)]; found && c.createdUnixMillis > 0 {
+			t.StartUnixMillis = uint64(max(start, c.createdUnixMillis-int64(t.TTLMillis-left)))
 		}
 		e.Value = wire.AppendTimer(nil, &t)
 	}

@@ -45,12 +45,12 @@ func (p *Prepared) prepare(ctx context.Context, stream io.Reader, visit func(*wi
 			return p.replace(func(out io.Writer) error { return check(io.TeeReader(in, out)) })
 		}
 	}
-	if err := p.withInput(ctx, stream, use); err != nil || !p.outdated {
+	if err := p.withInput(ctx, stream, use); err != nil || !p.needsConversion {
 		return err
 	}
 	return p.withInput(ctx, nil, func(in io.Reader) error {
 		return p.replace(func(out io.Writer) (err error) {
-			p.Info, err = convert(bufio.NewReader(in), out, !p.OtherMachine, nil)
+			p.Info, err = convert(bufio.NewReader(in), out, !p.HasNonKVValues, nil)
 			return err
 		})
 	})

@@ -83,7 +83,7 @@ func Init(o Options) (Layout, error) {
 	if err != nil {
 		return Layout{}, errors.Join(fmt.Errorf("make a cluster in %s: %w", dir, err), os.RemoveAll(building))
 	}
-	return layout(dir, cluster), nil
+	return newLayout(dir, cluster), nil
 }
 
 func (o *Options) addresses() ([]string, error) {
@@ -175,7 +175,7 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 		c.Join = append(c.Join, m.Addr)
 		voters = append(voters, wire.Member{Replica: m.Replica, Incarnation: m.Incarnation, Addr: m.Addr, Name: m.Name})
 	}
-	auto := forming.Auto
+	auto := forming.AutoFaultTolerance
 	members := forming.FirstMembers(voters, *cmp.Or(o.F, &auto), *cmp.Or(o.E, &auto), wire.Format, cluster.LineageID)
 	if err := cmp.Or(members.Validate(), config.Write(filepath.Join(nodeDir, configFile), c)); err != nil {
 		return err
@@ -328,7 +328,7 @@ func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err e
 	return true, credential.WriteFiles(nodeDir)
 }
 
-func layout(dir string, cluster *identity.Cluster) Layout {
+func newLayout(dir string, cluster *identity.Cluster) Layout {
 	l := Layout{
 		Dir: dir, Cluster: cluster.Authority.Cluster,
 		AuthorityDir: filepath.Join(dir, authorityDir), ProfilePath: filepath.Join(dir, profileFile),

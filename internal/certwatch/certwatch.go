@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Interval is the time between two checks. Only tests change it.
-var Interval = 10 * time.Second
+// CheckInterval is the time between two checks. Only tests change it.
+var CheckInterval = 10 * time.Second
 
 // Check reads certificates again. It returns when the first of them expires, and what an operator should fix.
 type Check func() (expiry time.Time, warnings []string)
@@ -20,7 +20,7 @@ func Run(done <-chan struct{}, check Check, known []string, warn func(string)) {
 		select {
 		case <-done:
 			return
-		case <-time.After(Interval):
+		case <-time.After(CheckInterval):
 		}
 		_, warnings := check()
 		for _, warning := range warnings {

@@ -11,9 +11,10 @@ import (
 // ALPN distinguishes client connections from replica connections during the TLS handshake.
 const ALPN = "epaxos-client/1"
 
-// BusyRequests is the number of open requests from which both sides of a connection gather what is ready before they
-// write. A packet costs more than a small request. With fewer, there is little to gather, and the delay would show.
-const BusyRequests = 4
+// BusyConnRequestsMin is the number of open requests from which both sides of a connection gather what is ready before
+// they write. A packet costs more than a small request. With fewer, there is little to gather, and the delay would
+// show.
+const BusyConnRequestsMin = 4
 
 // These are the reasons for closing a connection. They are sent as QUIC application error codes, together with a
 // readable message. The numbers are part of the protocol and must never be changed. They start at 0x101 because the

@@ -32,9 +32,9 @@ type Dialer struct {
 	QUIC    *quic.Config
 	Timeout time.Duration // for the handshakes with one address; it does not include the lookup
 
-	Transport *quic.Transport                // if set, it is preferred to a new socket
-	Listen    func() (net.PacketConn, error) // opens a new socket; if it is nil, only Transport is used
-	Sockets   *sync.WaitGroup                // if set, it counts the new sockets, which end with their connections
+	Transport   *quic.Transport                // if set, it is preferred to a new socket
+	Listen      func() (net.PacketConn, error) // opens a new socket; if it is nil, only Transport is used
+	OpenSockets *sync.WaitGroup                // if set, it counts the new sockets, which end with their connections
 }
 
 // ListenUDP opens a socket on a free port of all addresses.
@@ -65,7 +65,7 @@ func (d *Dialer) Dial(ctx context.Context, addrs ...*net.UDPAddr) (*quic.Conn, e
 }
 
 func (d *Dialer) dialAddr(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, d.Timeout, ErrSilent)
+	ctx, cancel := context.WithTimeoutCause(ctx, d.Timeout, ErrNoResponse)
 	defer cancel()
 	switch {
 	case d.Transport == nil:
@@ -81,16 +81,16 @@ func (d *Dialer) dialAddr(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, e
 			}
 			return conn, err
 		},
-		func(ctx context.Context) (*quic.Conn, error) { return d.dialAroundTransport(ctx, addr) })
+		func(ctx context.Context) (*quic.Conn, error) { return d.dialNewPortThenShared(ctx, addr) })
 	if conn != nil {
 		return conn, nil
 	}
 	return nil, errs[0]
 }
 
-// dialAroundTransport connects from a new port. It then gives Transport another try, because the replica may just have
-// come up.
-func (d *Dialer) dialAroundTransport(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, error) {
+// dialNewPortThenShared connects from a new port. It then gives Transport another try, because the replica may just
+// have come up.
+func (d *Dialer) dialNewPortThenShared(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, error) {
 	spare, err := d.dialFromNewPort(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -120,10 +120,10 @@ func (d *Dialer) dialFromNewPort(ctx context.Context, addr *net.UDPAddr) (*quic.
 		closeSocket()
 		return nil, err
 	}
-	if d.Sockets == nil {
+	if d.OpenSockets == nil {
 		context.AfterFunc(conn.Context(), closeSocket)
 	} else {
-		d.Sockets.Go(func() {
+		d.OpenSockets.Go(func() {
 			<-conn.Context().Done()
 			closeSocket()
 		})

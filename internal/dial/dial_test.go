@@ -50,7 +50,7 @@ func newDialer(t *testing.T, allows func(sourcePort int) bool) *dial.Dialer {
 	}
 	var lastPort atomic.Int32
 	lastPort.Store(ownPort - 1)
-	d := &dial.Dialer{TLS: user.ClientConfig(), Timeout: 5 * time.Second, Sockets: new(sync.WaitGroup)}
+	d := &dial.Dialer{TLS: user.ClientConfig(), Timeout: 5 * time.Second, OpenSockets: new(sync.WaitGroup)}
 	d.Listen = func() (net.PacketConn, error) {
 		return listen(&net.UDPAddr{IP: net.IPv4(192, 0, 2, 2), Port: int(lastPort.Add(1))}), nil
 	}
@@ -60,7 +60,7 @@ func newDialer(t *testing.T, allows func(sourcePort int) bool) *dial.Dialer {
 	_, err = replica.Listen(cluster.Replicas[0].ServerConfig(nil), nil)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		d.Sockets.Wait() // the bubble reports a deadlock if a socket outlives its connection
+		d.OpenSockets.Wait() // the bubble reports a deadlock if a socket outlives its connection
 		d.Transport.Close()
 		replica.Close()
 		network.Close()

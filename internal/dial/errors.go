@@ -15,8 +15,8 @@ import (
 
 // The causes for which a connection fails.
 var (
-	ErrSilent = errors.New("no response")
-	ErrBusy   = errors.New("the replica has too many handshakes in progress, or is stopping")
+	ErrNoResponse = errors.New("no response")
+	ErrBusy       = errors.New("the replica has too many handshakes in progress, or is stopping")
 	// ErrUntrusted means that one end has rejected the certificate of the other, and ErrClock that it has only done so
 	// because of the time on its clock.
 	ErrUntrusted = errors.New("a certificate was rejected")
@@ -40,8 +40,8 @@ func InPlainWords(err error) error {
 	return err
 }
 
-// because returns an error that matches both cause and err, but whose text only has cause and detail.
-func because(cause error, detail string, err error) error {
+// errorWithCause returns an error that matches both cause and err, but whose text only has cause and detail.
+func errorWithCause(cause error, detail string, err error) error {
 	return plainError{cause.Error() + detail, errors.Join(cause, err)}
 }
 
@@ -54,11 +54,11 @@ func Explain(err error) error {
 	const expired = 0x100 + quic.TransportErrorCode(identity.AlertExpired)
 	switch {
 	case idle || slow || errors.Is(err, context.DeadlineExceeded):
-		return ErrSilent
+		return ErrNoResponse
 	case !ok:
 		return InPlainWords(err)
 	case failed.Remote && (failed.ErrorCode == quic.ConnectionRefused || clientproto.IsHandshakeAborted(failed.ErrorCode)):
-		return because(ErrBusy, "", err)
+		return errorWithCause(ErrBusy, "", err)
 	case failed.ErrorCode == quic.InternalError && !failed.Remote: // for example, a firewall here refuses to send
 		return plainError{localReason(failed), err}
 	case !failed.ErrorCode.IsCryptoError() || clientproto.IsHandshakeAborted(failed.ErrorCode):
@@ -67,11 +67,11 @@ func Explain(err error) error {
 		return fmt.Errorf("%w: by the clock of the replica, our certificate has expired or is not valid yet: correct "+
 			"that clock, or renew the certificate", ErrClock)
 	case failed.ErrorCode == expired:
-		return because(ErrClock, ": "+localReason(failed), err)
+		return errorWithCause(ErrClock, ": "+localReason(failed), err)
 	case failed.Remote:
-		return because(ErrUntrusted, ": the replica rejected this client's certificate; its log has the reason", err)
+		return errorWithCause(ErrUntrusted, ": the replica rejected this client's certificate; its log has the reason", err)
 	default:
-		return because(ErrUntrusted, ": the replica is not trusted here; correct the authority (ca) or the address: "+
+		return errorWithCause(ErrUntrusted, ": the replica is not trusted here; correct the authority (ca) or the address: "+
 			localReason(failed), err)
 	}
 }

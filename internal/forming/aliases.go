@@ -15,21 +15,22 @@ import (
 // An entry of a join list may lead to several replicas: a name with an address for each, or a load balancer.
 
 const (
-	// shortListMax is the longest join list that gets further checks, because its cluster would tolerate no failure.
-	shortListMax = 2
+	// shortJoinListMax is the longest join list that gets further checks, because its cluster would tolerate no failure.
+	shortJoinListMax = 2
 	// balancerProbeCount is how often a short list is asked again, to notice a load balancer. Each RPC has a new port.
 	balancerProbeCount = 8
 )
 
-// checkOneReplicaEach returns an error if an entry of the join list leads to several replicas, of which only one would
-// become a member (rule J2). If it cannot tell yet, it returns the addresses to wait for, and adds their errors to r.
-func (c RPCSender) checkOneReplicaEach(ctx context.Context, r *Results) (unsure []string, err error) {
-	listed := r.Survey.listed()
+// checkOneReplicaPerEntry returns an error if an entry of the join list leads to several replicas, of which only one
+// would become a member (rule J2). If it cannot tell yet, it returns the addresses to wait for, and adds their errors
+// to r.
+func (c RPCSender) checkOneReplicaPerEntry(ctx context.Context, r *Results) (unsure []string, err error) {
+	listed := r.Survey.joinAddrs()
 	silent, errs := make([]map[string]error, len(listed)), make([]error, len(listed))
 	var checks sync.WaitGroup
 	for i, entry := range listed {
 		checks.Go(func() {
-			silent[i], errs[i] = c.checkOneReplica(ctx, entry, r.Survey[entry], len(listed) <= shortListMax)
+			silent[i], errs[i] = c.checkOneReplica(ctx, entry, r.Survey[entry], len(listed) <= shortJoinListMax)
 		})
 	}
 	checks.Wait()
@@ -40,7 +41,7 @@ func (c RPCSender) checkOneReplicaEach(ctx context.Context, r *Results) (unsure 
 	return unsure, cmp.Or(errs...)
 }
 
-// checkOneReplica is checkOneReplicaEach for one entry, at which want has responded.
+// checkOneReplica is checkOneReplicaPerEntry for one entry, at which want has responded.
 func (c RPCSender) checkOneReplica(
 	ctx context.Context, entry string, want *Description, isShort bool,
 ) (unsure map[string]error, err error) {

@@ -21,8 +21,9 @@ type Candidate struct {
 	Addr        string `json:"addr,omitempty"` // if it is empty, the member uses the address that the RPC comes from
 	AutoReplace bool   `json:"auto_replace,omitempty"`
 	FormatMax   uint32 `json:"format_max"`
-	// RPCTime is how long its last RPCs have taken, including their lookups. It determines when the next ones follow.
-	RPCTime time.Duration `json:"call_time,omitempty"`
+	// LastRPCDuration is how long its last RPCs have taken, including their lookups. It determines when the next ones
+	// follow.
+	LastRPCDuration time.Duration `json:"call_time,omitempty"`
 
 	// The member takes these fields from the certificate.
 	Name     string `json:"-"`
@@ -31,7 +32,7 @@ type Candidate struct {
 
 // ApprovalCommand returns the command that approves a candidate.
 func ApprovalCommand(m *wire.Members, name string) string {
-	if len(named(m, name)) > 0 {
+	if len(membersNamed(m, name)) > 0 {
 		return "epaxos member replace " + name
 	}
 	return "epaxos member add " + name
@@ -47,7 +48,7 @@ func (c RPCSender) Announce(ctx context.Context, join []string, self Candidate) 
 			first = each
 		}
 	}
-	self.RPCTime = time.Since(began)
+	self.LastRPCDuration = time.Since(began)
 	if err := first.Survey.CheckSameLineage(); err != nil {
 		return nil, err.Error()
 	}
@@ -79,7 +80,7 @@ func (c RPCSender) Announce(ctx context.Context, join []string, self Candidate) 
 	}
 	second := c.SendToAll(ctx, targets, &Request{Kind: KindAnnounce, Candidate: &self})
 	reason = fmt.Sprintf("it needs approval: run %q", ApprovalCommand(members, self.Name))
-	if len(named(members, self.Name)) > 0 {
+	if len(membersNamed(members, self.Name)) > 0 {
 		reason = "its directory is empty, but the cluster has a member of this name. If the disk is only not mounted, " +
 			"mount it and restart. Otherwise, " + reason
 		if self.AutoReplace {
@@ -105,7 +106,7 @@ func (r *Results) noMemberReason() string {
 
 // TTL returns how long a member must remember the candidate: longer than its round of two RPCs and a pause.
 func (c *Candidate) TTL(pause time.Duration) time.Duration {
-	return 2*min(max(c.RPCTime, transport.RPCDialTimeout), dial.LookupTimeout) + 4*pause
+	return 2*min(max(c.LastRPCDuration, transport.RPCDialTimeout), dial.LookupTimeout) + 4*pause
 }
 
 func (d *Description) isRestoring() bool { return d.Prepared != nil && d.Prepared.Backup != "" }

@@ -53,7 +53,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 		}
 		asked := addrs
 		if len(results.Survey) > 0 {
-			addrs = sortedSet(results.Survey.addrs(), results.Survey.listed())
+			addrs = sortedSet(results.Survey.addrs(), results.Survey.joinAddrs())
 		}
 		if next.kind == KindDescribe && ctx.Err() == nil && len(sortedSet(asked, addrs)) > len(sortedSet(asked)) {
 			continue // we have only just learned some of the addresses
@@ -109,7 +109,7 @@ func (c *Command) decide(ctx context.Context, r *Results, asked []string) (step,
 	if err != nil || next.kind != KindPrepare {
 		return next, err
 	}
-	if unsure, err := c.Sender.checkOneReplicaEach(ctx, r); err != nil || len(unsure) > 0 {
+	if unsure, err := c.Sender.checkOneReplicaPerEntry(ctx, r); err != nil || len(unsure) > 0 {
 		return step{kind: KindDescribe, addrs: unsure}, err
 	}
 	return next, nil

@@ -37,7 +37,7 @@ func newFakeReplicas(t *testing.T, join ...string) *fakeReplicas {
 	require.NoError(t, err)
 	f := &fakeReplicas{join: join, reach: func(ip string) (n int, _ error) {
 		if _, err := fmt.Sscanf(ip, "192.0.2.%d", &n); err != nil || n > 3 {
-			return 0, dial.ErrSilent
+			return 0, dial.ErrNoResponse
 		}
 		return n, nil
 	}}
@@ -86,7 +86,7 @@ func (f *fakeReplicas) form(t *testing.T) (Survey, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	c := Command{
-		Goal:      Goal{F: Auto, E: Auto, Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID { return after + 1 }},
+		Goal:      Goal{F: AutoFaultTolerance, E: AutoFaultTolerance, Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID { return after + 1 }},
 		Endpoints: f.join, Sender: f.send, Progress: func(string) {},
 	}
 	s, _, err := c.Form(ctx)

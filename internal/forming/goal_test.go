@@ -73,7 +73,7 @@ func (m *model) wipe(r *machine) {
 }
 
 func (m *model) goal(backup string) *Goal {
-	return &Goal{F: Auto, E: Auto, Backup: backup, Admin: "admin", Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID {
+	return &Goal{F: AutoFaultTolerance, E: AutoFaultTolerance, Backup: backup, Admin: "admin", Now: time.Now, NewLineage: func(_ time.Time, after epaxos.LineageID) epaxos.LineageID {
 		return after + 1 + epaxos.LineageID(m.rand.IntN(2)) // commands often choose the same one
 	}}
 }

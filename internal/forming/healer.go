@@ -11,22 +11,22 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These factors are multiples of Healer.Suspect (rule J7).
+// These factors are multiples of Healer.SuspectAfter (rule J7).
 const (
-	// silenceFactor is how long a member must be silent before it is replaced.
-	silenceFactor = 5
-	// autoSilenceFactor applies without approval, unless the candidate has taken over the address of the member. Only time
-	// can tell a partition or a restart from a lost machine.
-	autoSilenceFactor = 300
+	// replaceAfterFactor is how long a member must be silent before it is replaced.
+	replaceAfterFactor = 5
+	// autoReplaceAfterFactor applies without approval, unless the candidate has taken over the address of the member. Only
+	// time can tell a partition or a restart from a lost machine.
+	autoReplaceAfterFactor = 300
 )
 
 // Healer decides about candidates and replacements, as one member sees them at one moment.
 type Healer struct {
-	Members     wire.Members
-	Silence     map[epaxos.ReplicaID]time.Duration // as in Description; this member has 0
-	Candidates  []Candidate
-	Suspect     time.Duration // a member that is silent for this long counts as down
-	AutoReplace bool
+	Members      wire.Members
+	SilentFor    map[epaxos.ReplicaID]time.Duration // as in Description; this member has 0
+	Candidates   []Candidate
+	SuspectAfter time.Duration // a member that is silent for this long counts as down
+	AutoReplace  bool
 }
 
 // ErrTooEarly means that a member has not been silent for long enough yet.
@@ -41,7 +41,7 @@ func (h *Healer) Check(c *Candidate) error {
 		}
 	}
 	up := slices.DeleteFunc(slices.Clone(h.Members.Voters), func(v wire.Member) bool {
-		return h.Silence[v.Replica] >= h.Suspect
+		return h.SilentFor[v.Replica] >= h.SuspectAfter
 	})
 	if need := len(h.Members.Voters) - h.Members.F; len(up) < need {
 		return fmt.Errorf("the cluster cannot change its members, because it needs %d voters and has %d. Start the others, "+
@@ -52,16 +52,16 @@ func (h *Healer) Check(c *Candidate) error {
 			c.FormatMax)
 	}
 	for _, m := range h.Members.All() {
-		switch silence := h.Silence[m.Replica]; {
+		switch silence := h.SilentFor[m.Replica]; {
 		case m.Name != c.Name && m.Addr == c.Addr:
 			return fmt.Errorf("%s waits at %s, which is the address of the member %s: give it the certificate of %s, or "+
 				"remove that member", c.Name, c.Addr, m.Name, m.Name)
 		case m.Name != c.Name:
-		case silence < h.Suspect && m.Addr != c.Addr:
+		case silence < h.SuspectAfter && m.Addr != c.Addr:
 			return fmt.Errorf("the member %s works at %s, so the process at %s cannot have its name: stop one of them, or "+
 				"give the new one a certificate with another name", m.Name, m.Addr, c.Addr)
-		case silence < silenceFactor*h.Suspect:
-			return fmt.Errorf("the member %s must be silent for %v first, because %w", m.Name, silenceFactor*h.Suspect,
+		case silence < replaceAfterFactor*h.SuspectAfter:
+			return fmt.Errorf("the member %s must be silent for %v first, because %w", m.Name, replaceAfterFactor*h.SuspectAfter,
 				ErrTooEarly)
 		}
 	}
@@ -81,7 +81,7 @@ func (h *Healer) voterIndex(name string) int {
 
 // mayApprove reports whether a candidate can replace a member without a command, as far as this member knows.
 func (h *Healer) mayApprove(c Candidate) bool {
-	return h.AutoReplace && c.AutoReplace && len(named(&h.Members, c.Name)) > 0 && h.Check(&c) == nil
+	return h.AutoReplace && c.AutoReplace && len(membersNamed(&h.Members, c.Name)) > 0 && h.Check(&c) == nil
 }
 
 // Change is a membership change with its reason.
@@ -100,28 +100,30 @@ func (h *Healer) Next(s Survey) *Change {
 		}
 		switch old := h.Members.Voters[i]; {
 		case s.isReady(old):
-			return &Change{h.without(learner), "the member " + old.Name + " works again, so it is not replaced"}
+			return &Change{h.membersWithout(learner), "the member " + old.Name + " works again, so it is not replaced"}
 		case s.isPublishedAt(old.Addr, learner):
-			return &Change{h.moved(learner, old.Addr), "the new " + old.Name + " responds at the address of the old member"}
-		case s.isReady(learner) && h.isSilent(s, old, silenceFactor):
-			return &Change{h.replaced(old, learner), "the new " + old.Name + " has caught up, and replaces the silent member"}
+			reason := "the new " + old.Name + " responds at the address of the old member"
+			return &Change{h.membersAfterMove(learner, old.Addr), reason}
+		case s.isReady(learner) && h.isSilent(s, old, replaceAfterFactor):
+			reason := "the new " + old.Name + " has caught up, and replaces the silent member"
+			return &Change{h.membersAfterReplace(old, learner), reason}
 		}
 	}
 	for _, c := range h.Candidates {
-		if h.mayApprove(c) && !slices.ContainsFunc(named(&h.Members, c.Name), func(m wire.Member) bool {
+		if h.mayApprove(c) && !slices.ContainsFunc(membersNamed(&h.Members, c.Name), func(m wire.Member) bool {
 			if d := s[m.Addr]; d != nil && d.Incarnation == c.Incarnation {
-				return !h.isSilent(s, m, silenceFactor)
+				return !h.isSilent(s, m, replaceAfterFactor)
 			}
-			return !h.isSilent(s, m, autoSilenceFactor)
+			return !h.isSilent(s, m, autoReplaceAfterFactor)
 		}) {
-			return &Change{h.admitted(&c), "the empty replica " + c.Name + " joins, to replace the silent member"}
+			return &Change{h.membersWithLearner(&c), "the empty replica " + c.Name + " joins, to replace the silent member"}
 		}
 	}
 	return nil
 }
 
-// describing returns the description of a member, or nil if it has not responded at its address.
-func (s Survey) describing(m wire.Member) *Description {
+// descriptionOf returns the description of a member, or nil if it has not responded at its address.
+func (s Survey) descriptionOf(m wire.Member) *Description {
 	if d := s[m.Addr]; d != nil && d.Incarnation == m.Incarnation {
 		return d
 	}
@@ -137,27 +139,27 @@ func (s Survey) isPublishedAt(addr string, m wire.Member) bool {
 }
 
 func (s Survey) isReady(m wire.Member) bool {
-	d := s.describing(m)
+	d := s.descriptionOf(m)
 	return d != nil && d.Ready
 }
 
 // isSilent reports whether a member does not respond, a quorum of voters does, and none of them has heard from it for a
-// multiple of Suspect.
+// multiple of SuspectAfter.
 func (h *Healer) isSilent(s Survey, m wire.Member, factor time.Duration) bool {
 	witnesses := 0
 	for _, v := range h.Members.Voters {
-		if d := s.describing(v); d != nil {
-			if d.Silence[m.Replica] < factor*h.Suspect {
+		if d := s.descriptionOf(v); d != nil {
+			if d.SilentFor[m.Replica] < factor*h.SuspectAfter {
 				return false
 			}
 			witnesses++
 		}
 	}
-	return s.describing(m) == nil && witnesses >= len(h.Members.Voters)-h.Members.F
+	return s.descriptionOf(m) == nil && witnesses >= len(h.Members.Voters)-h.Members.F
 }
 
-// without returns the next epoch without a member.
-func (h *Healer) without(m wire.Member) wire.Members {
+// membersWithout returns the next epoch without a member.
+func (h *Healer) membersWithout(m wire.Member) wire.Members {
 	next := h.Members.Clone()
 	next.Epoch++
 	is := func(other wire.Member) bool { return other == m }
@@ -165,16 +167,16 @@ func (h *Healer) without(m wire.Member) wire.Members {
 	return next
 }
 
-// moved returns the next epoch, in which a learner has another address.
-func (h *Healer) moved(learner wire.Member, addr string) wire.Members {
+// membersAfterMove returns the next epoch, in which a learner has another address.
+func (h *Healer) membersAfterMove(learner wire.Member, addr string) wire.Members {
 	next := h.Members.Clone()
 	next.Epoch++
 	next.Learners[slices.Index(next.Learners, learner)].Addr = addr
 	return next
 }
 
-// admitted returns the next epoch, in which a candidate is the only learner of its name.
-func (h *Healer) admitted(c *Candidate) wire.Members {
+// membersWithLearner returns the next epoch, in which a candidate is the only learner of its name.
+func (h *Healer) membersWithLearner(c *Candidate) wire.Members {
 	next := h.Members.Clone()
 	next.Learners = append(slices.DeleteFunc(next.Learners, func(l wire.Member) bool { return l.Name == c.Name }),
 		wire.Member{Replica: next.NextReplica, Incarnation: c.Incarnation, Name: c.Name, Addr: c.Addr})
@@ -183,9 +185,9 @@ func (h *Healer) admitted(c *Candidate) wire.Members {
 	return next
 }
 
-// replaced returns the next epoch, in which a learner has the vote and the local reads of an old voter.
-func (h *Healer) replaced(old, learner wire.Member) wire.Members {
-	next := h.without(learner)
+// membersAfterReplace returns the next epoch, in which a learner has the vote and the local reads of an old voter.
+func (h *Healer) membersAfterReplace(old, learner wire.Member) wire.Members {
+	next := h.membersWithout(learner)
 	next.Voters[slices.Index(next.Voters, old)] = learner
 	slices.SortFunc(next.Voters, func(a, b wire.Member) int { return cmp.Compare(a.Replica, b.Replica) })
 	for _, l := range next.LocalReads {

@@ -24,22 +24,22 @@ func newHealer(silence time.Duration, addr string) (*Healer, Survey) {
 		{Replica: 3, Incarnation: 13, Name: "c", Addr: "c:1"},
 	}
 	h := &Healer{
-		Members: FirstMembers(voters, Auto, Auto, 1, 7).Members, Suspect: time.Second, AutoReplace: true,
-		Silence:    map[epaxos.ReplicaID]time.Duration{3: silence},
+		Members: FirstMembers(voters, AutoFaultTolerance, AutoFaultTolerance, 1, 7).Members, SuspectAfter: time.Second, AutoReplace: true,
+		SilentFor:  map[epaxos.ReplicaID]time.Duration{3: silence},
 		Candidates: []Candidate{{Name: "c", Incarnation: 14, Addr: addr, AutoReplace: true, FormatMax: 1}},
 	}
 	return h, Survey{
-		"a:1": {Incarnation: 11, Ready: true, Silence: h.Silence},
-		"b:1": {Incarnation: 12, Ready: true, Silence: h.Silence},
+		"a:1": {Incarnation: 11, Ready: true, SilentFor: h.SilentFor},
+		"b:1": {Incarnation: 12, Ready: true, SilentFor: h.SilentFor},
 		addr:  {Incarnation: 14},
 	}
 }
 
 func TestCandidateIsRefused(t *testing.T) {
 	for want, arrange := range map[string]func(*Healer){
-		"the member c works at c:1":    func(h *Healer) { h.Silence[3] = 0 },
-		"must be silent for 5s":        func(h *Healer) { h.Silence[3] = 2 * time.Second },
-		"needs 2 voters and has 1":     func(h *Healer) { h.Silence[2] = time.Minute },
+		"the member c works at c:1":    func(h *Healer) { h.SilentFor[3] = 0 },
+		"must be silent for 5s":        func(h *Healer) { h.SilentFor[3] = 2 * time.Second },
+		"needs 2 voters and has 1":     func(h *Healer) { h.SilentFor[2] = time.Minute },
 		"upgrade it":                   func(h *Healer) { h.Members.Format++ },
 		"the address of the member b":  func(h *Healer) { h.Candidates[0].Addr = "b:1" },
 		"two processes wait under the": func(h *Healer) { h.Candidates = append(h.Candidates, Candidate{Name: "c"}) },
@@ -67,10 +67,10 @@ func TestAutoReplaceNeedsEvidence(t *testing.T) {
 		{"the voter does not allow it", time.Hour, "c:1", func(h *Healer, _ Survey) { h.AutoReplace = false }, false},
 		{"the candidate does not", time.Hour, "c:1", func(h *Healer, _ Survey) { h.Candidates[0].AutoReplace = false }, false},
 		{"it has a new name", time.Hour, "d:1", func(h *Healer, _ Survey) { h.Candidates[0].Name = "d" }, false},
-		{"another voter hears the member", time.Hour, "d:1", func(_ *Healer, s Survey) { s["b:1"].Silence = nil }, false},
+		{"another voter hears the member", time.Hour, "d:1", func(_ *Healer, s Survey) { s["b:1"].SilentFor = nil }, false},
 		{"no quorum confirms the silence", time.Hour, "d:1", func(_ *Healer, s Survey) { delete(s, "b:1") }, false},
 		{"the member responds", time.Hour, "d:1", func(_ *Healer, s Survey) {
-			s["c:1"] = &Description{Incarnation: 13, Silence: s["a:1"].Silence}
+			s["c:1"] = &Description{Incarnation: 13, SilentFor: s["a:1"].SilentFor}
 		}, false},
 	} {
 		h, s := newHealer(c.silence, c.addr)
@@ -96,7 +96,7 @@ func TestLearnerReplacesVoterWhenItHasCaughtUp(t *testing.T) {
 	require.Nil(t, h.Next(s))
 
 	h.Candidates = []Candidate{{Name: "c", Incarnation: 15, Addr: "c:1", AutoReplace: true, FormatMax: 1}} // emptied again
-	h.Silence[4], s["c:1"] = time.Minute, &Description{Incarnation: 15}
+	h.SilentFor[4], s["c:1"] = time.Minute, &Description{Incarnation: 15}
 	apply(t, h, s)
 	require.Equal(t, []wire.Member{{Replica: 5, Incarnation: 15, Name: "c", Addr: "c:1"}}, h.Members.Learners)
 
@@ -176,7 +176,7 @@ func TestOnlyWhoeverMayFormSendsLongRequests(t *testing.T) {
 	require.ErrorContains(t, err, "the limit for this caller")
 
 	longest, err := json.Marshal(&Request{Kind: KindAnnounce, Candidate: &Candidate{
-		Name: strings.Repeat("n", 256), Addr: strings.Repeat("a", wire.EndpointMax), Incarnation: math.MaxUint64,
+		Name: strings.Repeat("n", 256), Addr: strings.Repeat("a", wire.EndpointBytesMax), Incarnation: math.MaxUint64,
 	}})
 	require.NoError(t, err)
 	_, _, err = ReadRequest(strings.NewReader(string(longest)+"\n"), false)

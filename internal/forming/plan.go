@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Auto, as the value of f or e, means the largest possible value.
-const Auto = -1
+// AutoFaultTolerance, as the value of f or e, means the largest possible value.
+const AutoFaultTolerance = -1
 
 // Plan describes the beginning of a lineage.
 type Plan struct {
@@ -44,13 +44,14 @@ func (p *Plan) lineage() epaxos.LineageID {
 // Members is a membership whose JSON form contains the encoding of package wire.
 type Members struct{ wire.Members }
 
-// FirstMembers returns the first epoch of a lineage. The voters must be sorted by ID. f and e may be Auto.
+// FirstMembers returns the first epoch of a lineage. The voters must be sorted by ID. f and e may be
+// AutoFaultTolerance.
 func FirstMembers(voters []wire.Member, f, e int, format uint32, lineage epaxos.LineageID) Members {
 	m := wire.Members{Epoch: 1, F: f, E: e, Format: format, Voters: voters, LineageID: lineage}
-	if f == Auto {
+	if f == AutoFaultTolerance {
 		m.F = (len(voters) - 1) / 2
 	}
-	if e == Auto {
+	if e == AutoFaultTolerance {
 		m.E = epaxos.LargestE(len(voters), m.F)
 	}
 	for _, v := range voters {
@@ -89,7 +90,7 @@ func findIncarnation(m *wire.Members, incarnation uint64) (wire.Member, bool) {
 	return wire.Member{}, false
 }
 
-// named returns the members with a name, the voter first. There are two while a learner replaces a voter.
-func named(m *wire.Members, name string) []wire.Member {
+// membersNamed returns the members with a name, the voter first. There are two while a learner replaces a voter.
+func membersNamed(m *wire.Members, name string) []wire.Member {
 	return slices.DeleteFunc(m.All(), func(member wire.Member) bool { return member.Name != name })
 }

@@ -92,7 +92,9 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 		if len(contacts) == 0 {
 			return r, nil // nobody could send it the state
 		}
-		plan = &Plan{Members: FirstMembers(contacts, Auto, Auto, d.Members.Format, d.Members.LineageID)}
+		plan = &Plan{
+			Members: FirstMembers(contacts, AutoFaultTolerance, AutoFaultTolerance, d.Members.Format, d.Members.LineageID),
+		}
 		plan.Members.Revocations = d.Members.Revocations
 	}
 	return Record{Replica: self.Replica, Name: self.Name, Plan: plan}, nil

@@ -49,7 +49,7 @@ func (w *countingWriter) Finish() error { return nil }
 
 func TestRestoreIsRepeatedUntilItIsComplete(t *testing.T) {
 	path := t.TempDir()
-	members := FirstMembers([]wire.Member{{Replica: 1, Incarnation: 7, Name: "a", Addr: "a:1"}}, Auto, Auto, 1, 5)
+	members := FirstMembers([]wire.Member{{Replica: 1, Incarnation: 7, Name: "a", Addr: "a:1"}}, AutoFaultTolerance, AutoFaultTolerance, 1, 5)
 	content, digest := newBackup(t, members)
 	require.NoError(t, diskstore.Create(diskstore.Options{Dir: path, Identity: diskstore.Identity{Incarnation: 7}}))
 

@@ -73,8 +73,8 @@ type Description struct {
 	Ready bool `json:"ready,omitempty"`
 	// Commands is the number of commands that it has executed in the epoch of Members. Older programs report none.
 	Commands uint64 `json:"commands,omitempty"`
-	// Silence contains, for each member, how long the replica has been running without hearing from it.
-	Silence map[epaxos.ReplicaID]time.Duration `json:"silence,omitempty"`
+	// SilentFor contains, for each member, how long the replica has been running without hearing from it.
+	SilentFor map[epaxos.ReplicaID]time.Duration `json:"silence,omitempty"`
 }
 
 // SetRecord sets the fields that follow from the record of the replica.
@@ -147,10 +147,10 @@ func NewRPCSender(config *tls.Config) RPCSender {
 // responseTimeout is how long a replica has to respond to a request without a backup, once it is connected.
 const responseTimeout = 3 * time.Second
 
-// onRead is an empty reader that calls a function.
-type onRead func()
+// callbackReader is an empty reader that calls a function.
+type callbackReader func()
 
-func (f onRead) Read([]byte) (int, error) {
+func (f callbackReader) Read([]byte) (int, error) {
 	f()
 	return 0, io.EOF
 }
@@ -160,7 +160,7 @@ func (c RPCSender) send(ctx context.Context, addr string, r *Request, backup io.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if backup == nil { // the time begins when the request is sent, because the lookup alone may take longer
-		backup = onRead(func() { time.AfterFunc(responseTimeout, cancel) })
+		backup = callbackReader(func() { time.AfterFunc(responseTimeout, cancel) })
 	}
 	line, _ := json.Marshal(r) // all fields can be encoded
 	request := io.MultiReader(bytes.NewReader(append(line, '\n')), backup)

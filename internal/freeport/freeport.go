@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	firstPort = 10_000
-	blockSize = 50
-	blocks    = 400
+	firstPort  = 10_000
+	blockSize  = 50
+	blockCount = 400
 )
 
 var (
-	mu        sync.Mutex
-	reserved  []net.Listener // the garbage collector would close them
-	next, end int            // the unused ports of the latest block
+	mu                sync.Mutex
+	blockListeners    []net.Listener // the garbage collector would close them
+	nextPort, endPort int            // the unused ports of the latest block
 )
 
 // Addr returns an address that is free for UDP and for TCP. A replica needs both.
@@ -37,16 +37,16 @@ func Range(n int) (int, error) {
 	mu.Lock()
 	defer mu.Unlock()
 	for range 1000 {
-		if next+n > end {
+		if nextPort+n > endPort {
 			reserveBlock()
 			continue
 		}
-		port, free := next, true
-		for next += n; port < next; port++ {
+		port, free := nextPort, true
+		for nextPort += n; port < nextPort; port++ {
 			free = free && isFree(port)
 		}
 		if free {
-			return next - n, nil
+			return nextPort - n, nil
 		}
 	}
 	return 0, errors.New("find a free port: all that we tried are in use")
@@ -54,11 +54,11 @@ func Range(n int) (int, error) {
 
 // reserveBlock tries a random block. It does nothing if that one is taken.
 func reserveBlock() {
-	port := firstPort + blockSize*rand.IntN(blocks)
+	port := firstPort + blockSize*rand.IntN(blockCount)
 	if listener, err := net.Listen("tcp", addr(port)); err == nil {
-		reserved = append(reserved, listener)
-		next = port + 1
-		end = port + blockSize
+		blockListeners = append(blockListeners, listener)
+		nextPort = port + 1
+		endPort = port + blockSize
 	}
 }
 

@@ -28,9 +28,9 @@ type Config struct {
 	Status func(user string) []byte
 	// IsAdmin reports whether a user may use the reserve for administrators. It must not block. Nil means nobody.
 	IsAdmin func(user string) bool
-	// Congested reports whether requests are waiting because this replica is busy, and not only for replies of other
+	// IsCongested reports whether requests are waiting because this replica is busy, and not only for replies of other
 	// replicas. Nil means never.
-	Congested func() bool
+	IsCongested func() bool
 	// AgreedTime returns the time by the clocks of a majority of the voters, for hellos and responses. Nil means unknown.
 	AgreedTime func() (now time.Time, ok bool)
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
@@ -49,7 +49,7 @@ type Config struct {
 	// replaced by an error, on which the client repeats its request.
 	UnsentBytesMax int
 
-	OpenPerConnMax int // requests and watches of one connection without a response; default 8192
+	RequestsPerConnMax int // requests and watches of one connection without a response; default 8192
 	// OutboxBytesMax limits the responses that one client has not read. Above a quarter of it, its requests are refused.
 	// Above all of it, the client is disconnected. The default is UnsentBytesMax, but at most 64 MiB.
 	OutboxBytesMax int
@@ -65,7 +65,7 @@ func (c Config) withDefaults() Config {
 	c.WatchesMax = cmp.Or(c.WatchesMax, 1<<14)
 	c.RequestBytesMax = cmp.Or(c.RequestBytesMax, 128<<20)
 	c.UnsentBytesMax = cmp.Or(c.UnsentBytesMax, 128<<20)
-	c.OpenPerConnMax = cmp.Or(c.OpenPerConnMax, 1<<13)
+	c.RequestsPerConnMax = cmp.Or(c.RequestsPerConnMax, 1<<13)
 	c.OutboxBytesMax = cmp.Or(c.OutboxBytesMax, min(64<<20, c.UnsentBytesMax))
 	c.HelloTimeout = cmp.Or(c.HelloTimeout, 5*time.Second)
 	c.WriteTimeout = cmp.Or(c.WriteTimeout, 30*time.Second)
@@ -76,8 +76,8 @@ func (c Config) withDefaults() Config {
 	if c.AgreedTime == nil {
 		c.AgreedTime = func() (time.Time, bool) { return time.Time{}, false }
 	}
-	if c.Congested == nil {
-		c.Congested = func() bool { return false }
+	if c.IsCongested == nil {
+		c.IsCongested = func() bool { return false }
 	}
 	if c.OnRefused == nil {
 		c.OnRefused = func(wire.Code) {}

@@ -12,7 +12,7 @@
 //
 // These limits keep clients from using up the memory of the replica:
 //
-//   - Frames have at most wire.ClientFrameMax bytes. The gateway checks the length before it reads them.
+//   - Frames have at most wire.ClientFrameBytesMax bytes. The gateway checks the length before it reads them.
 //   - The requests that the proposer has are limited per connection and in total. The gateway rejects further ones as
 //     "overloaded, not applied, retry". A request counts until the proposer has answered it, even if its deadline has
 //     passed or the client has disconnected, because it uses memory for that long.

@@ -102,7 +102,7 @@ func (g *Gateway) hello(format uint32) wire.ServerHello {
 	return wire.ServerHello{
 		Cluster: g.config.Cluster, Format: format, Replica: g.config.Replica,
 		Draining: g.draining.Load(), Members: g.members, Epoch: g.epoch,
-		LineageID: g.config.LineageID, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
+		LineageID: g.config.LineageID, Isolated: g.isolated.Load(), Slowness: time.Duration(g.announcedSlowness.Load()),
 		CatchingUp: g.catchingUp.Load(), Revocations: g.revocations, ClusterFormat: g.clusterFormat.Load(),
 		UnixMillis: g.agreedMillis(),
 	}
@@ -183,8 +183,8 @@ func (g *Gateway) SetCatchingUp(catchingUp bool) {
 // SetSlowness informs all clients how much longer a write takes because this replica is slow, so that they can choose
 // another one. Changes by less than a factor of two are ignored.
 func (g *Gateway) SetSlowness(d time.Duration) {
-	if announced := time.Duration(g.slowness.Load()); d > 2*announced || announced > 2*d {
-		g.slowness.Store(int64(d))
+	if announced := time.Duration(g.announcedSlowness.Load()); d > 2*announced || announced > 2*d {
+		g.announcedSlowness.Store(int64(d))
 		g.broadcastHello()
 	}
 }

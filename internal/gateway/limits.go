@@ -8,12 +8,12 @@ import "time"
 const (
 	// DefaultConnsMax is the default for Config.ConnsMax. The timer visits all connections at each tick.
 	DefaultConnsMax = 4096
-	// ConnBytes is the approximate memory for a connection with a full receive window that has not grown.
-	ConnBytes = 192 << 10
+	// ConnMemoryBytes is the approximate memory for a connection with a full receive window that has not grown.
+	ConnMemoryBytes = 192 << 10
 	// readBufferBytes is the size of the read buffer. Only frames that do not fit into it need memory of their own.
 	readBufferBytes = 32 << 10
-	// chunkBytes is the size up to which responses share a buffer and a write.
-	chunkBytes = 32 << 10
+	// writeChunkBytes is the size up to which responses share a buffer and a write.
+	writeChunkBytes = 32 << 10
 	// packetBytes is about what a packet has room for.
 	packetBytes = 1000
 	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by at

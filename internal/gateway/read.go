@@ -26,9 +26,9 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 		return err
 	}
 	announced := binary.BigEndian.Uint32(header)
-	if announced > wire.ClientFrameMax {
+	if announced > wire.ClientFrameBytesMax {
 		return fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", wire.ErrFrameTooLarge, announced,
-			wire.ClientFrameMax)
+			wire.ClientFrameBytesMax)
 	}
 	size := wire.FrameLengthBytes + int(announced)
 	frame, err := input.Peek(min(size, readBufferBytes))

@@ -12,16 +12,16 @@ import (
 
 // request is a request that the proposer is processing. It may outlive its connection, and must not keep it in memory.
 type request struct {
-	gateway    *Gateway
-	user       *user
-	conn       atomic.Pointer[conn] // set while the request is in conn.openRequests
-	id         uint64
-	resource   resource // requests or watches
-	arrivedAt  time.Time
-	deadline   time.Time
-	bytes      int // how much it holds of its memoryResource
-	aheadCount int // requests of the same user that were open when it arrived
-	answered   atomic.Bool
+	gateway       *Gateway
+	user          *user
+	conn          atomic.Pointer[conn] // set while the request is in conn.openRequests
+	id            uint64
+	resource      resource // requests or watches
+	arrivedAt     time.Time
+	deadline      time.Time
+	bytes         int // how much it holds of its memoryResource
+	requestsAhead int // requests of the same user that were open when it arrived
+	isAnswered    atomic.Bool
 }
 
 func (c *conn) handleRequest(r *wire.ClientRequest) error {
@@ -96,7 +96,7 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 
 // clientNotReading reports whether the client is not going to read a response soon. Any goroutine can call it.
 func (c *conn) clientNotReading() bool {
-	return c.discarding.Load() || c.unsentBytes.Load() > int64(c.gateway.config.OutboxBytesMax/4)
+	return c.discardsOutput.Load() || c.unsentBytes.Load() > int64(c.gateway.config.OutboxBytesMax/4)
 }
 
 // clientNotReading implements Request.ClientNotReading.
@@ -130,13 +130,13 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	switch {
 	case c.state != connOpen || g.draining.Load():
 		return errDraining
-	case len(c.openRequests) >= g.config.OpenPerConnMax:
+	case len(c.openRequests) >= g.config.RequestsPerConnMax:
 		return fmt.Errorf("this connection already has %d requests in flight", len(c.openRequests))
 	case c.clientNotReading():
 		return fmt.Errorf("the client has not read %d bytes of responses", c.unsentBytes.Load())
 	case r.resource == requests:
-		r.aheadCount = g.shares.used(user, requests)
-		err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt))
+		r.requestsAhead = g.shares.used(user, requests)
+		err := c.user.checkQueueDelay(r.requestsAhead, r.deadline.Sub(r.arrivedAt))
 		if err != nil && !maintainsSession(sent) {
 			return err
 		}
@@ -176,14 +176,15 @@ func (c *conn) refuse(id uint64, reason error) {
 // done receives the proposer's response. Only the first call has an effect. If the deadline has passed, the client
 // has already received a response, and we only release what the request holds.
 func (r *request) done(response wire.ClientResponse) {
-	if r.answered.Swap(true) {
+	if r.isAnswered.Swap(true) {
 		return
 	}
 	g := r.gateway
 	g.shares.release(r.user.name, r.resource, 1)
 	g.shares.release(r.user.name, r.memoryResource(), r.bytes)
 	if r.resource == requests && (response.Code == wire.CodeOK || response.Code == wire.CodeTimeout) {
-		r.user.updateServiceTime(r.aheadCount, time.Since(r.arrivedAt), r.deadline.Sub(r.arrivedAt), g.config.Congested())
+		timeout := r.deadline.Sub(r.arrivedAt)
+		r.user.updateServiceTime(r.requestsAhead, time.Since(r.arrivedAt), timeout, g.config.IsCongested())
 	}
 	c := r.conn.Load()
 	if c == nil {
@@ -212,7 +213,7 @@ func (c *conn) detachRequest(r *request) {
 // shrinkOpenRequests replaces a map that is mostly empty, because it keeps its memory, which no share counts. mu must
 // be held.
 func (c *conn) shrinkOpenRequests() {
-	const peakMin = 512 // a smaller map fits into ConnBytes
+	const peakMin = 512 // a smaller map fits into ConnMemoryBytes
 	if c.openRequestsPeak >= peakMin && len(c.openRequests) < c.openRequestsPeak/8 {
 		c.openRequests, c.openRequestsPeak = maps.Collect(maps.All(c.openRequests)), 0
 	}

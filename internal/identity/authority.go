@@ -17,8 +17,8 @@ import (
 const (
 	authorityValidity = 20 * 365 * 24 * time.Hour
 	leafValidity      = 10 * 365 * 24 * time.Hour
-	// clockSkew is how far the clock of another machine can be behind when it checks a new authority.
-	clockSkew = time.Hour
+	// clockSkewMax is how far the clock of another machine can be behind when it checks a new authority.
+	clockSkewMax = time.Hour
 )
 
 // Authority is our own certificate authority, for one cluster. Since its key can sign a certificate for any name, you
@@ -40,7 +40,7 @@ func NewAuthority(cluster string, now time.Time) (*Authority, error) {
 	}
 	template := &x509.Certificate{
 		Subject:               pkix.Name{Organization: []string{"epaxos"}, CommonName: cluster},
-		NotBefore:             now.Add(-clockSkew),
+		NotBefore:             now.Add(-clockSkewMax),
 		NotAfter:              now.Add(authorityValidity),
 		IsCA:                  true,
 		MaxPathLenZero:        true,
@@ -108,9 +108,9 @@ func (a *Authority) issue(name Name, notBefore time.Time) (*Credential, error) {
 	}
 	c := &Credential{Name: name}
 	c.current.Store(&keyMaterial{
-		pair:    tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert},
-		chain:   []*x509.Certificate{cert, a.Certificate},
-		trusted: []*x509.Certificate{a.Certificate}, roots: newPool(a.Certificate),
+		pair:         tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert},
+		chain:        []*x509.Certificate{cert, a.Certificate},
+		trustedCerts: []*x509.Certificate{a.Certificate}, roots: newPool(a.Certificate),
 	})
 	return c, nil
 }

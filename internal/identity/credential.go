@@ -24,20 +24,20 @@ type Credential struct {
 	current   atomic.Pointer[keyMaterial]
 	reloadErr atomic.Pointer[error] // why the files are not used; nil if they are
 
-	reloadMu sync.Mutex
-	lastRead fileContents // the contents that current and reloadErr are the result of
+	reloadMu         sync.Mutex
+	lastReadContents fileContents // the contents that current and reloadErr are the result of
 
 	agreedTime func() (time.Time, bool) // see UseClock; may be nil
 }
 
 // keyMaterial is the result of reading the files once. It is immutable.
 type keyMaterial struct {
-	pair         tls.Certificate
-	chain        []*x509.Certificate // from the certificate to a trusted authority
-	trusted      []*x509.Certificate
-	roots        *x509.CertPool // contains trusted
-	trustVersion uint64         // how often trusted has changed
-	keyExposed   bool           // whether other users of this machine can read the key
+	pair             tls.Certificate
+	chain            []*x509.Certificate // from the certificate to a trusted authority
+	trustedCerts     []*x509.Certificate
+	roots            *x509.CertPool // contains trusted
+	trustVersion     uint64         // how often trusted has changed
+	othersCanReadKey bool           // whether other users of this machine can read the key
 }
 
 // LoadFiles loads a credential. It checks that the key belongs to the certificate, and that the trusted authorities
@@ -51,7 +51,7 @@ func LoadFiles(files Files) (*Credential, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Credential{Name: name, files: files, lastRead: contents}
+	c := &Credential{Name: name, files: files, lastReadContents: contents}
 	c.current.Store(m)
 	return c, nil
 }
@@ -69,12 +69,12 @@ func (f Files) parse(contents fileContents) (Name, *keyMaterial, error) {
 	if err != nil {
 		return Name{}, nil, fmt.Errorf("load %s: %w", f.Cert, err)
 	}
-	m := &keyMaterial{pair: pair, trusted: trusted, roots: newPool(trusted...)}
+	m := &keyMaterial{pair: pair, trustedCerts: trusted, roots: newPool(trusted...)}
 	if m.chain, err = m.verifyIgnoringTime(name, presented); err != nil {
 		return Name{}, nil, fmt.Errorf("load %s with the authorities in %s: %w", f.Cert, f.CA, err)
 	}
 	if info, err := os.Stat(f.Key); err == nil {
-		m.keyExposed = info.Mode()&0o004 != 0
+		m.othersCanReadKey = info.Mode()&0o004 != 0
 	}
 	return name, m, nil
 }
@@ -88,10 +88,10 @@ func (c *Credential) Reload() {
 	defer c.reloadMu.Unlock()
 	// We compare contents, because modification times miss quick changes and copies that preserve them.
 	contents, err := c.files.read()
-	if err == nil && contents.equal(c.lastRead) {
+	if err == nil && contents.equal(c.lastReadContents) {
 		return
 	}
-	c.lastRead = contents
+	c.lastReadContents = contents
 	if err == nil {
 		err = c.replaceMaterial(contents)
 	}
@@ -112,15 +112,15 @@ func (c *Credential) replaceMaterial(contents fileContents) error {
 	}
 	before := c.current.Load()
 	next.trustVersion = before.trustVersion
-	if !slices.EqualFunc(before.trusted, next.trusted, (*x509.Certificate).Equal) {
+	if !slices.EqualFunc(before.trustedCerts, next.trustedCerts, (*x509.Certificate).Equal) {
 		next.trustVersion++
 	}
 	c.current.Store(next)
 	return nil
 }
 
-// reloaded returns the newest valid contents of the files.
-func (c *Credential) reloaded() *keyMaterial {
+// reloadedMaterial returns the newest valid contents of the files.
+func (c *Credential) reloadedMaterial() *keyMaterial {
 	c.Reload()
 	return c.current.Load()
 }
@@ -155,10 +155,10 @@ func (n Name) usages() []x509.ExtKeyUsage {
 
 // These limit the certificates that one side presents, including its own.
 const (
-	chainLengthMax = 5
-	chainBytesMax  = 12 << 10
-	chainURIsMax   = 32 // a URI of two bytes takes 150 bytes of memory
-	timestampsMax  = 16 // signed certificate timestamps; one of three bytes takes 30
+	chainLengthMax      = 5
+	chainBytesMax       = 12 << 10
+	chainURIsMax        = 32 // a URI of two bytes takes 150 bytes of memory
+	signedTimestampsMax = 16 // signed certificate timestamps; one of three bytes takes 30
 )
 
 // CheckChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.
@@ -209,7 +209,7 @@ func (m *keyMaterial) verifyIgnoringTime(name Name, presented []*x509.Certificat
 		return chain, nil
 	}
 	// If there is a time at which a chain is valid, one of its certificates becomes valid at such a time.
-	for _, cert := range slices.Concat(presented, m.trusted) {
+	for _, cert := range slices.Concat(presented, m.trustedCerts) {
 		if chain, err := m.verify(name, presented, cert.NotBefore); err == nil {
 			return chain, nil
 		}
@@ -252,7 +252,7 @@ func (c *Credential) WriteFiles(dir string) error {
 	if err := createFile(files.Cert, encodeCertificates(m.pair.Leaf), 0o644); err != nil {
 		return err
 	}
-	return createFile(files.CA, encodeCertificates(m.trusted...), 0o644)
+	return createFile(files.CA, encodeCertificates(m.trustedCerts...), 0o644)
 }
 
 // Expiry returns the time when the certificate or one of its authorities expires, whichever is first.
@@ -270,7 +270,7 @@ const expiryWarningPeriod = 30 * 24 * time.Hour
 // same texts are returned. It does not read the files.
 func (c *Credential) Warnings(now time.Time) (all []string) {
 	m := c.current.Load()
-	if m.keyExposed {
+	if m.othersCanReadKey {
 		all = append(all, fmt.Sprintf("every user of this machine can read the private key %s: make it 0600 or 0640",
 			c.files.Key))
 	}

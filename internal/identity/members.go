@@ -131,15 +131,15 @@ func (m *Members) Verify(id epaxos.ReplicaID, cert *x509.Certificate) (Member, e
 
 // unknownMemberError explains why a replica of this cluster is not a member.
 type unknownMemberError struct {
-	reason string
-	former bool
+	reason         string
+	isFormerMember bool
 }
 
 func (u unknownMemberError) Error() string { return u.reason }
 
 // Is matches ErrUnknownMember, and also ErrFormerMember if the replica was removed.
 func (u unknownMemberError) Is(target error) bool {
-	return target == ErrUnknownMember || u.former && target == ErrFormerMember
+	return target == ErrUnknownMember || u.isFormerMember && target == ErrFormerMember
 }
 
 // nonMemberError returns the reason why a replica is not a member.

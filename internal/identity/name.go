@@ -125,8 +125,8 @@ func (n Name) validate() error {
 	return CheckName(n.Client)
 }
 
-// nameForms describes the URIs that a certificate can have.
-const nameForms = uriScheme + "://CLUSTER/" + segmentReplica + "/NAME or " +
+// uriFormsText describes the URIs that a certificate can have.
+const uriFormsText = uriScheme + "://CLUSTER/" + segmentReplica + "/NAME or " +
 	uriScheme + "://CLUSTER/" + segmentClient + "/NAME"
 
 // NameOf returns the name in a certificate, without verifying the signature. URIs with other schemes are ignored.
@@ -134,12 +134,12 @@ func NameOf(cert *x509.Certificate) (Name, error) {
 	ours := slices.DeleteFunc(slices.Clone(cert.URIs), func(uri *url.URL) bool { return uri.Scheme != uriScheme })
 	switch len(ours) {
 	case 0:
-		return Name{}, fmt.Errorf("the certificate has no name: issue it with the URI SAN %s", nameForms)
+		return Name{}, fmt.Errorf("the certificate has no name: issue it with the URI SAN %s", uriFormsText)
 	case 1:
 		return parseName(ours[0])
 	default:
 		return Name{}, fmt.Errorf("the certificate has %d names: issue it with only one URI SAN of the form %s",
-			len(ours), nameForms)
+			len(ours), uriFormsText)
 	}
 }
 
@@ -153,7 +153,7 @@ func parseName(uri *url.URL) (Name, error) {
 	// We only accept the form that String returns. If there were two forms of the same name, it may make a difference
 	// whether strings or values are compared.
 	if name.String() != uri.String() {
-		return Name{}, fmt.Errorf("the URI SAN %.200q must have the form %s", uri, nameForms)
+		return Name{}, fmt.Errorf("the URI SAN %.200q must have the form %s", uri, uriFormsText)
 	}
 	if err := name.validate(); err != nil {
 		return Name{}, fmt.Errorf("the URI SAN %.200q has an %w", uri, err)

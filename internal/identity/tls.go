@@ -60,7 +60,7 @@ func (c *Credential) dialConfig(protocol string, check func(Name, *x509.Certific
 	config := c.baseConfig(protocol)
 	config.InsecureSkipVerify = true // VerifyConnection verifies the chain
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		name, err := c.verifyRemote(c.reloaded(), state)
+		name, err := c.verifyRemote(c.reloadedMaterial(), state)
 		switch {
 		case err != nil:
 			return err
@@ -82,7 +82,7 @@ func (c *Credential) baseConfig(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     protocols,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.reloaded().pair, nil },
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.reloadedMaterial().pair, nil },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &c.current.Load().pair, nil
 		},
@@ -98,8 +98,8 @@ func (c *Credential) verifyRemote(m *keyMaterial, state tls.ConnectionState) (Na
 	if err := CheckChainSize(state.PeerCertificates); err != nil {
 		return Name{}, err
 	}
-	if count := len(state.SignedCertificateTimestamps); count > timestampsMax {
-		return Name{}, fmt.Errorf("%d signed certificate timestamps: the limit is %d", count, timestampsMax)
+	if count := len(state.SignedCertificateTimestamps); count > signedTimestampsMax {
+		return Name{}, fmt.Errorf("%d signed certificate timestamps: the limit is %d", count, signedTimestampsMax)
 	}
 	name, err := NameOf(state.PeerCertificates[0])
 	if err != nil {
@@ -127,7 +127,7 @@ const AlertExpired tls.AlertError = 45
 // checkDates returns an error that wraps AlertExpired if a presented certificate or its authority is not valid now.
 func (m *keyMaterial) checkDates(name Name, presented []*x509.Certificate, now time.Time) error {
 	chain := slices.Clone(presented)
-	for _, authority := range m.trusted {
+	for _, authority := range m.trustedCerts {
 		if bytes.Equal(authority.RawSubject, presented[len(presented)-1].RawIssuer) {
 			chain = append(chain, authority)
 		}

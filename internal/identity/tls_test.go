@@ -305,7 +305,7 @@ func TestManyTimestampsAreRefused(t *testing.T) {
 	c := newCluster(t, "a:1")
 	client := issueClient(t, c, "eve")
 	pair, config := client.current.Load().pair, client.ClientConfig()
-	pair.SignedCertificateTimestamps = slices.Repeat([][]byte{{1}}, timestampsMax+1)
+	pair.SignedCertificateTimestamps = slices.Repeat([][]byte{{1}}, signedTimestampsMax+1)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	_, err := handshake(config, c.Replicas[0].ServerConfig(nil))
 	require.ErrorContains(t, err, "17 signed certificate timestamps", "violation of boundedness: timestamps")

@@ -28,8 +28,8 @@ type Condition struct {
 	lease clients.LeaseID
 }
 
-// numeral matches what people write as a number, such as 10, -9.50, 1,000 or 1e3.
-var numeral = regexp.MustCompile(`^\s*[+-]?[.,]?\d[\d.,_]*([eE][+-]?\d+)?\s*$`)
+// numberPattern matches what people write as a number, such as 10, -9.50, 1,000 or 1e3.
+var numberPattern = regexp.MustCompile(`^\s*[+-]?[.,]?\d[\d.,_]*([eE][+-]?\d+)?\s*$`)
 
 // UnmarshalJSONFrom refuses conditions that seem to say something else than they would test.
 func (c *Condition) UnmarshalJSONFrom(in *jsontext.Decoder) error {
@@ -40,15 +40,17 @@ func (c *Condition) UnmarshalJSONFrom(in *jsontext.Decoder) error {
 	case err != nil:
 	case c.Relation == "":
 		err = errors.New("the relation is empty")
-	case c.Text != nil && c.orders() && numeral.MatchString(*c.Text):
+	case c.Text != nil && c.hasOrderRelation() && numberPattern.MatchString(*c.Text):
 		err = fmt.Errorf("%s %.20q would compare bytes, by which 9 is greater than 10: compare a whole number with "+
 			"number, or bytes with value_base64", c.Relation, *c.Text)
 	}
 	return err
 }
 
-// orders reports whether the relation asks which side is greater.
-func (c *Condition) orders() bool { return slices.Contains([]string{"<", "<=", ">", ">="}, c.Relation) }
+// hasOrderRelation reports whether the relation asks which side is greater.
+func (c *Condition) hasOrderRelation() bool {
+	return slices.Contains([]string{"<", "<=", ">", ">="}, c.Relation)
+}
 
 // ConditionKinds contains the fields of each kind of condition, by the field that it tests.
 var ConditionKinds = map[string]Fields{
@@ -72,7 +74,7 @@ var conditionFields = strictjson.FieldsOf[Condition]()
 // validate also sets the default relation.
 func (c *Condition) validate() error {
 	var tested []string
-	for name := range conditionFields.Set(c) {
+	for name := range conditionFields.NonZero(c) {
 		if _, ok := ConditionKinds[name]; ok {
 			tested = append(tested, name)
 		}
@@ -80,7 +82,7 @@ func (c *Condition) validate() error {
 	if len(tested) != 1 {
 		return errors.New("exactly one of value, value_base64, number, version, exists, count and lease is required")
 	}
-	err := ConditionKinds[tested[0]].Check("a test of "+tested[0], conditionFields.Set(c))
+	err := ConditionKinds[tested[0]].Check("a test of "+tested[0], conditionFields.NonZero(c))
 	c.Relation = cmp.Or(c.Relation, "=")
 	relation, known := Relations[c.Relation]
 	switch {
@@ -89,7 +91,7 @@ func (c *Condition) validate() error {
 		err = fmt.Errorf("relation %.40q: must be =, !=, <, <=, > or >=", c.Relation)
 	case c.Exists != nil && relation != clients.Equal:
 		err = errors.New("exists does not support a relation")
-	case c.Lease != nil && c.orders():
+	case c.Lease != nil && c.hasOrderRelation():
 		err = fmt.Errorf("relation %q of a lease: must be = or !=", c.Relation)
 	case c.Lease != nil:
 		c.lease, err = ParseLease(*c.Lease)

@@ -8,11 +8,12 @@ import (
 
 // Change is an entry of the history.
 type Change struct {
-	Type    string        `json:"type"` // put, delete, add, gap or excluded
-	Key     Key           `json:"key,omitempty"`
-	Time    time.Time     `json:"time,omitzero"`
-	Undated bool          `json:"undated,omitempty" doc:"The clocks did not agree, so the time may be wrong."`
-	Until   time.Time     `json:"until,omitzero"` // the end of a gap
+	Type           string    `json:"type"` // put, delete, add, gap or excluded
+	Key            Key       `json:"key,omitempty"`
+	Time           time.Time `json:"time,omitzero"`
+	TimeMayBeWrong bool      `json:"undated,omitempty" doc:"The clocks did not agree, so the time may be wrong."`
+	GapEnd         time.Time `json:"until,omitzero"` // the end of a gap
+
 	User    string        `json:"user,omitempty"`
 	Request string        `json:"request,omitempty"`
 	Command string        `json:"command,omitempty" doc:"A typed command, or an operation such as put, txn or undo."`
@@ -26,17 +27,17 @@ type Change struct {
 // HistoryValue is a value that a key has had.
 type HistoryValue struct {
 	Value
-	Version uint64    `json:"version"`
-	Expires time.Time `json:"expires,omitzero"`
-	Leased  bool      `json:"leased,omitempty"`
-	NotKept bool      `json:"not_kept,omitempty"`
+	Version      uint64    `json:"version"`
+	Expires      time.Time `json:"expires,omitzero"`
+	Leased       bool      `json:"leased,omitempty"`
+	ValueNotKept bool      `json:"not_kept,omitempty"`
 }
 
 // NewChange converts an entry of the history.
 func NewChange(c *clients.Change) Change {
 	s := Change{
-		Type: c.Type.String(), Key: Key(c.Key), Time: c.Time.UTC(), Until: c.Until.UTC(), User: c.User, Request: c.Request,
-		Undated: c.Undated, Command: c.Command, Sender: c.Sender,
+		Type: c.Type.String(), Key: Key(c.Key), Time: c.Time.UTC(), GapEnd: c.Until.UTC(), User: c.User, Request: c.Request,
+		TimeMayBeWrong: c.Undated, Command: c.Command, Sender: c.Sender,
 		Version: c.Version, Old: NewHistoryValue(c.Old), New: NewHistoryValue(c.New),
 	}
 	if c.Type == clients.EventAdd {
@@ -50,7 +51,7 @@ func NewHistoryValue(v *clients.HistoryValue) *HistoryValue {
 	if v == nil {
 		return nil
 	}
-	s := &HistoryValue{Version: v.Version, Expires: v.Expires.UTC(), Leased: v.Leased, NotKept: v.NotKept}
+	s := &HistoryValue{Version: v.Version, Expires: v.Expires.UTC(), Leased: v.Leased, ValueNotKept: v.NotKept}
 	if !v.NotKept {
 		s.Value = NewValue(v.Value)
 	}

@@ -23,13 +23,13 @@ type Op struct {
 	Value
 	Delta *int64 `json:"delta,omitempty" doc:"The default is 1."`
 	Range
-	Limit     *int     `json:"limit,omitempty" minimum:"1" doc:"The greatest number of keys in the page."`
-	KeysOnly  bool     `json:"keys_only,omitempty" doc:"Omit the values."`
-	CountOnly bool     `json:"count_only,omitempty" doc:"Only return the number of keys."`
-	Reverse   bool     `json:"reverse,omitempty" doc:"Begin with the greatest key. To continue, pass next as to."`
-	All       bool     `json:"all,omitempty" doc:"Allow a range that lacks a beginning or an end."`
-	Lease     *string  `json:"lease,omitempty" doc:"The key is deleted when this lease ends."`
-	TTL       *float64 `json:"ttl_s,omitempty" exclusiveMinimum:"0" doc:"The key expires after this many seconds."`
+	Limit           *int     `json:"limit,omitempty" minimum:"1" doc:"The greatest number of keys in the page."`
+	KeysOnly        bool     `json:"keys_only,omitempty" doc:"Omit the values."`
+	CountOnly       bool     `json:"count_only,omitempty" doc:"Only return the number of keys."`
+	Reverse         bool     `json:"reverse,omitempty" doc:"Begin with the greatest key. To continue, pass next as to."`
+	AllowsOpenRange bool     `json:"all,omitempty" doc:"Allow a range that lacks a beginning or an end."`
+	Lease           *string  `json:"lease,omitempty" doc:"The key is deleted when this lease ends."`
+	TTL             *float64 `json:"ttl_s,omitempty" exclusiveMinimum:"0" doc:"The key expires after this many seconds."`
 
 	Queue string     `json:"queue,omitempty"`
 	ID    Key        `json:"id,omitempty" doc:"Identifies the job, so it must be unique."`
@@ -41,31 +41,31 @@ type Op struct {
 // OpKind describes a type of operation. If it has the fields value and value_base64, it requires one of them.
 type OpKind struct {
 	Fields
-	ReadsOnly     bool
-	ReturnsStored bool // whether its result can contain stored values, and so be much larger than the request
-	newOp         func(o *Op) clients.Op
+	ReadsOnly           bool
+	ReturnsStoredValues bool // whether its result can contain stored values, and so be much larger than the request
+	newOp               func(o *Op) clients.Op
 }
 
 var keyFields, putFields = fields("op key", ""), fields("op key", "value value_base64 ttl_s lease")
 
 // OpKinds contains the operations by their names.
 var OpKinds = map[string]OpKind{
-	"get": {Fields: keyFields, ReadsOnly: true, ReturnsStored: true, newOp: func(o *Op) clients.Op {
+	"get": {Fields: keyFields, ReadsOnly: true, ReturnsStoredValues: true, newOp: func(o *Op) clients.Op {
 		return clients.OpGet(string(o.Key))
 	}},
 	"put": {Fields: putFields, newOp: func(o *Op) clients.Op {
 		return clients.OpPut(string(o.Key), o.Data(), o.putOptions()...)
 	}},
-	"put-if-absent": {Fields: putFields, ReturnsStored: true, newOp: func(o *Op) clients.Op {
+	"put-if-absent": {Fields: putFields, ReturnsStoredValues: true, newOp: func(o *Op) clients.Op {
 		return clients.OpPutIfAbsent(string(o.Key), o.Data(), o.putOptions(clients.WithCurrentValue())...)
 	}},
-	"swap": {Fields: putFields, ReturnsStored: true, newOp: func(o *Op) clients.Op {
+	"swap": {Fields: putFields, ReturnsStoredValues: true, newOp: func(o *Op) clients.Op {
 		return clients.OpSwap(string(o.Key), o.Data(), o.putOptions()...)
 	}},
 	"append": {Fields: fields("op key", "value value_base64"), newOp: func(o *Op) clients.Op {
 		return clients.OpAppend(string(o.Key), o.Data())
 	}},
-	"take": {Fields: keyFields, ReturnsStored: true, newOp: func(o *Op) clients.Op {
+	"take": {Fields: keyFields, ReturnsStoredValues: true, newOp: func(o *Op) clients.Op {
 		return clients.OpTake(string(o.Key))
 	}},
 	"del": {Fields: keyFields, newOp: func(o *Op) clients.Op { return clients.OpDelete(string(o.Key)) }},
@@ -88,7 +88,7 @@ var OpKinds = map[string]OpKind{
 		return recipes.NewJobQueue(o.Queue).OpEnqueue(string(o.ID), *cmp.Or(o.Due, &time.Time{}), o.Data())
 	}},
 	"range": {
-		Fields: fields("op", "prefix from to limit keys_only count_only reverse"), ReadsOnly: true, ReturnsStored: true,
+		Fields: fields("op", "prefix from to limit keys_only count_only reverse"), ReadsOnly: true, ReturnsStoredValues: true,
 		newOp: func(o *Op) clients.Op { return clients.OpRange(o.Span(), o.rangeOptions()...) },
 	},
 	"del-range": {Fields: fields("op", "prefix from to all"), newOp: func(o *Op) clients.Op {
@@ -107,10 +107,10 @@ func (o *Op) Validate() error {
 	if !known {
 		return fmt.Errorf("unknown operation %.40q: must be one of %s", o.Name, OpNames())
 	}
-	err := kind.Check(o.Name, opFields.Set(o))
+	err := kind.Check(o.Name, opFields.NonZero(o))
 	switch {
 	case err != nil:
-	case kind.Has("value") && o.FieldsSet() != 1:
+	case kind.Has("value") && o.CountSetFields() != 1:
 		err = fmt.Errorf("%s requires either value or value_base64", o.Name)
 	case o.TTL != nil && (*o.TTL <= 0 || *o.TTL*1000 > wire.TTLMillisMax):
 		err = fmt.Errorf("ttl_s is %v, but must be above 0, and at most %d: omit it for a key that does not expire",
@@ -131,11 +131,11 @@ func (o *Op) validateRange(kind OpKind) error {
 		return fmt.Errorf("limit is %d, but must be at least 1: omit it to get a whole page", *o.Limit)
 	case o.KeysOnly && o.CountOnly:
 		return errors.New("use either keys_only or count_only")
-	case o.All && o.isBounded(): // the caller may expect that it deletes all pages at once
+	case o.AllowsOpenRange && o.isBounded(): // the caller may expect that it deletes all pages at once
 		return errors.New("all is only for a range without a beginning or an end: omit it, and continue at next")
-	case o.All && o.Range == Range{}:
+	case o.AllowsOpenRange && o.Range == Range{}:
 		return nil
-	case kind.Has("all") && !o.All && !o.isBounded():
+	case kind.Has("all") && !o.AllowsOpenRange && !o.isBounded():
 		return errors.New(`del-range requires a prefix that is not empty, or both from and to; ` +
 			`add "all": true to delete from the first key of the cluster, or up to the last`)
 	case o.Reverse && o.Prefix != nil && o.To != nil:

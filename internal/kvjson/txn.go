@@ -19,8 +19,8 @@ type Txn struct {
 	Ack   Receipt     `json:"ack,omitzero" doc:"A receipt. Then also removes its job. A stale attempt writes nothing."`
 	Final bool        `json:"final,omitempty" doc:"No undo may take the transaction back."`
 
-	// fence is the attempt that Else requires, if Else writes. It also runs if the condition for Ack is false.
-	fence *recipes.Job
+	// jobRequiredByElse is the attempt that Else requires, if Else writes. It also runs if the condition for Ack is false.
+	jobRequiredByElse *recipes.Job
 }
 
 // Decode decodes a request, such as a Txn or an Op. The error is a *strictjson.Error.
@@ -34,7 +34,7 @@ func (s *Txn) Validate() error {
 		s.If = append(s.If, Condition{Key: Key(job.Key), Version: &job.Version})
 		s.Then, s.Ack = append(s.Then, Op{Name: "del", Key: Key(job.Key)}), Receipt{}
 		if slices.ContainsFunc(s.Else, func(op Op) bool { return !OpKinds[op.Name].ReadsOnly }) {
-			s.fence = job
+			s.jobRequiredByElse = job
 		}
 	}
 	if len(s.If)+len(s.Then)+len(s.Else) == 0 {
@@ -69,8 +69,8 @@ func (s *Txn) Build(txn *clients.Txn) *clients.Txn {
 	for _, op := range s.Else {
 		txn.Else(op.Operation())
 	}
-	if s.fence != nil {
-		txn.Else(clients.OpCheckJob(s.fence.Key, s.fence.Version))
+	if s.jobRequiredByElse != nil {
+		txn.Else(clients.OpCheckJob(s.jobRequiredByElse.Key, s.jobRequiredByElse.Version))
 	}
 	if s.Final {
 		txn.Final()

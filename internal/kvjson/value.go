@@ -31,8 +31,8 @@ func (v *Value) Data() []byte {
 	return v.Bytes
 }
 
-// FieldsSet counts how many of Text and Bytes are set.
-func (v *Value) FieldsSet() (count int) {
+// CountSetFields counts how many of Text and Bytes are set.
+func (v *Value) CountSetFields() (count int) {
 	if v.Text != nil {
 		count++
 	}

@@ -159,7 +159,7 @@ func (k *partition) check(deadline time.Time) (Verdict, string, *segment) {
 	for _, p := range segments {
 		if verdict := p.check(deadline); verdict != Linearizable {
 			return verdict, fmt.Sprintf("no valid order found for %d operations that begin at version %d\n%s",
-				len(p.operations), p.initial.version, formatOperations(p.operations)), &p
+				len(p.operations), p.initialState.version, formatOperations(p.operations)), &p
 		}
 	}
 	return Linearizable, "", nil
@@ -184,17 +184,17 @@ func (p *segment) model() porcupine.Model {
 	if len(p.keys) > 1 || slices.ContainsFunc(p.operations, isMultiKey) {
 		return p.keys.model()
 	}
-	return keyModel(p.initial)
+	return keyModel(p.initialState)
 }
 
 // isMultiKey reports whether an operation can touch several keys.
-func isMultiKey(o *Operation) bool { return o.Op.Kind == wire.OpTxn || o.Op.Kind.Ranged() }
+func isMultiKey(o *Operation) bool { return o.Op.Kind == wire.OpTxn || o.Op.Kind.IsForRange() }
 
 func (p *segment) history() []porcupine.Operation {
 	history := make([]porcupine.Operation, len(p.operations))
 	for i, o := range p.operations {
 		position := 0
-		if p.ordered {
+		if p.hasOnlyOneOrder {
 			position = i + 1
 		}
 		history[i] = porcupine.Operation{

@@ -76,14 +76,14 @@ func (o *precedenceGraph) components() [][]int {
 	return all
 }
 
-// cycleStartsMax limits the number of nodes of a component from which we search for a short cycle.
-const cycleStartsMax = 64
+// cycleStartNodesMax limits the number of nodes of a component from which we search for a short cycle.
+const cycleStartNodesMax = 64
 
 // findShortCycle returns a cycle of the component with few operations, starting with an operation.
 func (o *precedenceGraph) findShortCycle(component []int) []int {
 	s := cycleSearch{
 		precedenceGraph: o, inComponent: make([]bool, o.nodeCount), predecessor: make([]int, o.nodeCount),
-		visitedIn: make([]int, o.nodeCount),
+		lastSearchID: make([]int, o.nodeCount),
 	}
 	for _, node := range component {
 		s.inComponent[node] = true
@@ -91,7 +91,7 @@ func (o *precedenceGraph) findShortCycle(component []int) []int {
 	slices.Sort(component) // operations first, in a deterministic order
 	var best []int
 	limit := len(component)
-	for _, from := range component[:min(len(component), cycleStartsMax)] {
+	for _, from := range component[:min(len(component), cycleStartNodesMax)] {
 		if from >= len(o.operations) {
 			break
 		}
@@ -105,10 +105,10 @@ func (o *precedenceGraph) findShortCycle(component []int) []int {
 // cycleSearch contains the state of several breadth-first searches, so that they can share memory.
 type cycleSearch struct {
 	*precedenceGraph
-	inComponent []bool
-	predecessor []int
-	visitedIn   []int // number of the last search that visited the node
-	searchID    int
+	inComponent  []bool
+	predecessor  []int
+	lastSearchID []int // number of the last search that visited the node
+	searchID     int
 }
 
 // cycleThrough returns a shortest path from a node back to itself with at most the given number of operations, or nil.
@@ -122,10 +122,10 @@ func (s *cycleSearch) cycleThrough(from, limit int) []int {
 				if e.to == from {
 					return s.path(from, level[i])
 				}
-				if s.visitedIn[e.to] == s.searchID || !s.inComponent[e.to] {
+				if s.lastSearchID[e.to] == s.searchID || !s.inComponent[e.to] {
 					continue
 				}
-				s.visitedIn[e.to], s.predecessor[e.to] = s.searchID, level[i]
+				s.lastSearchID[e.to], s.predecessor[e.to] = s.searchID, level[i]
 				if e.to < len(s.operations) {
 					next = append(next, e.to)
 				} else {

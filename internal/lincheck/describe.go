@@ -96,7 +96,7 @@ func formatResult(op *wire.Op, r *wire.Result) string {
 		}
 		return text
 	}
-	if op.Kind.Ranged() {
+	if op.Kind.IsForRange() {
 		text := fmt.Sprintf("%d keys", r.Count)
 		for i := range r.Pairs {
 			text += fmt.Sprintf(", %s = %.24q (version %d)", r.Pairs[i].Key, r.Pairs[i].Value, r.Pairs[i].Version)

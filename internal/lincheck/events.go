@@ -13,34 +13,34 @@ func (o *precedenceGraph) addConditions(node int, compares []wire.Compare) {
 		switch {
 		case c.Relation != wire.Equal:
 		case c.Target == wire.CompareVersion:
-			o.timeline(c.Key).addVersionRead(node, c.Version)
+			o.historyOf(c.Key).addVersionRead(node, c.Version)
 		case c.Target == wire.CompareCount && c.Version == 0: // the range was empty
-			o.spans = append(o.spans, span{node: node, from: c.Key, end: c.End})
+			o.rangeAccesses = append(o.rangeAccesses, rangeAccess{node: node, from: c.Key, end: c.End})
 		}
 	}
 }
 
 // addVersionRead records that an operation read a version without its value. Version 0 means that the key was absent.
-func (t *timeline) addVersionRead(node int, version uint64) {
-	t.reads = append(t.reads, versionAccess{node: node, version: version, absent: version == 0})
+func (t *keyHistory) addVersionRead(node int, version uint64) {
+	t.reads = append(t.reads, versionAccess{node: node, version: version, isKeyAbsent: version == 0})
 }
 
 // addValueRead records that an operation read a version with its value.
-func (t *timeline) addValueRead(node int, version uint64, value []byte) {
+func (t *keyHistory) addValueRead(node int, version uint64, value []byte) {
 	t.reads = append(t.reads, versionAccess{node: node, version: version, value: string(value), hasValue: true})
 }
 
 // addWrite records that an operation wrote a value.
-func (t *timeline) addWrite(node int, version uint64, value []byte) {
+func (t *keyHistory) addWrite(node int, version uint64, value []byte) {
 	t.writes = append(t.writes, versionAccess{node: node, version: version, value: string(value), hasValue: true})
 }
 
 func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
-	if op.Kind.Ranged() {
+	if op.Kind.IsForRange() {
 		o.addRange(node, op, r)
 		return
 	}
-	t := o.timeline(op.Key)
+	t := o.historyOf(op.Key)
 	switch ok := r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge; {
 	case op.Kind == wire.OpPut:
 		t.addWrite(node, r.Version, op.Value)
@@ -70,12 +70,12 @@ func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
 }
 
 // addReplacement records a delete, swap or take. Their results say whether the key existed before.
-func (t *timeline) addReplacement(node int, op *wire.Op, r *wire.Result) {
+func (t *keyHistory) addReplacement(node int, op *wire.Op, r *wire.Result) {
 	switch {
 	case op.Kind == wire.OpSwap:
 		t.addWrite(node, r.Version, op.Value)
 	case r.Found:
-		t.writes = append(t.writes, versionAccess{node: node, version: r.Version, absent: true})
+		t.writes = append(t.writes, versionAccess{node: node, version: r.Version, isKeyAbsent: true})
 	}
 	t.maybeDeleted = t.maybeDeleted || op.Kind != wire.OpSwap
 	switch {
@@ -88,12 +88,12 @@ func (t *timeline) addReplacement(node int, op *wire.Op, r *wire.Result) {
 	}
 }
 
-// span is the result of an operation on a range of keys.
-type span struct {
+// rangeAccess is the result of an operation on a range of keys.
+type rangeAccess struct {
 	node      int
 	from, end []byte
-	pairs     []wire.Pair // all keys found, unless deletes is set
-	deletes   bool        // whether the operation may have deleted any key of the range
+	pairs     []wire.Pair // all keys found, unless mayDelete is set
+	mayDelete bool        // whether the operation may have deleted any key of the range
 }
 
 // rangeOfPage returns the part of its range that an operation has read or deleted.
@@ -108,34 +108,34 @@ func rangeOfPage(op *wire.Op, r *wire.Result) (from, end []byte) {
 }
 
 func (o *precedenceGraph) addRange(node int, op *wire.Op, r *wire.Result) {
-	s := span{node: node, pairs: r.Pairs}
+	s := rangeAccess{node: node, pairs: r.Pairs}
 	s.from, s.end = rangeOfPage(op, r)
 	if uint64(len(r.Pairs)) != r.Count {
-		s.deletes = op.Kind == wire.OpDeleteRange
-		if !s.deletes {
+		s.mayDelete = op.Kind == wire.OpDeleteRange
+		if !s.mayDelete {
 			return // a count does not say which keys exist
 		}
 	}
 	for i := range r.Pairs {
 		p := &r.Pairs[i]
-		if t := o.timeline(p.Key); op.Options == wire.RangeKeys {
+		if t := o.historyOf(p.Key); op.Options == wire.RangeKeys {
 			t.addVersionRead(node, p.Version)
 		} else {
 			t.addValueRead(node, p.Version, p.Value)
 		}
 	}
-	o.spans = append(o.spans, s)
+	o.rangeAccesses = append(o.rangeAccesses, s)
 }
 
-// applySpans applies spans to the keys in their range. It runs last, when all keys are known.
-func (o *precedenceGraph) applySpans() {
+// applyRangeAccesses applies spans to the keys in their range. It runs last, when all keys are known.
+func (o *precedenceGraph) applyRangeAccesses() {
 	names := make([]string, 0, len(o.keys))
 	for name := range o.keys {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	for i := range o.spans {
-		s := &o.spans[i]
+	for i := range o.rangeAccesses {
+		s := &o.rangeAccesses[i]
 		seen := make(map[string]bool, len(s.pairs))
 		for j := range s.pairs {
 			seen[string(s.pairs[j].Key)] = true
@@ -146,7 +146,7 @@ func (o *precedenceGraph) applySpans() {
 				break
 			}
 			switch t := o.keys[name]; {
-			case s.deletes:
+			case s.mayDelete:
 				t.maybeDeleted = true
 				t.unknownWriteCount++
 			case !seen[name]:
@@ -164,16 +164,16 @@ func (o *precedenceGraph) addUnknown(node int, op *Operation) {
 	}
 	for i := range ops {
 		kind := ops[i].Kind
-		if kind.Ranged() {
+		if kind.IsForRange() {
 			if kind != wire.OpRange {
-				o.spans = append(o.spans, span{
+				o.rangeAccesses = append(o.rangeAccesses, rangeAccess{
 					node: node, from: ops[i].Key, end: ops[i].End,
-					deletes: kind == wire.OpDeleteRange,
+					mayDelete: kind == wire.OpDeleteRange,
 				})
 			}
 			continue
 		}
-		t := o.timeline(ops[i].Key)
+		t := o.historyOf(ops[i].Key)
 		switch kind {
 		case wire.OpGet, wire.OpClaim, wire.OpRelease:
 		case wire.OpDelete, wire.OpTake:

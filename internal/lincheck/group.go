@@ -16,7 +16,7 @@ import (
 // keysOf returns the distinct keys of an operation in ascending order. The argument all lists every key of the history,
 // and a range contributes those of them that it contains.
 func keysOf(op *wire.Op, all []string) []string {
-	if op.Kind != wire.OpTxn && !op.Kind.Ranged() {
+	if op.Kind != wire.OpTxn && !op.Kind.IsForRange() {
 		return []string{string(op.Key)}
 	}
 	var keys []string
@@ -37,7 +37,7 @@ func keysOf(op *wire.Op, all []string) []string {
 	for _, branch := range [][]wire.Op{op.Then, op.Else, {*op}} {
 		for i := range branch {
 			if branch[i].Kind != wire.OpTxn {
-				one(branch[i].Kind.Ranged(), branch[i].Key, branch[i].End)
+				one(branch[i].Kind.IsForRange(), branch[i].Key, branch[i].End)
 			}
 		}
 	}
@@ -171,7 +171,7 @@ func (s groupState) satisfies(g keyGroup, c *wire.Compare) bool {
 }
 
 func (s groupState) applyOp(g keyGroup, op *wire.Op) wire.Result {
-	if op.Kind.Ranged() {
+	if op.Kind.IsForRange() {
 		return s.applyRange(g, op)
 	}
 	i := g.index(op.Key)

@@ -20,13 +20,13 @@ import (
 // results do not say which version they wrote). Unless the values of puts are unique, writes of unknown outcome are
 // ignored as well.
 func CheckOrder(operations []Operation) (Report, error) {
-	return checkOrder(precedenceGraph{keys: map[string]*timeline{}}, operations)
+	return checkOrder(precedenceGraph{keys: map[string]*keyHistory{}}, operations)
 }
 
 // CheckOrderWithVersionGaps is CheckOrder for a history during which tombstones were collected. In this case, a key
 // that did not exist can continue with any higher version.
 func CheckOrderWithVersionGaps(operations []Operation) (Report, error) {
-	return checkOrder(precedenceGraph{keys: map[string]*timeline{}, allowVersionGaps: true}, operations)
+	return checkOrder(precedenceGraph{keys: map[string]*keyHistory{}, allowVersionGaps: true}, operations)
 }
 
 func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
@@ -36,7 +36,7 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 		}
 		o.addOperation(&operations[i])
 	}
-	o.applySpans()
+	o.applyRangeAccesses()
 	names := make([]string, 0, len(o.keys))
 	for name := range o.keys {
 		names = append(names, name)
@@ -62,9 +62,9 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 type precedenceGraph struct {
 	operations       []*Operation // node i is operation i; higher nodes are unknown writers and instants
 	nodeCount        int
-	spans            []span // results of operations on ranges
+	rangeAccesses    []rangeAccess // results of operations on ranges
 	edges            [][]edge
-	keys             map[string]*timeline
+	keys             map[string]*keyHistory
 	allowVersionGaps bool // whether a key may skip versions
 }
 
@@ -85,8 +85,8 @@ const (
 	edgeRealTime                       // the first returned before the second was called
 )
 
-// timeline is the history of one key.
-type timeline struct {
+// keyHistory is the history of one key.
+type keyHistory struct {
 	key               string
 	maybeDeleted      bool // whether a delete is possible; if so, a read that finds no key has no known position
 	writes            []versionAccess
@@ -104,7 +104,7 @@ type versionAccess struct {
 	delta       int64 // the amount that an increment added
 	isIncrement bool
 	suffix      string // the bytes that an append added
-	absent      bool   // whether the write deleted the key, or the read did not find it
+	isKeyAbsent bool   // whether the write deleted the key, or the read did not find it
 }
 
 func (o *precedenceGraph) addNode() int {
@@ -119,10 +119,10 @@ func (o *precedenceGraph) addEdge(from int, e edge) {
 	}
 }
 
-func (o *precedenceGraph) timeline(name []byte) *timeline {
+func (o *precedenceGraph) historyOf(name []byte) *keyHistory {
 	t := o.keys[string(name)]
 	if t == nil {
-		t = &timeline{key: string(name), unknownPuts: map[string][]int{}}
+		t = &keyHistory{key: string(name), unknownPuts: map[string][]int{}}
 		o.keys[t.key] = t
 	}
 	return t
@@ -152,8 +152,8 @@ func (o *precedenceGraph) addOperation(op *Operation) {
 		o.addResult(node, &taken[i], &op.Result.Results[i])
 	}
 	for i := range other {
-		if !other[i].Kind.Ranged() {
-			o.timeline(other[i].Key) // so that ranges include it
+		if !other[i].Kind.IsForRange() {
+			o.historyOf(other[i].Key) // so that ranges include it
 		}
 	}
 }
@@ -165,12 +165,12 @@ type version struct {
 	readers  []int
 	value    string
 	hasValue bool
-	absent   bool // whether the write of this version is a delete
+	isDelete bool // whether the write of this version is a delete
 }
 
 // addEdges adds the order of a key's versions to the graph. If there is a contradiction between the versions, a
 // description is returned.
-func (t *timeline) addEdges(o *precedenceGraph) string {
+func (t *keyHistory) addEdges(o *precedenceGraph) string {
 	versions, detail := t.versions(o)
 	if detail != "" {
 		return detail
@@ -200,7 +200,7 @@ func (t *timeline) addEdges(o *precedenceGraph) string {
 }
 
 // versions returns all versions that were written or read, in ascending order.
-func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
+func (t *keyHistory) versions(o *precedenceGraph) ([]version, string) {
 	byNumber := map[uint64]*version{}
 	at := func(number uint64) *version {
 		v := byNumber[number]
@@ -219,16 +219,16 @@ func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
 		v.writer = e.node
 		v.value = e.value
 		v.hasValue = e.hasValue
-		v.absent = e.absent
+		v.isDelete = e.isKeyAbsent
 	}
 	for _, e := range t.reads {
-		if e.absent && t.maybeDeleted {
+		if e.isKeyAbsent && t.maybeDeleted {
 			continue
 		}
 		v := at(e.version)
 		v.readers = append(v.readers, e.node)
 		switch {
-		case v.absent:
+		case v.isDelete:
 			return nil, fmt.Sprintf("version %d of %q is a delete, and is read\n%s", e.version, t.key,
 				o.formatNodes(v.writer, e.node))
 		case !e.hasValue:
@@ -251,23 +251,23 @@ func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
 }
 
 // checkUpdates checks the results of increments and appends.
-func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph) string {
+func (t *keyHistory) checkUpdates(versions map[uint64]*version, o *precedenceGraph) string {
 	for _, e := range t.writes {
-		before := &version{absent: true}
+		before := &version{isDelete: true}
 		if e.version > 1 {
 			before = versions[e.version-1]
 		}
-		if e.suffix != "" && before != nil && (before.hasValue || before.absent) && versions[e.version].hasValue {
+		if e.suffix != "" && before != nil && (before.hasValue || before.isDelete) && versions[e.version].hasValue {
 			if got := versions[e.version].value; got != before.value+e.suffix {
 				return fmt.Sprintf("version %d of %q is %.24q, but after appending %.24q it is %.48q\n%s", e.version-1, t.key,
 					before.value, e.suffix, got, o.formatNodes(e.node))
 			}
 		}
-		if !e.isIncrement || before == nil || !before.hasValue && !before.absent {
+		if !e.isIncrement || before == nil || !before.hasValue && !before.isDelete {
 			continue
 		}
 		var base int64
-		if !before.absent {
+		if !before.isDelete {
 			number, err := strconv.ParseInt(before.value, 10, 64)
 			if err != nil {
 				return fmt.Sprintf("version %d of %q is %.24q, which is not a number, but an increment succeeded\n%s",
@@ -285,7 +285,7 @@ func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph
 
 // checkVersionGaps returns the versions in ascending order. Unless gaps are allowed, it describes a violation if more
 // versions lack a known writer than there are writes with an unknown version.
-func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceGraph) ([]version, string) {
+func (t *keyHistory) checkVersionGaps(versions map[uint64]*version, o *precedenceGraph) ([]version, string) {
 	all := make([]version, 0, len(versions))
 	for _, v := range versions {
 		all = append(all, *v)

@@ -9,10 +9,10 @@ import (
 
 // segment is a part of a history that begins with a known state.
 type segment struct {
-	initial    keyState
-	operations []*Operation
-	ordered    bool     // whether the operations are in the only possible order
-	keys       keyGroup // with several keys, initial is ignored and no key exists at the beginning
+	initialState    keyState
+	operations      []*Operation
+	hasOnlyOneOrder bool     // whether the operations are in the only possible order
+	keys            keyGroup // with several keys, initialState is ignored and no key exists at the beginning
 }
 
 // segmentOperationsMin is the minimum length of a segment. Segments are short, because Porcupine needs a bit set over
@@ -107,14 +107,14 @@ func splitIntoSegments(operations []*Operation) []segment {
 	first, initial := 0, last
 	for i, o := range operations {
 		if i-first >= segmentOperationsMin && o.Result.Version != operations[i-1].Result.Version {
-			segments = append(segments, segment{initial: initial, operations: operations[first:i], ordered: true})
+			segments = append(segments, segment{initialState: initial, operations: operations[first:i], hasOnlyOneOrder: true})
 			first, initial = i, last
 		}
 		if o.Op.Kind == wire.OpPut {
 			last = keyState{version: o.Result.Version, value: string(o.Op.Value)}
 		}
 	}
-	segments = append(segments, segment{initial: initial, operations: operations[first:], ordered: true})
+	segments = append(segments, segment{initialState: initial, operations: operations[first:], hasOnlyOneOrder: true})
 	return segments
 }
 

@@ -62,7 +62,7 @@ func (o *Operation) splitTxn() []Operation {
 // each key in it, including those that were absent. If a range was deleted, any of its keys may have been deleted,
 // since the result only contains their number.
 func (o Operation) splitRange(all []string) []Operation {
-	if !o.Op.Kind.Ranged() {
+	if !o.Op.Kind.IsForRange() {
 		return []Operation{o}
 	}
 	from, end := rangeOfPage(&o.Op, &o.Result)

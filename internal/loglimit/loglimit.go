@@ -30,8 +30,8 @@ type logCounts struct {
 }
 
 type logCount struct {
-	periodStart      time.Time
-	written, omitted int
+	periodStart                time.Time
+	writtenCount, omittedCount int
 }
 
 // New returns a logger that writes each warning or informational message at most 30 times per minute. Its attributes
@@ -78,13 +78,13 @@ func (c *logCounts) allow(message string, now time.Time) (omitted int, write boo
 		c.messages[message] = m
 	}
 	if now.Sub(m.periodStart) >= logPeriod {
-		omitted = m.omitted
+		omitted = m.omittedCount
 		*m = logCount{periodStart: now}
 	}
-	if m.written == logBurst {
-		m.omitted++
+	if m.writtenCount == logBurst {
+		m.omittedCount++
 		return 0, false
 	}
-	m.written++
+	m.writtenCount++
 	return omitted, true
 }

@@ -35,8 +35,8 @@ func Catch[T any](f func() (T, error)) (result T, err error) {
 	return f()
 }
 
-// Or returns the result of f, or fallback if it panics.
-func Or[T any](fallback T, f func() T) (result T) {
+// CallOrFallback returns the result of f, or fallback if it panics.
+func CallOrFallback[T any](fallback T, f func() T) (result T) {
 	defer func() {
 		if recover() != nil {
 			result = fallback

@@ -13,27 +13,27 @@ import (
 // Interval is the time between two reports.
 const Interval = 2 * time.Second
 
-// Meter counts the work of one task. Only one goroutine may call Add and Done.
+// Meter counts the work of one task. Only one goroutine may call Add and WorkDone.
 type Meter struct {
 	report   func(line string)
 	describe func(done int64, perSecond float64) string
 
-	done              int64
+	workDone          int64
 	began, reportedAt time.Time
 
 	total atomic.Int64 // 0 while it is unknown
 	input atomic.Pointer[input]
 }
 
-// Keys returns a meter that counts keys.
-func Keys(report func(line string)) *Meter {
+// NewKeyMeter returns a meter that counts keys.
+func NewKeyMeter(report func(line string)) *Meter {
 	return newMeter(report, func(done int64, perSecond float64) string {
 		return fmt.Sprintf("%d keys so far, %.0f per second", done, perSecond)
 	})
 }
 
-// Bytes returns a meter that counts bytes. Its lines begin with a task, such as "checking the backup".
-func Bytes(task string, report func(line string)) *Meter {
+// NewByteMeter returns a meter that counts bytes. Its lines begin with a task, such as "checking the backup".
+func NewByteMeter(task string, report func(line string)) *Meter {
 	return newMeter(report, func(done int64, perSecond float64) string {
 		return fmt.Sprintf("%s: %d MiB so far, %.1f MiB per second", task, done>>20, perSecond/(1<<20))
 	})
@@ -44,27 +44,27 @@ func newMeter(report func(string), describe func(int64, float64) string) *Meter 
 	return &Meter{report: report, describe: describe, began: now, reportedAt: now}
 }
 
-// Lines returns a function that reports to a writer.
-func Lines(out io.Writer) func(line string) {
+// LinePrinter returns a function that reports to a writer.
+func LinePrinter(out io.Writer) func(line string) {
 	return func(line string) { fmt.Fprintln(out, line) }
 }
 
-// SetTotal sets an estimate of Done at the end. Any goroutine may call it.
+// SetTotal sets an estimate of WorkDone at the end. Any goroutine may call it.
 func (m *Meter) SetTotal(total int64) { m.total.Store(total) }
 
-// Done returns the sum of all calls of Add.
-func (m *Meter) Done() int64 { return m.done }
+// WorkDone returns the sum of all calls of Add.
+func (m *Meter) WorkDone() int64 { return m.workDone }
 
 // Add counts work, and reports if that is due.
 func (m *Meter) Add(work int) {
-	m.done += int64(work)
+	m.workDone += int64(work)
 	now := time.Now()
 	if now.Sub(m.reportedAt) < Interval {
 		return
 	}
 	m.reportedAt = now
 	took := now.Sub(m.began)
-	line := m.describe(m.done, float64(m.done)/took.Seconds())
+	line := m.describe(m.workDone, float64(m.workDone)/took.Seconds())
 	if part := m.finishedPart(); part > 0 && part < 1 {
 		left := time.Duration(float64(took) * (1 - part) / part)
 		line += fmt.Sprintf(", about %v left", max(left.Round(time.Second), time.Second))
@@ -78,7 +78,7 @@ func (m *Meter) finishedPart() float64 {
 		return float64(in.readBytes.Load()) / float64(in.fileBytes)
 	}
 	if total := m.total.Load(); total > 0 {
-		return float64(m.done) / float64(total)
+		return float64(m.workDone) / float64(total)
 	}
 	return 0
 }
@@ -96,9 +96,9 @@ func (in *input) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Follow returns a reader that replaces in. If that is a regular file, the part that has been read tells the meter how
-// much is left. Any goroutine may read.
-func (m *Meter) Follow(in io.Reader) io.Reader {
+// TrackReader returns a reader that replaces in. If that is a regular file, the part that has been read tells the meter
+// how much is left. Any goroutine may read.
+func (m *Meter) TrackReader(in io.Reader) io.Reader {
 	file, ok := in.(*os.File)
 	if !ok {
 		return in
@@ -120,6 +120,6 @@ func (m *Meter) Write(p []byte) (int, error) {
 
 // Reader returns a reader that reports the progress of a task which reads all of in.
 func Reader(in io.Reader, task string, report func(line string)) io.Reader {
-	m := Bytes(task, report)
-	return io.TeeReader(m.Follow(in), m)
+	m := NewByteMeter(task, report)
+	return io.TeeReader(m.TrackReader(in), m)
 }

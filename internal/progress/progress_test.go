@@ -14,7 +14,7 @@ import (
 func TestLinesSayHowLongATaskStillNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lines []string
-		m := Keys(func(line string) { lines = append(lines, line) })
+		m := NewKeyMeter(func(line string) { lines = append(lines, line) })
 		for second := 1; second <= 6; second++ {
 			time.Sleep(time.Second)
 			if second == 3 {

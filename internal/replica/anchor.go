@@ -22,12 +22,16 @@ const anchorKey = "anchor"
 // proposeAnchoringIfDue proposes the anchor and the deputies that the core wants for the next epoch, at most once.
 func (n *Node) proposeAnchoringIfDue() {
 	wanted := n.epaxos.DueAnchoring()
-	if wanted == nil || n.proposedAnchor || n.members.Format < formatOf(wanted) {
+	if wanted == nil || n.hasProposedAnchor || n.members.Format < formatOf(wanted) {
 		return
 	}
 	next := n.members.Clone()
 	next.Epoch++
-	_, n.proposedAnchor = n.proposeControl(&wire.Control{Kind: wire.ControlReconfigure, Members: &next, Anchoring: wanted})
+	_, n.hasProposedAnchor = n.proposeControl(&wire.Control{
+		Kind:      wire.ControlReconfigure,
+		Members:   &next,
+		Anchoring: wanted,
+	})
 }
 
 // formatOf returns the format level from which all programs can execute a choice.

@@ -16,17 +16,17 @@ import (
 
 // unsavedChanges contains the records and changes that have not been saved yet.
 type unsavedChanges struct {
-	encodedRecords []byte // the unsaved records, encoded and in order
-	recordCount    int
-	executed       []epaxos.InstanceID // marks of the commands whose writes are pending
-	dirtySince     time.Duration       // when the oldest unsaved data was added or postponed; valid if dirty
-	dirty          bool
-	stateSavedAt   time.Duration       // when the last batch with applied state was built
-	pendingBatch   *storage.Batch      // is being saved, or the disk was full; comes before everything else
-	buffer         []byte              // the buffer of the previous group, for reuse
-	executedPrefix epaxos.Dependencies // the slots whose writes pendingBatch completes; nil if it has no state
-	holdAction     storage.HoldAction  // whether the next save of the state keeps it for joining voters
-	releaseStates  bool                // whether to save the state just so that the store can delete old states
+	encodedRecords       []byte // the unsaved records, encoded and in order
+	recordCount          int
+	executed             []epaxos.InstanceID // marks of the commands whose writes are pending
+	dirtySince           time.Duration       // when the oldest unsaved data was added or postponed; valid if dirty
+	dirty                bool
+	stateSavedAt         time.Duration       // when the last batch with applied state was built
+	pendingBatch         *storage.Batch      // is being saved, or the disk was full; comes before everything else
+	buffer               []byte              // the buffer of the previous group, for reuse
+	executedPrefix       epaxos.Dependencies // the slots whose writes pendingBatch completes; nil if it has no state
+	holdAction           storage.HoldAction  // whether the next save of the state keeps it for joining voters
+	mustReleaseOldStates bool                // whether to save the state just so that the store can delete old states
 }
 
 func (u *unsavedChanges) markDirty(now time.Duration) {
@@ -43,7 +43,7 @@ func (n *Node) postponesState() bool {
 	freesSpace := n.compactor.plan != nil || n.diskLevel != spaceAmple
 	wasSavedRecently := n.now-n.unsaved.stateSavedAt < delayFactor*n.config.WriteBackDelay
 	mayWait := len(n.unsaved.executed) > 0 && !freesSpace && wasSavedRecently
-	keepsVersions := max(n.bases.VersionsUsed(), n.snapshots.AdminVersionsUsed()) > versionsUsedMin
+	keepsVersions := max(n.bases.VersionLimitFraction(), n.snapshots.AdminVersionLimitFraction()) > versionsUsedMin
 	hasSlowDisk := n.isVoter() && n.epaxos.HasSlowDisk()
 	return mayWait && (keepsVersions || hasSlowDisk)
 }
@@ -53,14 +53,14 @@ func (n *Node) postponesState() bool {
 func (n *Node) buildBatch(withState bool) {
 	u := &n.unsaved
 	changesState := len(u.executed) > 0 || u.holdAction != storage.HoldKeep
-	freesSpace := n.compactor.plan != nil || u.releaseStates || n.diskLevel != spaceAmple
+	freesSpace := n.compactor.plan != nil || u.mustReleaseOldStates || n.diskLevel != spaceAmple
 	withState = withState && (changesState || freesSpace)
 	u.dirty = len(u.executed) > 0 && !withState // dirtySince stays as it is for marks that are still unsaved
 	if u.recordCount == 0 && !withState {
 		return
 	}
 	u.pendingBatch = &storage.Batch{}
-	u.pendingBatch.CollectEagerly = n.diskLevel != spaceAmple && (withState || u.releaseStates)
+	u.pendingBatch.CollectEagerly = n.diskLevel != spaceAmple && (withState || u.mustReleaseOldStates)
 	rest := wire.Group{PeerPositions: n.peers.TakePositions()}
 	if withState {
 		n.assertDecisionsAreTaken()
@@ -93,7 +93,7 @@ func (n *Node) assertDecisionsAreTaken() {
 
 // prepareBatch returns pendingBatch as the store must save it now.
 func (n *Node) prepareBatch() storage.Batch {
-	return n.bases.Prepare(*n.unsaved.pendingBatch, n.unsaved.releaseStates)
+	return n.bases.Prepare(*n.unsaved.pendingBatch, n.unsaved.mustReleaseOldStates)
 }
 
 // noteWritten processes the result of the store for the batch of prepareBatch.
@@ -110,7 +110,7 @@ func (n *Node) noteWritten(batch *storage.Batch, err error) error {
 	}
 	u.buffer = batch.Group
 	u.pendingBatch = nil
-	u.releaseStates = false
+	u.mustReleaseOldStates = false
 	if u.executedPrefix != nil {
 		n.state.MarkSaved()
 		n.journal.NoteSaved()

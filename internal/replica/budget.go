@@ -18,13 +18,13 @@ const unsavedEntryBytes = 72
 
 // turnBudget contains the work that can still be done in a turn.
 type turnBudget struct {
-	state       *state.State
-	workLimit   uint64
-	bytesLeft   int
-	lastUnsaved state.Unsaved        // the copy that was last subtracted from bytesLeft
-	stopwatch   func() time.Duration // may be nil
-	lapAt       time.Duration        // the time of the last call to lap
-	timeLeft    time.Duration
+	state            *state.State
+	workLimit        uint64
+	bytesLeft        int
+	lastUnsaved      state.Unsaved        // the copy that was last subtracted from bytesLeft
+	stopwatch        func() time.Duration // may be nil
+	lastSubtractedAt time.Duration        // the time of the last call to subtractElapsed
+	timeLeft         time.Duration
 }
 
 // NoteTurnTimes tells the node how long the last call to Execute took, and how much time has passed since (pause). If
@@ -34,41 +34,41 @@ type turnBudget struct {
 // same work takes longer on a busy machine, which is when turns are long.
 func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
 	const factorMax = 10
-	factor := pause * time.Duration(max(n.workFactor, 1)) / max(executing, 1)
-	n.workFactor = 1
+	factor := pause * time.Duration(max(n.turnWorkFactor, 1)) / max(executing, 1)
+	n.turnWorkFactor = 1
 	if n.workLeft {
-		n.workFactor = uint64(min(factor, factorMax))
+		n.turnWorkFactor = uint64(min(factor, factorMax))
 	}
 }
 
 func (n *Node) newBudget() turnBudget {
-	factor := max(n.workFactor, 1)
+	factor := max(n.turnWorkFactor, 1)
 	b := turnBudget{
 		state: n.state, workLimit: n.state.Work() + factor*n.config.TurnWork, bytesLeft: turnResultBytesMax,
-		stopwatch: n.config.Stopwatch, timeLeft: time.Duration(factor) * turnTime,
+		stopwatch: n.config.Stopwatch, timeLeft: time.Duration(factor) * turnTimeMax,
 	}
 	if b.stopwatch != nil {
-		b.lapAt = b.stopwatch()
+		b.lastSubtractedAt = b.stopwatch()
 	}
 	return b
 }
 
 // newSharedBudget returns the budget of a turn for one kind of work of all users, such as their reads.
 func (n *Node) newSharedBudget() share.Budget {
-	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime, Charge: n.config.Charge}
+	return share.Budget{Stopwatch: n.config.Stopwatch, TimeLimit: turnTimeMax, Charge: n.config.Charge}
 }
 
 func (b *turnBudget) exhausted() bool {
 	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.timeLeft <= 0
 }
 
-// lap subtracts the time since the last call from timeLeft, and returns it.
-func (b *turnBudget) lap() time.Duration {
+// subtractElapsed subtracts the time since the last call from timeLeft, and returns it.
+func (b *turnBudget) subtractElapsed() time.Duration {
 	if b.stopwatch == nil {
 		return 0
 	}
-	took := b.stopwatch() - b.lapAt
-	b.lapAt, b.timeLeft = b.lapAt+took, b.timeLeft-took
+	took := b.stopwatch() - b.lastSubtractedAt
+	b.lastSubtractedAt, b.timeLeft = b.lastSubtractedAt+took, b.timeLeft-took
 	return took
 }
 

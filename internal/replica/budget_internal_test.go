@@ -36,11 +36,11 @@ func TestSlowCommandsEndTheTurn(t *testing.T) {
 	n := &Node{config: Config{TurnWork: TurnWork, Stopwatch: func() time.Duration { return now }}}
 	n.state = state.New(nil)
 	b := n.newBudget()
-	now = turnTime - 1
-	b.lap()
+	now = turnTimeMax - 1
+	b.subtractElapsed()
 	require.False(t, b.exhausted())
 	now++
-	b.lap()
+	b.subtractElapsed()
 	require.True(t, b.exhausted())
 }
 

@@ -31,7 +31,7 @@ func (r *waitingRequest) asCall() calls.Request {
 		Command:    r.Command,
 		Footprint:  r.Footprint,
 		IsInternal: r.Proposal&internalProposal != 0,
-		Progress:   &r.progress,
+		Progress:   &r.callProgress,
 	}
 }
 
@@ -42,7 +42,7 @@ func (n *Node) addEffects(d epaxos.Draft) *epaxos.Command {
 		r := n.waiting.byProposal[d.Proposals[i]]
 		if r == nil {
 			request := Request{Proposal: d.Proposals[i], Footprint: d.Footprints[i], Command: command, Grows: true}
-			r = &waitingRequest{Request: request, proposed: true, progress: n.calls.Arrive()}
+			r = &waitingRequest{Request: request, proposed: true, callProgress: n.calls.NewProgress()}
 			n.waiting.byProposal[r.Proposal] = r
 		}
 		return r.asCall()
@@ -58,7 +58,7 @@ func (n *Node) waitsForPlace(r *waitingRequest) bool {
 		return false
 	}
 	// A pointer into r would move all of r to the heap, for each request.
-	return n.calls.MustWait(calls.Request{Footprint: r.Footprint, Progress: new(r.progress)})
+	return n.calls.MustWait(calls.Request{Footprint: r.Footprint, Progress: new(r.callProgress)})
 }
 
 // retryCall lets a call wait for its next attempt, after one with these effects has not decided it.
@@ -72,7 +72,7 @@ func (n *Node) retryCall(r *waitingRequest, effects []byte) {
 
 // proposeAfterCalls proposes the requests that need not wait for other calls any more.
 func (n *Node) proposeAfterCalls() {
-	if !n.calls.TakeNews() {
+	if !n.calls.TakeWaitersNeedCheck() {
 		return
 	}
 	w := &n.waiting
@@ -81,7 +81,7 @@ func (n *Node) proposeAfterCalls() {
 		case !w.has(r):
 		case n.calls.MustWait(r.asCall()):
 			return false
-		case !r.progress.IsRetry():
+		case !r.callProgress.IsRetry():
 			w.add(&w.forExpiry, r)
 		case r.BudgetBytes > 0:
 			w.add(&w.forBudget, r)
@@ -99,9 +99,9 @@ func (n *Node) proposeAfterCalls() {
 func (n *Node) proposeRetry(r *waitingRequest) {
 	r.proposed = true
 	call := r.asCall()
-	stays := call.IsInternal || n.calls.MustStay(call)
-	if stays || n.core.Propose(n.now, r.Proposal, *r.replicated(), r.Footprint) != nil {
-		command := &epaxos.Command{Requests: []epaxos.Request{*r.replicated()}, Footprint: r.Footprint}
+	stays := call.IsInternal || n.calls.MustLeadHere(call)
+	if stays || n.core.Propose(n.now, r.Proposal, *r.replicatedPart(), r.Footprint) != nil {
+		command := &epaxos.Command{Requests: []epaxos.Request{*r.replicatedPart()}, Footprint: r.Footprint}
 		n.epaxos.ProposeUnfinished(n.now, epaxos.Unfinished{Command: command, Proposals: []epaxos.ProposalID{r.Proposal}})
 	}
 }

@@ -54,7 +54,7 @@ func (hangingRunner) NewMutex() state.Mutex              { return new(sync.Mutex
 func TestCallOfAHangingFunctionEnds(t *testing.T) {
 	c, call := newCallCluster(t, func(config *replica.Config) { config.Runner = hangingRunner{} })
 	id := call(0, "a")
-	c.runFor(2 * calls.TimeMax)
+	c.runFor(2 * calls.RunTimeMax)
 	require.Contains(t, c.answers, id, "violation of progress: the call waits for its function")
 	require.ErrorContains(t, c.answers[id].Failure, calls.OverdueText)
 }

@@ -90,16 +90,16 @@ func (r *Request) sentAt() time.Duration {
 	return time.Duration(min(r.UnixMillis, uint64(epaxos.ClockTimeMax.Milliseconds()))) * time.Millisecond
 }
 
-// dated returns a request with the current time, which history shows, and at which its TTLs begin. For the TTLs, we
-// round up, so that no key expires early. If the clock of the client is wrong, so are the deadlines in its request, and
-// they are corrected.
-func (n *Node) dated(r *waitingRequest) epaxos.Request {
-	request, sentAt := *r.replicated(), r.sentAt()
+// timestampedRequest returns a request with the current time, which history shows, and at which its TTLs begin. For the
+// TTLs, we round up, so that no key expires early. If the clock of the client is wrong, so are the deadlines in its
+// request, and they are corrected.
+func (n *Node) timestampedRequest(r *waitingRequest) epaxos.Request {
+	request, sentAt := *r.replicatedPart(), r.sentAt()
 	request.UnixMillis = 0
 	if n.members.Format >= wire.FormatOfUndo {
 		request.UnixMicros = uint64(n.timeOfDay().Microseconds())
 	}
-	start, _ := n.clock.Start(n.now, r.expiry.arrivedAt, sentAt)
+	start, _ := n.clock.TTLStart(n.now, r.expiry.arrivedAt, sentAt)
 	if start == 0 {
 		return request
 	}

@@ -137,7 +137,7 @@ func (c *compactor) worthTruncating(groups, bytes int) bool {
 // live records of the oldest segment again, so that they no longer prevent the deletion.
 func (c *compactor) worthRewriting(floor epaxos.Dependencies) bool {
 	groups, bytes := 0, 0
-	for i := 1; i < min(len(c.segments)-1, rewriteLookahead); i++ {
+	for i := 1; i < min(len(c.segments)-1, rewriteLookaheadSegments); i++ {
 		if s := &c.segments[i]; floor.CoversAll(s.highestSlots) {
 			groups += s.groupCount
 			bytes += s.bytes

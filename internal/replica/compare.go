@@ -54,7 +54,7 @@ func (n *Node) compareStates() error {
 	// Each live voter before this one makes it due later. Every voter reports a checksum for each snapshot, which restarts
 	// its period. So as a rule, only the first live voter reaches its due time and proposes.
 	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.OwnRank())*period/4
-	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkProposes() == nil {
+	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkMayPropose() == nil {
 		n.core.Cancel(c.snapshotProposal)
 		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}

@@ -69,7 +69,7 @@ func TestDivergedMinorityRetires(t *testing.T) {
 // Snapshots that clients keep must not prevent a comparison.
 func TestCompareOnlyAtTheSameSnapshot(t *testing.T) {
 	c := newComparingCluster(t, "aaa")
-	for range snapshots.DefaultMax {
+	for range snapshots.DefaultCountMax {
 		c.snapshot(0, time.Hour)
 		c.runFor(0)
 	}

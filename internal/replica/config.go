@@ -27,26 +27,27 @@ type Config struct {
 	Cluster    [16]byte
 	// Members are the members of the first epoch. If the store contains those of a later epoch, these are used instead. If
 	// the replica is not a member and has no state yet, it is joining, and requests the state from these members.
-	Members                wire.Members
-	NewCore                func(epaxos.Membership) (*epaxos.Replica, error) // called in each epoch as a voter
-	Store                  storage.Store                                    // the log and state that the last run has left
-	Machine                *state.Machine
-	WriteBackDelay         time.Duration    // the longest time that a record waits if no message or decision relies on it
-	Compaction             CompactionConfig // zero values are defaults
-	Transfer               TransferConfig   // zero values are defaults
-	Snapshots              snapshots.Config // zero values are defaults
-	Watches                WatchConfig      // zero values are defaults
-	Journal                JournalConfig    // the zero value keeps no files
-	Expiry                 ttl.Config       // zero values are defaults
-	CacheBytes             int              // size of the cache for saved keys; 0 is state.CacheBytesDefault
-	FormatMax              uint32           // the highest format level that this replica supports; 0 is wire.Format
-	TombstonesMax          int              // tombstones at which a collection begins; 0 is TombstonesMax
-	TurnWork               uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
-	UnsavedBytesMax        int              // unsaved writes at which execution stops for a save; 0 is UnsavedBytesMax
-	UnsavedWritesMax       int              // the same limit for their number; 0 is UnsavedWritesMax
-	SessionsMax            int              // limits the number of sessions, and that of leases; 0 is sessions.Max
-	RecordedResultBytesMax int              // recorded results of one user; 0 is sessions.RecordedResultBytesMax
-	KeyLifetime            time.Duration    // how long an idempotency key counts; 0 is sessions.KeyLifetime
+	Members          wire.Members
+	NewCore          func(epaxos.Membership) (*epaxos.Replica, error) // called in each epoch as a voter
+	Store            storage.Store                                    // the log and state that the last run has left
+	Machine          *state.Machine
+	WriteBackDelay   time.Duration    // the longest time that a record waits if no message or decision relies on it
+	Compaction       CompactionConfig // zero values are defaults
+	Transfer         TransferConfig   // zero values are defaults
+	Snapshots        snapshots.Config // zero values are defaults
+	Watches          WatchConfig      // zero values are defaults
+	Journal          JournalConfig    // the zero value keeps no files
+	Expiry           ttl.Config       // zero values are defaults
+	CacheBytes       int              // size of the cache for saved keys; 0 is state.CacheBytesDefault
+	FormatMax        uint32           // the highest format level that this replica supports; 0 is wire.Format
+	TombstonesMax    int              // tombstones at which a collection begins; 0 is TombstonesMax
+	TurnWork         uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
+	UnsavedBytesMax  int              // unsaved writes at which execution stops for a save; 0 is UnsavedBytesMax
+	UnsavedWritesMax int              // the same limit for their number; 0 is UnsavedWritesMax
+	// SessionsMax limits the number of sessions, and that of leases. 0 is sessions.DefaultCountMax.
+	SessionsMax            int
+	RecordedResultBytesMax int           // recorded results of one user; 0 is sessions.RecordedResultBytesMax
+	KeyLifetime            time.Duration // how long an idempotency key counts; 0 is sessions.KeyLifetime
 	// RetainBytes limits the memory for commands that some voter has not executed (rule M16). 0 is RetainBytes.
 	RetainBytes int
 	// Budgets must be the same on all replicas. The zero value is state.DefaultBudgets.

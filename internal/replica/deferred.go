@@ -18,16 +18,16 @@ const accessOverheadBytes = 128
 // deferredTotals is what the deferred requests have together. Limiting the sum of their budgets in flight bounds the
 // work that is committed and not executed, and thus how long other commands wait.
 type deferredTotals struct {
-	budgetsInFlight int  // the sum of the budgets of proposed requests, in bytes
-	copyBytes       int  // the size of the copies of forwarded requests
-	needsCheck      bool // whether something has changed since proposeDeferred last ran
+	budgetBytesInFlight int  // the sum of the budgets of proposed requests, in bytes
+	copyBytes           int  // the size of the copies of forwarded requests
+	needsCheck          bool // whether something has changed since proposeDeferred last ran
 }
 
 func (d *deferredTotals) release(r *waitingRequest) {
 	d.copyBytes -= r.copyBytes
 	d.needsCheck = d.needsCheck || r.BudgetBytes > 0
 	if r.proposed {
-		d.budgetsInFlight -= int(r.BudgetBytes)
+		d.budgetBytesInFlight -= int(r.BudgetBytes)
 	}
 }
 
@@ -65,17 +65,17 @@ func (n *Node) nextAttempt(id epaxos.ProposalID, c *epaxos.Command, i int) *wait
 	r.Effects = nil
 	if last != nil {
 		r.Description = last.Description
-		r.progress = last.progress
+		r.callProgress = last.callProgress
 		return r
 	}
-	if !isSessionOp(r.replicated()) {
+	if !isSessionOp(r.replicatedPart()) {
 		r.Description, _ = n.config.Machine.Describe(r.Payload) // it is pure, and has accepted this payload before
 	}
 	switch { // the retry only gets its own keys, and not those of the requests with which it has shared a command
 	case len(c.Requests) == 1:
 		r.Footprint = c.Footprint
 	case !r.Session.IsZero():
-		r.Footprint = state.SessionFootprint(r.replicated(), r.Footprint)
+		r.Footprint = state.SessionFootprint(r.replicatedPart(), r.Footprint)
 	}
 	return r
 }
@@ -84,7 +84,7 @@ func (n *Node) nextAttempt(id epaxos.ProposalID, c *epaxos.Command, i int) *wait
 // those for whose results or writes there is no space.
 func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	w, d := &n.waiting, &n.waiting.deferred
-	if !d.needsCheck || n.checkProposes() != nil {
+	if !d.needsCheck || n.checkMayPropose() != nil {
 		return answers
 	}
 	d.needsCheck = false
@@ -93,7 +93,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 		if !w.has(r) {
 			return true
 		}
-		isFull = isFull || d.budgetsInFlight+int(r.BudgetBytes) > DeferredBudgetFactor*n.config.Budgets.Max
+		isFull = isFull || d.budgetBytesInFlight+int(r.BudgetBytes) > DeferredBudgetFactor*n.config.Budgets.Max
 		if isFull {
 			return false
 		}
@@ -101,9 +101,9 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			answers = n.refuse(&r.Request, err, answers)
 			return true
 		}
-		r.proposed = n.core.Propose(n.now, r.Proposal, *r.replicated(), r.Footprint) == nil
+		r.proposed = n.core.Propose(n.now, r.Proposal, *r.replicatedPart(), r.Footprint) == nil
 		if r.proposed {
-			d.budgetsInFlight += int(r.BudgetBytes)
+			d.budgetBytesInFlight += int(r.BudgetBytes)
 		}
 		return r.proposed
 	})

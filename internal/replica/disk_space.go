@@ -124,8 +124,8 @@ func (n *Node) isGossipOverdue(p *peers.Peer) bool {
 	return p.GossipReceivedAt == 0 || n.now-p.GossipReceivedAt > n.epaxos.IdleGossipInterval()*5/2
 }
 
-// quietVoters returns the other voters whose gossip is overdue. Only a voter receives gossip.
-func (n *Node) quietVoters() (quiet []epaxos.ReplicaID) {
+// votersWithoutGossip returns the other voters whose gossip is overdue. Only a voter receives gossip.
+func (n *Node) votersWithoutGossip() (quiet []epaxos.ReplicaID) {
 	for _, p := range n.peers.All {
 		if n.isVoter() && n.isOtherVoter(p) && n.isGossipOverdue(p) {
 			quiet = append(quiet, p.Replica)

@@ -273,7 +273,7 @@ func TestDisksOfAQuorumAreNotFilled(t *testing.T) {
 			}
 			require.Equal(t, test.put, c.executeAs("shop", shopPut), "violation of boundedness: a put")
 			require.Equal(t, test.put != nil, c.nodes[0].Status().DiskLow)
-			require.Equal(t, test.put != nil, c.pressureAt(0, 1) == admission.Disk)
+			require.Equal(t, test.put != nil, c.pressureAt(0, 1) == admission.LowDiskSpace)
 			require.Equal(t, test.delete, c.executeAs("shop", shopDelete))
 			require.NoError(t, c.executeAs(wire.FirstUser, shopDelete))
 			for _, d := range disks {

@@ -42,16 +42,16 @@ type epoch struct {
 	epaxos *epaxos.Replica // the core, for features that only EPaxos* has
 	graph  *graph.Graph    // the dependency graph, for queries that Order lacks
 
-	released epaxos.Ready // decisions that no longer wait for a save, until Execute passes them to the graph
-	saved    epaxos.Saved // what the core can rely on
+	releasedDecisions epaxos.Ready // decisions that no longer wait for a save, until Execute passes them to the graph
+	saved             epaxos.Saved // what the core can rely on
 
-	nextMembers     *wire.Members       // set by an executed Reconfigure until the change is saved
-	lastExecuted    []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
-	proposedMachine bool                // whether this replica has proposed to record its state machine
-	proposedAnchor  bool                // whether this replica has proposed another anchor, or none
-	isStarving      bool                // whether an own command keeps waiting for ever newer ones (rule X17)
-	lagChecks       []lagCheck          // by column
-	startedAt       time.Duration       // when this replica began the epoch, or restarted in it
+	nextMembers        *wire.Members       // set by an executed Reconfigure until the change is saved
+	lastExecuted       []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
+	hasProposedMachine bool                // whether this replica has proposed to record its state machine
+	hasProposedAnchor  bool                // whether this replica has proposed another anchor, or none
+	isStarving         bool                // whether an own command keeps waiting for ever newer ones (rule X17)
+	lagChecks          []lagCheck          // by column
+	startedAt          time.Duration       // when this replica began the epoch, or restarted in it
 }
 
 // truncatedPrefix returns the slots up to which records no longer have to be kept in the log.

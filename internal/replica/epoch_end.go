@@ -77,7 +77,7 @@ func (n *Node) releasePreviousEpoch() {
 		n.previousEpoch.QueryVoters(n.now)
 	}
 	n.previousEpoch.Release(n.now-n.startedAt, n.retainedBytes() > n.renewal.TotalBytesMax(n.pressure.isMemoryShort()))
-	if n.holdsInitialState && n.peers.AllVotersHaveBegun() && n.maintains() {
+	if n.holdsInitialState && n.peers.AllVotersHaveBegun() && n.mayDoMaintenance() {
 		n.holdsInitialState, n.unsaved.holdAction = false, storage.HoldNone
 		n.unsaved.markDirty(n.now)
 	}
@@ -99,7 +99,7 @@ func (n *Node) renewIfDue() {
 		HasOldFormat: n.members.Format < wire.FormatMin,
 		CommandBytes: n.epaxos.RetainedBytes(), Executed: n.graph.HighestExecuted(),
 		IsMemoryShort: n.pressure.isMemoryShort(), BlocksReclaim: n.bases.EpochBlocksReclaim(),
-		CostlyStates: n.bases.NeedsRenewal(n.diskLevel == spaceCritical),
+		HasCostlyOldStates: n.bases.NeedsRenewal(n.diskLevel == spaceCritical),
 	}) {
 		return
 	}

@@ -109,7 +109,7 @@ func TestLongOutageCostsABoundedAmount(t *testing.T) {
 // Rule M16.
 func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 	c := newRenewingCluster(t, 3)
-	c.nodes[1].SetPressure(admission.Heap)
+	c.nodes[1].SetPressure(admission.LowMemory)
 	c.isolate(3)
 	c.nodes[1].Suspect(c.now, 3, true)
 	c.overwrite(18, 1)

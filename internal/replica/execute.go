@@ -91,7 +91,7 @@ func (n *Node) execute() ([]Answer, error) {
 		return answers, nil
 	}
 	if n.isEnding() {
-		if !n.saves() {
+		if !n.maySave() {
 			return n.installReceived(answers)
 		}
 		return n.endEpoch(answers)
@@ -116,7 +116,7 @@ func (n *Node) execute() ([]Answer, error) {
 
 // submitDecisions passes the released decisions to the graph.
 func (n *Node) submitDecisions() {
-	p := &n.released
+	p := &n.releasedDecisions
 	for _, l := range p.Learned {
 		n.graph.Learn(l.ID, l.Command)
 	}
@@ -136,9 +136,9 @@ func (n *Node) submitDecisions() {
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
 	n.pressure.backlogSince = cmp.Or(n.pressure.backlogSince, n.now)
-	for b := n.newBudget(); n.executes(); {
+	for b := n.newBudget(); n.mayExecute(); {
 		if n.hasTooMuchUnsaved() {
-			n.workLeft = n.saves() && !n.Saving()
+			n.workLeft = n.maySave() && !n.Saving()
 			break
 		}
 		n.awaitsIdleStore = n.Saving() && savesAtOnce(n.graph.Peek())
@@ -158,12 +158,12 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if answers, err = n.executeCommand(v, answers); err != nil {
 			return answers, err
 		}
-		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
+		n.chargeUsers(v.Command, b.subtractElapsed()+max(n.saveTime()-saveTimeBefore, 0))
 		b.subtractAnswers(answers[first:])
 		if err := n.pinSnapshot(); err != nil {
 			return answers, err
 		}
-		b.lap() // nobody pays for the save of a snapshot, which is mainly for the writes of others
+		b.subtractElapsed() // nobody pays for the save of a snapshot, which is mainly for the writes of others
 	}
 	return answers, nil
 }
@@ -281,7 +281,7 @@ func (n *Node) setResult(answer *Answer, command *epaxos.Command, i int, results
 		return nil
 	}
 	request := &command.Requests[i]
-	read := Request{Payload: request.Payload, User: request.User, Description: n.reads.proposed[answer.Proposal]}
+	read := Request{Payload: request.Payload, User: request.User, Description: n.reads.proposedAsCommands[answer.Proposal]}
 	return n.executeRead(&read, n.config.Budgets.Of(command, i), answer)
 }
 
@@ -304,7 +304,7 @@ func (n *Node) Busy() bool {
 		return n.workLeft
 	}
 	hasOutputs := n.isVoter() && n.core.HasReady() || len(n.pendingReady.Messages)+len(n.pendingReady.Committed) > 0
-	needsStore := n.awaitsIdleStore || n.isEnding() && n.saves()
+	needsStore := n.awaitsIdleStore || n.isEnding() && n.maySave()
 	if hasOutputs || needsStore || n.workLeft {
 		return true
 	}

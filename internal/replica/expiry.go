@@ -17,10 +17,10 @@ import (
 
 // expiryWait is the state of a request that must not see overdue keys.
 type expiryWait struct {
-	arrivedAt  time.Duration
-	waits      bool   // the result of the last check
-	progress   uint64 // ttl.Timers.Progress at that time
-	hasQueried bool   // whether it has had the clocks read again
+	arrivedAt      time.Duration
+	isWaiting      bool   // the result of the last check
+	timersProgress uint64 // ttl.Timers.Progress at that time
+	hasQueried     bool   // whether it has had the clocks read again
 }
 
 // tickExpiry reads the clocks of the other voters, and proposes to delete the keys whose time is up.
@@ -37,7 +37,9 @@ func (n *Node) tickExpiry() error {
 }
 
 // stillWaits reports whether the last check has made a request wait, and another one would have the same result.
-func (n *Node) stillWaits(w *expiryWait) bool { return w.waits && w.progress == n.timers.Progress() }
+func (n *Node) stillWaits(w *expiryWait) bool {
+	return w.isWaiting && w.timersProgress == n.timers.Progress()
+}
 
 // awaitsExpiry reports whether a request must wait for keys that were overdue when it arrived, and has them deleted.
 func (n *Node) awaitsExpiry(f epaxos.Footprint, w *expiryWait) bool {
@@ -45,8 +47,8 @@ func (n *Node) awaitsExpiry(f epaxos.Footprint, w *expiryWait) bool {
 		return true
 	}
 	waits, err := n.timers.ExpireOverdue(n.now, w.arrivedAt, f)
-	w.waits = waits
-	w.progress = n.timers.Progress()
+	w.isWaiting = waits
+	w.timersProgress = n.timers.Progress()
 	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return waits
 }
@@ -57,7 +59,7 @@ func (n *Node) mustWaitForExpiry(r *waitingRequest) bool {
 		return false
 	}
 	if w := &r.expiry; n.awaitsTime(r) {
-		w.waits, w.progress = true, n.timers.Progress() // until the next tick or reading
+		w.isWaiting, w.timersProgress = true, n.timers.Progress() // until the next tick or reading
 		return true
 	}
 	return n.awaitsExpiry(r.Footprint, &r.expiry)
@@ -68,10 +70,10 @@ func (n *Node) mustWaitForExpiry(r *waitingRequest) bool {
 // that stores the time also waits a little if the clocks disagree right after a start.
 func (n *Node) awaitsTime(r *waitingRequest) bool {
 	w := &r.expiry
-	_, inDoubt := n.clock.Start(n.now, w.arrivedAt, r.sentAt())
-	needsReadings := n.clock.IsUnread(n.now) || inDoubt && n.now-w.arrivedAt < ttl.ClockTolerance
+	_, inDoubt := n.clock.TTLStart(n.now, w.arrivedAt, r.sentAt())
+	needsReadings := n.clock.AwaitsReadings(n.now) || inDoubt && n.now-w.arrivedAt < ttl.ClockTolerance
 	if !needsReadings || r.Footprint.ReadsOnly() {
-		return !n.timers.Settled(n.now) && r.needsTime()
+		return !n.timers.ClocksSettled(n.now) && r.needsTime()
 	}
 	if !w.hasQueried {
 		w.hasQueried = true
@@ -87,7 +89,7 @@ func (r *Request) needsTime() bool {
 		job, isJob := writtenJob(a)
 		return isJob && job.Time.IsZero()
 	}
-	return r.SetsTTL || state.IsKeyed(r.replicated()) || slices.ContainsFunc(r.Footprint, writesUndatedJob)
+	return r.SetsTTL || state.IsKeyed(r.replicatedPart()) || slices.ContainsFunc(r.Footprint, writesUndatedJob)
 }
 
 // proposeAfterExpiry proposes the commands that need not wait any more, within the budget of a turn.
@@ -106,13 +108,13 @@ func (n *Node) proposeAfterExpiry(budget turnBudget, answers []Answer) []Answer 
 			n.workLeft, left = true, append(left, r)
 		case n.mustWaitForExpiry(r):
 			left = append(left, r)
-			n.charge(r.User, budget.lap())
+			n.charge(r.User, budget.subtractElapsed())
 		default:
 			w.remove(r.Proposal)
 			if err := n.proposeNow(r); err != nil {
 				answers = n.refuse(&r.Request, err, answers)
 			}
-			n.charge(r.User, budget.lap())
+			n.charge(r.User, budget.subtractElapsed())
 		}
 	}
 	clear(w.forExpiry[len(left):])

@@ -18,12 +18,12 @@ import (
 
 // FirstState writes the state of a cluster that is formed, with or without a backup.
 type FirstState struct {
-	raiser   versionRaiser
-	access   FirstAccess
-	program  wire.Program // names the state machine, but has no commands yet
-	admin    wire.User    // the record of access.Admin in the backup
-	hasFirst bool         // whether the backup has a record of wire.FirstUser
-	restores bool         // whether there is a backup
+	raiser       versionRaiser
+	access       FirstAccess
+	program      wire.Program // names the state machine, but has no commands yet
+	admin        wire.User    // the record of access.Admin in the backup
+	hasFirstUser bool         // whether the backup has a record of wire.FirstUser
+	isRestore    bool         // whether there is a backup
 }
 
 // FirstAccess determines who may use a cluster that has just been formed.
@@ -45,8 +45,8 @@ func NewFirstState(store storage.Store, m *state.Machine, lineage epaxos.Lineage
 // Add writes an entry of a backup, and keeps its slices. The keys must ascend. It skips the members and the commands.
 // Sessions and leases expire soon after the start (rule O8).
 func (f *FirstState) Add(key, value []byte) error {
-	if !f.restores {
-		f.restores = true
+	if !f.isRestore {
+		f.isRestore = true
 		if err := f.raiser.beginLoad(); err != nil {
 			return err
 		}
@@ -65,7 +65,7 @@ func (f *FirstState) Add(key, value []byte) error {
 	if err != nil {
 		return fmt.Errorf("key %q: %w", key[1:], err)
 	}
-	f.hasFirst = f.hasFirst || u.Name == wire.FirstUser
+	f.hasFirstUser = f.hasFirstUser || u.Name == wire.FirstUser
 	if u.Name == f.access.Admin {
 		f.admin = u
 		return nil
@@ -76,7 +76,7 @@ func (f *FirstState) Add(key, value []byte) error {
 // addUser writes a user. Its certificates before a time need a confirmation.
 func (f *FirstState) addUser(u wire.User, unconfirmedBefore uint64) error {
 	u.UnconfirmedBefore = 0
-	if f.restores && !f.access.ConfirmUsers && !u.HasNoRights() {
+	if f.isRestore && !f.access.ConfirmUsers && !u.HasNoRights() {
 		u.UnconfirmedBefore = unconfirmedBefore
 	}
 	return f.raiser.add(controlKey(wire.UserPrefix+u.Name), wire.AppendUser(nil, &u))
@@ -87,8 +87,8 @@ func (f *FirstState) Finish() error {
 	if err := f.raiser.endLoad(); err != nil {
 		return err
 	}
-	if !f.hasFirst && f.access.Admin != wire.FirstUser { // without a record, this user is an administrator
-		if err := f.addUser(wire.User{Name: wire.FirstUser, Admin: f.restores}, wire.AllCertificates); err != nil {
+	if !f.hasFirstUser && f.access.Admin != wire.FirstUser { // without a record, this user is an administrator
+		if err := f.addUser(wire.User{Name: wire.FirstUser, Admin: f.isRestore}, wire.AllCertificates); err != nil {
 			return err
 		}
 	}

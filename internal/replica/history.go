@@ -31,8 +31,8 @@ type historyQueue struct {
 
 type waitingHistory struct {
 	HistoryRequest
-	through wire.InstanceSet // what must be saved
-	token   *wire.WatchToken // where the previous page has ended; nil for the first one
+	awaitedInstances wire.InstanceSet // what must be saved
+	token            *wire.WatchToken // where the previous page has ended; nil for the first one
 }
 
 // History requests a page of history, or deletes the whole journal. Execute returns the answer, perhaps many turns
@@ -61,10 +61,10 @@ func (n *Node) History(now time.Duration, request HistoryRequest) error {
 		return err
 	}
 	q := &n.histories
-	if len(q.waiting) >= historiesMax {
+	if len(q.waiting) >= waitingHistoriesMax {
 		return ErrTooManyPolls
 	}
-	q.waiting = append(q.waiting, &waitingHistory{HistoryRequest: request, through: through, token: token})
+	q.waiting = append(q.waiting, &waitingHistory{HistoryRequest: request, awaitedInstances: through, token: token})
 	q.needsCheck = true
 	return nil
 }
@@ -96,7 +96,7 @@ func (n *Node) instancesUpTo(slots epaxos.Dependencies) wire.InstanceSet {
 // serveHistories answers the requests whose instances are saved.
 func (n *Node) serveHistories(answers []Answer) []Answer {
 	q := &n.histories
-	if !q.needsCheck || !n.knowsEarlierCutoffs() {
+	if !q.needsCheck || !n.knowsEarlierPurges() {
 		return answers
 	}
 	q.needsCheck = false
@@ -107,7 +107,7 @@ func (n *Node) serveHistories(answers []Answer) []Answer {
 		}
 		answer := Answer{Proposal: h.Proposal}
 		if h.Purges {
-			n.watches.Forget()
+			n.watches.DropChanges()
 			answer.Read = n.config.Journal.deleteFiles
 		} else {
 			answer.Read = func() ([]byte, error) { return h.readPage(files), nil }
@@ -119,11 +119,11 @@ func (n *Node) serveHistories(answers []Answer) []Answer {
 }
 
 func (h *waitingHistory) isSavedIn(files *journal.Reader) bool {
-	return files.End.Executed.Covers(&h.through) && (h.token == nil || files.Has(h.token))
+	return files.End.Executed.Covers(&h.awaitedInstances) && (h.token == nil || files.Has(h.token))
 }
 
 func (h *waitingHistory) readPage(files *journal.Reader) []byte {
-	page := files.History(&h.Request, h.token, &h.through)
+	page := files.History(&h.Request, h.token, &h.awaitedInstances)
 	return wire.AppendHistoryResult(nil, &page)
 }
 

@@ -25,7 +25,7 @@ func (n *Node) installReceived(answers []Answer) ([]Answer, error) {
 		return answers, n.handleSaveError(err)
 	case s == nil:
 	case s.BeginsEpoch:
-		return n.beginInstalledEpoch(s.Members, s.Votes, answers)
+		return n.beginInstalledEpoch(s.Members, s.IsVoter, answers)
 	case s.HasWrites:
 		n.openState()
 	}
@@ -46,7 +46,7 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 	}
 	batch.Group = wire.AppendGroup(nil, &group)
 	switch {
-	case s.Votes:
+	case s.IsVoter:
 		batch.Hold = storage.HoldThis
 	case n.config.Store.Held() != 0:
 		// Ask the store, because a release among the unsaved changes is dropped with the old epoch.
@@ -59,7 +59,7 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 	}
 	n.bases.NoteSaved(&batch)
 	n.snapshots.DropAll(snapshots.ErrStateReplaced) // their limits and revocations only see executed commands (rule Q6)
-	n.holdsInitialState = s.Votes
+	n.holdsInitialState = s.IsVoter
 	for _, p := range n.peers.All {
 		p.PositionUnsaved = false
 	}

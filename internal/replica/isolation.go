@@ -20,10 +20,10 @@ var ErrIsolated = wire.RefuseForNow(wire.CodeIsolated, "the replica is cut off f
 
 // isolation tracks whether a quorum replies. The time since the last reply of each voter is in Peer.SilenceTime.
 type isolation struct {
-	isolated    bool
-	suspends    bool // whether the core holds back all proposals
-	tickedAt    time.Duration
-	nextProbeAt time.Duration
+	isolated          bool
+	suspendsProposals bool // whether the core holds back all proposals
+	tickedAt          time.Duration
+	nextProbeAt       time.Duration
 }
 
 // Isolated reports whether this replica refuses all requests that need a quorum.
@@ -46,7 +46,7 @@ func (n *Node) trackIsolation() {
 		}
 	}
 	n.updateIsolation()
-	if n.quorumRepliedWithin(timeout/5) || n.now < i.nextProbeAt || !n.votes() {
+	if n.quorumRepliedWithin(timeout/5) || n.now < i.nextProbeAt || !n.mayVote() {
 		return
 	}
 	i.nextProbeAt = n.now + timeout/10
@@ -71,7 +71,7 @@ func (n *Node) noteReply(p *peers.Peer, m epaxos.Message) {
 		return
 	}
 	p.SilenceTime = 0
-	if n.isolation.suspends {
+	if n.isolation.suspendsProposals {
 		n.updateIsolation()
 	}
 }
@@ -80,7 +80,7 @@ func (n *Node) noteReply(p *peers.Peer, m epaxos.Message) {
 // returns. If it does not, these requests can still be refused, whereas an instance may take effect at any later time.
 func (n *Node) updateIsolation() {
 	timeout, i := n.config.IsolationTimeout, &n.isolation
-	i.suspends, i.isolated = !n.quorumRepliedWithin(2*timeout/5), !n.quorumRepliedWithin(timeout)
+	i.suspendsProposals, i.isolated = !n.quorumRepliedWithin(2*timeout/5), !n.quorumRepliedWithin(timeout)
 	n.updateSuspension()
 }
 
@@ -88,7 +88,7 @@ func (n *Node) updateIsolation() {
 // waiting for ever newer ones, because further commands could prolong that (rule X17).
 func (n *Node) updateSuspension() {
 	if n.isVoter() {
-		n.epaxos.SuspendProposals(n.now, n.isolation.suspends || n.isStarving)
+		n.epaxos.SuspendProposals(n.now, n.isolation.suspendsProposals || n.isStarving)
 	}
 }
 

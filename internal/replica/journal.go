@@ -68,7 +68,7 @@ func (n *Node) TakePurged() bool {
 func (n *Node) addToJournal(ids ...epaxos.InstanceID) {
 	for _, id := range ids {
 		changes, origins := n.state.TakeChanges(), n.state.TakeOrigins()
-		if n.watches.Executed(id.Replica, id.Slot, changes) {
+		if n.watches.NoteExecuted(id.Replica, id.Slot, changes) {
 			n.journal.Add(id, changes, origins)
 		}
 	}

@@ -158,7 +158,7 @@ func TestLeaseDoesNotBecomeFullWithTransactions(t *testing.T) {
 
 // Long keys fill a list before it has many, and a full list may have only a few detached ones.
 func TestLeaseWithFewDetachedKeysIsCleanedUp(t *testing.T) {
-	for _, test := range []struct{ liveKeys, keyBytes int }{{0, wire.KeyMax}, {wire.LeaseKeysMax - 8, 8}} {
+	for _, test := range []struct{ liveKeys, keyBytes int }{{0, wire.KeyBytesMax}, {wire.LeaseKeysMax - 8, 8}} {
 		c := newTestCluster(t, 1)
 		lease := c.grantLease(0, time.Hour)
 		for i := range test.liveKeys {

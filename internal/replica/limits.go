@@ -14,11 +14,11 @@ import (
 // A turn.
 
 // TurnWork limits the work of a single call to Execute, in units of State.Work. The call also ends after
-// turnTime, because State.Work is only an estimate. The rest is left for the next turns (see Busy), so that the replica
-// keeps responding to its peers. turnResultBytesMax limits the size of the results of that call.
+// turnTimeMax, because State.Work is only an estimate. The rest is left for the next turns (see Busy), so that the
+// replica keeps responding to its peers. turnResultBytesMax limits the size of the results of that call.
 const (
 	TurnWork           = state.TurnWork
-	turnTime           = 10 * time.Millisecond
+	turnTimeMax        = 10 * time.Millisecond
 	turnResultBytesMax = 8 << 20
 )
 
@@ -43,7 +43,7 @@ const quotaExcessMin = 16 << 20
 // These limit the reads that are executed within the turn. Larger reads run in another goroutine.
 const (
 	inlineReadKeysMax  = 64
-	inlineReadBytesMax = 2 * wire.ReadResultMax // bytes read and returned
+	inlineReadBytesMax = 2 * wire.ReadResultBytesMax // bytes read and returned
 )
 
 // turnReadBytesMax limits the results of the reads of all users in one turn. A write takes several turns, so it is
@@ -68,8 +68,8 @@ const RecentBytes = 16 << 20
 // pollsMaxDefault is the default of WatchConfig.PollsMax. Each waiting poll takes memory, and a change may wake all.
 const pollsMaxDefault = 1 << 14
 
-// historiesMax limits the requests for history that wait for a save, each of which checks them all.
-const historiesMax = 1 << 10
+// waitingHistoriesMax limits the requests for history that wait for a save, each of which checks them all.
+const waitingHistoriesMax = 1 << 10
 
 // What is kept, and how it is freed.
 
@@ -85,10 +85,10 @@ const (
 
 // These keep the work of a truncation small enough for one turn.
 const (
-	segmentBytes        = 1 << 20 // a segment of this size is complete, even if it has fewer groups
-	rewriteRecordsMax   = 512     // records rewritten in one turn; a single group may exceed it
-	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above an unexecuted one
-	rewriteLookahead    = 1024    // segments that worthRewriting examines
+	segmentBytes             = 1 << 20 // a segment of this size is complete, even if it has fewer groups
+	rewriteRecordsMax        = 512     // records rewritten in one turn; a single group may exceed it
+	executedAboveGapMax      = 4096    // do not compact if more instances than this were executed above an unexecuted one
+	rewriteLookaheadSegments = 1024    // segments that worthRewriting examines
 )
 
 // TombstonesMax is the number of tombstones at which a collection begins. It is high, because a collection may have to
@@ -97,10 +97,10 @@ const TombstonesMax = 1 << 16
 
 // These are weights of tombstones (state.TombstoneWeight), as multiples of Config.TombstonesMax.
 const (
-	// collectWeightFactor begins a collection, however few the tombstones are. It stands for 256 MiB of keys.
-	collectWeightFactor = 64
-	// userWeightFactor is what a user with a quota may have (rule U9). It must be enough to begin a collection.
-	userWeightFactor = 2 * collectWeightFactor
+	// collectStartWeightFactor begins a collection, however few the tombstones are. It stands for 256 MiB of keys.
+	collectStartWeightFactor = 64
+	// userTombstoneWeightFactor is what a user with a quota may have (rule U9). It must be enough to begin a collection.
+	userTombstoneWeightFactor = 2 * collectStartWeightFactor
 )
 
 // These pace a collection. Each step is one command, so it must be short.
@@ -109,12 +109,12 @@ const (
 	collectBytesPerStep = 256 << 10
 	collectPause        = time.Second // pause between two rounds
 	// Steps are collectStepInterval apart, because all replicas delete their keys on the event loop. To keep up with the
-	// clients, a round may take further steps, up to earlyWeightFactor times the weight of the keys that they delete
+	// clients, a round may take further steps, up to earlyStepWeightFactor times the weight of the keys that they delete
 	// meanwhile (state.TombstoneWeight).
-	collectStepInterval = 400 * time.Millisecond
-	earlyWeightFactor   = 4
-	stepsPerTickMax     = 8                     // a busy replica has few ticks
-	urgentStepInterval  = 50 * time.Millisecond // replaces collectStepInterval while new data is refused
+	collectStepInterval   = 400 * time.Millisecond
+	earlyStepWeightFactor = 4
+	stepsPerTickMax       = 8                     // a busy replica has few ticks
+	urgentStepInterval    = 50 * time.Millisecond // replaces collectStepInterval while new data is refused
 )
 
 // firstStateBatchBytes is the amount of data that is saved at once. It bounds the memory for a restore.

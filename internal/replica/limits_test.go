@@ -41,7 +41,7 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	longtest.Slow(t)
 	c := newTestCluster(t, 1)
-	leaked := storeSessions(t, c.stores[0], sessions.Max,
+	leaked := storeSessions(t, c.stores[0], sessions.DefaultCountMax,
 		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, Holder: "leaky"})
 	c.crash(0)
 	propose := func(kind wire.SessionOpKind) error {
@@ -87,7 +87,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 // No user can take the last quarter of the leases, or of the sessions.
 func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	c := newTestCluster(t, 1)
-	storeSessions(t, c.stores[0], sessions.Max*3/4,
+	storeSessions(t, c.stores[0], sessions.DefaultCountMax*3/4,
 		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, User: "leaky"})
 	c.crash(0)
 	for _, test := range []struct {
@@ -119,7 +119,7 @@ func TestOneUserCannotTakeAllSnapshots(t *testing.T) {
 		c.runFor(0)
 		return err
 	}
-	for range snapshots.DefaultMax * 3 / 4 {
+	for range snapshots.DefaultCountMax * 3 / 4 {
 		require.NoError(t, create(wire.FirstUser))
 	}
 	if err := create(wire.FirstUser); !errors.Is(err, snapshots.ErrTooMany) {

@@ -52,26 +52,26 @@ func (n *Node) onProbation() bool { return !n.probationOver }
 
 func (n *Node) isDiskFull() bool { return n.diskFullErr != nil }
 
-// votes reports whether the core takes part in the protocol.
-func (n *Node) votes() bool { return n.promises() && !n.isDiskFull() }
+// mayVote reports whether the core takes part in the protocol.
+func (n *Node) mayVote() bool { return n.mayPromise() && !n.isDiskFull() }
 
-// promises is like votes, but ignores a full disk. It is for inputs that nobody repeats, such as suspicions: what the
-// core promises because of them waits until there is space. On probation, it could reuse ballots that the disk has
+// mayPromise is like mayVote, but ignores a full disk. It is for inputs that nobody repeats, such as suspicions: what
+// the core promises because of them waits until there is space. On probation, it could reuse ballots that the disk has
 // lost.
-func (n *Node) promises() bool { return n.isVoter() && !n.onProbation() && !n.isEnding() }
+func (n *Node) mayPromise() bool { return n.isVoter() && !n.onProbation() && !n.isEnding() }
 
-// saves reports whether the log may grow. On probation, it could otherwise reach the position that a peer remembers,
+// maySave reports whether the log may grow. On probation, it could otherwise reach the position that a peer remembers,
 // and hide that it has lost its end. Only a received state is saved then, and the replay restores what is in memory.
-func (n *Node) saves() bool { return !n.onProbation() }
+func (n *Node) maySave() bool { return !n.onProbation() }
 
-// maintains reports whether the node does work of its own, such as truncating its log.
-func (n *Node) maintains() bool { return n.saves() && !n.isEnding() && !n.isDiskFull() }
+// mayDoMaintenance reports whether the node does work of its own, such as truncating its log.
+func (n *Node) mayDoMaintenance() bool { return n.maySave() && !n.isEnding() && !n.isDiskFull() }
 
-// executes reports whether a voter executes further commands.
-func (n *Node) executes() bool { return !n.isEnding() && !n.isDiskFull() }
+// mayExecute reports whether a voter executes further commands.
+func (n *Node) mayExecute() bool { return !n.isEnding() && !n.isDiskFull() }
 
-// checkProposes returns the reason why the node accepts no command and no watch, or nil.
-func (n *Node) checkProposes() error {
+// checkMayPropose returns the reason why the node accepts no command and no watch, or nil.
+func (n *Node) checkMayPropose() error {
 	switch {
 	case !n.isVoter():
 		return ErrNotVoter
@@ -88,8 +88,8 @@ func (n *Node) checkProposes() error {
 	}
 }
 
-// checkServes returns the reason why the node does not accept a read, or nil.
-func (n *Node) checkServes(r *Request) error {
+// checkMayServeRead returns the reason why the node does not accept a read, or nil.
+func (n *Node) checkMayServeRead(r *Request) error {
 	switch {
 	case n.role == Joining:
 		return ErrNotVoter
@@ -100,7 +100,7 @@ func (n *Node) checkServes(r *Request) error {
 	case r.Consistency == wire.SnapshotConsistency:
 		return nil
 	case r.Consistency == wire.Linearizable, !n.isVoter():
-		return n.checkProposes()
+		return n.checkMayPropose()
 	case n.fromEarlierEpoch(r.Token):
 		return nil
 	case n.onProbation():

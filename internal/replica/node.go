@@ -24,7 +24,7 @@ import (
 // Node is one replica. It is not safe for concurrent use.
 type Node struct {
 	config   Config
-	programs programs
+	programs ownProgram
 	state    *state.State
 	now      time.Duration
 
@@ -39,11 +39,11 @@ type Node struct {
 	// What the current turn has produced, or has left for the next one.
 	pendingReady      epaxos.Ready // messages and decisions that wait for the next save
 	unsaved           unsavedChanges
-	saving            *runningSave      // nil unless the disk is busy with a save
+	runningSave       *runningSave      // nil unless the disk is busy with a save
 	awaitsIdleStore   bool              // whether the next command to execute needs the store for itself
 	proposedInstances []epaxos.Proposed // instances whose records the last call of Save or Saved has found durable
 	workLeft          bool              // whether the last turn reached its limit and left decisions or requests
-	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
+	turnWorkFactor    uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	mustAbortWatches  bool              // whether the rights of a user have changed, so that watches must restart
 	usersChanged      bool              // whether TakeUsers has a new result
 	hasPurged         bool              // whether a purge was executed since the last call of TakePurged
@@ -89,13 +89,13 @@ type Node struct {
 // Propose submits a command. If an error is returned, it has not been proposed and never will be.
 func (n *Node) Propose(now time.Duration, request Request) error {
 	n.advanceClock(now)
-	if err := n.checkProposes(); err != nil {
+	if err := n.checkMayPropose(); err != nil {
 		return err
 	}
 	if err := n.checkFormatLevel(&request.Description); err != nil {
 		return err
 	}
-	r := waitingRequest{Request: request, expiry: expiryWait{arrivedAt: n.now}, progress: n.calls.Arrive()}
+	r := waitingRequest{Request: request, expiry: expiryWait{arrivedAt: n.now}, callProgress: n.calls.NewProgress()}
 	var err error
 	switch {
 	case n.waitsForPlace(&r):
@@ -106,7 +106,7 @@ func (n *Node) Propose(now time.Duration, request Request) error {
 		err = n.proposeNow(&r)
 	}
 	if err == nil && r.isForMachine() && r.Footprint.ReadsOnly() {
-		n.reads.proposed[r.Proposal] = r.Description
+		n.reads.proposedAsCommands[r.Proposal] = r.Description
 	}
 	return err
 }
@@ -119,7 +119,7 @@ func (n *Node) Cancel(id epaxos.ProposalID) bool {
 	cancelled := n.waiting.isUnproposed(id) || n.isVoter() && n.core.Cancel(id)
 	if cancelled {
 		n.waiting.remove(id)
-		delete(n.reads.proposed, id)
+		delete(n.reads.proposedAsCommands, id)
 	}
 	return cancelled
 }
@@ -148,7 +148,7 @@ func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 	if p := n.peers.Find(id); p != nil {
 		p.Suspected = suspected
 	}
-	if n.promises() {
+	if n.mayPromise() {
 		n.core.Suspect(n.now, id, suspected)
 	}
 }
@@ -167,7 +167,7 @@ func (n *Node) Tick(now time.Duration) {
 	n.releasePreviousEpoch()
 	n.stateReceiver.Tick(n.now)
 	n.trackRejoin() // after the receiver, because its transfer may end before the next tick
-	if !n.maintains() {
+	if !n.mayDoMaintenance() {
 		return
 	}
 	n.measureStorage()

@@ -61,8 +61,9 @@ func (n *Node) send(to epaxos.ReplicaID, m epaxos.Message) {
 	}
 }
 
-// release empties outputs whose records are saved. It leaves the decisions for Execute, and returns the messages.
-func (n *Node) release(ready *epaxos.Ready) []epaxos.Envelope {
+// releaseOutputs empties outputs whose records are saved. It leaves the decisions for Execute, and returns the
+// messages.
+func (n *Node) releaseOutputs(ready *epaxos.Ready) []epaxos.Envelope {
 	n.releaseDecisions(ready)
 	n.proposedInstances, n.saved.Turn = ready.Proposed, max(n.saved.Turn, ready.Turn)
 	if len(ready.Proposed) > 0 {
@@ -70,11 +71,11 @@ func (n *Node) release(ready *epaxos.Ready) []epaxos.Envelope {
 	}
 	messages := ready.Messages
 	*ready = epaxos.Ready{}
-	return n.toSend(messages)
+	return n.dropUnsendable(messages)
 }
 
 func (n *Node) releaseDecisions(ready *epaxos.Ready) {
-	appendDecisions(&n.released, ready)
+	appendDecisions(&n.releasedDecisions, ready)
 	ready.Learned = nil
 	ready.Committed = nil
 	ready.Led = nil
@@ -94,11 +95,11 @@ func (n *Node) releaseEarly() []epaxos.Envelope {
 	}
 	n.releaseDecisions(&ready)
 	n.setReadPoints(ready.Reads)
-	return n.toSend(ready.Messages)
+	return n.dropUnsendable(ready.Messages)
 }
 
-// toSend removes the messages that are of no use, or that must not leave any more.
-func (n *Node) toSend(messages []epaxos.Envelope) []epaxos.Envelope {
+// dropUnsendable removes the messages that are of no use, or that must not leave any more.
+func (n *Node) dropUnsendable(messages []epaxos.Envelope) []epaxos.Envelope {
 	messages = n.peers.DropUseless(messages, n.now-n.startedAt)
 	if n.isEnding() { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
 		messages = slices.DeleteFunc(messages, func(e epaxos.Envelope) bool {

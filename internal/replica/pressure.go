@@ -12,13 +12,13 @@ import (
 
 // pressureState holds the causes of pressure that no other part of the node remembers.
 type pressureState struct {
-	backlogSince  time.Duration   // since when each turn has left commands that it could execute, or 0
-	outside       admission.Cause // the cause that the server has last reported
-	storeIsBehind bool
-	storePolledAt time.Duration
+	backlogSince    time.Duration   // since when each turn has left commands that it could execute, or 0
+	causeFromServer admission.Cause // the cause that the server has last reported
+	storeIsBehind   bool
+	storePolledAt   time.Duration
 }
 
-func (p *pressureState) isMemoryShort() bool { return p.outside == admission.Heap }
+func (p *pressureState) isMemoryShort() bool { return p.causeFromServer == admission.LowMemory }
 
 // reportPressure passes the pressure of this replica to its gossip.
 func (n *Node) reportPressure() {
@@ -28,22 +28,22 @@ func (n *Node) reportPressure() {
 	n.epaxos.SetPressure(uint8(n.ownPressure()))
 }
 
-// SetPressure sets a cause that only the caller can see, or admission.None.
-func (n *Node) SetPressure(cause admission.Cause) { n.pressure.outside = cause }
+// SetPressure sets a cause that only the caller can see, or admission.NoPressure.
+func (n *Node) SetPressure(cause admission.Cause) { n.pressure.causeFromServer = cause }
 
 // ownPressure returns why this replica is under pressure. A transfer comes first, because the others never ignore it.
 func (n *Node) ownPressure() admission.Cause {
 	switch {
 	case n.stateSender.HasLongTransfer(n.now):
-		return admission.Transfer
+		return admission.StateTransfer
 	case n.pressure.backlogSince > 0 && n.now-n.pressure.backlogSince >= backlogAgeMin:
-		return admission.Backlog
+		return admission.ExecutionBacklog
 	case n.pressure.storeIsBehind:
-		return admission.Store
+		return admission.CompactionBacklog
 	case n.quorumDiskLevel() != spaceAmple: // requests that add no data can still leave garbage
-		return admission.Disk
+		return admission.LowDiskSpace
 	default:
-		return n.pressure.outside
+		return n.pressure.causeFromServer
 	}
 }
 

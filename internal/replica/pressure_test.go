@@ -20,7 +20,7 @@ func (c *testCluster) pressureAt(i int, voter epaxos.ReplicaID) admission.Cause 
 			return r.Cause
 		}
 	}
-	return admission.None
+	return admission.NoPressure
 }
 
 // Rule U8: all voters know that one of them is under pressure, until that ends, it falls silent or it is suspected.
@@ -33,17 +33,17 @@ func TestVotersLearnOfPressure(t *testing.T) {
 			require.Equal(t, want, c.pressureAt(i, 3), "violation of boundedness: the pressure that replica %d knows", i+1)
 		}
 	}
-	requireAfter(time.Second, admission.None)
-	for _, cause := range []admission.Cause{admission.Heap, admission.None, admission.Turns} {
+	requireAfter(time.Second, admission.NoPressure)
+	for _, cause := range []admission.Cause{admission.LowMemory, admission.NoPressure, admission.LongTurns} {
 		c.nodes[2].SetPressure(cause)
 		requireAfter(100*time.Millisecond, cause)
 		requireAfter(3*time.Second, cause)
 	}
 	c.nodes[1].Suspect(c.now, 3, true)
-	require.Equal(t, admission.None, c.pressureAt(1, 3))
+	require.Equal(t, admission.NoPressure, c.pressureAt(1, 3))
 	c.crash(2) // the first one does not suspect it, as with a full disk
 	c.runFor(2 * time.Second)
-	require.Equal(t, admission.None, c.pressureAt(0, 3), "violation of progress: the last report still counts")
+	require.Equal(t, admission.NoPressure, c.pressureAt(0, 3), "violation of progress: the last report still counts")
 }
 
 func TestBacklogIsPressure(t *testing.T) {
@@ -59,11 +59,11 @@ func TestBacklogIsPressure(t *testing.T) {
 		c.turn(0)
 		return c.pressureAt(0, 1)
 	}
-	require.Equal(t, admission.None, turnAfter(0))
-	require.Equal(t, admission.None, turnAfter(100*time.Millisecond))
-	require.Equal(t, admission.Backlog, turnAfter(time.Second))
+	require.Equal(t, admission.NoPressure, turnAfter(0))
+	require.Equal(t, admission.NoPressure, turnAfter(100*time.Millisecond))
+	require.Equal(t, admission.ExecutionBacklog, turnAfter(time.Second))
 	c.runFor(time.Second)
-	require.Equal(t, admission.None, turnAfter(0))
+	require.Equal(t, admission.NoPressure, turnAfter(0))
 }
 
 // Rule U8: a short request can rewrite a large value. Each replica charges its user, whichever has led it.
@@ -78,7 +78,7 @@ func TestUserPaysForTheBytesThatItWrites(t *testing.T) {
 	c.runFor(time.Second)
 	c.proposeAs("eve", wire.Op{Kind: wire.OpAppend, Key: []byte("e/large"), Value: []byte("x")})
 	c.runFor(time.Second)
-	require.InDelta(t, units+1, float64(charged["eve"])/float64(admission.Unit), 1)
+	require.InDelta(t, units+1, float64(charged["eve"])/float64(admission.TimePerUnit), 1)
 }
 
 // laggingStore is a store whose compactions are behind.
@@ -92,7 +92,7 @@ func TestLaggingStoreIsPressure(t *testing.T) {
 	c.start(2)
 	c.exchangeHellos()
 	c.runFor(time.Second)
-	require.Equal(t, admission.Store, c.pressureAt(0, 3))
+	require.Equal(t, admission.CompactionBacklog, c.pressureAt(0, 3))
 }
 
 // A receiver that hangs or has a full disk must not limit the writes for long.
@@ -102,7 +102,7 @@ func TestTransferIsPressureUntilItIsStuck(t *testing.T) {
 	c.overwrite(400, 400)
 	c.drop = nil
 	sendsState := func() bool {
-		return c.pressureAt(0, 1) == admission.Transfer || c.pressureAt(0, 2) == admission.Transfer
+		return c.pressureAt(0, 1) == admission.StateTransfer || c.pressureAt(0, 2) == admission.StateTransfer
 	}
 	require.False(t, sendsState())
 	c.runFor(4 * time.Second)

@@ -62,7 +62,7 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	hello := wire.Hello{
 		Cluster: n.config.Cluster, LineageID: n.members.LineageID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
 		FormatMin: wire.FormatFirst, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(),
-		Program: n.programs.own,
+		Program: n.programs.offered,
 	}
 	if n.role != Joining {
 		members := n.members // another goroutine encodes the hello
@@ -101,7 +101,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		n.newestMembers = *h.Members
 	}
 	n.maybeEndProbation()
-	if n.votes() {
+	if n.mayVote() {
 		n.epaxos.NoteConnected(h.Replica)
 	}
 	return nil
@@ -158,9 +158,9 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
 		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+
 			"directory, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
-	case h.Program.Machine != "" && h.Program.Machine != n.programs.own.Machine:
+	case h.Program.Machine != "" && h.Program.Machine != n.programs.offered.Machine:
 		return fmt.Errorf("replica %d has the state machine %q, and this one %q: run the cluster's program on both",
-			h.Replica, h.Program.Machine, n.programs.own.Machine)
+			h.Replica, h.Program.Machine, n.programs.offered.Machine)
 	case h.FormatMax < wire.FormatMin:
 		return fmt.Errorf("replica %d only supports format level %d: stop all replicas, and start them with this version",
 			h.Replica, h.FormatMax)
@@ -243,7 +243,7 @@ func (n *Node) AwaitedVoters() (awaited []wire.Member) {
 
 // forwardSuspicions tells a new core which voters are suspected.
 func (n *Node) forwardSuspicions() {
-	if !n.promises() {
+	if !n.mayPromise() {
 		return
 	}
 	for _, p := range n.peers.All {

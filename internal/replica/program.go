@@ -13,9 +13,9 @@ import (
 // wrong one would compute other results than its peers. So the state names the state machine of the cluster, and a
 // replica with another one stops (section Y of docs/internals/protocol).
 
-// programs compares the program of this replica with that of the cluster.
-type programs struct {
-	own             wire.Program // what this replica offers
+// ownProgram compares the program of this replica with that of the cluster.
+type ownProgram struct {
+	offered         wire.Program // what this replica offers
 	retiredCommands []string     // the commands that it can execute, but does not offer
 }
 
@@ -34,14 +34,14 @@ func (n *Node) checkProgram() error {
 	if err != nil {
 		return err
 	}
-	if err := checkMachine(&n.programs.own, needed); err != nil {
+	if err := checkMachine(&n.programs.offered, needed); err != nil {
 		return err
 	}
 	members, err := n.savedMembers()
 	if err != nil || members.Format >= wire.FormatOfEffects {
 		return err
 	}
-	known := slices.Concat(n.programs.own.Commands, n.programs.retiredCommands)
+	known := slices.Concat(n.programs.offered.Commands, n.programs.retiredCommands)
 	for _, id := range needed.Commands {
 		switch name := wire.CommandName(id); {
 		case slices.Contains(known, id):
@@ -59,14 +59,14 @@ func (n *Node) checkProgram() error {
 // recordMachine proposes to name the state machine in a state that lacks its name, at most once. The plain key-value
 // store needs none. Replicas with different machines refuse each other, so a quorum has this one.
 func (n *Node) recordMachine() {
-	own := &n.programs.own
+	own := &n.programs.offered
 	isPlain := own.Machine == wire.KeyValueMachine && len(own.Commands) == 0
-	mustRecord := !isPlain && !n.proposedMachine && n.Program().Machine == ""
+	mustRecord := !isPlain && !n.hasProposedMachine && n.Program().Machine == ""
 	if !mustRecord || n.members.Format < wire.FormatMin {
 		return
 	}
 	next := &wire.Program{Revision: n.Program().Revision + 1, Machine: own.Machine}
-	_, n.proposedMachine = n.proposeControl(&wire.Control{Kind: wire.ControlProgram, Program: next})
+	_, n.hasProposedMachine = n.proposeControl(&wire.Control{Kind: wire.ControlProgram, Program: next})
 }
 
 // changeProgram executes a ControlProgram. It has no effect if another change has come first.
@@ -90,8 +90,8 @@ func (n *Node) Program() *wire.Program {
 	return p
 }
 
-// Offers returns the IDs of the commands that the other members have offered in their last hellos.
-func (n *Node) Offers() (ids []string) {
+// CommandsOfferedByPeers returns the IDs of the commands that the other members have offered in their last hellos.
+func (n *Node) CommandsOfferedByPeers() (ids []string) {
 	for _, p := range n.peers.All {
 		if p.IsMember() && p.Replica != n.config.ID {
 			ids = append(ids, p.Program.Commands...)

@@ -14,15 +14,15 @@ func (n *Node) proposeNow(r *waitingRequest) error {
 	if err := n.admit(&r.Request); err != nil {
 		return err
 	}
-	f, err := n.currentFootprint(r.replicated(), r.Footprint)
+	f, err := n.currentFootprint(r.replicatedPart(), r.Footprint)
 	if err != nil {
 		n.fatalErr = err
 		return err
 	}
-	if err := n.sessions.AdmitRecord(r.replicated()); err != nil {
+	if err := n.sessions.AdmitRecord(r.replicatedPart()); err != nil {
 		return err
 	}
-	request := n.dated(r)
+	request := n.timestampedRequest(r)
 	if err := n.checkKeyed(&request); err != nil {
 		return err
 	}

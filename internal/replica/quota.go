@@ -25,15 +25,15 @@ func (n *Node) checkQuota(u *wire.User, d *execution.Description) error {
 		return nil
 	}
 	hasRoomForResults := usage-u.Quota < max(u.Quota, quotaExcessMin)
-	if hasRoomForResults && slices.ContainsFunc(d.Footprint, writesAttempt) {
+	if hasRoomForResults && slices.ContainsFunc(d.Footprint, mayEndJobAttempt) {
 		return nil
 	}
 	return fmt.Errorf("user %q stores %d bytes, and may store %d: %w", u.Name, usage, u.Quota, ErrQuotaExceeded)
 }
 
-// writesAttempt reports whether an access may end an attempt of a job. The footprint is all that we know of a command
-// before its function runs.
-func writesAttempt(a epaxos.Access) bool {
+// mayEndJobAttempt reports whether an access may end an attempt of a job. The footprint is all that we know of a
+// command before its function runs.
+func mayEndJobAttempt(a epaxos.Access) bool {
 	job, isJob := writtenJob(a)
 	return isJob && job.Attempts > 0
 }

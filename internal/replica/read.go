@@ -32,7 +32,7 @@ func (n *Node) Read(now time.Duration, r Request) error {
 	if r.Consistency == wire.SessionConsistency && n.fromOtherLineage(&r.Token) {
 		return fmt.Errorf("the token of the read: %w", ErrOtherLineage)
 	}
-	if err := n.checkServes(&r); err != nil {
+	if err := n.checkMayServeRead(&r); err != nil {
 		return err
 	}
 	if err := n.checkFormatLevel(&r.Description); err != nil {
@@ -61,7 +61,7 @@ func (n *Node) Read(now time.Duration, r Request) error {
 // CancelRead removes a read, so that its result is not returned. It returns false if that is not possible, because the
 // read has become a command that is in flight.
 func (n *Node) CancelRead(id epaxos.ProposalID) bool {
-	if _, proposed := n.reads.proposed[id]; !proposed {
+	if _, proposed := n.reads.proposedAsCommands[id]; !proposed {
 		n.reads.cancelled[id] = struct{}{}
 		return true
 	}
@@ -97,7 +97,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 				return answers, err
 			}
 			answers, resultBytes = append(answers, answer), len(answer.Result)
-		case readEnded:
+		case readNeedsNoAnswer:
 		}
 		work := float64(n.state.Work()-before) / float64(n.config.TurnWork)
 		budget.Spend(r.User, max(work, float64(resultBytes)/turnReadBytesMax))
@@ -121,10 +121,10 @@ func rotate[T any](s []T, n int) {
 type readProgress uint8
 
 const (
-	readWaits   readProgress = iota
-	readReady                // it is executed, which completes its answer
-	readAborted              // its answer is complete
-	readEnded                // it needs no answer here, because it has become a command or was a probe
+	readWaits         readProgress = iota
+	readReady                      // it is executed, which completes its answer
+	readAborted                    // its answer is complete
+	readNeedsNoAnswer              // it needs no answer here, because it has become a command or was a probe
 )
 
 // checkRead finds out whether a read must still wait. It starts another attempt if one has failed.
@@ -142,12 +142,12 @@ func (n *Node) checkRead(r *pendingRead) (Answer, readProgress) {
 		} else if err != nil {
 			return Answer{Proposal: r.Proposal, Aborted: true, Cause: err}, readAborted
 		}
-		return Answer{}, readEnded
+		return Answer{}, readNeedsNoAnswer
 	case !ready:
 		return Answer{}, readWaits
 	case r.isStalenessProbe:
 		n.reads.probingStaleness, n.reads.freshAsOf = false, max(r.startedAt, 1)
-		return Answer{}, readEnded
+		return Answer{}, readNeedsNoAnswer
 	case r.Consistency == wire.Stale:
 		answer.AsOf = n.reads.freshAsOf
 	}
@@ -161,7 +161,7 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 	}
 	needsNoCommands := r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token)
 	ready = r.hasReadPoint && (needsNoCommands || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
-	return Answer{Proposal: r.Proposal, Local: r.local}, ready && !n.readAwaitsExpiry(r)
+	return Answer{Proposal: r.Proposal, Local: r.hasLocalReadPoint}, ready && !n.readAwaitsExpiry(r)
 }
 
 // readAwaitsExpiry reports whether a read must wait for overdue keys to be deleted (rule E8). A read that is denied

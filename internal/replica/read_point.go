@@ -19,7 +19,7 @@ import (
 // succeed, it proposes the read as a command instead, and returns the error of Propose.
 func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 	n.noteStart(r)
-	if !r.denied && n.needsCommand(r) {
+	if !r.wasDeniedAtStart && n.needsCommand(r) {
 		command := Request{Proposal: r.Proposal, Payload: r.Payload, User: r.User, Description: r.Description}
 		if err = n.Propose(n.now, command); err == nil {
 			if n.config.OnReadProposed != nil {
@@ -41,8 +41,8 @@ func (n *Node) noteStart(r *pendingRead) {
 	if !r.showsOneMoment() {
 		return
 	}
-	r.denied = n.hasForbiddenKeys(r)
-	if r.denied {
+	r.wasDeniedAtStart = n.hasForbiddenKeys(r)
+	if r.wasDeniedAtStart {
 		return
 	}
 	if known := n.epaxos.Conflicts(r.Footprint); n.graph.ConflictsExecuted(r.Footprint, known) {
@@ -72,7 +72,7 @@ func (n *Node) needsCommand(r *pendingRead) bool {
 // reads an arbitrary key instead: a change of rights interferes with all of them. If it is then allowed, it starts
 // again.
 func (n *Node) requestReadPoint(r *pendingRead) {
-	if r.denied {
+	if r.wasDeniedAtStart {
 		n.core.Read(n.now, r.Proposal, epaxos.Footprint{{Mode: epaxos.Read}})
 	} else {
 		n.core.Read(n.now, r.Proposal, r.Footprint)
@@ -91,9 +91,9 @@ func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 	for i := range n.reads.waiting {
 		r := &n.reads.waiting[i]
 		if p := byProposal[r.Proposal]; p != nil {
-			r.hasReadPoint, r.local = true, p.Local
+			r.hasReadPoint, r.hasLocalReadPoint = true, p.Local
 			r.Token = wire.ReadToken{LineageID: n.members.LineageID, Epoch: n.members.Epoch, Deps: p.Deps}
-			hasQueriedKeys := !r.local && !r.denied
+			hasQueriedKeys := !r.hasLocalReadPoint && !r.wasDeniedAtStart
 			r.invalidated = r.invalidated || hasQueriedKeys && n.hasNewConflicts(r)
 		}
 	}
@@ -137,7 +137,7 @@ const stalenessProbeInterval = 100 * time.Millisecond
 // request.
 func (n *Node) probeStaleness() {
 	knowsAge := n.reads.freshAsOf > 0 && n.now-n.reads.freshAsOf < stalenessProbeInterval
-	if n.reads.probingStaleness || knowsAge || n.checkProposes() != nil {
+	if n.reads.probingStaleness || knowsAge || n.checkMayPropose() != nil {
 		return
 	}
 	n.reads.probingStaleness = true

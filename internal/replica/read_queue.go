@@ -15,10 +15,10 @@ import (
 
 // readQueue contains the reads that are not commands and do not have a result yet.
 type readQueue struct {
-	waiting      []pendingRead                               // reads in the order in which they are checked
-	cancelled    map[epaxos.ProposalID]struct{}              // cancelled reads that are still in waiting
-	proposed     map[epaxos.ProposalID]execution.Description // reads that are commands, and have no answer yet
-	executedAdds []epaxos.Access                             // additions executed since we last served reads
+	waiting            []pendingRead                               // reads in the order in which they are checked
+	cancelled          map[epaxos.ProposalID]struct{}              // cancelled reads that are still in waiting
+	proposedAsCommands map[epaxos.ProposalID]execution.Description // reads that are commands, and have no answer yet
+	executedAdds       []epaxos.Access                             // additions executed since we last served reads
 
 	freshAsOf        time.Duration // our state has all writes acknowledged before this time; 0 if unknown
 	probingStaleness bool          // whether we are determining freshAsOf
@@ -32,10 +32,13 @@ type pendingRead struct {
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
 	expiry           expiryWait
 
-	local       bool // whether this replica has found the read point by itself
-	denied      bool // whether the rights of this replica forbade a read of several keys when it requested the read point
-	attempts    int  // how often we have requested a read point
-	invalidated bool // whether the state has changed since then in a way that the read must not show (rules Q2 and Q10)
+	hasLocalReadPoint bool // whether this replica has found the read point by itself
+	// wasDeniedAtStart is whether the rights of this replica forbade a read of several keys when it requested the read
+	// point.
+	wasDeniedAtStart bool
+	attempts         int // how often we have requested a read point
+	// invalidated is whether the state has changed since then in a way that the read must not show (rules Q2 and Q10).
+	invalidated bool
 	// executedAtStart covers the interfering instances that were executed when a read of several keys requested its read
 	// point. It is nil if others were pending then.
 	executedAtStart epaxos.Dependencies
@@ -48,8 +51,8 @@ func (r *pendingRead) showsOneMoment() bool {
 
 // noteAnswered forgets the reads that have become commands and have their answers now.
 func (rs *readQueue) noteAnswered(answers []Answer) {
-	for i := 0; i < len(answers) && len(rs.proposed) > 0; i++ {
-		delete(rs.proposed, answers[i].Proposal)
+	for i := 0; i < len(answers) && len(rs.proposedAsCommands) > 0; i++ {
+		delete(rs.proposedAsCommands, answers[i].Proposal)
 	}
 }
 

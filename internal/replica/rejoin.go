@@ -19,12 +19,12 @@ var ErrCatchingUp = wire.RefuseForNow(wire.CodeUnavailable,
 // rejoinTracker notes whether a voter has caught up since its start or its last transfer. A later backlog does not
 // count, because one heavy user could otherwise make the replica refuse all others.
 type rejoinTracker struct {
-	done        bool
-	catchingUp  bool
-	target      epaxos.Dependencies // what the peers had executed at targetAt; nil if unknown
-	targetEpoch epaxos.Epoch
-	targetAt    time.Duration
-	deadline    time.Duration // see rejoinTimeout; 0 until a target is missed
+	done          bool
+	catchingUp    bool
+	targetSlots   epaxos.Dependencies // what the peers had executed at targetTakenAt; nil if unknown
+	targetEpoch   epaxos.Epoch
+	targetTakenAt time.Duration
+	deadline      time.Duration // see rejoinTimeout; 0 until a target is missed
 }
 
 // CatchingUp reports whether this replica refuses all requests that need a quorum, because it is far behind.
@@ -39,16 +39,16 @@ func (n *Node) trackRejoin() {
 		*r = rejoinTracker{catchingUp: true}
 	case r.done:
 	case n.peers.EpochSuperseded():
-		r.catchingUp, r.target = true, nil
-	case r.target == nil || r.targetEpoch != n.members.Epoch:
-		r.target = n.epaxos.ExecutedByPeers()
+		r.catchingUp, r.targetSlots = true, nil
+	case r.targetSlots == nil || r.targetEpoch != n.members.Epoch:
+		r.targetSlots = n.epaxos.ExecutedByPeers()
 		r.targetEpoch = n.members.Epoch
-		r.targetAt = n.now
-	case n.graph.Executed().CoversAll(r.target), r.deadline != 0 && n.now >= r.deadline:
+		r.targetTakenAt = n.now
+	case n.graph.Executed().CoversAll(r.targetSlots), r.deadline != 0 && n.now >= r.deadline:
 		*r = rejoinTracker{done: true}
-	case n.now-r.targetAt >= rejoinLagMax:
+	case n.now-r.targetTakenAt >= rejoinLagMax:
 		r.catchingUp = true
-		r.target = nil
+		r.targetSlots = nil
 		r.deadline = cmp.Or(r.deadline, n.now+rejoinTimeout)
 	}
 }

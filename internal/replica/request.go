@@ -38,5 +38,5 @@ func writtenJob(a epaxos.Access) (job wire.JobKey, isJob bool) {
 	return wire.ParseJobKey(a.Key)
 }
 
-// replicated returns the part of the request that goes into a command.
-func (r *Request) replicated() *epaxos.Request { return &r.Request }
+// replicatedPart returns the part of the request that goes into a command.
+func (r *Request) replicatedPart() *epaxos.Request { return &r.Request }

@@ -26,7 +26,8 @@ func (n *Node) route(p *peers.Peer, m epaxos.Message) {
 		return
 	case epaxos.StateRequest, epaxos.StateChunk:
 		if n.Saving() { // a transfer needs the store for itself
-			n.saving.postponed = append(n.saving.postponed, epaxos.Envelope{From: p.Replica, Message: m})
+			envelope := epaxos.Envelope{From: p.Replica, Message: m}
+			n.runningSave.postponedMessages = append(n.runningSave.postponedMessages, envelope)
 			return
 		}
 	default:

@@ -27,12 +27,12 @@ import (
 
 // runningSave is a save between stages 1 and 3.
 type runningSave struct {
-	batch       storage.Batch
-	err         error // of the write, which sets it
-	beganAt     time.Duration
-	groupBefore uint64            // the last saved group; its state stays readable for long reads
-	waiting     epaxos.Ready      // the outputs that rely on the batch
-	postponed   []epaxos.Envelope // received messages of transfers
+	batch             storage.Batch
+	err               error // of the write, which sets it
+	beganAt           time.Duration
+	groupBefore       uint64            // the last saved group; its state stays readable for long reads
+	waitingOutputs    epaxos.Ready      // the outputs that rely on the batch
+	postponedMessages []epaxos.Envelope // received messages of transfers
 }
 
 // Save begins to save the records that messages and decisions rely on, unless a save is running. It returns the
@@ -74,27 +74,27 @@ func (n *Node) saveReady() ([]epaxos.Envelope, error) {
 	}
 	n.diskFullErr = nil
 	if n.unsaved.pendingBatch == nil {
-		return n.release(&n.pendingReady), nil
+		return n.releaseOutputs(&n.pendingReady), nil
 	}
 	n.startSave()
 	if !n.pendingReady.MustSync {
-		return n.release(&n.pendingReady), nil
+		return n.releaseOutputs(&n.pendingReady), nil
 	}
-	n.saving.waiting, n.pendingReady = n.pendingReady, epaxos.Ready{}
+	n.runningSave.waitingOutputs, n.pendingReady = n.pendingReady, epaxos.Ready{}
 	return nil, nil
 }
 
 // checkSaveIsDue reports whether there is a reason to save now, and whether the applied state is to be included.
 func (n *Node) checkSaveIsDue() (due, withState bool) {
 	hasWaitedEnough := n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBackDelay
-	overdue := n.saves() && hasWaitedEnough || n.compactor.plan != nil
+	overdue := n.maySave() && hasWaitedEnough || n.compactor.plan != nil
 	postponed := overdue && n.postponesState()
 	if postponed {
 		n.unsaved.dirtySince = n.now // otherwise, each turn would sync its records
 	}
 	hasManyBytes := max(2*n.state.PendingBytes(), n.journal.PendingBytes()) >= n.config.UnsavedBytesMax
 	hasManyWrites := 2*n.state.PendingCount() >= n.config.UnsavedWritesMax
-	large := n.saves() && (hasManyBytes || hasManyWrites)
+	large := n.maySave() && (hasManyBytes || hasManyWrites)
 	isAwaited := n.pendingReady.MustSync || n.unsaved.pendingBatch != nil
 	due = isAwaited || overdue || large
 	withState = overdue && !postponed || large
@@ -111,23 +111,23 @@ func (n *Node) mustWaitForDisk() bool {
 func (n *Node) startSave() {
 	store := n.config.Store
 	s := &runningSave{batch: n.prepareBatch(), beganAt: n.now, groupBefore: store.Pin()}
-	n.saving = s
+	n.runningSave = s
 	n.config.StartWrite(func() { s.err = store.Save(s.batch) })
 }
 
 // Saving reports whether Config.StartWrite has received a write for which Saved was not called yet.
-func (n *Node) Saving() bool { return n.saving != nil }
+func (n *Node) Saving() bool { return n.runningSave != nil }
 
 // Saved ends a save whose write has returned. It returns the messages that have waited for it. The caller must then run
 // a turn. An error is final.
 func (n *Node) Saved(now time.Duration) ([]epaxos.Envelope, error) {
 	n.advanceClock(now)
-	s := n.saving
-	n.saving, n.proposedInstances = nil, nil
+	s := n.runningSave
+	n.runningSave, n.proposedInstances = nil, nil
 	n.config.Store.Unpin(s.groupBefore)
 	if err := n.noteWritten(&s.batch, s.err); err != nil {
-		appendOutputs(&s.waiting, &n.pendingReady)
-		n.pendingReady = s.waiting
+		appendOutputs(&s.waitingOutputs, &n.pendingReady)
+		n.pendingReady = s.waitingOutputs
 		return nil, n.handleSaveError(err)
 	}
 	if n.fatalErr != nil {
@@ -136,18 +136,18 @@ func (n *Node) Saved(now time.Duration) ([]epaxos.Envelope, error) {
 	if n.isVoter() {
 		n.epaxos.NoteSaveTime(n.now - s.beganAt)
 	}
-	for _, e := range s.postponed {
+	for _, e := range s.postponedMessages {
 		if p := n.peers.Find(e.From); p != nil {
 			n.route(p, e.Message)
 		}
 	}
-	return n.release(&s.waiting), nil
+	return n.releaseOutputs(&s.waitingOutputs), nil
 }
 
 // savedGroup returns a group whose state, together with the unsaved writes, is the applied state.
 func (n *Node) savedGroup() uint64 {
 	if n.Saving() {
-		return n.saving.groupBefore
+		return n.runningSave.groupBefore
 	}
 	return n.config.Store.LastGroup()
 }
@@ -156,7 +156,7 @@ func (n *Node) savedGroup() uint64 {
 // node can be used afterwards.
 func (n *Node) Flush() error {
 	n.takeReady()
-	if n.fatalErr != nil || !n.saves() {
+	if n.fatalErr != nil || !n.maySave() {
 		return n.fatalErr
 	}
 	return n.flush(true)

@@ -103,7 +103,7 @@ func (n *Node) hasPassedSnapshot(r *pendingRead) bool {
 func (n *Node) pinSnapshot() error {
 	switch {
 	case !n.snapshots.HasPending(), n.isEnding():
-	case !n.saves():
+	case !n.maySave():
 		n.snapshots.DropPending(snapshots.ErrProbation)
 	default:
 		n.takeReady()

@@ -29,7 +29,8 @@ func New(config Config) (*Node, error) {
 
 func open(config Config) (*Node, error) {
 	n := &Node{config: config, awaitsLineages: config.AsksForLineages}
-	n.reads.cancelled, n.reads.proposed = map[epaxos.ProposalID]struct{}{}, map[epaxos.ProposalID]execution.Description{}
+	n.reads.cancelled = map[epaxos.ProposalID]struct{}{}
+	n.reads.proposedAsCommands = map[epaxos.ProposalID]execution.Description{}
 	n.peers.Self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.FormatMax = cmp.Or(config.FormatMax, wire.Format)
@@ -40,7 +41,7 @@ func open(config Config) (*Node, error) {
 	n.sessions = sessions.NewTracker(config.Machine, config.SessionsMax, config.RecordedResultBytesMax, config.KeyLifetime)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.clock = ttl.NewAgreedClock(config.Expiry.WallClock)
-	n.programs.own, n.programs.retiredCommands = config.Machine.Program()
+	n.programs.offered, n.programs.retiredCommands = config.Machine.Program()
 	n.initWatches()
 	n.initCalls()
 	n.openState()
@@ -191,7 +192,12 @@ func (n *Node) openState() {
 	n.sessions.SetState(n.state)
 	n.calls.SetState(n.state)
 	c := &n.tombstoneCollector
-	*c = tombstoneCollector{due: true, proposals: c.proposals, lastRaise: c.lastRaise} // the rest starts anew
+	// All other fields start anew.
+	*c = tombstoneCollector{
+		isCollectionDue:   true,
+		proposals:         c.proposals,
+		lastFloorProposal: c.lastFloorProposal,
+	}
 	n.usersChanged = true
 	n.timers = ttl.NewTimers(n.config.Expiry, n.state, n.clock)
 	n.state.OnTimer(func(t wire.Timer) { n.timers.Update(n.now, t) })

@@ -54,7 +54,7 @@ func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, ProbationOver: n.probationOver, LastGroup: n.config.Store.LastGroup(),
 		Executed: n.executedPrefix(), Transfer: n.stateReceiver.Status(n.now),
-		DiskLow: n.quorumDiskLevel() != spaceAmple, LowDisks: n.lowDisks(), QuietVoters: n.quietVoters(),
+		DiskLow: n.quorumDiskLevel() != spaceAmple, LowDisks: n.lowDisks(), QuietVoters: n.votersWithoutGossip(),
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
 		OpenPolls: n.watches.OpenPolls() + len(n.histories.waiting), RecentBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.KeptBytes(),
@@ -79,8 +79,8 @@ func (n *Node) Status() Status {
 	for i := range s.Watermarks.Lags {
 		lag := &s.Watermarks.Lags[i]
 		// A voter in an earlier epoch still lags, although the watermarks start again in each epoch.
-		if p := n.peers.Find(lag.Replica); p.Epoch < n.members.Epoch && p.InEpochAt > 0 {
-			lag.Instances, lag.Duration = max(lag.Instances, 1), max(lag.Duration, n.now-p.InEpochAt)
+		if p := n.peers.Find(lag.Replica); p.Epoch < n.members.Epoch && p.LastInOurEpochAt > 0 {
+			lag.Instances, lag.Duration = max(lag.Instances, 1), max(lag.Duration, n.now-p.LastInOurEpochAt)
 		}
 		if lag.Instances > s.LargestLag.Instances {
 			s.LargestLag = *lag
@@ -153,7 +153,7 @@ func (n *Node) Contended(r *Request) bool {
 	if n.isVoter() && n.epaxos.Contended(&r.Request, r.Footprint) {
 		return true
 	}
-	return n.calls.HasPlaces() && n.waitsForPlace(&waitingRequest{Request: *r, progress: n.calls.Arrive()})
+	return n.calls.HasPlaces() && n.waitsForPlace(&waitingRequest{Request: *r, callProgress: n.calls.NewProgress()})
 }
 
 // Queued returns the number of requests that wait because a limit has been reached.

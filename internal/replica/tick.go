@@ -5,8 +5,8 @@ import "fmt"
 // A voter has chores: work that no client asks for, such as deleting expired keys. Each tick gives all of them a turn.
 // Ticks cost processor time, so they become rare while nothing is about to be due.
 
-// chore is one kind of that work.
-type chore struct {
+// periodicTask is one kind of that work.
+type periodicTask struct {
 	name string // completes "cannot ..." in an error
 	// tick starts what is due. After an error, the replica stops.
 	tick func(*Node) error
@@ -14,14 +14,14 @@ type chore struct {
 	isQuiet func(*Node) bool
 }
 
-// chores are ticked in this order.
-var chores = [...]chore{
-	{name: "renew the epoch", tick: neverFails((*Node).renewIfDue)},
-	{name: "propose an anchor", tick: neverFails((*Node).proposeAnchoringIfDue)},
-	{name: "record the state machine", tick: neverFails((*Node).recordMachine)},
+// periodicTasks are ticked in this order.
+var periodicTasks = [...]periodicTask{
+	{name: "renew the epoch", tick: withNilError((*Node).renewIfDue)},
+	{name: "propose an anchor", tick: withNilError((*Node).proposeAnchoringIfDue)},
+	{name: "record the state machine", tick: withNilError((*Node).recordMachine)},
 	{
 		name:    "end the places of calls",
-		tick:    neverFails((*Node).expirePlaces),
+		tick:    withNilError((*Node).expirePlaces),
 		isQuiet: func(n *Node) bool { return n.calls.Quiet() },
 	},
 	{
@@ -43,7 +43,7 @@ var chores = [...]chore{
 	},
 }
 
-func neverFails(tick func(*Node)) func(*Node) error {
+func withNilError(tick func(*Node)) func(*Node) error {
 	return func(n *Node) error {
 		tick(n)
 		return nil
@@ -62,16 +62,16 @@ func (n *Node) tickVoter() {
 	n.core.Tick(n.now)
 	n.waiting.deferred.needsCheck = true // the queue of the core may have room again
 
-	for i := range chores {
-		if err := chores[i].tick(n); err != nil {
-			n.fatalErr = fmt.Errorf("cannot %s: %w", chores[i].name, err)
+	for i := range periodicTasks {
+		if err := periodicTasks[i].tick(n); err != nil {
+			n.fatalErr = fmt.Errorf("cannot %s: %w", periodicTasks[i].name, err)
 		}
 	}
 }
 
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
 func (n *Node) Quiet() bool {
-	if n.isVoter() && !(n.core.Quiet() && n.choresAreQuiet()) {
+	if n.isVoter() && !(n.core.Quiet() && n.periodicTasksAreQuiet()) {
 		return false
 	}
 	mustSave := n.unsaved.dirty || n.unsaved.pendingBatch != nil || n.isDiskFull()
@@ -79,9 +79,9 @@ func (n *Node) Quiet() bool {
 	return !mustSave && !tendsStore && !n.watches.HasWork()
 }
 
-func (n *Node) choresAreQuiet() bool {
-	for i := range chores {
-		if isQuiet := chores[i].isQuiet; isQuiet != nil && !isQuiet(n) {
+func (n *Node) periodicTasksAreQuiet() bool {
+	for i := range periodicTasks {
+		if isQuiet := periodicTasks[i].isQuiet; isQuiet != nil && !isQuiet(n) {
 			return false
 		}
 	}

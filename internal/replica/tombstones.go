@@ -24,11 +24,11 @@ var ErrTooManyTombstones = wire.RefuseForNow(wire.CodeOverloaded,
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
 type tombstoneCollector struct {
-	due               bool // whether there may be something to collect
+	isCollectionDue   bool // whether there may be something to collect
 	cursor            string
 	nextRoundAt       time.Duration // earliest start of the next round
 	nextStepAt        time.Duration // earliest start of the next step, unless clients delete keys
-	earlyWeight       uint64        // weight of the steps of this round that began before nextStepAt
+	earlyStepWeight   uint64        // weight of the steps of this round that began before nextStepAt
 	weightAtStart     uint64        // the weight of the state's deletes at the start of the last round
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
 	aboveFloorCount   int           // versions above the floor seen in this round
@@ -37,8 +37,8 @@ type tombstoneCollector struct {
 	newFloor          []byte        // the floor that is still to be proposed, or nil
 
 	proposals []epaxos.ProposalID // the steps of the last round
-	// lastRaise may wait in the queue during further rounds, so only the next raise cancels it.
-	lastRaise epaxos.ProposalID
+	// lastFloorProposal may wait in the queue during further rounds, so only the next raise cancels it.
+	lastFloorProposal epaxos.ProposalID
 }
 
 // collectTombstones scans the next part of the tombstones, and proposes to delete those up to the version floor. If a
@@ -46,20 +46,20 @@ type tombstoneCollector struct {
 func (n *Node) collectTombstones() error {
 	c := &n.tombstoneCollector
 	if c.newFloor != nil {
-		if c.lastRaise != 0 {
-			n.core.Cancel(c.lastRaise)
+		if c.lastFloorProposal != 0 {
+			n.core.Cancel(c.lastFloorProposal)
 		}
-		c.lastRaise, _ = n.proposeControl(&wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.newFloor})
+		c.lastFloorProposal, _ = n.proposeControl(&wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.newFloor})
 		c.newFloor, c.nextRoundAt = nil, n.now+collectPause
 	}
 	if c.cursor == "" {
 		hasManyNew := n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
 		uncollectedWeight := c.aboveFloorWeight + n.state.TombstoneWeightWritten() - c.weightAtStart
-		c.due = c.due || hasManyNew || n.needsSpaceOfTombstones(uncollectedWeight)
-		if !c.due || n.now < c.nextRoundAt || n.peers.OwnRank() > 0 {
+		c.isCollectionDue = c.isCollectionDue || hasManyNew || n.needsSpaceOfTombstones(uncollectedWeight)
+		if !c.isCollectionDue || n.now < c.nextRoundAt || n.peers.OwnRank() > 0 {
 			return nil
 		}
-		c.due = false
+		c.isCollectionDue = false
 		c.tombstonesAtStart = n.state.TombstonesWritten()
 		c.aboveFloorCount = 0
 		c.aboveFloorWeight = 0
@@ -69,7 +69,7 @@ func (n *Node) collectTombstones() error {
 			n.core.Cancel(id)
 		}
 		c.proposals = c.proposals[:0]
-		c.earlyWeight = 0
+		c.earlyStepWeight = 0
 		c.weightAtStart = n.state.TombstoneWeightWritten()
 	}
 	until := n.state.Work() + n.config.TurnWork // a step can skip many deleted entries, which counts for no user
@@ -87,7 +87,7 @@ func (n *Node) collectTombstones() error {
 // space, this takes many more, because each raise of the floor makes all users wait.
 func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
 	least := uint64(n.config.TombstonesMax)
-	return weight >= collectWeightFactor*least || weight >= least && n.quorumDiskLevel() != spaceAmple
+	return weight >= collectStartWeightFactor*least || weight >= least && n.quorumDiskLevel() != spaceAmple
 }
 
 // hasTooManyTombstones reports whether a user with a quota must wait for the collection before it adds data. Its quota
@@ -96,7 +96,7 @@ func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
 // The limit grows with the quota, so that a user with a small one cannot use up that of an enclosing prefix. It only
 // doubles, because the small one would otherwise wait for hours behind the large one.
 func (n *Node) hasTooManyTombstones(u *wire.User) bool {
-	limit := userWeightFactor * uint64(n.config.TombstonesMax)
+	limit := userTombstoneWeightFactor * uint64(n.config.TombstonesMax)
 	limit += min(limit, u.Quota/state.TombstoneBytesPerWeight)
 	return u.Quota > 0 && n.state.TombstoneUsage(u.Name) >= limit
 }
@@ -111,12 +111,13 @@ func (n *Node) anyUserAwaitsCollection() (bool, error) {
 func (n *Node) collectStepIfDue() (stepped bool, err error) {
 	c := &n.tombstoneCollector
 	isEarly := n.now < c.nextStepAt
-	if isEarly && c.earlyWeight+collectKeysPerStep > (n.state.TombstoneWeightWritten()-c.weightAtStart)*earlyWeightFactor {
+	writtenWeight := n.state.TombstoneWeightWritten() - c.weightAtStart
+	if isEarly && c.earlyStepWeight+collectKeysPerStep > writtenWeight*earlyStepWeightFactor {
 		return false, nil
 	}
 	weight, deletes, err := n.collectStep()
 	if isEarly || err != nil {
-		c.earlyWeight += max(weight, collectKeysPerStep)
+		c.earlyStepWeight += max(weight, collectKeysPerStep)
 		return true, err
 	}
 	isAwaited, err := n.anyUserAwaitsCollection() // such a user deletes little, and so causes no early steps
@@ -167,7 +168,7 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 		c.cursor = rest
 	}
 	if deletes {
-		c.due = true // repeat the rounds until one finds nothing to collect
+		c.isCollectionDue = true // repeat the rounds until one finds nothing to collect
 		n.proposeCleanup(&wire.Control{
 			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: shortenBound(from), End: shortenBound(c.cursor),
 		})
@@ -175,7 +176,7 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause
 		if c.aboveFloorCount >= n.config.TombstonesMax || n.needsSpaceOfTombstones(c.aboveFloorWeight) {
-			c.due, c.newFloor = true, c.highestVersion
+			c.isCollectionDue, c.newFloor = true, c.highestVersion
 		}
 	}
 	return weight, deletes, nil
@@ -183,7 +184,7 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 
 // shortenBound returns a bound that fits into a command, and has the same keys below it. A scan can stop at an entry of
 // the store that is longer than any key.
-func shortenBound(bound string) []byte { return []byte(bound[:min(len(bound), wire.KeyMax+1)]) }
+func shortenBound(bound string) []byte { return []byte(bound[:min(len(bound), wire.KeyBytesMax+1)]) }
 
 // proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.
 func (n *Node) proposeCleanup(c *wire.Control) {

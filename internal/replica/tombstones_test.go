@@ -200,7 +200,7 @@ func (s longRestStore) Scan(scan storage.Scan, visit storage.Visitor) (result st
 		if err := visit(e); err != nil || scan.SkipsLeft == nil {
 			return err
 		}
-		if next := append(slices.Clone(e.Key), make([]byte, wire.KeyMax+1)...); string(next) < string(scan.To) {
+		if next := append(slices.Clone(e.Key), make([]byte, wire.KeyBytesMax+1)...); string(next) < string(scan.To) {
 			result.Rest = next
 		}
 		return errPartEnds
@@ -271,7 +271,7 @@ func TestCostlyStepEndsTheCollectionOfItsTick(t *testing.T) {
 	c.configs[0].Store = store
 	c.start(0)
 	c.runFor(time.Second)
-	key := []byte(strings.Repeat("k", wire.KeyMax))
+	key := []byte(strings.Repeat("k", wire.KeyBytesMax))
 	for range 64 {
 		c.submit(0, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: key}, {Kind: wire.OpDelete, Key: key}}}, false)
 	}

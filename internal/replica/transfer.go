@@ -31,7 +31,7 @@ func (v transferView) Send(to epaxos.ReplicaID, m epaxos.Message) { v.n.send(to,
 func (n *Node) initTransfers() {
 	c := &n.config
 	env := transfer.Env{Store: c.Store, Peers: &n.peers, Replica: transferView{n}}
-	n.bases = transfer.NewBases(env, n.snapshots.Versions(), uint64(c.RetainBytes))
+	n.bases = transfer.NewBases(env, n.snapshots.VersionMeter(), uint64(c.RetainBytes))
 	n.stateSender = transfer.NewSender(n.bases, c.Transfer)
 	n.stateReceiver = transfer.NewReceiver(n.bases, c.Transfer, c.Incarnation, c.ReserveBytes)
 }
@@ -71,7 +71,7 @@ func (n *Node) tickBases() {
 	n.bases.TrackReclaim(n.now, n.isReclaimUrgent())
 	n.bases.Update(n.now, n.diskLevel == spaceCritical)
 	if n.bases.HasGarbageToRelease() {
-		n.unsaved.releaseStates = true
+		n.unsaved.mustReleaseOldStates = true
 		n.unsaved.markDirty(n.now)
 	}
 }

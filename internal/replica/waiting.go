@@ -28,8 +28,8 @@ type waitingRequests struct {
 // waitingRequest is a command on its way to the core.
 type waitingRequest struct {
 	Request
-	expiry   expiryWait
-	progress calls.Progress
+	expiry       expiryWait
+	callProgress calls.Progress
 
 	// A call or a deferred request stays in byProposal until it is executed.
 	proposed  bool
@@ -72,7 +72,7 @@ func (w *waitingRequests) dropInternal() {
 
 // wait keeps a new command in a queue, unless its user has no room for it even now.
 func (n *Node) wait(queue *[]*waitingRequest, r waitingRequest) error {
-	err := cmp.Or(n.admit(&r.Request), n.sessions.AdmitRecord(r.replicated()))
+	err := cmp.Or(n.admit(&r.Request), n.sessions.AdmitRecord(r.replicatedPart()))
 	if err == nil {
 		n.waiting.add(queue, new(r))
 	}
@@ -82,7 +82,7 @@ func (n *Node) wait(queue *[]*waitingRequest, r waitingRequest) error {
 // proposeWaiting ends a turn. It proposes the requests whose keys have expired, and the deletes that others wait for.
 // If this replica cannot propose, it aborts all waiting requests of its clients instead.
 func (n *Node) proposeWaiting(answers []Answer) []Answer {
-	unavailable, budget := n.checkProposes(), n.newBudget()
+	unavailable, budget := n.checkMayPropose(), n.newBudget()
 	if unavailable != nil {
 		abort := func(r *waitingRequest) bool {
 			if n.waiting.has(r) && r.Proposal&internalProposal == 0 {

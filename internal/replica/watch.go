@@ -60,15 +60,15 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 	if err != nil {
 		return err
 	}
-	if canBegin := poll.CanBegin; !n.knowsEarlierCutoffs() {
-		poll.CanBegin = func() bool { return n.knowsEarlierCutoffs() && (canBegin == nil || canBegin()) }
+	if canBegin := poll.CanBegin; !n.knowsEarlierPurges() {
+		poll.CanBegin = func() bool { return n.knowsEarlierPurges() && (canBegin == nil || canBegin()) }
 	}
 	return n.watches.Open(poll)
 }
 
 // checkMayWatch returns an error unless this replica can show a user the changes of the keys in [from, end).
 func (n *Node) checkMayWatch(user string, from, end []byte) error {
-	if err := n.checkProposes(); err != nil {
+	if err := n.checkMayPropose(); err != nil {
 		return err
 	}
 	switch {
@@ -102,9 +102,9 @@ func (n *Node) decodeWatchToken(encoded, from, end []byte) (*wire.WatchToken, er
 	return &token, nil
 }
 
-// knowsEarlierCutoffs reports whether this replica has executed the purges that it may have missed before its start.
+// knowsEarlierPurges reports whether this replica has executed the purges that it may have missed before its start.
 // It learns that from the replies to its readings of clocks, so a replica without a clock cannot wait for it.
-func (n *Node) knowsEarlierCutoffs() bool { return n.hasCaughtUp || n.config.Expiry.WallClock == nil }
+func (n *Node) knowsEarlierPurges() bool { return n.hasCaughtUp || n.config.Expiry.WallClock == nil }
 
 // newPoll converts a request, and says how much this replica must have executed to serve it.
 func (n *Node) newPoll(p *Poll) (poll watch.Poll, err error) {

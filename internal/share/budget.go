@@ -9,19 +9,21 @@ import "time"
 //
 // Work is measured in fractions of the budget. The zero value is a budget of which nothing is spent.
 type Budget struct {
-	// Stopwatch returns a monotonic time. If it is set, work counts at least as the time that it has taken, and Time is
-	// the whole budget. This catches the work that the caller's estimates miss.
+	// Stopwatch returns a monotonic time. If it is set, work counts at least as the time that it has taken, and TimeLimit
+	// is the whole budget. This catches the work that the caller's estimates miss.
 	Stopwatch func() time.Duration
-	Time      time.Duration
+	TimeLimit time.Duration
 	Charge    func(user string, took time.Duration) // receives the measured times; may be nil
 
-	totalSpent float64
-	spent      map[string]float64
-	beganAt    time.Duration
+	totalSpentFraction float64
+	spentFractions     map[string]float64
+	beganAt            time.Duration
 }
 
 // Allows reports whether another request of a user may be served in this turn.
-func (b *Budget) Allows(user string) bool { return b.spent[user] < max(2-b.totalSpent, 1./16) }
+func (b *Budget) Allows(user string) bool {
+	return b.spentFractions[user] < max(2-b.totalSpentFraction, 1./16)
+}
 
 // Begin starts the stopwatch for the next call to Spend. It must be called if there is a stopwatch.
 func (b *Budget) Begin() {
@@ -34,14 +36,14 @@ func (b *Budget) Begin() {
 func (b *Budget) Spend(user string, fraction float64) {
 	if b.Stopwatch != nil {
 		took := b.Stopwatch() - b.beganAt
-		fraction = max(fraction, float64(took)/float64(b.Time))
+		fraction = max(fraction, float64(took)/float64(b.TimeLimit))
 		if b.Charge != nil {
 			b.Charge(user, took)
 		}
 	}
-	if b.spent == nil {
-		b.spent = map[string]float64{}
+	if b.spentFractions == nil {
+		b.spentFractions = map[string]float64{}
 	}
-	b.totalSpent += fraction
-	b.spent[user] += fraction
+	b.totalSpentFraction += fraction
+	b.spentFractions[user] += fraction
 }

@@ -14,10 +14,10 @@ import "fmt"
 // 1998). The last sixteenth is reserved for administrators. The empty name stands for the service itself, which may use
 // all that is left.
 type Pool struct {
-	capacity int
-	used     map[string]int
-	total    int
-	excess   int // the sum of excessOf for all users
+	capacity    int
+	used        map[string]int
+	totalUsed   int
+	totalExcess int // the sum of excessOf for all users
 }
 
 // NewPool returns an empty pool. The capacity has the unit of the resource.
@@ -26,7 +26,7 @@ func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, used: map[st
 // Room returns how much more a user may take. It is negative if the user holds more than the current share.
 func (p *Pool) Room(user string, admin bool) int {
 	used := p.used[user]
-	free := p.capacity - p.total + p.excess - p.excessOf(user, used)
+	free := p.capacity - p.totalUsed + p.totalExcess - p.excessOf(user, used)
 	if user == "" {
 		return free
 	}
@@ -37,8 +37,8 @@ func (p *Pool) Room(user string, admin bool) int {
 	return free - max(keep, p.capacity/16)
 }
 
-// RoomAlone returns the room that a user would have if no other one held anything.
-func (p *Pool) RoomAlone(user string) int { return p.capacity - p.capacity/4 - p.used[user] }
+// RoomWithoutOthers returns the room that a user would have if no other one held anything.
+func (p *Pool) RoomWithoutOthers(user string) int { return p.capacity - p.capacity/4 - p.used[user] }
 
 // CheckRoom returns an error that wraps full if a user has no room.
 func (p *Pool) CheckRoom(user string, admin bool, full error) error {
@@ -60,8 +60,8 @@ func (p *Pool) Take(user string, admin bool, n int) bool {
 // Add adds n to what a user holds, even if there is no room. A negative n releases the resource.
 func (p *Pool) Add(user string, n int) {
 	before := p.used[user]
-	p.total += n
-	p.excess += p.excessOf(user, before+n) - p.excessOf(user, before)
+	p.totalUsed += n
+	p.totalExcess += p.excessOf(user, before+n) - p.excessOf(user, before)
 	if before+n == 0 {
 		delete(p.used, user)
 	} else {
@@ -83,4 +83,4 @@ func (p *Pool) excessOf(user string, used int) int {
 func (p *Pool) Used(user string) int { return p.used[user] }
 
 // Total returns what all users hold.
-func (p *Pool) Total() int { return p.total }
+func (p *Pool) Total() int { return p.totalUsed }

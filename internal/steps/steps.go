@@ -24,14 +24,14 @@ type Store interface {
 
 // Stepper takes steps on a store.
 type Stepper struct {
-	store    Store
-	returned hash.Hash
-	buffer   [sha256.Size]byte
+	store       Store
+	resultsHash hash.Hash
+	buffer      [sha256.Size]byte
 }
 
 // NewStepper returns a Stepper that has taken no step.
 func NewStepper(store Store) *Stepper {
-	return &Stepper{store: store, returned: sha256.New()}
+	return &Stepper{store: store, resultsHash: sha256.New()}
 }
 
 // Take takes a step. It passes the values that it reads to visit, which must not keep or modify them. number is the
@@ -43,7 +43,7 @@ func (s *Stepper) Take(step *wire.Step, visit func(key string, value []byte)) (n
 		var value []byte
 		if value, number, err = s.store.Get(step.Key); number != 0 {
 			number = 1 // the leader cannot predict the version as well as the value
-			s.add(value)
+			s.addToDigest(value)
 			visit(step.Key, value)
 		}
 	case wire.StepVersion:
@@ -58,15 +58,15 @@ func (s *Stepper) Take(step *wire.Step, visit func(key string, value []byte)) (n
 	case wire.StepScan:
 		number, err = s.scan(step, visit)
 	}
-	s.returned.Write(binary.AppendUvarint(append(s.buffer[:0], 0), number))
+	s.resultsHash.Write(binary.AppendUvarint(append(s.buffer[:0], 0), number))
 	return number, err
 }
 
 func (s *Stepper) scan(step *wire.Step, visit func(key string, value []byte)) (count uint64, err error) {
 	keys := execution.Range{From: step.Key, To: step.End, Reverse: step.Reverse}
 	err = s.store.ScanRange(keys, func(key string, value []byte) bool {
-		s.add([]byte(key))
-		s.add(value)
+		s.addToDigest([]byte(key))
+		s.addToDigest(value)
 		visit(key, value)
 		count++
 		return count < uint64(step.Limit)
@@ -74,17 +74,17 @@ func (s *Stepper) scan(step *wire.Step, visit func(key string, value []byte)) (c
 	return count, err
 }
 
-// add adds a key or a value to the digest. Its length never begins with the 0 that ends a step.
-func (s *Stepper) add(b []byte) {
-	s.returned.Write(binary.AppendUvarint(s.buffer[:0], uint64(len(b))+1))
-	s.returned.Write(b)
+// addToDigest adds a key or a value to the digest. Its length never begins with the 0 that ends a step.
+func (s *Stepper) addToDigest(b []byte) {
+	s.resultsHash.Write(binary.AppendUvarint(s.buffer[:0], uint64(len(b))+1))
+	s.resultsHash.Write(b)
 }
 
 // Digest returns a hash of all that the steps have returned.
-func (s *Stepper) Digest() [16]byte { return [16]byte(s.returned.Sum(s.buffer[:0])) }
+func (s *Stepper) Digest() [16]byte { return [16]byte(s.resultsHash.Sum(s.buffer[:0])) }
 
-// Repeat takes the steps of a function again, and reports whether they return what its leader has seen.
-func Repeat(store Store, e *wire.Effects) (same bool, err error) {
+// Replay takes the steps of a function again, and reports whether they return what its leader has seen.
+func Replay(store Store, e *wire.Effects) (same bool, err error) {
 	s := NewStepper(store)
 	for i := range e.Steps {
 		if _, err := s.Take(&e.Steps[i], func(string, []byte) {}); err != nil {

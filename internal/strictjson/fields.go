@@ -20,8 +20,8 @@ func FieldsOf[T any]() (f Fields[T]) {
 	return f
 }
 
-// Set iterates over the fields that are not zero, with their names in JSON.
-func (f Fields[T]) Set(v *T) iter.Seq2[string, reflect.Value] {
+// NonZero iterates over the fields that are not zero, with their names in JSON.
+func (f Fields[T]) NonZero(v *T) iter.Seq2[string, reflect.Value] {
 	return func(yield func(string, reflect.Value) bool) {
 		for i := range f.all {
 			value := reflect.ValueOf(v).Elem().FieldByIndex(f.all[i].Index)

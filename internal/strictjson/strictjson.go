@@ -20,20 +20,20 @@ import (
 // It stops as soon as the lists and maps have more than elementsMax elements in all, because three bytes of JSON can
 // become hundreds in memory. The error is an *Error.
 func Unmarshal(data []byte, target any, elementsMax int) error {
-	return unmarshal(data, target, &guard{elementsMax: elementsMax}, json.DefaultOptionsV2())
+	return unmarshal(data, target, &valueChecker{elementsMax: elementsMax}, json.DefaultOptionsV2())
 }
 
 // UnmarshalV1 is like Unmarshal, for formats that follow encoding/json: the case of a name does not matter, and each
 // value may be null.
 func UnmarshalV1(data []byte, target any, elementsMax int) error {
-	return unmarshal(data, target, &guard{elementsMax: elementsMax, allowsNull: true}, optionsV1)
+	return unmarshal(data, target, &valueChecker{elementsMax: elementsMax, allowsNull: true}, optionsV1)
 }
 
 var optionsV1 = json.JoinOptions(jsonv1.DefaultOptionsV1(), jsontext.AllowDuplicateNames(false),
 	jsontext.AllowInvalidUTF8(false), jsonv1.UnmarshalArrayFromAnyLength(false),
 	jsonv1.ReportErrorsWithLegacySemantics(false)) // it would continue after an error
 
-func unmarshal(data []byte, target any, g *guard, options json.Options) error {
+func unmarshal(data []byte, target any, g *valueChecker, options json.Options) error {
 	check := json.WithUnmarshalers(json.UnmarshalFromFunc(g.check))
 	if err := json.Unmarshal(data, target, options, json.RejectUnknownMembers(true), check); err != nil {
 		return explain(err)
@@ -41,24 +41,24 @@ func unmarshal(data []byte, target any, g *guard, options json.Options) error {
 	return nil
 }
 
-// guard sees each value before it is decoded.
-type guard struct {
+// valueChecker sees each value before it is decoded.
+type valueChecker struct {
 	elementsMax int
 	allowsNull  bool
 
-	elements   int
-	lastOffset int64 // where the last element begins; a pointer and its target are the same element
+	elementCount int
+	lastOffset   int64 // where the last element begins; a pointer and its target are the same element
 }
 
 // check returns errors.ErrUnsupported to leave the value to the decoder.
-func (g *guard) check(in *jsontext.Decoder, target any) error {
+func (g *valueChecker) check(in *jsontext.Decoder, target any) error {
 	container, position := in.StackIndex(in.StackDepth())
 	isMapKey := container == '{' && position%2 == 0 // the names of a struct's fields do not come here
 	if (container == '[' || isMapKey) && in.InputOffset() != g.lastOffset {
-		g.elements, g.lastOffset = g.elements+1, in.InputOffset()
+		g.elementCount, g.lastOffset = g.elementCount+1, in.InputOffset()
 	}
 	switch {
-	case g.elements > g.elementsMax:
+	case g.elementCount > g.elementsMax:
 		return fmt.Errorf("%w: the lists and maps can have %d in all", ErrTooManyElements, g.elementsMax)
 	case in.StackDepth() > wire.ValueDepthMax:
 		return fmt.Errorf("values can be nested in %d levels", wire.ValueDepthMax)

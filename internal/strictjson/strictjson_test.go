@@ -89,7 +89,7 @@ func TestDecodingStopsAtTheLimit(t *testing.T) {
 
 func TestFieldsThatAreSet(t *testing.T) {
 	d := document{Text: "a", Count: new(uint8(0)), Bytes: []byte{}}
-	set := maps.Collect(strictjson.FieldsOf[document]().Set(&d))
+	set := maps.Collect(strictjson.FieldsOf[document]().NonZero(&d))
 	require.Equal(t, []string{"bytes", "count", "text"}, slices.Sorted(maps.Keys(set)))
 }
 

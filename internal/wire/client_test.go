@@ -17,7 +17,7 @@ var clientHelloCodec = codec[ClientHello]{
 	name: "client_hello",
 	samples: []sample[ClientHello]{
 		{"any cluster", ClientHello{FormatMin: 1, FormatMax: 1}},
-		{"named", ClientHello{Cluster: clusterID, FormatMin: 1, FormatMax: 3, Name: strings.Repeat("n", NameMax)}},
+		{"named", ClientHello{Cluster: clusterID, FormatMin: 1, FormatMax: 3, Name: strings.Repeat("n", NameBytesMax)}},
 	},
 	generate: func(t *rapid.T) ClientHello {
 		minimum := uint32(drawNumber(t, 1, math.MaxUint32))
@@ -230,8 +230,8 @@ func TestTheLargestTokenFits(t *testing.T) {
 	for i := range token.Deps {
 		token.Deps[i] = math.MaxUint64
 	}
-	if size := len(AppendReadToken(nil, &token)); size > ReadTokenMax {
-		t.Errorf("%d bytes, but at most %d are read", size, ReadTokenMax)
+	if size := len(AppendReadToken(nil, &token)); size > ReadTokenBytesMax {
+		t.Errorf("%d bytes, but at most %d are read", size, ReadTokenBytesMax)
 	}
 }
 

@@ -81,7 +81,7 @@ func TestInvalidHellosAreRejected(t *testing.T) {
 			t.Errorf("got %+v, %v", got, err)
 		}
 	}
-	client := ClientHello{FormatMin: 1, FormatMax: 1, Name: strings.Repeat("n", NameMax+1)}
+	client := ClientHello{FormatMin: 1, FormatMax: 1, Name: strings.Repeat("n", NameBytesMax+1)}
 	if got, err := DecodeClientHello(AppendClientHello(nil, &client)); !errors.Is(err, ErrMalformed) {
 		t.Errorf("got %+v, %v", got, err)
 	}
@@ -160,15 +160,15 @@ func TestCodecsAreSafeForConcurrentUse(t *testing.T) {
 // The largest commands that CheckCommand accepts must fit into the largest messages.
 func TestCheckCommand(t *testing.T) {
 	wide := &epaxos.Command{}
-	for range FootprintMax {
+	for range FootprintAccessesMax {
 		wide.Footprint = append(wide.Footprint, epaxos.Access{Mode: epaxos.Write, Range: true})
 	}
 	for range RequestsMax {
 		wide.Requests = append(wide.Requests, epaxos.Request{Session: sampleSessionID(1), Number: 1<<64 - 1})
 	}
-	wide.Requests[0].Payload = make([]byte, CommandMax)
+	wide.Requests[0].Payload = make([]byte, CommandBytesMax)
 	keys := &epaxos.Command{}
-	for range FootprintMax {
+	for range FootprintAccessesMax {
 		access := epaxos.Access{Mode: epaxos.Write, Range: true, Key: strings.Repeat("k", 100), End: strings.Repeat("l", 124)}
 		keys.Footprint = append(keys.Footprint, access)
 	}
@@ -185,14 +185,14 @@ func TestCheckCommand(t *testing.T) {
 			ID: largestID, Ballot: ballot, Phase: epaxos.Committed, Accepted: ballot,
 			Value: epaxos.Value{Kind: epaxos.Full, Command: c}, Deps: deps, Initial: deps,
 		})
-		if _, _, err := DecodeFrame(body); err != nil || FrameFlushBytes+len(body) > PeerFrameMax {
-			t.Errorf("a frame of %d bytes, at most %d are allowed: %v", len(body), PeerFrameMax, err)
+		if _, _, err := DecodeFrame(body); err != nil || FrameFlushBytes+len(body) > PeerFrameBytesMax {
+			t.Errorf("a frame of %d bytes, at most %d are allowed: %v", len(body), PeerFrameBytesMax, err)
 		}
 	}
 	for _, c := range []*epaxos.Command{
 		{Requests: make([]epaxos.Request, RequestsMax+1)},
-		{Footprint: make(epaxos.Footprint, FootprintMax+1)},
-		{Requests: []epaxos.Request{{Payload: make([]byte, CommandMax+1)}}},
+		{Footprint: make(epaxos.Footprint, FootprintAccessesMax+1)},
+		{Requests: []epaxos.Request{{Payload: make([]byte, CommandBytesMax+1)}}},
 	} {
 		if err := CheckCommand(c); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%d requests on %d keys of %d bytes: %v", len(c.Requests), len(c.Footprint), c.Size(), err)

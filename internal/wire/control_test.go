@@ -146,7 +146,7 @@ func TestValidateNext(t *testing.T) {
 		{"too large an f", func(m *Members) { m.F = 2 }, "too small"},
 		{"voter and learner", func(m *Members) { m.Learners[0] = m.Voters[2] }, "distinct"},
 		{"an id never given away", func(m *Members) { m.Learners[0].Replica = 7 }, "the next new ID"},
-		{"a long name", func(m *Members) { m.Voters[0].Name = strings.Repeat("x", NameMax+1) }, "longer than"},
+		{"a long name", func(m *Members) { m.Voters[0].Name = strings.Repeat("x", NameBytesMax+1) }, "longer than"},
 	} {
 		next := sampleMembers.Clone()
 		next.Epoch++

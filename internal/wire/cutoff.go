@@ -25,11 +25,11 @@ const (
 // Purges lists what administrators have purged, oldest first.
 type Purges struct {
 	LineageID epaxos.LineageID // in any other lineage, the list is empty
-	List      []Purged
+	List      []PurgeRecord
 }
 
-// Purged hides the earlier changes of some keys from everybody.
-type Purged struct {
+// PurgeRecord hides the earlier changes of some keys from everybody.
+type PurgeRecord struct {
 	Instance epaxos.InstanceID
 	PurgedKeys
 }
@@ -74,14 +74,14 @@ func (p *Purge) Range() (from, end string) {
 	return p.Name, PrefixEnd(p.Name)
 }
 
-// purgeNextMax is more than the longest key of the state, which is that of an entry in the list of a lease.
-const purgeNextMax = 2 * KeyMax
+// purgeNextKeyBytesMax is more than the longest key of the state, which is that of an entry in the list of a lease.
+const purgeNextKeyBytesMax = 2 * KeyBytesMax
 
 func (c *coder) purge(p *Purge) {
 	defer c.end(c.begin("purge"))
 	c.key(&p.Name)
 	c.bool("is key", &p.IsKey)
-	c.bytes("next", &p.Next, purgeNextMax)
+	c.bytes("next", &p.Next, purgeNextKeyBytesMax)
 }
 
 // AppendPurges appends the saved form of the purges.
@@ -96,10 +96,10 @@ func (c *coder) purges(p *Purges) {
 	c.list("list", &p.List, PurgesMax, (*coder).purged)
 }
 
-func (c *coder) purged(p *Purged) {
+func (c *coder) purged(p *PurgeRecord) {
 	defer c.end(c.begin("purged"))
 	c.instance("instance", &p.Instance)
-	c.between("length", &p.Length, 0, KeyMax)
+	c.boundedNumber("length", &p.Length, 0, KeyBytesMax)
 	c.bool("is key", &p.IsKey)
 	c.id("hash", &p.Hash)
 }
@@ -121,7 +121,7 @@ func (c *coder) datedRights(r *DatedRights) {
 func (c *coder) datedRight(r *DatedRight) {
 	defer c.end(c.begin("right"))
 	c.key(&r.Prefix)
-	if !c.null("since", r.Since.IsZero()) {
+	if !c.isNilField("since", r.Since.IsZero()) {
 		c.instance("since", &r.Since)
 	}
 }

@@ -10,10 +10,10 @@ import (
 
 var purgesCodec = codec[Purges]{
 	name: "purges", rejectsUnknownFields: true,
-	samples: []sample[Purges]{{"one key", Purges{7, []Purged{{sampleChangeID.Instance, NewPurgedKeys(7, "k", true)}}}}},
+	samples: []sample[Purges]{{"one key", Purges{7, []PurgeRecord{{sampleChangeID.Instance, NewPurgedKeys(7, "k", true)}}}}},
 	generate: func(t *rapid.T) Purges {
-		return Purges{drawLineage(t), drawList(t, 3, func(t *rapid.T) Purged {
-			return Purged{drawInstance(t), NewPurgedKeys(7, drawString(t), drawFlag(t))}
+		return Purges{drawLineage(t), drawList(t, 3, func(t *rapid.T) PurgeRecord {
+			return PurgeRecord{drawInstance(t), NewPurgedKeys(7, drawString(t), drawFlag(t))}
 		})}
 	},
 	encode: func(dst []byte, v Purges) []byte { return AppendPurges(dst, &v) }, decode: DecodePurges,

@@ -69,8 +69,8 @@ func (d *decoder) fail(field, format string, args ...any) {
 	}
 }
 
-// enclose adds the name of what encloses the field of the error.
-func (d *decoder) enclose(name string) { d.err = fmt.Errorf("%s: %w", name, d.err) }
+// prefixError adds the name of what encloses the field of the error.
+func (d *decoder) prefixError(name string) { d.err = fmt.Errorf("%s: %w", name, d.err) }
 
 func (d *decoder) expectEnd() {
 	if d.remaining() > 0 {
@@ -125,8 +125,8 @@ func (d *decoder) array(field string, elementMin, limit int) int {
 	return 0
 }
 
-// minFields reads the header of an array with at least n fields, and returns the number of additional ones.
-func (d *decoder) minFields(field string, n int) (extra int) {
+// expectMinFields reads the header of an array with at least n fields, and returns the number of additional ones.
+func (d *decoder) expectMinFields(field string, n int) (extra int) {
 	got := d.array(field, 1, math.MaxInt)
 	if got < n {
 		d.fail(field, "%d fields, at least %d", got, n)
@@ -135,8 +135,8 @@ func (d *decoder) minFields(field string, n int) (extra int) {
 	return got - n
 }
 
-// exactFields reads the header of an array with exactly n fields.
-func (d *decoder) exactFields(field string, n int) {
+// expectExactFields reads the header of an array with exactly n fields.
+func (d *decoder) expectExactFields(field string, n int) {
 	if got := d.array(field, 1, math.MaxInt); got != n {
 		d.fail(field, "%d fields instead of %d", got, n)
 	}

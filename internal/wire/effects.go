@@ -80,7 +80,7 @@ func DecodeEffects(body []byte) (Effects, error) { return read("Effects", body, 
 
 func (c *coder) effects(e *Effects) {
 	defer c.end(c.begin("effects"))
-	c.between("ending", &e.Ending, EndReturned, EndDeclined)
+	c.boundedNumber("ending", &e.Ending, EndReturned, EndDeclined)
 	c.uint("place", &e.Place)
 	if e.Ending == EndReturned || e.Ending == EndFailed {
 		c.list("steps", &e.Steps, math.MaxInt, (*coder).functionStep)
@@ -90,31 +90,31 @@ func (c *coder) effects(e *Effects) {
 	}
 	switch e.Ending {
 	case EndReturned:
-		c.view("result", &e.Result, PeerFrameMax)
-		if c.has(1, e.Final) {
+		c.bytesNoCopy("result", &e.Result, PeerFrameBytesMax)
+		if c.hasOptional(1, e.Final) {
 			c.bool("final", &e.Final)
 		}
 	case EndFailed:
-		c.blob("refusal", &e.Refusal, DetailMax)
-		c.blob("text", &e.Text, 4*DetailMax) // DetailMax characters
+		c.blob("refusal", &e.Refusal, DetailBytesMax)
+		c.blob("text", &e.Text, 4*DetailBytesMax) // DetailBytesMax characters
 	case EndOverBudget:
-		c.between("needed bytes", &e.NeededBytes, 1, math.MaxInt32)
+		c.boundedNumber("needed bytes", &e.NeededBytes, 1, math.MaxInt32)
 	default:
 	}
 }
 
 func (c *coder) functionStep(s *Step) {
 	defer c.end(c.begin("step"))
-	c.between("kind", &s.Kind, StepGet, StepScan)
-	c.blob("key", &s.Key, PeerFrameMax)
+	c.boundedNumber("kind", &s.Kind, StepGet, StepScan)
+	c.blob("key", &s.Key, PeerFrameBytesMax)
 	switch s.Kind {
 	case StepPut:
-		c.view("value", &s.Value, ValueMax)
+		c.bytesNoCopy("value", &s.Value, ValueBytesMax)
 		c.int("ttl", &s.TTL)
 	case StepScan:
-		c.blob("end", &s.End, PeerFrameMax)
-		c.between("limit", &s.Limit, 1, math.MaxInt32)
-		if c.has(1, s.Reverse) {
+		c.blob("end", &s.End, PeerFrameBytesMax)
+		c.boundedNumber("limit", &s.Limit, 1, math.MaxInt32)
+		if c.hasOptional(1, s.Reverse) {
 			c.bool("reverse", &s.Reverse)
 		}
 	default:

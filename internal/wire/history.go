@@ -69,13 +69,13 @@ func DecodeHistoryRequest(body []byte) (HistoryRequest, error) {
 }
 
 func (c *coder) historyRequest(r *HistoryRequest) {
-	defer c.endAndSkipFew(c.begin("request"))
-	c.bytes("from", &r.From, KeyMax)
-	c.bytes("end", &r.End, KeyMax+1)
-	c.bytes("token", &r.Token, WatchTokenMax)
+	defer c.endClientTuple(c.begin("request"))
+	c.bytes("from", &r.From, KeyBytesMax)
+	c.bytes("end", &r.End, KeyBytesMax+1)
+	c.bytes("token", &r.Token, WatchTokenBytesMax)
 	c.uint("since", &r.SinceMillis)
 	c.readToken(&r.Through)
-	if c.has(1, r.AllReadable) {
+	if c.hasOptional(1, r.AllReadable) {
 		c.bool("all readable", &r.AllReadable)
 	}
 }
@@ -91,51 +91,51 @@ func DecodeHistoryResult(body []byte) (HistoryResult, error) {
 }
 
 func (c *coder) historyResult(r *HistoryResult) {
-	defer c.endAndSkip(c.begin("result"))
+	defer c.endSkippingNew(c.begin("result"))
 	c.list("changes", &r.Changes, HistoryChangesMax, (*coder).historyChange)
 	c.prefixes(&r.Excluded)
 	c.pointer("gap", &r.Gap, func(c *coder, g *HistoryGap) {
-		defer c.endAndSkip(c.begin("gap"))
+		defer c.endSkippingNew(c.begin("gap"))
 		c.uint("from", &g.FromMillis)
 		c.uint("to", &g.ToMillis)
-		if c.has(1, g.IsHidden) {
+		if c.hasOptional(1, g.IsHidden) {
 			c.bool("is hidden", &g.IsHidden)
 		}
 	})
-	c.bytes("token", &r.Token, WatchTokenMax)
+	c.bytes("token", &r.Token, WatchTokenBytesMax)
 	c.bool("more", &r.More)
 }
 
 func (c *coder) historyChange(h *HistoryChange) {
-	defer c.endAndSkip(c.begin("change"))
+	defer c.endSkippingNew(c.begin("change"))
 	unixMillis := h.UnixMicros / 1000
 	c.watchEvent(&h.WatchEvent)
 	c.uint("request", &h.Request)
 	c.uint("time", &unixMillis)
-	c.text("user", &h.User, NameMax)
+	c.text("user", &h.User, NameBytesMax)
 	c.valueDetails(&h.Details)
 	c.pointer("old", &h.Old, (*coder).historyValue)
-	if !c.has(3, true) { // a replica of format level 3
+	if !c.hasOptional(3, true) { // a replica of format level 3
 		h.UnixMicros = 1000 * unixMillis
 		return
 	}
 	source := c.begin("source")
 	c.sourceDetails(&h.Source)
-	c.endAndSkip(source)
+	c.endSkippingNew(source)
 	c.part(&h.Part)
 	c.bool("is read-only", &h.IsReadOnly)
-	if c.has(2, h.AfterAdd != nil) {
+	if c.hasOptional(2, h.AfterAdd != nil) {
 		c.pointer("before add", &h.BeforeAdd, (*coder).historyValue)
 		c.pointer("after add", &h.AfterAdd, (*coder).historyValue)
 	}
 }
 
 func (c *coder) historyValue(v *HistoryValue) {
-	defer c.endAndSkip(c.begin("value"))
-	c.bytes("value", &v.Value, ValueMax)
+	defer c.endSkippingNew(c.begin("value"))
+	c.bytes("value", &v.Value, ValueBytesMax)
 	c.uint("version", &v.Version)
 	c.valueDetails(&v.Details)
-	if c.has(1, v.IsLock) {
+	if c.hasOptional(1, v.IsLock) {
 		c.bool("is lock", &v.IsLock)
 	}
 }

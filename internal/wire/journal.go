@@ -113,14 +113,14 @@ func (c *coder) journalMark(m *JournalMark) {
 }
 
 func (c *coder) prefixes(all *[]string) {
-	c.list("prefixes", all, HistoryChangesMax, func(c *coder, prefix *string) { c.blob("prefix", prefix, KeyMax) })
+	c.list("prefixes", all, HistoryChangesMax, func(c *coder, prefix *string) { c.blob("prefix", prefix, KeyBytesMax) })
 }
 
 // AppendJournalRequest appends a request of a block.
 func AppendJournalRequest(dst []byte, v *JournalRequest) []byte {
 	c := newWriter(dst)
 	c.journalRequest(v)
-	return c.written()
+	return c.finishWriting()
 }
 
 // DecodeJournalRequest decodes the output of AppendJournalRequest.
@@ -131,9 +131,9 @@ func DecodeJournalRequest(body []byte) (JournalRequest, error) {
 func (c *coder) journalRequest(r *JournalRequest) {
 	defer c.end(c.begin("request"))
 	c.replica(&r.Replica)
-	c.between("slot", &r.Slot, 1, slotMax)
+	c.boundedNumber("slot", &r.Slot, 1, slotMax)
 	c.uint("request", &r.Request)
-	c.text("user", &r.User, NameMax)
+	c.text("user", &r.User, NameBytesMax)
 	c.sourceDetails(&r.Source)
 }
 
@@ -141,8 +141,8 @@ func (c *coder) journalRequest(r *JournalRequest) {
 func (c *coder) sourceDetails(s *Source) {
 	c.uint("time", &s.UnixMicros)
 	c.bool("is undated", &s.IsUndated)
-	c.between("cause", &s.Cause, CauseRequest, CauseLease)
-	c.blob("command", &s.Command, NameMax)
+	c.boundedNumber("cause", &s.Cause, CauseRequest, CauseLease)
+	c.blob("command", &s.Command, NameBytesMax)
 	c.uint("sender", &s.Sender)
 	c.uint("number", &s.Number)
 }
@@ -159,7 +159,7 @@ func (c *coder) part(p *Part) {
 func AppendJournalEntry(dst []byte, v *JournalEntry) []byte {
 	c := newWriter(dst)
 	c.journalEntry(v)
-	return c.written()
+	return c.finishWriting()
 }
 
 // DecodeJournalEntry decodes the output of AppendJournalEntry.
@@ -185,7 +185,7 @@ func (c *coder) journalValues(e *JournalEntry) {
 func (c *coder) journalValue(v *JournalValue) {
 	c.bytes("value", &v.Data, math.MaxInt32)
 	c.bool("is head", &v.IsHead)
-	c.bytes("reference", &v.Reference, KeyMax)
+	c.bytes("reference", &v.Reference, KeyBytesMax)
 }
 
 // DecodeJournalEntryOfVersion1 decodes an entry of the first version of blocks, which repeats what it knows of its
@@ -195,12 +195,12 @@ func DecodeJournalEntryOfVersion1(body []byte) (r JournalRequest, e JournalEntry
 		defer c.end(c.begin("entry"))
 		var unixMillis uint64
 		c.replica(&r.Replica)
-		c.between("slot", &r.Slot, 1, slotMax)
+		c.boundedNumber("slot", &r.Slot, 1, slotMax)
 		c.uint("index", &e.Index)
 		c.uint("request", &r.Request)
 		c.uint("kind", &e.Kind)
 		c.uint("time", &unixMillis)
-		c.text("user", &r.User, NameMax)
+		c.text("user", &r.User, NameBytesMax)
 		c.journalValues(e)
 		r.UnixMicros = 1000 * unixMillis
 	})

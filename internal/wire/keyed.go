@@ -7,12 +7,12 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// KeyedNumber is the number of each request with an idempotency key (rule O11). No session reaches it, because a
+// KeyedRequestNumber is the number of each request with an idempotency key (rule O11). No session reaches it, because a
 // checkpoint only advances by one window.
-const KeyedNumber = math.MaxUint64
+const KeyedRequestNumber = math.MaxUint64
 
-// HashOfKey returns what a request with this idempotency key has in place of a session ID.
-func HashOfKey(key string) epaxos.SessionID {
+// IdempotencyKeyHash returns what a request with this idempotency key has in place of a session ID.
+func IdempotencyKeyHash(key string) epaxos.SessionID {
 	hash := sha256.Sum256([]byte(key))
 	return epaxos.SessionID(hash[:])
 }
@@ -36,5 +36,5 @@ func (c *coder) sweep(s *Sweep) {
 	c.key(&s.End)
 	c.uint("floor", &s.FloorMillis)
 	c.uint("wrong floor", &s.WrongFloorMillis)
-	c.between("lifetime", &s.LifetimeMillis, 1, TTLMillisMax)
+	c.boundedNumber("lifetime", &s.LifetimeMillis, 1, TTLMillisMax)
 }

@@ -25,7 +25,7 @@ func (t CompareTarget) usesVersion() bool {
 func AppendOp(dst []byte, op *Op) []byte {
 	c := newWriter(dst)
 	c.op(op)
-	return c.written()
+	return c.finishWriting()
 }
 
 // DecodeOp decodes the output of AppendOp. Keys and values are parts of the payload. If a part is too large, the error
@@ -37,12 +37,12 @@ func DecodeOp(payload []byte) (Op, error) {
 	if c.r.ok() {
 		c.r.err = op.CheckLimits()
 	}
-	return c.decoded(op)
+	return c.finishReading(op)
 }
 
 func (c *coder) op(op *Op) {
 	defer c.end(c.begin("op"))
-	c.between("kind", &op.Kind, OpGet, OpLast)
+	c.boundedNumber("kind", &op.Kind, OpGet, OpKindMax)
 	if op.Kind != OpTxn {
 		c.opFields(op)
 		return
@@ -56,7 +56,7 @@ func (c *coder) op(op *Op) {
 // step passes over an operation of a transaction.
 func (c *coder) step(op *Op) {
 	defer c.end(c.begin("op"))
-	c.between("kind", &op.Kind, OpGet, OpLast)
+	c.boundedNumber("kind", &op.Kind, OpGet, OpKindMax)
 	c.require(op.Kind != OpTxn, "op", "a transaction inside a transaction")
 	c.opFields(op)
 }
@@ -77,16 +77,16 @@ func (c *coder) txnList[T any](unit string, all *[]T, element func(*coder, *T)) 
 }
 
 func (c *coder) opFields(op *Op) {
-	c.view("key", &op.Key, math.MaxInt)
+	c.bytesNoCopy("key", &op.Key, math.MaxInt)
 	if op.Kind.IsForJobs() {
 		c.jobFields(op)
 		return
 	}
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
-		c.view("value", &op.Value, math.MaxInt)
+		c.bytesNoCopy("value", &op.Value, math.MaxInt)
 	case OpCompareAndSet:
-		c.view("value", &op.Value, math.MaxInt)
+		c.bytesNoCopy("value", &op.Value, math.MaxInt)
 		if c.reading {
 			op.Compares = []Compare{{Key: op.Key}}
 		}
@@ -103,34 +103,34 @@ func (c *coder) opFields(op *Op) {
 		return
 	}
 	hasExpiry := op.NoValue || op.Expiry != Expiry{}
-	if c.has(1, hasExpiry || !op.Lease.IsZero()) {
+	if c.hasOptional(1, hasExpiry || !op.Lease.IsZero()) {
 		c.sessionID("lease", &op.Lease)
-		c.require(op.Lease.IsZero() || op.Kind.Leasable(), "lease", "this kind cannot have one")
-		c.require(!op.Lease.IsZero() || c.has(1, true), "lease", "it is missing")
+		c.require(op.Lease.IsZero() || op.Kind.CanAttachLease(), "lease", "this kind cannot have one")
+		c.require(!op.Lease.IsZero() || c.hasOptional(1, true), "lease", "it is missing")
 	}
-	if c.has(1, hasExpiry) {
+	if c.hasOptional(1, hasExpiry) {
 		c.expiry(&op.Expiry)
-		c.require(op.Kind.Expirable(), "expiry", "this kind cannot have one")
+		c.require(op.Kind.CanSetExpiry(), "expiry", "this kind cannot have one")
 	}
-	if c.has(1, op.NoValue) {
+	if c.hasOptional(1, op.NoValue) {
 		c.bool("no value", &op.NoValue)
 		c.require(op.Kind == OpCompareAndSet, "no value", "it is only for compare-and-set")
 	}
 }
 
 func (c *coder) rangeFields(op *Op) {
-	c.view("end", &op.End, math.MaxInt)
+	c.bytesNoCopy("end", &op.End, math.MaxInt)
 	c.uint("limit", &op.Limit)
 	if op.Kind == OpRange {
-		c.between("options", &op.Options, 0, RangeTTLs)
+		c.boundedNumber("options", &op.Options, 0, RangeTTLs)
 		c.require(op.Options.IsValid(), "options", "more than one is set")
 	}
-	if c.has(2, op.Folders.Separator != "") {
-		c.blob("separator", &op.Folders.Separator, KeyMax)
-		c.between("offset", &op.Folders.Offset, 0, KeyMax)
+	if c.hasOptional(2, op.Folders.Separator != "") {
+		c.blob("separator", &op.Folders.Separator, KeyBytesMax)
+		c.boundedNumber("offset", &op.Folders.Offset, 0, KeyBytesMax)
 		c.require(op.Kind == OpRange && op.Folders.Separator != "", "separator", "it is empty, or not for a range")
 	}
-	if c.has(1, op.Reverse) {
+	if c.hasOptional(1, op.Reverse) {
 		c.bool("reverse", &op.Reverse)
 		c.require(op.Kind == OpRange && op.Reverse, "reverse", "it is false, or not for the read of a range")
 	}
@@ -138,33 +138,33 @@ func (c *coder) rangeFields(op *Op) {
 
 func (c *coder) compare(v *Compare) {
 	defer c.end(c.begin("compare"))
-	c.view("compare key", &v.Key, math.MaxInt)
-	c.condition(v, CompareLast)
+	c.bytesNoCopy("compare key", &v.Key, math.MaxInt)
+	c.condition(v, CompareTargetMax)
 	if v.Target == CompareCount {
-		c.view("compare end", &v.End, math.MaxInt)
+		c.bytesNoCopy("compare end", &v.End, math.MaxInt)
 	}
 }
 
 // condition passes over the fields of a comparison after its key. It rejects targets above last.
 func (c *coder) condition(v *Compare, last CompareTarget) {
-	c.between("compare target", &v.Target, CompareValue, last)
-	c.between("compare relation", &v.Relation, Equal, GreaterOrEqual)
+	c.boundedNumber("compare target", &v.Target, CompareValue, last)
+	c.boundedNumber("compare relation", &v.Relation, Equal, GreaterOrEqual)
 	switch {
 	case v.Target.usesVersion():
 		c.uint("compare version", &v.Version)
 	case v.Target == CompareNumber:
 		c.int("compare number", &v.Number)
 	default:
-		c.view("compare value", &v.Value, math.MaxInt)
+		c.bytesNoCopy("compare value", &v.Value, math.MaxInt)
 	}
 }
 
 func (c *coder) expiry(x *Expiry) {
 	defer c.end(c.begin("expiry"))
-	c.between("ttl", &x.TTLMillis, 0, TTLMillisMax)
-	c.between("expires at", &x.AtUnixMillis, 0, math.MaxInt64)
+	c.boundedNumber("ttl", &x.TTLMillis, 0, TTLMillisMax)
+	c.boundedNumber("expires at", &x.AtUnixMillis, 0, math.MaxInt64)
 	c.bool("keep ttl", &x.Keep)
-	if c.has(1, x.IsLock) {
+	if c.hasOptional(1, x.IsLock) {
 		c.bool("is lock", &x.IsLock)
 		c.require(x.IsLock && x.TTLMillis > 0, "is lock", "a lock needs a TTL")
 	}
@@ -174,7 +174,7 @@ func (c *coder) expiry(x *Expiry) {
 func AppendResult(dst []byte, r *Result) []byte {
 	c := newWriter(dst)
 	c.result(r, OpsMax)
-	return c.written()
+	return c.finishWriting()
 }
 
 // DecodeResult decodes the output of AppendResult. Values share one copy of b.
@@ -182,32 +182,32 @@ func DecodeResult(b []byte) (Result, error) {
 	var r Result
 	c := newReader("Result", bytes.Clone(b))
 	c.result(&r, OpsMax)
-	return c.decoded(r)
+	return c.finishReading(r)
 }
 
 func (c *coder) result(r *Result, nestedMax int) {
-	defer c.endAndSkip(c.begin("result"))
-	c.between("status", &r.Status, OpOK, opStatusLast)
+	defer c.endSkippingNew(c.begin("result"))
+	c.boundedNumber("status", &r.Status, OpOK, opStatusLast)
 	c.bool("found", &r.Found)
-	c.view("value", &r.Value, ValueMax)
+	c.bytesNoCopy("value", &r.Value, ValueBytesMax)
 	c.uint("version", &r.Version)
 	c.bool("succeeded", &r.Succeeded)
 	c.list("results", &r.Results, nestedMax, func(c *coder, r *Result) { c.result(r, 0) })
 	hasLease := r.Job != nil || r.Claim != 0 || r.FailedCondition != 0 || !r.Lease.IsZero() || r.ExpiresAt != 0
-	if !c.has(3, hasLease || len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil) {
+	if !c.hasOptional(3, hasLease || len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil) {
 		return
 	}
 	c.list("pairs", &r.Pairs, ScanKeysMax, (*coder).pair)
 	c.uint("count", &r.Count)
-	c.view("next", &r.NextKey, KeyMax)
-	if c.has(1, hasLease) {
+	c.bytesNoCopy("next", &r.NextKey, KeyBytesMax)
+	if c.hasOptional(1, hasLease) {
 		c.sessionID("lease", &r.Lease)
 	}
-	if c.has(1, hasLease) {
-		c.between("expires", &r.ExpiresAt, 0, math.MaxInt64)
+	if c.hasOptional(1, hasLease) {
+		c.boundedNumber("expires", &r.ExpiresAt, 0, math.MaxInt64)
 	}
-	if !c.has(3, r.Job != nil) {
-		c.trailing("claim or condition", &r.Claim, &r.FailedCondition)
+	if !c.hasOptional(3, r.Job != nil) {
+		c.trailingNumbers("claim or condition", &r.Claim, &r.FailedCondition)
 		return
 	}
 	c.uint("claim", &r.Claim)
@@ -216,15 +216,15 @@ func (c *coder) result(r *Result, nestedMax int) {
 }
 
 func (c *coder) pair(p *Pair) {
-	defer c.endAndSkip(c.begin("pair"))
-	c.view("pair key", &p.Key, KeyMax)
-	c.view("pair value", &p.Value, ValueMax)
+	defer c.endSkippingNew(c.begin("pair"))
+	c.bytesNoCopy("pair key", &p.Key, KeyBytesMax)
+	c.bytesNoCopy("pair value", &p.Value, ValueBytesMax)
 	c.uint("pair version", &p.Version)
 	mayEnd := p.ExpiresAt != 0 || p.IsLeased
-	if c.has(1, p.DueMillis != 0 || mayEnd) {
+	if c.hasOptional(1, p.DueMillis != 0 || mayEnd) {
 		c.uint("pair due", &p.DueMillis)
 	}
-	if c.has(2, mayEnd) {
+	if c.hasOptional(2, mayEnd) {
 		c.uint("pair expiry", &p.ExpiresAt)
 		c.bool("pair lease", &p.IsLeased)
 	}

@@ -48,9 +48,9 @@ func TestEachFieldOfARequestHasALevel(t *testing.T) {
 			}
 		}
 	}
-	for kind := OpLastVersion + 1; kind <= OpLast; kind++ {
+	for kind := OpLastVersion + 1; kind <= OpKindMax; kind++ {
 		require.Error(t, (&Op{Kind: kind}).NewestFeature().CheckLevel(FormatMin), "kind %d", kind)
 	}
 	require.Error(t, (&Op{Kind: OpRange, Options: RangeTTLs}).NewestFeature().CheckLevel(FormatOfJobs))
-	require.Equal(t, CompareLastVersion, CompareLast, "a new target needs a row")
+	require.Equal(t, CompareLastVersion, CompareTargetMax, "a new target needs a row")
 }

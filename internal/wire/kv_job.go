@@ -43,9 +43,9 @@ func (k OpKind) IsForJobs() bool { return OpEnqueue <= k && k <= OpCheckJob }
 func (c *coder) jobFields(op *Op) {
 	switch op.Kind {
 	case OpEnqueue, OpTakeJob:
-		c.view("value", &op.Value, math.MaxInt)
+		c.bytesNoCopy("value", &op.Value, math.MaxInt)
 	case OpListJobs:
-		c.view("end", &op.End, math.MaxInt)
+		c.bytesNoCopy("end", &op.End, math.MaxInt)
 		c.uint("limit", &op.Limit)
 	}
 	if op.Kind == OpEnqueue || op.Kind == OpGetJob {
@@ -58,15 +58,15 @@ func (c *coder) jobFields(op *Op) {
 func (c *coder) jobStep(s *JobStep) {
 	defer c.end(c.begin("job"))
 	c.uint("job version", &s.Version)
-	c.between("due", &s.DueMillis, 0, JobMillisMax)
-	c.view("from", &s.From, KeyMax+1)
-	c.view("to", &s.To, KeyMax)
-	c.view("reason", &s.Reason, JobReasonMax)
+	c.boundedNumber("due", &s.DueMillis, 0, JobMillisMax)
+	c.bytesNoCopy("from", &s.From, KeyBytesMax+1)
+	c.bytesNoCopy("to", &s.To, KeyBytesMax)
+	c.bytesNoCopy("reason", &s.Reason, JobReasonMax)
 }
 
 func (c *coder) jobState(s *JobState) {
-	defer c.endAndSkip(c.begin("job"))
-	c.between("due", &s.DueMillis, 0, JobMillisMax)
+	defer c.endSkippingNew(c.begin("job"))
+	c.boundedNumber("due", &s.DueMillis, 0, JobMillisMax)
 	c.bool("running", &s.IsRunning)
-	c.view("reason", &s.Reason, JobReasonMax)
+	c.bytesNoCopy("reason", &s.Reason, JobReasonMax)
 }

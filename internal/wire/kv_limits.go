@@ -46,27 +46,27 @@ func (op *Op) CheckLimits() error {
 			}
 		}
 	}
-	if n := len(op.Folders.Separator); n > KeyMax {
-		return CheckBytes("the separator", n, KeyMax)
+	if n := len(op.Folders.Separator); n > KeyBytesMax {
+		return CheckBytes("the separator", n, KeyBytesMax)
 	}
-	if op.Folders.Offset > KeyMax {
-		return CheckBytes("the prefix of the folders", int(op.Folders.Offset), KeyMax)
+	if op.Folders.Offset > KeyBytesMax {
+		return CheckBytes("the prefix of the folders", int(op.Folders.Offset), KeyBytesMax)
 	}
-	return checkKeyAndValue(op.Kind.Ranged(), op.Key, op.End, op.Value)
+	return checkKeyAndValue(op.Kind.IsForRange(), op.Key, op.End, op.Value)
 }
 
 func txnLimitError(n int, unit string) error { return &LimitError{"the transaction", n, OpsMax, unit} }
 
 func checkKeyAndValue(ranged bool, key, end, value []byte) error {
 	switch {
-	case len(key) > KeyMax && ranged:
-		return CheckBytes("the prefix or start of the range "+quoteKey(key), len(key), KeyMax)
-	case len(key) > KeyMax:
-		return CheckBytes("the key "+quoteKey(key), len(key), KeyMax)
-	case len(end) > KeyMax:
-		return CheckBytes("the end of the range "+quoteKey(end), len(end), KeyMax)
-	case len(value) > ValueMax:
-		return CheckBytes("the value for the key "+quoteKey(key), len(value), ValueMax)
+	case len(key) > KeyBytesMax && ranged:
+		return CheckBytes("the prefix or start of the range "+quoteKey(key), len(key), KeyBytesMax)
+	case len(key) > KeyBytesMax:
+		return CheckBytes("the key "+quoteKey(key), len(key), KeyBytesMax)
+	case len(end) > KeyBytesMax:
+		return CheckBytes("the end of the range "+quoteKey(end), len(end), KeyBytesMax)
+	case len(value) > ValueBytesMax:
+		return CheckBytes("the value for the key "+quoteKey(key), len(value), ValueBytesMax)
 	}
 	return nil
 }
@@ -82,11 +82,11 @@ func quoteKey(key []byte) string {
 
 // These are the limits for the effects of a single request, because the request itself may be very short.
 const (
-	ScanKeysMax      = 16 << 10  // keys in ranges that a request may read
-	WriteScanKeysMax = 4 << 10   // replaces ScanKeysMax for requests that write, because all replicas execute them
-	GrowthBytesMax   = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
-	PairOverhead     = 16        // size of a pair without its key and value, counted towards ResultMax
-	PairTTLBytes     = 12        // what RangeTTLs adds to that
+	ScanKeysMax       = 16 << 10  // keys in ranges that a request may read
+	WriteScanKeysMax  = 4 << 10   // replaces ScanKeysMax for requests that write, because all replicas execute them
+	GrowthBytesMax    = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
+	PairOverheadBytes = 16        // size of a pair without its key and value, counted towards ResultBytesMax
+	PairTTLBytes      = 12        // what RangeTTLs adds to that
 )
 
 const (

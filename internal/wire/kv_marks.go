@@ -52,7 +52,7 @@ func (op Op) WithoutHints() Op {
 
 // marks passes over the fields of a transaction that follow its branches.
 func (c *coder) marks(txn *Op) {
-	if !c.has(2, txn.Final || len(txn.Marks) > 0) {
+	if !c.hasOptional(2, txn.Final || len(txn.Marks) > 0) {
 		return
 	}
 	c.bool("final", &txn.Final)
@@ -69,7 +69,7 @@ func (c *coder) mark(m *Mark) {
 
 // trailingChangeID passes over an ID at the end of a tuple. A writer omits it if it is zero.
 func (c *coder) trailingChangeID(id *ChangeID) {
-	if c.has(2, !id.IsZero()) {
+	if c.hasOptional(2, !id.IsZero()) {
 		c.instance("instance", &id.Instance)
 		c.uint("index", &id.Index)
 	}

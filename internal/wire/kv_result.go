@@ -13,7 +13,7 @@ const (
 	OpOK             OpStatus = iota + 1
 	OpCompareFailed           // no effect; Value and Version are the current ones
 	OpWrongType               // no effect, because the value is not a decimal number
-	OpResultTooLarge          // it took effect, but the result is omitted because of ResultMax
+	OpResultTooLarge          // it took effect, but the result is omitted because of ResultBytesMax
 	OpLimitExceeded           // no effect, because a value or the request would exceed a limit
 	OpLeaseGone               // no effect, because the lease does not exist
 	OpConflict                // no effect, because the key has another job, or another attempt
@@ -65,14 +65,15 @@ func (r *Result) HasData() bool {
 	return slices.ContainsFunc(r.Results, func(inner Result) bool { return inner.HasData() })
 }
 
-// Undone returns the result of a transaction that was undone because of operation i of a branch. It has the status of
-// this operation.
-func Undone(status OpStatus, then bool, i int) Result {
+// UndoneTxnResult returns the result of a transaction that was undone because of operation i of a branch. It has the
+// status of this operation.
+func UndoneTxnResult(status OpStatus, then bool, i int) Result {
 	return Result{Status: status, Succeeded: then, Count: uint64(i) + 1}
 }
 
-// UndoneBy returns the operation that has caused the result of Undone, and its index. It returns nil for other results.
-func (r *Result) UndoneBy(txn *Op) (op *Op, i int) {
+// FailedOp returns the operation that has caused the result of UndoneTxnResult, and its index. It returns nil for other
+// results.
+func (r *Result) FailedOp(txn *Op) (op *Op, i int) {
 	branch := txn.Branch(r.Succeeded)
 	if r.Status == OpOK || r.Count == 0 || r.Count > uint64(len(branch)) {
 		return nil, 0

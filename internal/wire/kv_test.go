@@ -101,7 +101,7 @@ var opCodec = codec[Op]{
 }
 
 func drawOp(t *rapid.T, txn bool) Op {
-	op := Op{Kind: OpKind(rapid.IntRange(int(OpGet), int(OpLast)).Draw(t, "kind"))}
+	op := Op{Kind: OpKind(rapid.IntRange(int(OpGet), int(OpKindMax)).Draw(t, "kind"))}
 	if op.Kind == OpTxn && !txn {
 		op.Kind = OpGet
 	}
@@ -128,7 +128,7 @@ func drawOp(t *rapid.T, txn bool) Op {
 		op.End, op.Limit = drawBytes(t), drawNumber(t, 0, math.MaxUint64)
 		if op.Kind == OpRange {
 			op.Options = RangeOptions(drawNumber(t, 0, uint64(RangeCount)))
-			op.Folders = rapid.SampledFrom([]Folders{{}, {"/", 0}, {"::", KeyMax}}).Draw(t, "folders")
+			op.Folders = rapid.SampledFrom([]Folders{{}, {"/", 0}, {"::", KeyBytesMax}}).Draw(t, "folders")
 			op.Reverse = rapid.Bool().Draw(t, "reverse")
 		}
 	case OpCompareAndSet:
@@ -139,10 +139,10 @@ func drawOp(t *rapid.T, txn bool) Op {
 		op.Rank = drawNumber(t, 1, math.MaxUint64)
 	}
 	op.NoValue = op.Kind == OpCompareAndSet && rapid.Bool().Draw(t, "no value")
-	if op.Kind.Leasable() {
+	if op.Kind.CanAttachLease() {
 		op.Lease = drawSession(t)
 	}
-	if op.Kind.Expirable() && rapid.Bool().Draw(t, "expires") {
+	if op.Kind.CanSetExpiry() && rapid.Bool().Draw(t, "expires") {
 		op.Expiry = Expiry{drawNumber(t, 0, TTLMillisMax), drawNumber(t, 0, math.MaxInt64), rapid.Bool().Draw(t, "keep"), false}
 		op.Expiry.IsLock = op.Expiry.TTLMillis > 0 && drawFlag(t)
 	}
@@ -159,7 +159,7 @@ func drawTxnCompare(t *rapid.T) Compare {
 	case 2:
 		c.Target, c.Value, c.Version, c.Number = CompareNumber, nil, 0, rapid.Int64().Draw(t, "number")
 	case 3:
-		c.Target, c.Value = CompareTarget(drawNumber(t, uint64(CompareSize), uint64(CompareLast))), nil
+		c.Target, c.Value = CompareTarget(drawNumber(t, uint64(CompareSize), uint64(CompareTargetMax))), nil
 	}
 	return c
 }
@@ -187,23 +187,23 @@ func TestOpRefused(t *testing.T) {
 		why  string
 	}{
 		{"no kind", Op{Key: []byte("x")}, "kind"},
-		{"unknown kind", Op{Kind: OpLast + 1, Key: []byte("x")}, "kind"},
-		{"long key", Op{Kind: OpGet, Key: make([]byte, KeyMax+1)}, "key"},
-		{"long value", Op{Kind: OpPut, Value: make([]byte, ValueMax+1)}, "value"},
+		{"unknown kind", Op{Kind: OpKindMax + 1, Key: []byte("x")}, "kind"},
+		{"long key", Op{Kind: OpGet, Key: make([]byte, KeyBytesMax+1)}, "key"},
+		{"long value", Op{Kind: OpPut, Value: make([]byte, ValueBytesMax+1)}, "value"},
 		{"compare and set without a comparison", Op{Kind: OpCompareAndSet}, "compare target"},
 		{"compare and set with two", Op{Kind: OpCompareAndSet, Compares: []Compare{compare, compare}}, "lease"},
 		{"comparison of nothing", Op{Kind: OpTxn, Compares: []Compare{{Relation: Equal}}}, "compare target"},
 		{"comparison without relation", Op{Kind: OpTxn, Compares: []Compare{{Target: CompareValue}}}, "relation"},
-		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyMax+1), Target: CompareValue, Relation: Equal}}}, "the key"},
-		{"long end", Op{Kind: OpDeleteRange, End: make([]byte, KeyMax+1)}, "end"},
-		{"offset beyond any key", Op{Kind: OpRange, Folders: Folders{"/", KeyMax + 1}}, "offset"},
+		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyBytesMax+1), Target: CompareValue, Relation: Equal}}}, "the key"},
+		{"long end", Op{Kind: OpDeleteRange, End: make([]byte, KeyBytesMax+1)}, "end"},
+		{"offset beyond any key", Op{Kind: OpRange, Folders: Folders{"/", KeyBytesMax + 1}}, "offset"},
 		{"reverse delete", Op{Kind: OpDeleteRange, Reverse: true}, "reverse"},
 		{"unknown option", Op{Kind: OpRange, Options: RangeCount + 1}, "options"},
 		{"count outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareCount, Relation: Equal}},
 		}, "compare target"},
 		{"count up to a long key", Op{
-			Kind: OpTxn, Compares: []Compare{{Target: CompareCount, Relation: Equal, End: make([]byte, KeyMax+1)}},
+			Kind: OpTxn, Compares: []Compare{{Target: CompareCount, Relation: Equal, End: make([]byte, KeyBytesMax+1)}},
 		}, "end of the range"},
 		{"lease outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareLease, Relation: Equal}},
@@ -226,9 +226,9 @@ func TestOpRefused(t *testing.T) {
 
 // DecodeOp must accept operations that are exactly at the limits.
 func TestOpLimits(t *testing.T) {
-	key, value := bytes.Repeat([]byte("k"), KeyMax), bytes.Repeat([]byte("v"), ValueMax)
+	key, value := bytes.Repeat([]byte("k"), KeyBytesMax), bytes.Repeat([]byte("v"), ValueBytesMax)
 	put := Op{Kind: OpPut, Key: key, Value: value}
-	if got, err := DecodeOp(AppendOp(nil, &put)); err != nil || len(got.Key) != KeyMax || len(got.Value) != ValueMax {
+	if got, err := DecodeOp(AppendOp(nil, &put)); err != nil || len(got.Key) != KeyBytesMax || len(got.Value) != ValueBytesMax {
 		t.Errorf("the largest put: %d bytes of key, %d of value, %v", len(got.Key), len(got.Value), err)
 	}
 	txn := Op{
@@ -310,7 +310,7 @@ func TestResultRefused(t *testing.T) {
 	nested := Result{Status: OpOK, Results: []Result{{Status: OpOK, Results: []Result{ok}}}}
 	many := Result{Status: OpOK, Results: repeat(ok, OpsMax+1)}
 	crowded := Result{Status: OpOK, Pairs: repeat(Pair{}, ScanKeysMax+1)}
-	long := Result{Status: OpOK, NextKey: make([]byte, KeyMax+1)}
+	long := Result{Status: OpOK, NextKey: make([]byte, KeyBytesMax+1)}
 	for _, r := range []Result{{}, {Status: opStatusLast + 1}, nested, many, crowded, long} {
 		if got, err := DecodeResult(AppendResult(nil, &r)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("got %+v, %v", got, err)

@@ -9,8 +9,8 @@ import (
 
 // These are the limits of the encodings. Decoders reject larger values.
 const (
-	PeerFrameMax   = 5 << 20 // body of a frame between replicas, in bytes
-	ClientFrameMax = 5 << 20 // body of a frame between a client and a replica, in bytes
+	PeerFrameBytesMax   = 5 << 20 // body of a frame between replicas, in bytes
+	ClientFrameBytesMax = 5 << 20 // body of a frame between a client and a replica, in bytes
 
 	// InitialPacketBytes is the size of the first packets of a connection. All networks must support it (RFC 9000). After
 	// that, QUIC tries a larger size.
@@ -18,33 +18,33 @@ const (
 
 	// FrameFlushBytes is the size from which a replica must not add another message to a frame.
 	FrameFlushBytes = 256 << 10
-	// CommandMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths of
-	// RequestsMax requests and FootprintMax accesses, and for two dependency vectors.
-	CommandMax   = PeerFrameMax - FrameFlushBytes - 128<<10
-	RequestsMax  = 1024 // requests in one command
-	FootprintMax = 4096 // accesses of one command
+	// CommandBytesMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths
+	// of RequestsMax requests and FootprintAccessesMax accesses, and for two dependency vectors.
+	CommandBytesMax      = PeerFrameBytesMax - FrameFlushBytes - 128<<10
+	RequestsMax          = 1024 // requests in one command
+	FootprintAccessesMax = 4096 // accesses of one command
 
-	KeyMax        = 4096       // bytes of a key
-	ValueMax      = 1 << 20    // bytes of a value
-	ResultMax     = 1088 << 10 // bytes of all values in the result of a transaction
-	ReadResultMax = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
-	BudgetMax     = 8 << 20    // bytes that one request reads, writes and returns
-	OpsMax        = 4096       // comparisons, and operations in each branch, of a transaction
-	RangesMax     = 128        // ranges among them, in each of the three lists
+	KeyBytesMax        = 4096       // bytes of a key
+	ValueBytesMax      = 1 << 20    // bytes of a value
+	ResultBytesMax     = 1088 << 10 // bytes of all values in the result of a transaction
+	ReadResultBytesMax = 1280 << 10 // replaces ResultBytesMax for requests that only read, whose results are not saved
+	BudgetBytesMax     = 8 << 20    // bytes that one request reads, writes and returns
+	OpsMax             = 4096       // comparisons, and operations in each branch, of a transaction
+	RangesMax          = 128        // ranges among them, in each of the three lists
 
 	TxnLeaseOpsMax   = 512       // operations with a lease in a branch of a transaction
 	TxnLeaseBytesMax = 512 << 10 // bytes of their keys
 
-	NameMax        = 64   // bytes of the name of a client or a member
-	HolderBytesMax = 128  // bytes of the description of a session's owner
-	EndpointMax    = 256  // bytes of host:port
-	DetailMax      = 1024 // bytes of the error text in a response
-	MembersMax     = 256  // members in a message to a client
-	ReadTokenMax   = 1024 // bytes of a token
+	NameBytesMax      = 64   // bytes of the name of a client or a member
+	HolderBytesMax    = 128  // bytes of the description of a session's owner
+	EndpointBytesMax  = 256  // bytes of host:port
+	DetailBytesMax    = 1024 // bytes of the error text in a response
+	MembersMax        = 256  // members in a message to a client
+	ReadTokenBytesMax = 1024 // bytes of a token
 
-	WatchTokenMax  = 40 << 10  // bytes of a watch token
-	WatchEventsMax = 512       // events in a response to a watch
-	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
+	WatchTokenBytesMax = 40 << 10  // bytes of a watch token
+	WatchEventsMax     = 512       // events in a response to a watch
+	WatchBytesMax      = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
 
 	HistoryChangesMax = 4096    // changes in a page of history
 	HistoryBytesMax   = 1 << 20 // bytes of their keys and values; a single change may be larger
@@ -71,12 +71,12 @@ func CheckCommand(c *epaxos.Command) error {
 	case len(c.Requests) > RequestsMax:
 		return fmt.Errorf("command with %d requests is %w: the limit is %d, use several commands",
 			len(c.Requests), ErrTooLarge, RequestsMax)
-	case len(c.Footprint) > FootprintMax:
+	case len(c.Footprint) > FootprintAccessesMax:
 		return fmt.Errorf("command with %d keys is %w: the limit is %d, split it or use ranges",
-			len(c.Footprint), ErrTooLarge, FootprintMax)
-	case c.Size() > CommandMax:
+			len(c.Footprint), ErrTooLarge, FootprintAccessesMax)
+	case c.Size() > CommandBytesMax:
 		return fmt.Errorf("command of %d bytes, including its keys, is %w: the limit is %d, split it",
-			c.Size(), ErrTooLarge, CommandMax)
+			c.Size(), ErrTooLarge, CommandBytesMax)
 	}
 	return nil
 }

@@ -97,9 +97,9 @@ func (m *Members) Validate() error {
 		if member.Replica >= m.NextReplica {
 			return fmt.Errorf("membership: replica %d is invalid: the next new ID is %d", member.Replica, m.NextReplica)
 		}
-		if len(member.Addr) > EndpointMax || len(member.Name) > NameMax {
+		if len(member.Addr) > EndpointBytesMax || len(member.Name) > NameBytesMax {
 			return fmt.Errorf("membership: address or name of replica %d is longer than %d or %d bytes",
-				member.Replica, EndpointMax, NameMax)
+				member.Replica, EndpointBytesMax, NameBytesMax)
 		}
 	}
 	if err := m.validateRevocations(); err != nil {

@@ -15,15 +15,15 @@ func DecodeMembers(body []byte) (Members, error) {
 func (c *coder) members(m *Members) {
 	defer c.end(c.begin("members"))
 	c.positive("epoch", &m.Epoch)
-	c.between("f", &m.F, 0, epaxos.VotersMax)
-	c.between("e", &m.E, 0, epaxos.VotersMax)
+	c.boundedNumber("f", &m.F, 0, epaxos.VotersMax)
+	c.boundedNumber("e", &m.E, 0, epaxos.VotersMax)
 	c.uint("format", &m.Format)
 	c.list("voters", &m.Voters, epaxos.VotersMax, (*coder).member)
 	c.list("learners", &m.Learners, LearnersMax, (*coder).member)
 	c.positive("next replica", &m.NextReplica)
 	c.uint("history", &m.LineageID)
 	c.list("revocations", &m.Revocations, RevocationsMax, (*coder).revocation)
-	if c.has(1, len(m.LocalReads) > 0) {
+	if c.hasOptional(1, len(m.LocalReads) > 0) {
 		c.list("local reads", &m.LocalReads, LocalPrefixesMax, (*coder).localPrefix)
 		c.require(len(m.LocalReads) > 0, "local reads", "the list is empty")
 	}
@@ -33,6 +33,6 @@ func (c *coder) member(m *Member) {
 	defer c.end(c.begin("member"))
 	c.replica(&m.Replica)
 	c.uint("incarnation", &m.Incarnation)
-	c.text("address", &m.Addr, EndpointMax)
-	c.text("name", &m.Name, NameMax)
+	c.text("address", &m.Addr, EndpointBytesMax)
+	c.text("name", &m.Name, NameBytesMax)
 }

@@ -23,8 +23,8 @@ func DecodeTimer(body []byte) (Timer, error) {
 
 func (c *coder) timer(t *Timer) {
 	defer c.end(c.begin("timer"))
-	c.blob("key", &t.Key, CommandMax)
+	c.blob("key", &t.Key, CommandBytesMax)
 	c.uint("stamp", &t.Stamp)
-	c.between("ttl", &t.TTLMillis, 1, TTLMillisMax)
+	c.boundedNumber("ttl", &t.TTLMillis, 1, TTLMillisMax)
 	c.uint("start", &t.StartUnixMillis)
 }

@@ -54,14 +54,14 @@ func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 }
 
 func (c *coder) stagingProgress(p *StagingProgress) {
-	defer c.endAndSkip(c.begin("progress"))
+	defer c.endSkippingNew(c.begin("progress"))
 	c.origin(&p.Origin)
 	c.positive("epoch", &p.Epoch)
 	c.bool("epoch start", &p.EpochStart)
-	c.bytes("last key", &p.LastKey, PeerFrameMax)
+	c.bytes("last key", &p.LastKey, PeerFrameBytesMax)
 	c.uint("checksum", &p.Checksum)
 	c.bool("complete", &p.Complete)
-	if c.has(3, true) {
+	if c.hasOptional(3, true) {
 		c.uint("since", &p.SinceGroup)
 		c.uint("bytes", &p.Bytes)
 		c.uint("total bytes", &p.TotalBytes)
@@ -82,7 +82,7 @@ func (c *coder) snapshotExtension(x *SnapshotExtension) {
 	defer c.end(c.begin("extension"))
 	c.uint("history", &x.Snapshot.LineageID)
 	c.instance("instance", &x.Snapshot.Instance)
-	c.between("ttl", &x.TTLMillis, 0, SnapshotTTLMillisMax)
+	c.boundedNumber("ttl", &x.TTLMillis, 0, SnapshotTTLMillisMax)
 }
 
 // AppendSnapshotPart appends a part of a snapshot.
@@ -98,7 +98,7 @@ func DecodeSnapshotPart(body []byte) (SnapshotPart, error) {
 func (c *coder) snapshotPart(p *SnapshotPart) {
 	defer c.end(c.begin("part"))
 	c.pointer("header", &p.Header, (*coder).snapshotHeader)
-	c.list("entries", &p.Entries, ClientFrameMax, (*coder).snapshotEntry)
+	c.list("entries", &p.Entries, ClientFrameBytesMax, (*coder).snapshotEntry)
 	c.bool("last", &p.Last)
 }
 
@@ -110,6 +110,6 @@ func (c *coder) snapshotHeader(h *SnapshotHeader) {
 
 func (c *coder) snapshotEntry(e *SnapshotEntry) {
 	defer c.end(c.begin("entry"))
-	c.bytes("key", &e.Key, ClientFrameMax)
-	c.bytes("value", &e.Value, ClientFrameMax)
+	c.bytes("key", &e.Key, ClientFrameBytesMax)
+	c.bytes("value", &e.Value, ClientFrameBytesMax)
 }

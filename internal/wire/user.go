@@ -60,11 +60,11 @@ func DecodeUser(body []byte) (User, error) {
 
 func (c *coder) user(u *User) {
 	defer c.end(c.begin("user"))
-	c.text("name", &u.Name, NameMax)
+	c.text("name", &u.Name, NameBytesMax)
 	c.bool("admin", &u.Admin)
 	c.list("read", &u.Read, PrefixesMax, (*coder).key)
 	c.list("write", &u.Write, PrefixesMax, (*coder).key)
-	c.trailing("user", &u.NotBefore, &u.RevocationCount, &u.Quota, &u.UnconfirmedBefore)
+	c.trailingNumbers("user", &u.NotBefore, &u.RevocationCount, &u.Quota, &u.UnconfirmedBefore)
 }
 
 // AppendUsersResult appends the result of ControlUser.
@@ -77,6 +77,6 @@ func DecodeUsersResult(body []byte) (UsersResult, error) {
 
 func (c *coder) usersResult(r *UsersResult) {
 	defer c.end(c.begin("result"))
-	c.text("refusal", &r.RefusalReason, DetailMax)
+	c.text("refusal", &r.RefusalReason, DetailBytesMax)
 	c.list("users", &r.Users, UsersMax, (*coder).user)
 }

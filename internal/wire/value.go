@@ -50,14 +50,15 @@ type textValue interface {
 	encoding.TextUnmarshaler
 }
 
-func hasText(t reflect.Type) bool {
+func marshalsAsText(t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[textValue]())
 }
 
-// embedsText reports whether a struct may have its MarshalText from an embedded field. That would omit the others.
-func embedsText(t reflect.Type) bool {
+// embedsTextMarshaler reports whether a struct may have its MarshalText from an embedded field. That would omit the
+// others.
+func embedsTextMarshaler(t reflect.Type) bool {
 	embeds := func(f reflect.StructField) bool {
-		return f.Anonymous && (hasText(f.Type) || f.Type.Implements(reflect.TypeFor[textValue]()))
+		return f.Anonymous && (marshalsAsText(f.Type) || f.Type.Implements(reflect.TypeFor[textValue]()))
 	}
 	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), embeds)
 }
@@ -67,7 +68,7 @@ func (b *codecBuilder) build(t reflect.Type) (*ValueCodec, error) {
 		fmt.Fprintf(&b.shape, "^%d", i)
 		return b.path[i], nil
 	}
-	c := &ValueCodec{typ: t, parse: b.parse, isText: hasText(t) && !embedsText(t)}
+	c := &ValueCodec{typ: t, parse: b.parse, isText: marshalsAsText(t) && !embedsTextMarshaler(t)}
 	if c.isText {
 		b.shape.WriteString("text")
 		return c, nil
@@ -146,7 +147,7 @@ func (c *ValueCodec) Append(dst []byte, pointer any) ([]byte, error) {
 	writer := newWriter(dst)
 	e := &writer.w
 	err := c.encode(e, reflect.ValueOf(pointer).Elem(), &valueWalk{}, 0)
-	return writer.written(), err
+	return writer.finishWriting(), err
 }
 
 // encode encodes v, which must be addressable.
@@ -306,9 +307,9 @@ func (c *ValueCodec) decodeParts(d *decoder, v reflect.Value, w *valueWalk, dept
 func (c *ValueCodec) decodeLength(d *decoder) int {
 	switch c.typ.Kind() {
 	case reflect.Struct:
-		d.exactFields("struct", len(c.parts))
+		d.expectExactFields("struct", len(c.parts))
 	case reflect.Array:
-		d.exactFields("array", c.typ.Len())
+		d.expectExactFields("array", c.typ.Len())
 		return c.typ.Len()
 	case reflect.Slice:
 		return d.array("slice", 1, math.MaxInt)

@@ -8,12 +8,12 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// collectedPrefix records that the part of the value log before firstKept is no longer needed for the states from
+// collectedPrefix records that the part of the value log before firstKeptRecord is no longer needed for the states from
 // sinceGroup on.
 type collectedPrefix struct {
-	firstKept   uint64
-	sinceGroup  uint64
-	copiedBytes int64 // valueLog.copiedBytes when the prefix was complete
+	firstKeptRecord uint64
+	sinceGroup      uint64
+	copiedBytes     int64 // valueLog.copiedBytes when the prefix was complete
 }
 
 // prefixesToDelete returns how many collected prefixes the save of a batch may delete. They are few, so that it rarely
@@ -32,7 +32,7 @@ func (s *Store) firstValueRecordAfter(batch *storage.Batch) uint64 {
 		if i == prefixesToDelete(batch) || !s.retention.FloorReached(p.sinceGroup) {
 			break
 		}
-		first = p.firstKept
+		first = p.firstKeptRecord
 	}
 	return first
 }
@@ -43,9 +43,9 @@ func (s *Store) firstValueRecordAfter(batch *storage.Batch) uint64 {
 // ninth of the value log is garbage.
 func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 	v := &s.values
-	for len(v.collectedPrefixes) > 0 && v.collectedPrefixes[0].firstKept <= s.meta.values.firstRecord {
-		// No readable state needs the values before firstKept any more.
-		if err := v.log.Drop(v.collectedPrefixes[0].firstKept); err != nil {
+	for len(v.collectedPrefixes) > 0 && v.collectedPrefixes[0].firstKeptRecord <= s.meta.values.firstRecord {
+		// No readable state needs the values before firstKeptRecord any more.
+		if err := v.log.Drop(v.collectedPrefixes[0].firstKeptRecord); err != nil {
 			return err
 		}
 		v.collectedPrefixes = v.collectedPrefixes[1:]
@@ -80,8 +80,8 @@ func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 	return nil
 }
 
-// collectStep is the budget for one step of collectValues, which ends when either part is used up.
-type collectStep struct {
+// collectStepBudget is the budget for one step of collectValues, which ends when either part is used up.
+type collectStepBudget struct {
 	bytes int // in the value log; the live values of a step are in memory at the same time
 	work  int // its time, as the number of bytes that could be copied instead
 }
@@ -89,7 +89,7 @@ type collectStep struct {
 // collectBudget returns the step that may follow the save of a batch. It depends on the new values, and not on what
 // others have stored. The limit for the work only applies to old values that are much more expensive than the new
 // ones, so that more garbage piles up meanwhile.
-func (s *Store) collectBudget(batch *storage.Batch) collectStep {
+func (s *Store) collectBudget(batch *storage.Batch) collectStepBudget {
 	// Their product must exceed the highest work for a byte, which is 14.5 with execution.KeyBytesMax. Otherwise, a
 	// writer who always chooses the other kind of values than those being collected could let the log grow for ever.
 	const bytesFactor, workFactor = 3, 5
@@ -100,7 +100,7 @@ func (s *Store) collectBudget(batch *storage.Batch) collectStep {
 	case len(batch.Writes) == 0:
 		least = int(s.opts.MemTableBytes / 2)
 	}
-	step := collectStep{bytes: least, work: least}
+	step := collectStepBudget{bytes: least, work: least}
 	for i := range batch.Writes {
 		if w := &batch.Writes[i]; isLargeValue(w) {
 			step.bytes += bytesFactor * w.Bytes()
@@ -119,13 +119,15 @@ func collectWork(key, value []byte) int {
 
 // findLiveValues reads on in the value log until the step is used up or the log ends. It returns the record with which
 // the next step begins, and the live values by generation.
-func (s *Store) findLiveValues(step *collectStep) (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
+func (s *Store) findLiveValues(
+	step *collectStepBudget,
+) (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
 	next, live = s.values.collectFrom, map[byte][]storage.Write{}
 	visit := func(storedKey []byte, at segment.Location, value []byte) error {
 		step.bytes -= entryBytes(storedKey, len(value))
 		step.work -= collectWork(storedKey, value)
 		generation, staged := storedKey[1], &s.stagedState.record
-		if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
+		if generation != s.meta.generation && (!staged.hasStagedState || generation != staged.generation) {
 			return nil
 		}
 		p, found, err := s.pointerOf(storedKey)

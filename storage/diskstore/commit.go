@@ -118,7 +118,7 @@ func txnBytes(entries []storage.Write) (bytes int) {
 // lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger
 // could apply the writes in any order.
 func lastWritePerKey(writes []storage.Write) []storage.Write {
-	if ascend(writes) {
+	if hasAscendingKeys(writes) {
 		return writes
 	}
 	last := make(map[string]int, len(writes))
@@ -137,8 +137,8 @@ func lastWritePerKey(writes []storage.Write) []storage.Write {
 	return kept
 }
 
-// ascend reports whether each key is greater than the one before.
-func ascend(writes []storage.Write) bool {
+// hasAscendingKeys reports whether each key is greater than the one before.
+func hasAscendingKeys(writes []storage.Write) bool {
 	for i := 1; i < len(writes); i++ {
 		if bytes.Compare(writes[i-1].Key, writes[i].Key) >= 0 {
 			return false

@@ -35,7 +35,7 @@ func compact(t *testing.T, b *Store) *Store {
 // countVersions counts the versions of all keys of the state, including deletions.
 func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 	t.Helper()
-	it, err := b.db.NewIterator(engine.Selection{Prefix: []byte{prefixState}, Version: engine.Newest, AllVersions: true})
+	it, err := b.db.NewIterator(engine.Selection{Prefix: []byte{prefixState}, Version: engine.NewestVersion, AllVersions: true})
 	require.NoError(t, err)
 	defer it.Close()
 	err = it.Walk([]byte{prefixState}, func(e *storage.Write) error {
@@ -288,7 +288,7 @@ func TestFlushedLogIsNotReplayed(t *testing.T) {
 // The same must hold for a log that ends with the first part of the newest group.
 func TestFlushedLogOfALargeGroupIsNotReplayed(t *testing.T) {
 	b := testStore(t, 1)
-	reader, err := b.db.NewIterator(engine.Selection{Version: engine.Newest})
+	reader, err := b.db.NewIterator(engine.Selection{Version: engine.NewestVersion})
 	must(t, err)
 	var writes []storage.Write
 	for i := range 2000 {
@@ -312,7 +312,7 @@ func TestOnlyStagingFollowsAnUndo(t *testing.T) {
 	versions := []uint64{earlier, staged, attempt, undo, retry, lastVersion(5)}
 	for i, version := range versions {
 		for _, higher := range versions[i+1:] {
-			require.Equal(t, version == staged && higher == undo, mayFollow(version, higher), "violation of durability")
+			require.Equal(t, version == staged && higher == undo, mayFollowInLogs(version, higher), "violation of durability")
 		}
 	}
 }

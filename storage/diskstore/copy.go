@@ -31,7 +31,7 @@ const (
 // detectCopy finds out whether the directory may be a copy.
 func (s *Store) detectCopy() error {
 	dir := s.opts.Dir
-	fits, err := inodeFileFits(dir)
+	fits, err := inodeFileMatches(dir)
 	if err == nil && !fits {
 		err = files.WriteDurably(dir, copiedFileName, []byte(copiedText))
 	}
@@ -43,7 +43,7 @@ func (s *Store) detectCopy() error {
 	return writeInodeFile(dir)
 }
 
-func inodeFileFits(dir string) (bool, error) {
+func inodeFileMatches(dir string) (bool, error) {
 	file, err := os.Open(filepath.Join(dir, inodeFileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil

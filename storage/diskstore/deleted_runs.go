@@ -16,8 +16,8 @@ import (
 // deletedRun is a range [from, to) in which no key exists. It ends right after a deleted key, so that the new items of
 // a queue do not split it.
 type deletedRun struct {
-	from, to string
-	entries  int // about how many entries of Badger it saves a scan
+	from, to       string
+	skippedEntries int // about how many entries of Badger it saves a scan
 }
 
 func (r deletedRun) bytes() int { return deletedRunBytes + len(r.from) + len(r.to) }
@@ -42,7 +42,7 @@ func (l runList) union(other runList) runList {
 			a, b = b, a
 		}
 		if next, last := a[0], len(all)-1; last >= 0 && next.from <= all[last].to {
-			all[last].to, all[last].entries = max(all[last].to, next.to), all[last].entries+next.entries
+			all[last].to, all[last].skippedEntries = max(all[last].to, next.to), all[last].skippedEntries+next.skippedEntries
 		} else {
 			all = append(all, next)
 		}
@@ -66,8 +66,8 @@ func (l runList) without(puts []recentPut) runList {
 	for _, run := range l {
 		for ; len(keys) > 0 && keys[0] < run.to; keys = keys[1:] {
 			if run.from < keys[0] {
-				run.entries /= 2
-				parts = append(parts, deletedRun{run.from, keys[0], run.entries})
+				run.skippedEntries /= 2
+				parts = append(parts, deletedRun{run.from, keys[0], run.skippedEntries})
 			}
 			run.from = keys[0] + "\x00"
 		}
@@ -91,7 +91,9 @@ func (l runList) trim() runList {
 	if l.bytes() <= runListBytesMax {
 		return l
 	}
-	sorted := slices.SortedFunc(slices.Values(l), func(a, b deletedRun) int { return cmp.Compare(b.entries, a.entries) })
+	sorted := slices.SortedFunc(slices.Values(l), func(a, b deletedRun) int {
+		return cmp.Compare(b.skippedEntries, a.skippedEntries)
+	})
 	count := 0
 	for room := runListBytesMax / 2; sorted[count].bytes() <= room; count++ {
 		room -= sorted[count].bytes()
@@ -104,12 +106,12 @@ func compareRuns(a, b deletedRun) int { return cmp.Compare(a.from, b.from) }
 // runCache holds the deleted runs of the newest state. It is safe for concurrent use.
 type runCache struct {
 	mu             sync.Mutex
-	known          runList
+	knownRuns      runList
 	lastWriteGroup uint64 // the state is the same since this group, which may still be being saved
 
 	// The state before lastWriteGroup is the one that readers use while that group is being saved.
-	knownBefore        runList
-	previousWriteGroup uint64
+	runsBeforeLastWrite runList
+	previousWriteGroup  uint64
 
 	// A scan of an earlier state can add its runs, if we know which keys have been put since.
 	recentPuts      []recentPut
@@ -124,9 +126,9 @@ type recentPut struct {
 
 // reset forgets all runs, and all puts up to a group. The caller must hold mu, or be the only user.
 func (c *runCache) reset(group uint64) {
-	c.known = nil
+	c.knownRuns = nil
 	c.lastWriteGroup = group
-	c.knownBefore = nil
+	c.runsBeforeLastWrite = nil
 	c.previousWriteGroup = group
 	c.recentPuts = nil
 	c.recentPutsBytes = 0
@@ -150,8 +152,8 @@ func (c *runCache) applyBatch(group uint64, batch *storage.Batch) {
 			c.recentPutsBytes += recentPutBytes + len(w.Key)
 		}
 	}
-	c.knownBefore, c.previousWriteGroup = c.known, c.lastWriteGroup
-	c.known, c.lastWriteGroup = c.known.without(c.recentPuts[first:]), group
+	c.runsBeforeLastWrite, c.previousWriteGroup = c.knownRuns, c.lastWriteGroup
+	c.knownRuns, c.lastWriteGroup = c.knownRuns.without(c.recentPuts[first:]), group
 	if c.recentPutsBytes <= recentPutsBytesMax {
 		return
 	}
@@ -171,9 +173,9 @@ func (c *runCache) at(group uint64) runList {
 		return nil
 	}
 	if group < c.lastWriteGroup {
-		return c.knownBefore
+		return c.runsBeforeLastWrite
 	}
-	return c.known
+	return c.knownRuns
 }
 
 // add adds the runs that a scan has found in the state at a group, without the keys that were put since. It ignores
@@ -186,6 +188,6 @@ func (c *runCache) add(group uint64, found runList) {
 	defer c.mu.Unlock()
 	if group >= c.putsSinceGroup {
 		later := sort.Search(len(c.recentPuts), func(i int) bool { return c.recentPuts[i].group > group })
-		c.known = c.known.union(found.without(c.recentPuts[later:]))
+		c.knownRuns = c.knownRuns.union(found.without(c.recentPuts[later:]))
 	}
 }

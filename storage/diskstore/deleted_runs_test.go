@@ -226,7 +226,7 @@ func TestNewItemsOfAQueueSplitNoRun(t *testing.T) {
 	s := storeWithRuns(t, 1, 100)
 	scanAll(t, s)
 	saveKeys(t, s, "new", 1000, false)
-	require.Len(t, s.deletedRuns.known, 1)
+	require.Len(t, s.deletedRuns.knownRuns, 1)
 }
 
 func TestScansDoNotSeekBetweenReloadedKeys(t *testing.T) {
@@ -238,8 +238,8 @@ func TestScansDoNotSeekBetweenReloadedKeys(t *testing.T) {
 }
 
 func TestSplitRunsAreJoined(t *testing.T) {
-	defer func(before int) { runEntriesMin = before }(runEntriesMin)
-	runEntriesMin = entriesPerSeek
+	defer func(before int) { deletedRunEntriesMin = before }(deletedRunEntriesMin)
+	deletedRunEntriesMin = entriesPerSeek
 	s := testStore(t, 0)
 	saveKeys(t, s, "z", 2*entriesPerSeek, true)
 	scanAll(t, s)

@@ -52,7 +52,7 @@
 //
 //   - The log detects missing, changed and exchanged records by a chain of checksums.
 //   - The mark detects that the log has lost its last groups. After a power failure, the mark may be older than the
-//     log, by up to markSyncEvery groups. We do not notice if exactly these are lost.
+//     log, by up to groupsPerMarkSync groups. We do not notice if exactly these are lost.
 //   - Each group contains the newest group that had changed the state before. So we notice if Badger has lost its last
 //     transactions, which it does silently at the first record that does not fit its checksum.
 //   - Transactions are numbered, so we notice if Badger has lost earlier ones with a log or a record of its manifest.

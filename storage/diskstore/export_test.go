@@ -57,12 +57,12 @@ var Seeds = longtest.SeedFlags()
 func (s *Store) HasTables() bool { return len(s.db.TableIDs()) > 0 }
 
 // In the tests of this package, scans remember every deleted run.
-func init() { runEntriesMin = 0 }
+func init() { deletedRunEntriesMin = 0 }
 
 // RememberOnlyLongRuns undoes that for a benchmark.
 func RememberOnlyLongRuns(b *testing.B) {
-	runEntriesMin = entriesPerSeek
-	b.Cleanup(func() { runEntriesMin = 0 })
+	deletedRunEntriesMin = entriesPerSeek
+	b.Cleanup(func() { deletedRunEntriesMin = 0 })
 }
 
 // OpenUnverified makes Open treat a directory like a large one, of which it reads no keys.

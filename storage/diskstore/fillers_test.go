@@ -56,7 +56,7 @@ func storeWithGarbage(t *testing.T, memTables int) (*queueWriter, map[string]str
 
 // countFillers returns the number of fillers in the version of the newest group.
 func countFillers(t *testing.T, s *Store) (count int) {
-	it, err := s.db.NewIterator(engine.Selection{Version: engine.Newest, Since: lastVersion(s.LastGroup()) - 1, AllVersions: true})
+	it, err := s.db.NewIterator(engine.Selection{Version: engine.NewestVersion, Since: lastVersion(s.LastGroup()) - 1, AllVersions: true})
 	require.NoError(t, err)
 	defer it.Close()
 	require.NoError(t, it.Walk(nil, func(e *storage.Write) error {

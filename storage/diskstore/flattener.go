@@ -9,20 +9,20 @@ import (
 
 // flattener decides when all levels of Badger are merged: after most of their data was deleted, in a quiet period.
 type flattener struct {
-	memTableBytes int64
-	quietPeriod   time.Duration
-	eager         bool // Batch.CollectEagerly of the last change
+	memTableBytes   int64
+	quietPeriod     time.Duration
+	collectsEagerly bool // Batch.CollectEagerly of the last change
 
-	peakBytes     int64  // the largest size of the state in Badger since a run has last become due or ended
-	roundsLeft    int    // each round writes a span (see writeSpanIfNeeded), and then runs Flatten
-	dueGroup      uint64 // the next span or run waits until no state before this group is readable
-	bytesSinceDue int64  // written to Badger or deleted there after dueGroup
-	needsSpan     bool
-	hasSpan       bool
+	peakBytes          int64  // the largest size of the state in Badger since a run has last become due or ended
+	roundsLeft         int    // each round writes a span (see writeSpanIfNeeded), and then runs Flatten
+	dueGroup           uint64 // the next span or run waits until no state before this group is readable
+	bytesSinceDue      int64  // written to Badger or deleted there after dueGroup
+	needsSpanningTable bool
+	hasSpanningTable   bool
 
 	periodStart     time.Time
 	writtenBytes    int64 // bytes saved or staged since periodStart
-	unmeasuredBytes int64 // bytes written to Badger since findReplacedTables has last looked
+	unmeasuredBytes int64 // bytes written to Badger since noteGarbageAfterWrites has last looked
 
 	run *flattenRun // nil if none is under way
 }
@@ -36,9 +36,9 @@ type flattenRun struct {
 	cancelled atomic.Bool
 }
 
-// withGarbage returns the size that tables with this much live data may have before a run is due.
-func (f *flattener) withGarbage(liveBytes int64) int64 {
-	if f.eager { // new data is refused, so no later writes free the garbage
+// toleratedTableBytes returns the size that tables with this much live data may have before a run is due.
+func (f *flattener) toleratedTableBytes(liveBytes int64) int64 {
+	if f.collectsEagerly { // new data is refused, so no later writes free the garbage
 		return liveBytes + liveBytes/8
 	}
 	return 2 * liveBytes
@@ -51,11 +51,11 @@ func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64
 	if badgerBytes > 0 { // otherwise, before includes garbage
 		f.bytesSinceDue += int64(badgerBytes) + max(before-after, 0)
 	}
-	if after < before && f.peakBytes > f.withGarbage(after)+f.memTableBytes {
+	if after < before && f.peakBytes > f.toleratedTableBytes(after)+f.memTableBytes {
 		f.roundsLeft = flattenRounds
 		f.dueGroup = group
 		f.bytesSinceDue = 0
-		f.hasSpan = false
+		f.hasSpanningTable = false
 		f.peakBytes = after // otherwise, each further delete would postpone the run
 	}
 }
@@ -63,7 +63,7 @@ func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64
 // noteLoad records a saved batch, of which badgerBytes went to Badger. While new data is refused, nothing else counts:
 // the log and large values make no collection in Badger advance, so they would keep the disk full.
 func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
-	if f.eager {
+	if f.collectsEagerly {
 		f.noteWritten(badgerBytes)
 	} else {
 		f.noteWritten(batchBytes)
@@ -97,7 +97,7 @@ func (f *flattener) isQuiet(now time.Time) bool {
 		return false
 	}
 	// While new data is refused, keep-alives and claims must not prevent a run. More writes advance collectLastLevel.
-	quiet := f.writtenBytes < f.memTableBytes/8 || f.eager && f.writtenBytes < f.memTableBytes
+	quiet := f.writtenBytes < f.memTableBytes/8 || f.collectsEagerly && f.writtenBytes < f.memTableBytes
 	f.periodStart, f.writtenBytes = now, 0
 	if f.isRunning() {
 		if !quiet { // Flatten begins again with each new table, so it might never end
@@ -109,7 +109,7 @@ func (f *flattener) isQuiet(now time.Time) bool {
 		if f.run.finished && f.run.dueGroup == f.dueGroup {
 			f.peakBytes = 0
 			f.roundsLeft--
-			f.hasSpan = false
+			f.hasSpanningTable = false
 		}
 		f.run = nil
 	}

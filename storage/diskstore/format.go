@@ -19,11 +19,11 @@ const (
 )
 
 const (
-	prefixMeta      = 'm'
-	prefixState     = 's'
-	prefixStaged    = 'n'
-	prefixAttempt   = 'l'
-	prefixSummaries = 'k'
+	prefixMeta          = 'm'
+	prefixState         = 's'
+	prefixStaged        = 'n'
+	prefixCommitAttempt = 'l'
+	prefixSummaries     = 'k'
 
 	stateHeaderBytes = 4 + 1
 	metaBytes        = 1 + 1 + 6*8 + 16 + 4 + 8 + 8 + 4

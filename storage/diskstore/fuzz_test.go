@@ -139,7 +139,7 @@ func FuzzAttempt(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal && len(b) >= 4 {
 			b = bytes.Clone(b)
-			binary.BigEndian.PutUint32(b[len(b)-4:], stateEntryCRC([]byte{prefixAttempt}, b[:len(b)-4]))
+			binary.BigEndian.PutUint32(b[len(b)-4:], stateEntryCRC([]byte{prefixCommitAttempt}, b[:len(b)-4]))
 		}
 		a, err := parseAttempt(b)
 		wantDamageOrNil(t, err)
@@ -151,7 +151,7 @@ func FuzzAttempt(f *testing.F) {
 
 // FuzzStaged checks that a staged record is only accepted if it is encoded exactly as we would write it.
 func FuzzStaged(f *testing.F) {
-	r := stagedRecord{seq: 258, active: true, generation: 2, note: []byte("note")}
+	r := stagedRecord{seq: 258, hasStagedState: true, generation: 2, note: []byte("note")}
 	f.Add(r.key(), r.encode(), false)
 	f.Add(r.key(), r.deactivated().encode(), true)
 	f.Add([]byte("n"), []byte{}, true)

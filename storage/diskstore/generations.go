@@ -29,15 +29,15 @@ func (g *generationsToDelete) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// sweep is one step of deleting a stale generation. Pass it to applySweep when its deletions are committed.
-type sweep struct {
+// sweepStep is one step of deleting a stale generation. Pass it to applySweep when its deletions are committed.
+type sweepStep struct {
 	generation byte
 	deletions  []storage.Write
 	nextKey    []byte
 	done       bool // whether no keys of the generation remain
 }
 
-func (g *generationsToDelete) applySweep(s sweep) {
+func (g *generationsToDelete) applySweep(s sweepStep) {
 	g.nextKey = s.nextKey
 	if s.done {
 		g.generations[s.generation] = false
@@ -45,18 +45,18 @@ func (g *generationsToDelete) applySweep(s sweep) {
 }
 
 // nextSweep returns the deletions of up to sweepKeysMax stale keys, which take at most spare bytes in a transaction.
-func (s *Store) nextSweep(spare int) (result sweep, err error) {
+func (s *Store) nextSweep(spare int) (result sweepStep, err error) {
 	generation, found := s.generationsToDelete.first()
-	result = sweep{generation: generation, nextKey: s.generationsToDelete.nextKey}
+	result = sweepStep{generation: generation, nextKey: s.generationsToDelete.nextKey}
 	if !found {
-		return sweep{}, nil
+		return sweepStep{}, nil
 	}
 	prefix := appendStateKey(nil, generation, nil)
 	from := result.nextKey
 	if !bytes.HasPrefix(from, prefix) {
 		from = prefix // nextKey is nil or belongs to another generation
 	}
-	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest, AllVersions: true})
+	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.NewestVersion, AllVersions: true})
 	if err != nil {
 		return result, err
 	}
@@ -97,7 +97,7 @@ func (s *Store) findGenerationsToDelete() error {
 		from = nil
 		err := s.iterate([]byte{prefixState}, start, func(key, _ []byte) error {
 			generation := key[1]
-			if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
+			if generation != s.meta.generation && (!staged.hasStagedState || generation != staged.generation) {
 				s.generationsToDelete.add(generation)
 			}
 			if generation < 255 {

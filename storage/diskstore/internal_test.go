@@ -26,7 +26,7 @@ var goldenIdentity = Identity{
 // disks.
 func TestGoldenBytes(t *testing.T) {
 	key := appendStateKey(nil, 1, []byte("key"))
-	golden := stagedRecord{seq: 258, active: true, generation: 2, note: []byte("note")}
+	golden := stagedRecord{seq: 258, hasStagedState: true, generation: 2, note: []byte("note")}
 	for name, test := range map[string]struct{ got, want string }{
 		"state key":   {fmt.Sprintf("%x", key), "73016b6579"},
 		"state value": {fmt.Sprintf("%08x", stateEntryCRC(key, []byte("value"))), "85e05eb4"},
@@ -68,7 +68,7 @@ func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
 // If a byte of a small record is changed, or its end is missing, this must always be detected.
 func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 	state := appendStateKey(nil, 1, []byte("key"))
-	stagedNote := stagedRecord{seq: 7, active: true, generation: 2, note: []byte("note")}
+	stagedNote := stagedRecord{seq: 7, hasStagedState: true, generation: 2, note: []byte("note")}
 	value := []byte("\x00value")
 	stored := append(binary.BigEndian.AppendUint32(nil, stateEntryCRC(state, value)), value...)
 	for name, record := range map[string]struct {
@@ -160,11 +160,11 @@ func TestMarkIsSyncedPeriodically(t *testing.T) {
 	m, err := createMark(t.TempDir())
 	require.NoError(t, err)
 	defer m.close()
-	for range markSyncEvery - 1 {
+	for range groupsPerMarkSync - 1 {
 		require.NoError(t, m.set(m.group+1))
 	}
-	if m.unsyncedCount != markSyncEvery-1 {
-		t.Fatalf("%d moves are unsynced, want %d", m.unsyncedCount, markSyncEvery-1)
+	if m.unsyncedCount != groupsPerMarkSync-1 {
+		t.Fatalf("%d moves are unsynced, want %d", m.unsyncedCount, groupsPerMarkSync-1)
 	}
 	if err := m.set(m.group + 1); err != nil || m.unsyncedCount != 0 {
 		t.Fatalf("%d moves are unsynced after the sync, %v", m.unsyncedCount, err)
@@ -188,7 +188,7 @@ func testStore(t *testing.T, groups int) *Store {
 // overwrite changes the data in Badger without using the store.
 func overwrite(t *testing.T, b *Store, change func(txn *badger.Txn) error) {
 	t.Helper()
-	txn := b.badger().NewTransactionAt(engine.Newest, true)
+	txn := b.badger().NewTransactionAt(engine.NewestVersion, true)
 	defer txn.Discard()
 	require.NoError(t, errors.Join(change(txn), txn.CommitAt(versionOf(b.lastGroup.Load()+1, 1000), nil)))
 	b.cache.clear()

@@ -67,10 +67,10 @@ func (s *Store) appendToJournal(batch *storage.Batch, writes, entries []storage.
 // referrer implements storage.Referrer. A reference is the generation of a key and the pointer to its value. The
 // checksum in the pointer shows whether the value is still there.
 type referrer struct {
-	store           *Store
-	generation      byte
-	writes, entries []storage.Write
-	large           map[string]int // indexes of the writes; nil until it is needed
+	store             *Store
+	generation        byte
+	writes, entries   []storage.Write
+	largeWriteIndexes map[string]int // indexes of the writes; nil until it is needed
 }
 
 func (r *referrer) Before(key []byte) []byte {
@@ -80,15 +80,15 @@ func (r *referrer) Before(key []byte) []byte {
 }
 
 func (r *referrer) After(key, value []byte) []byte {
-	if r.large == nil {
-		r.large = map[string]int{}
+	if r.largeWriteIndexes == nil {
+		r.largeWriteIndexes = map[string]int{}
 		for i := range r.writes {
 			if isLargeValue(&r.writes[i]) {
-				r.large[string(r.writes[i].Key)] = i
+				r.largeWriteIndexes[string(r.writes[i].Key)] = i
 			}
 		}
 	}
-	if i, found := r.large[string(key)]; found && bytes.Equal(r.writes[i].Value, value) {
+	if i, found := r.largeWriteIndexes[string(key)]; found && bytes.Equal(r.writes[i].Value, value) {
 		return r.referTo(r.entries[i].Key, r.entries[i].Value)
 	}
 	return nil

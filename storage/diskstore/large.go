@@ -28,20 +28,20 @@ func isUndoVersion(version uint64) bool {
 	return version%2 == 1 && version != lastVersion(version>>stepBits)
 }
 
-// mayFollow is engine.Options.MayFollow. Versions ascend, with one exception: after an undo, Stage writes in the last
-// version of the previous group.
+// mayFollowInLogs is engine.Options.MayFollow. Versions ascend, with one exception: after an undo, Stage writes in the
+// last version of the previous group.
 //
 // A start may still replay a flushed log of the newest version. This revives no key of the state. It can revive an old
 // stagedRecord, which a newer one hides, or a key of a dropped transfer, which the checksum of the transfer that reuses
 // its generation reveals.
-func mayFollow(version, higher uint64) bool {
+func mayFollowInLogs(version, higher uint64) bool {
 	return isUndoVersion(higher) && version == lastVersion(higher>>stepBits-1)
 }
 
 const attemptBytes = 8 + 2 + 1 + 4
 
 func (a commitAttempt) entries() []storage.Write {
-	return []storage.Write{{Key: []byte{prefixAttempt}, Value: a.encode()}}
+	return []storage.Write{{Key: []byte{prefixCommitAttempt}, Value: a.encode()}}
 }
 
 func (a commitAttempt) encode() []byte {
@@ -52,12 +52,13 @@ func (a commitAttempt) encode() []byte {
 	} else {
 		b = append(b, 0)
 	}
-	return binary.BigEndian.AppendUint32(b, stateEntryCRC([]byte{prefixAttempt}, b))
+	return binary.BigEndian.AppendUint32(b, stateEntryCRC([]byte{prefixCommitAttempt}, b))
 }
 
 func parseAttempt(b []byte) (a commitAttempt, err error) {
 	const sumAt = attemptBytes - 4
-	if len(b) != attemptBytes || binary.BigEndian.Uint32(b[sumAt:]) != stateEntryCRC([]byte{prefixAttempt}, b[:sumAt]) {
+	if len(b) != attemptBytes ||
+		binary.BigEndian.Uint32(b[sumAt:]) != stateEntryCRC([]byte{prefixCommitAttempt}, b[:sumAt]) {
 		return a, fmt.Errorf("%w: the record of a large change does not fit its checksum", storage.ErrDamaged)
 	}
 	if b[10] > 1 {
@@ -88,7 +89,7 @@ func (s *Store) beginLarge(number uint64) (version uint64, err error) {
 
 // undoLarge undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
 func (s *Store) undoLarge() error {
-	value, found, err := s.db.Get(engine.Newest, []byte{prefixAttempt})
+	value, found, err := s.db.Get(engine.NewestVersion, []byte{prefixCommitAttempt})
 	if err != nil || !found {
 		return err
 	}
@@ -117,7 +118,7 @@ func (s *Store) undoLarge() error {
 func (s *Store) undoVersion(version uint64) error {
 	prefix := []byte{prefixState}
 	it, err := s.db.NewIterator(
-		engine.Selection{Prefix: prefix, Version: engine.Newest, Since: version - 1, AllVersions: true})
+		engine.Selection{Prefix: prefix, Version: engine.NewestVersion, Since: version - 1, AllVersions: true})
 	if err != nil {
 		return err
 	}

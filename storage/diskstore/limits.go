@@ -15,15 +15,16 @@ const (
 	// FreeReserveBytesDefault is sufficient for the logs, flushes and tables that may still be written when Save
 	// returns ErrNoSpace.
 	FreeReserveBytesDefault = 256 << 20
-	// spaceFactor is the disk space for each saved byte: it is written to our log, and to a log and a table of Badger.
-	spaceFactor = 3
+	// diskBytesPerSavedByte is the disk space for each saved byte: it is written to our log, and to a log and a table of
+	// Badger.
+	diskBytesPerSavedByte = 3
 	// tableEntryBytes is about what Badger adds to a key in a table: its version, two headers, an offset and a filter.
 	tableEntryBytes = 20
 	// usageMaxAge is how long a measured disk usage is reused, because a measurement takes a stat of every file.
 	usageMaxAge = time.Second
 
 	// Half of the reserve holds all memory tables, each with its log and its table.
-	_ = uint(FreeReserveBytesDefault/2 - spaceFactor*(engine.MemTableCount+1)*storage.MemTableBytesDefault)
+	_ = uint(FreeReserveBytesDefault/2 - diskBytesPerSavedByte*(engine.MemTableCount+1)*storage.MemTableBytesDefault)
 )
 
 // Garbage in Badger.
@@ -46,10 +47,10 @@ const (
 const (
 	// collectWorkMin is the least collectWork for each change of the state if there is too much garbage.
 	collectWorkMin = 256 << 10
-	// waitingCopySegments roughly limits the copies whose originals cannot be deleted, because an old state needs them.
+	// waitingCopySegmentsMax roughly limits the copies whose originals cannot be deleted, because an old state needs them.
 	// At the limit, collectValues pauses, since further copies would take space and count as changes since that state. The
 	// garbage between them must not count. Otherwise, overlapping pins would make the collection slower than the writes.
-	waitingCopySegments = 8
+	waitingCopySegmentsMax = 8
 )
 
 // Scans. Their time is measured in entries: reading a short one takes about 0.4 µs.
@@ -90,9 +91,9 @@ const (
 	// scrubRetriesDefault is how often a check is repeated if it finds damage. The pauses are 1 ms, 2 ms and so on. They
 	// add up to a second, because Badger may be slow on a busy machine.
 	scrubRetriesDefault = 10
-	// verifyAtOpenMemTables is the size of the tables up to which Open reads all keys: 250,000 small ones, in 0.1 s.
-	verifyAtOpenMemTables = 4
-	// markSyncEvery is the maximum number of groups that can be missing from the mark after a power failure. If it were
-	// synced with each group, Save would take twice as long.
-	markSyncEvery = 1024
+	// verifyAtOpenMemTablesMax is the size of the tables up to which Open reads all keys: 250,000 small ones, in 0.1 s.
+	verifyAtOpenMemTablesMax = 4
+	// groupsPerMarkSync is the maximum number of groups that can be missing from the mark after a power failure. If it
+	// were synced with each group, Save would take twice as long.
+	groupsPerMarkSync = 1024
 )

@@ -68,7 +68,7 @@ func (l *loader) Finish() (err error) {
 	s.retention.RestoreChecksums(s.state.checksum, 0)
 	s.cache.clear()
 	s.deletedRuns.reset(0)
-	s.shareState()
+	s.publishNewestState()
 	return nil
 }
 

@@ -101,7 +101,7 @@ func (m *durableMark) set(number uint64) error {
 	}
 	m.group, m.sequence = number, m.sequence+1
 	m.unsyncedCount++
-	if m.unsyncedCount < markSyncEvery {
+	if m.unsyncedCount < groupsPerMarkSync {
 		return nil
 	}
 	return m.sync()

@@ -90,8 +90,8 @@ func (s *Store) start() error {
 	if err := s.loadSummaries(); err != nil {
 		return err
 	}
-	s.findDeletedTables() // needs the sizes of the summaries
-	s.shareState()
+	s.noteTableGarbage() // needs the sizes of the summaries
+	s.publishNewestState()
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (s *Store) initialize() error {
 }
 
 func (s *Store) loadMeta() error {
-	value, found, err := s.db.Get(engine.Newest, []byte{prefixMeta})
+	value, found, err := s.db.Get(engine.NewestVersion, []byte{prefixMeta})
 	if err != nil {
 		return err
 	}

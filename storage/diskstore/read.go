@@ -11,7 +11,7 @@ func (s *Store) loadStored(buffer, storedKey []byte) (stored []byte, found bool,
 	if cached {
 		return stored, len(stored) > 0, s.db.Err()
 	}
-	stored, found, err = s.db.Get(engine.Newest, storedKey)
+	stored, found, err = s.db.Get(engine.NewestVersion, storedKey)
 	if err == nil && found == (len(stored) > 0) { // else it is damaged
 		s.cache.fill(storedKey, stored, changeCount)
 	}
@@ -71,7 +71,7 @@ func (s *Store) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResu
 	}
 	defer it.Close()
 	scanner := scanner{
-		scan: scan, it: it, version: engine.Newest, prefix: prefix, knownRuns: s.deletedRuns.at(group),
+		scan: scan, it: it, version: engine.NewestVersion, prefix: prefix, knownRuns: s.deletedRuns.at(group),
 		values: valueReader{log: s.values.log}, state: s,
 	}
 	err = scanner.visitRange(visit)
@@ -81,12 +81,12 @@ func (s *Store) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResu
 
 // getStored returns what Badger stores for a key. Like a scan, it leaves the cache alone.
 func (s *Store) getStored(storedKey []byte) (stored []byte, found bool, err error) {
-	return s.db.Get(engine.Newest, storedKey)
+	return s.db.Get(engine.NewestVersion, storedKey)
 }
 
 // iterate visits the newest keys and values with a prefix, beginning with first.
 func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
-	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.Newest})
+	it, err := s.db.NewIterator(engine.Selection{Prefix: prefix, Version: engine.NewestVersion})
 	if err != nil {
 		return err
 	}

@@ -27,19 +27,19 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	f := &s.flattener
 	quiet := f.isQuiet(time.Now())
 	if quiet && f.roundsLeft == 0 {
-		s.findReplacedTables()
+		s.noteGarbageAfterWrites()
 	}
 	if quiet && s.lacksRoomForKeptVersions() {
 		f.dueGroup, f.bytesSinceDue = s.LastGroup(), 0
 	}
 	if quiet && s.shouldFlatten() && s.retention.FloorReached(f.dueGroup) {
-		if f.hasSpan {
+		if f.hasSpanningTable {
 			f.start(s.db, s.flattenBytesMax()+s.keptBytesMax())
 		} else {
-			f.needsSpan = true
+			f.needsSpanningTable = true
 		}
 	}
-	return f.needsSpan || f.roundsLeft > 0 && awaits(f.dueGroup)
+	return f.needsSpanningTable || f.roundsLeft > 0 && awaits(f.dueGroup)
 }
 
 // shouldFlatten reports whether a run is due, and the disk has room for its output.
@@ -69,16 +69,16 @@ func (s *Store) flattenBytesMax() uint64 {
 	// live keys.
 	_, allIndexBytes := s.db.TableBytes()
 	indexBytes := min(uint64(allIndexBytes), s.state.deletionBytes+s.stagedState.total.deletionBytes)
-	return uint64(s.tableBytes()) + indexBytes + s.opts.FreeReserveBytes/4
+	return uint64(s.liveTableBytes()) + indexBytes + s.opts.FreeReserveBytes/4
 }
 
 // setEager applies Batch.CollectEagerly to the flattener, also for the garbage that it has tolerated so far.
 func (s *Store) setEager(eager bool) {
 	f := &s.flattener
-	begins := eager && !f.eager
-	f.eager = eager
+	begins := eager && !f.collectsEagerly
+	f.collectsEagerly = eager
 	if begins && f.roundsLeft == 0 {
-		s.findDeletedTables()
+		s.noteTableGarbage()
 	}
 }
 
@@ -96,14 +96,14 @@ func (s *Store) ReclaimWaitsFor() (group uint64) {
 // writeSpanIfNeeded commits the deletions that make the next run rewrite all tables, if Reclaim has asked for them.
 func (s *Store) writeSpanIfNeeded(number uint64) error {
 	f := &s.flattener
-	if !f.needsSpan {
+	if !f.needsSpanningTable {
 		return nil
 	}
-	f.needsSpan = false
+	f.needsSpanningTable = false
 	if !s.shouldFlatten() {
 		return nil // the space has gone since Reclaim
 	}
-	f.hasSpan = true
+	f.hasSpanningTable = true
 	f.dueGroup = number
 	f.bytesSinceDue = 0
 	for entries := range s.db.SpanningDeletions(prefixState) {
@@ -130,8 +130,10 @@ func (s *Store) noteWrittenToTables(bytes int) {
 	s.flattener.unmeasuredBytes += int64(bytes)
 }
 
-// tableBytes returns about how large Badger's tables would be without garbage.
-func (s *Store) tableBytes() int64 { return int64(s.state.tableBytes + s.stagedState.total.tableBytes) }
+// liveTableBytes returns about how large Badger's tables would be without garbage.
+func (s *Store) liveTableBytes() int64 {
+	return int64(s.state.tableBytes + s.stagedState.total.tableBytes)
+}
 
 // actualTableBytes returns the size of Badger's tables with their garbage.
 func (s *Store) actualTableBytes() int64 {
@@ -139,25 +141,26 @@ func (s *Store) actualTableBytes() int64 {
 	return entries
 }
 
-// findDeletedTables lets the flattener know about all garbage in the tables, whenever it was written.
-func (s *Store) findDeletedTables() {
-	s.flattener.noteSaved(s.LastGroup(), 0, s.actualTableBytes(), s.tableBytes())
+// noteTableGarbage lets the flattener know about all garbage in the tables, whenever it was written.
+func (s *Store) noteTableGarbage() {
+	s.flattener.noteSaved(s.LastGroup(), 0, s.actualTableBytes(), s.liveTableBytes())
 }
 
 // tableBytesTolerated returns the size of Badger's tables above which we make it free their garbage.
 func (s *Store) tableBytesTolerated() int64 {
-	return 2*s.tableBytes() + usualGarbageMemTables*s.opts.MemTableBytes
+	return 2*s.liveTableBytes() + usualGarbageMemTables*s.opts.MemTableBytes
 }
 
-// findReplacedTables lets the flattener know about deleted data if the state has not shrunk, as in a queue. It only
+// noteGarbageAfterWrites lets the flattener know about deleted data if the state has not shrunk, as in a queue. It only
 // looks after many writes, so that an idle store does not keep flattening if our estimate is too low.
-func (s *Store) findReplacedTables() {
+func (s *Store) noteGarbageAfterWrites() {
 	f := &s.flattener
 	if f.unmeasuredBytes < usualGarbageMemTables*s.opts.MemTableBytes {
 		return
 	}
 	f.unmeasuredBytes = 0
-	if actual := s.actualTableBytes(); actual > f.withGarbage(s.tableBytes())+usualGarbageMemTables*f.memTableBytes {
-		f.noteSaved(s.LastGroup(), 0, actual, s.tableBytes())
+	actual := s.actualTableBytes()
+	if actual > f.toleratedTableBytes(s.liveTableBytes())+usualGarbageMemTables*f.memTableBytes {
+		f.noteSaved(s.LastGroup(), 0, actual, s.liveTableBytes())
 	}
 }

@@ -159,10 +159,10 @@ func TestStartDoesNotFlattenWithoutDeletions(t *testing.T) {
 func TestNoSpanWithoutSpaceForAllTables(t *testing.T) {
 	s := storeWithLargeValues(t)
 	s.freeBytes = func() (uint64, error) { return 3 << 20, nil }
-	s.flattener.roundsLeft, s.flattener.needsSpan = 1, true
+	s.flattener.roundsLeft, s.flattener.needsSpanningTable = 1, true
 	mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
 	require.Less(t, s.db.MaxVersion(), lastVersion(s.LastGroup()), "the span was written")
-	require.False(t, s.flattener.hasSpan, "the round would count, although it frees nothing")
+	require.False(t, s.flattener.hasSpanningTable, "the round would count, although it frees nothing")
 }
 
 func TestSaveWaitsForTheSpaceOfDroppedGroups(t *testing.T) {
@@ -187,8 +187,8 @@ func TestFlatteningWaitsForStatesThatAreKeptAfterTheSpan(t *testing.T) {
 	keys := saveRandom(t, s, 2000, 20, 1980)
 	reclaimAll(t, s)
 	f := &s.flattener
-	f.roundsLeft, f.dueGroup, f.hasSpan = flattenRounds, s.LastGroup(), false
-	for !f.hasSpan {
+	f.roundsLeft, f.dueGroup, f.hasSpanningTable = flattenRounds, s.LastGroup(), false
+	for !f.hasSpanningTable {
 		s.Reclaim(s.LastGroup())
 		mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup() + 1})
 	}
@@ -228,10 +228,10 @@ func TestLargeValuesDoNotCountAsKeptVersions(t *testing.T) {
 
 func TestRunEndsWithTheQuietPeriods(t *testing.T) {
 	f := flattener{memTableBytes: 1 << 20, run: &flattenRun{done: make(chan struct{})}}
-	for _, f.eager = range []bool{true, false} {
+	for _, f.collectsEagerly = range []bool{true, false} {
 		f.noteWritten(1 << 19)
 		f.isQuiet(time.Now())
-		require.Equal(t, !f.eager, f.run.cancelled.Load(), "violation of progress: eager: %v", f.eager)
+		require.Equal(t, !f.collectsEagerly, f.run.cancelled.Load(), "violation of progress: eager: %v", f.collectsEagerly)
 	}
 }
 

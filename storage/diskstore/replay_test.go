@@ -65,7 +65,7 @@ func runUntilCrash(t *testing.T, r *rand.Rand, o Options, m storeModel) (diskIma
 	interrupts := r.IntN(2) == 0
 	b.opts.stepHook = func() error {
 		if r.IntN(2) == 0 {
-			readers = append(readers, b.badger().NewTransactionAt(engine.Newest, false).NewIterator(badger.IteratorOptions{}))
+			readers = append(readers, b.badger().NewTransactionAt(engine.NewestVersion, false).NewIterator(badger.IteratorOptions{}))
 		}
 		if r.IntN(3) == 0 {
 			endMemTable(b.badger())

@@ -24,17 +24,17 @@ type reverseScanner struct {
 
 	end           []byte // all keys from it on are done
 	seeksBelowEnd bool   // whether the next seek must not find end itself
-	runTo         []byte // no key exists in [end, runTo); empty if the last key that is done exists
+	deletedRunEnd []byte // no key exists in [end, deletedRunEnd); empty if the last key that is done exists
 	current       keyVersions
 }
 
 // keyVersions is what a scan has read so far of the versions of one key.
 type keyVersions struct {
-	storedKey   []byte
-	storedValue []byte // of the newest version that belongs to the state
-	exists      bool   // whether there is such a version, and it is no deletion
-	count       int    // 0 between two keys
-	entries     int    // the cost of reading them
+	storedKey     []byte
+	storedValue   []byte // of the newest version that belongs to the state
+	exists        bool   // whether there is such a version, and it is no deletion
+	count         int    // 0 between two keys
+	costInEntries int    // the cost of reading them
 }
 
 // errSeek ends a walk, so that the scan continues with a seek.
@@ -104,10 +104,10 @@ func (r *reverseScanner) readEntry(e *storage.Write) error {
 			return err
 		}
 		current.storedKey = append(current.storedKey[:0], e.Key...)
-		current.exists, current.entries = false, 0
+		current.exists, current.costInEntries = false, 0
 	}
 	current.count++
-	current.entries += entries
+	current.costInEntries += entries
 	if r.it.Version() <= r.version {
 		current.exists = !e.Delete
 		if current.exists {
@@ -182,10 +182,10 @@ func (r *reverseScanner) visitKey(key []byte) error {
 // extendRun adds a key that does not exist to the current run, together with the known run around it. As in ascending
 // order, a run ends right after a deleted key, so that the new entries of a feed do not split it.
 func (r *reverseScanner) extendRun(key []byte) {
-	if len(r.runTo) == 0 {
-		r.runTo = append(append(r.runTo, key...), 0)
+	if len(r.deletedRunEnd) == 0 {
+		r.deletedRunEnd = append(append(r.deletedRunEnd, key...), 0)
 	}
-	r.runEntries += r.current.entries
+	r.runEntries += r.current.costInEntries
 	r.end = append(r.end[:0], key...)
 	if i, isKnown := find(r.knownRuns, key); isKnown {
 		r.end = append(r.end[:0], r.knownRuns[i].from...)
@@ -194,6 +194,6 @@ func (r *reverseScanner) extendRun(key []byte) {
 
 // endRun ends the run above the keys that are left.
 func (r *reverseScanner) endRun() {
-	r.rememberRun(r.end, r.runTo)
-	r.runTo = r.runTo[:0]
+	r.rememberRun(r.end, r.deletedRunEnd)
+	r.deletedRunEnd = r.deletedRunEnd[:0]
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
-// runEntriesMin is the number of skipped entries from which a scan remembers a deleted run. Tests lower it.
-var runEntriesMin = entriesPerSeek
+// deletedRunEntriesMin is the number of skipped entries from which a scan remembers a deleted run. Tests lower it.
+var deletedRunEntriesMin = entriesPerSeek
 
 // scanner visits the keys of a state. It seeks past the deleted runs that it knows, and finds new ones. This file has
 // the ascending order, and what it shares with the descending one of reverse_scan.go.
@@ -49,7 +49,7 @@ type storedGetter interface {
 
 // selectionOf returns the entries that the iterator of a scanner must have, without their prefix.
 func selectionOf(scan storage.Scan) engine.Selection {
-	return engine.Selection{Version: engine.Newest, AllVersions: true, Reverse: scan.Reverse}
+	return engine.Selection{Version: engine.NewestVersion, AllVersions: true, Reverse: scan.Reverse}
 }
 
 // visitRange visits the keys of the scan.
@@ -193,7 +193,7 @@ func (s *scanner) endRun() { s.rememberRun(s.runFrom, s.position) }
 
 // rememberRun adds the current run to foundRuns, if it is worth a seek. No key may exist in [from, to).
 func (s *scanner) rememberRun(from, to []byte) {
-	if s.runEntries >= runEntriesMin && bytes.Compare(from, to) < 0 {
+	if s.runEntries >= deletedRunEntriesMin && bytes.Compare(from, to) < 0 {
 		run := deletedRun{string(from), string(to), s.runEntries}
 		s.foundRuns = append(s.foundRuns, run)
 		s.foundRunsBytes += run.bytes()

@@ -19,7 +19,7 @@ func (s *Store) requireSpaceForBatch(batch *storage.Batch) error {
 	if batch.Merge {
 		// Staged keys skip the log, so they are written twice. Short ones take more than that in a table.
 		staged := s.stagedState.total
-		bytes += int(max(2*staged.bytes, staged.tableBytes+staged.valueLogBytes)) / spaceFactor
+		bytes += int(max(2*staged.bytes, staged.tableBytes+staged.valueLogBytes)) / diskBytesPerSavedByte
 		if s.flattener.isRunning() {
 			s.flattener.noteWritten(bytes) // the run must end if it keeps the merge out
 			reserve = s.reserveForTransfers()
@@ -58,7 +58,7 @@ func (s *Store) checkSpace(reserve uint64, bytes int) error {
 	if err := s.measureFreeBytes(); err != nil {
 		return err
 	}
-	return files.RequireSpace(s.opts.Dir, s.usage.freeBytes.Load(), reserve+spaceFactor*uint64(bytes))
+	return files.RequireSpace(s.opts.Dir, s.usage.freeBytes.Load(), reserve+diskBytesPerSavedByte*uint64(bytes))
 }
 
 func (s *Store) measureFreeBytes() error {

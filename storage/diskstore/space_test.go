@@ -216,7 +216,7 @@ func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 	s := testStore(t, 0)
 	keys := saveRandom(t, s, 6000, 20, 1980)
 	reclaimAll(t, s)
-	before, free := s.db.FileBytes(), uint64(s.tableBytes())
+	before, free := s.db.FileBytes(), uint64(s.liveTableBytes())
 	s.freeBytes = func() (uint64, error) { return free, nil }
 	for part := range slices.Chunk(keys[:1800], 100) {
 		batch := storage.Batch{KeepFrom: s.LastGroup(), CollectEagerly: true}

@@ -17,10 +17,10 @@ import (
 // with the highest number is used. They have different keys, because a key must not be written twice in the same
 // version.
 type stagedRecord struct {
-	seq        uint64
-	active     bool // whether a state is staged; false after it has been adopted or dropped
-	generation byte // generation of the staged keys
-	note       []byte
+	seq            uint64
+	hasStagedState bool // whether a state is staged; false after it has been adopted or dropped
+	generation     byte // generation of the staged keys
+	note           []byte
 }
 
 const (
@@ -44,7 +44,7 @@ func (r stagedRecord) key() []byte {
 
 func (r stagedRecord) encode() []byte {
 	b := make([]byte, 4, stagedHeaderBytes+len(r.note))
-	if r.active {
+	if r.hasStagedState {
 		b = append(b, 1)
 	} else {
 		b = append(b, 0)
@@ -62,7 +62,7 @@ func parseStaged(key, value []byte) (r stagedRecord, err error) {
 		return r, fmt.Errorf("%w: the record of the staged state does not fit its checksum", storage.ErrDamaged)
 	}
 	return stagedRecord{
-		seq: binary.BigEndian.Uint64(key[1:]), active: value[4] == 1, generation: value[5],
+		seq: binary.BigEndian.Uint64(key[1:]), hasStagedState: value[4] == 1, generation: value[5],
 		note: bytes.Clone(value[stagedHeaderBytes:]),
 	}, nil
 }
@@ -92,7 +92,7 @@ func (s *stagedState) set(r stagedRecord) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.record = r
-	if !r.active {
+	if !r.hasStagedState {
 		s.total, s.highestKey = summary{}, nil
 	}
 }
@@ -114,7 +114,7 @@ func (s *Store) loadStaged() error {
 		return err
 	}
 	s.stagedState.set(r)
-	if !r.active {
+	if !r.hasStagedState {
 		return nil
 	}
 	return s.visitStaged(s.stagedState.add)
@@ -152,12 +152,12 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 func (s *Store) stage(writes []storage.Write, note []byte) error {
 	r := s.stagedState.record
 	r.seq++
-	if !r.active {
+	if !r.hasStagedState {
 		generation, err := s.emptyGeneration()
 		if err != nil {
 			return err
 		}
-		r.active, r.generation = true, generation
+		r.hasStagedState, r.generation = true, generation
 	}
 	r.note = append([]byte{}, note...)
 	entries, err := s.encodeStaged(r.generation, writes)
@@ -185,7 +185,7 @@ func (s *Store) encodeStaged(generation byte, writes []storage.Write) ([]storage
 	for _, w := range lastWritePerKey(writes) {
 		key = appendStateKey(key[:0], generation, w.Key)
 		if bytes.Compare(key, s.stagedState.highestKey) <= 0 {
-			_, found, err := s.db.Get(engine.Newest, key)
+			_, found, err := s.db.Get(engine.NewestVersion, key)
 			if err != nil {
 				return nil, err
 			}
@@ -207,7 +207,7 @@ func (s *Store) Staged() (note []byte, err error) {
 	if err := s.readers.err(); err != nil {
 		return nil, err
 	}
-	if r := s.stagedState.get(); r.active {
+	if r := s.stagedState.get(); r.hasStagedState {
 		return append([]byte{}, r.note...), nil
 	}
 	return nil, nil
@@ -220,7 +220,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	}
 	defer s.readers.leave()
 	r := s.stagedState.get()
-	if !r.active {
+	if !r.hasStagedState {
 		return nil
 	}
 	pinned := s.Pin() // otherwise collectValues could delete values
@@ -253,7 +253,7 @@ func (s *Store) DropStaged() error {
 		return err
 	}
 	old := s.stagedState.record
-	if !old.active {
+	if !old.hasStagedState {
 		return nil
 	}
 	if err := s.requireSpace(s.opts.FreeReserveBytes, storage.Batch{}.Bytes()); err != nil {

@@ -69,7 +69,7 @@ func (s *Store) loadSummaries() error {
 
 // readSummaries returns the saved summaries, unless an earlier program has changed the state since.
 func (s *Store) readSummaries() (saved savedSummaries, found bool, err error) {
-	value, found, err := s.db.Get(engine.Newest, []byte{prefixSummaries})
+	value, found, err := s.db.Get(engine.NewestVersion, []byte{prefixSummaries})
 	if err != nil || !found {
 		return saved, false, err
 	}
@@ -80,7 +80,7 @@ func (s *Store) readSummaries() (saved savedSummaries, found bool, err error) {
 // shouldVerifyAtOpen reports whether Open reads all keys although it has their summaries. The files of a copy may be
 // from different times.
 func (s *Store) shouldVerifyAtOpen() bool {
-	isSmall := s.db.FileBytes() <= uint64(verifyAtOpenMemTables*s.opts.MemTableBytes)
+	isSmall := s.db.FileBytes() <= uint64(verifyAtOpenMemTablesMax*s.opts.MemTableBytes)
 	isWorthIt := (isSmall || s.isCopy) && !s.opts.opensUnverified
 	return s.db.MayLackTables() || isWorthIt
 }

@@ -14,7 +14,7 @@ import (
 // largeStore returns a closed store that is too large to be read at a start, and has a held state.
 func largeStore(t *testing.T) *Store {
 	s := testStore(t, 0)
-	for i := range 2 * verifyAtOpenMemTables * engine.MemTableBytesMin / 100_000 {
+	for i := range 2 * verifyAtOpenMemTablesMax * engine.MemTableBytesMin / 100_000 {
 		batch := storage.Batch{Writes: []storage.Write{{Key: fmt.Append(nil, "large", i), Value: make([]byte, 3000)}}}
 		for k := range 100 {
 			batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Append(nil, i, "/", k), Value: make([]byte, 1000)})

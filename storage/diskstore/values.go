@@ -64,7 +64,7 @@ func parsePointer(b []byte) valuePointer {
 func (s *Store) openValues() (err error) {
 	v := &s.values
 	v.recordWorkMax = int(s.opts.MemTableBytes / 2)
-	v.waitingCopyBytesMax = waitingCopySegments * s.valueOptions().SegmentBytes
+	v.waitingCopyBytesMax = waitingCopySegmentsMax * s.valueOptions().SegmentBytes
 	if v.log == nil { // otherwise it was created just now
 		if v.log, err = segment.Open(s.valueOptions(), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
 			return translateLogError(err)
@@ -78,7 +78,7 @@ func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + le
 
 // pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
 func (s *Store) pointerOf(storedKey []byte) (p valuePointer, found bool, err error) {
-	stored, found, err := s.db.Get(engine.Newest, storedKey)
+	stored, found, err := s.db.Get(engine.NewestVersion, storedKey)
 	if !found {
 		return p, false, err
 	}

@@ -27,7 +27,7 @@ func checkLiveBytes(b *Store) error {
 	if got, want := b.meta.values.liveBytes, live[b.meta.generation]; err == nil && got != want {
 		err = fmt.Errorf("the values of the state take %d bytes, want %d", got, want)
 	}
-	if got, want := b.stagedState.total.valueLogBytes, live[b.stagedState.record.generation]; err == nil && b.stagedState.record.active && got != want {
+	if got, want := b.stagedState.total.valueLogBytes, live[b.stagedState.record.generation]; err == nil && b.stagedState.record.hasStagedState && got != want {
 		err = fmt.Errorf("the staged values take %d bytes, want %d", got, want)
 	}
 	return err

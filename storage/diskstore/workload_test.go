@@ -44,7 +44,7 @@ func compactClosed(t *testing.T, o Options) {
 		WithMemTableSize(o.MemTableBytes).WithValueThreshold(100_000).WithValueLogFileSize(o.MemTableBytes).
 		WithCompression(options.None).WithBlockCacheSize(0))
 	must(t, err)
-	db.SetDiscardTs(engine.Newest)
+	db.SetDiscardTs(engine.NewestVersion)
 	must(t, db.Close())
 }
 

@@ -32,7 +32,7 @@ func TestForgedHeadersAreIgnored(t *testing.T) {
 		for _, number := range []uint64{4, 5, 4e9} { // the next record, and later ones
 			l := createWithSecret(t)
 			appendRecords(t, l, 3)
-			h := header{number: number, previousSum: l.end.previousSum}
+			h := header{number: number, previousChecksum: l.end.previousChecksum}
 			_, err := l.file.WriteAt(bytes.Repeat(h.encode(l.page[:], l.identitySum, guess(l), nil), 3), l.end.offset)
 			require.NoError(t, err)
 			require.NoError(t, l.Close())

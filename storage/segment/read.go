@@ -9,11 +9,11 @@ import (
 
 // ScrubCursor is where a Scrub continues. The zero value is the beginning.
 type ScrubCursor struct {
-	number      uint64 // number of the next record
-	sequence    uint64 // sequence number of that record's segment
-	offset      int64
-	previousSum uint64 // the sum of the record before, or 0 if it was not read
-	needsSecret bool   // whether that record was written with the secret, so that no legacy header may follow
+	number           uint64 // number of the next record
+	sequence         uint64 // sequence number of that record's segment
+	offset           int64
+	previousChecksum uint64 // the sum of the record before, or 0 if it was not read
+	needsSecret      bool   // whether that record was written with the secret, so that no legacy header may follow
 }
 
 // Read calls visit for each record in order, starting with the given number, or with the oldest record if it is 0.
@@ -62,7 +62,7 @@ func (l *Log) read(at ScrubCursor, bytes int64, visit func(*reader) error) (Scru
 	s, end, last := l.locate(at.number)
 	if s.sequence != at.sequence {
 		if s.firstRecord != at.number {
-			at.previousSum = 0
+			at.previousChecksum = 0
 		}
 		at.number = s.firstRecord
 		at.sequence = s.sequence
@@ -113,7 +113,7 @@ func (l *Log) readSegment(
 		}
 		at.number = r.number + 1
 		at.offset = r.offset
-		at.previousSum = r.sum
+		at.previousChecksum = r.checksum
 		at.needsSecret = !r.isLegacy
 	}
 	return at, true, nil

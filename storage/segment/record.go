@@ -55,11 +55,11 @@ func (k headerKey) decodeNumber(b []byte) uint64 {
 }
 
 type header struct {
-	bodyLength  int64
-	number      uint64 // never 0
-	tag         uint64
-	previousSum uint64
-	sum         uint64
+	bodyLength       int64
+	number           uint64 // never 0
+	tag              uint64
+	previousChecksum uint64
+	checksum         uint64
 }
 
 // size returns the number of bytes that the record uses, including the gap before the next one.
@@ -73,9 +73,9 @@ func (h *header) encode(buffer []byte, identity uint64, key headerKey, body [][]
 	binary.LittleEndian.PutUint32(b[4:], uint32(h.bodyLength))
 	binary.LittleEndian.PutUint64(b[8:], h.number^key.numberMask)
 	binary.LittleEndian.PutUint64(b[16:], h.tag)
-	binary.LittleEndian.PutUint64(b[24:], h.previousSum)
-	h.sum = checksum64(checksum64(identity, b[4:32]), body...)
-	binary.LittleEndian.PutUint64(b[32:], h.sum)
+	binary.LittleEndian.PutUint64(b[24:], h.previousChecksum)
+	h.checksum = checksum64(checksum64(identity, b[4:32]), body...)
+	binary.LittleEndian.PutUint64(b[32:], h.checksum)
 	binary.LittleEndian.PutUint32(b, crc32.Update(key.checksumSeed, castagnoli, b[4:]))
 	return b
 }
@@ -86,11 +86,11 @@ func decodeHeader(key headerKey, b []byte) header {
 		return header{}
 	}
 	return header{
-		bodyLength:  int64(binary.LittleEndian.Uint32(b[4:])),
-		number:      key.decodeNumber(b),
-		tag:         binary.LittleEndian.Uint64(b[16:]),
-		previousSum: binary.LittleEndian.Uint64(b[24:]),
-		sum:         binary.LittleEndian.Uint64(b[32:]),
+		bodyLength:       int64(binary.LittleEndian.Uint32(b[4:])),
+		number:           key.decodeNumber(b),
+		tag:              binary.LittleEndian.Uint64(b[16:]),
+		previousChecksum: binary.LittleEndian.Uint64(b[24:]),
+		checksum:         binary.LittleEndian.Uint64(b[32:]),
 	}
 }
 
@@ -141,7 +141,7 @@ func (r *reader) readHeader() error {
 
 // isNextRecord reports whether the header has the number, the previous sum and the key that are expected at p.
 func (r *reader) isNextRecord(p ScrubCursor) bool {
-	continuesChain := r.previousSum == p.previousSum || p.previousSum == 0
+	continuesChain := r.previousChecksum == p.previousChecksum || p.previousChecksum == 0
 	lacksSecret := r.isLegacy && p.needsSecret
 	return r.number == p.number && continuesChain && !lacksSecret
 }
@@ -159,7 +159,7 @@ func (r *reader) next(p ScrubCursor) (intact bool, err error) {
 	r.body = slices.Grow(r.body[:0], size)[:size]
 	err = r.read(r.body)
 	r.body = r.body[:r.bodyLength]
-	return checksum64(checksum64(r.identitySum, r.rawHeader[4:32]), r.body) == r.sum, err
+	return checksum64(checksum64(r.identitySum, r.rawHeader[4:32]), r.body) == r.checksum, err
 }
 
 // read fills b. Zeros are used after the end of the file.

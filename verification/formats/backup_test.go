@@ -68,7 +68,7 @@ func TestBackupsHaveOneDigest(t *testing.T) {
 			require.NoError(t, err)
 			info, err := backup.Read(prepared.Path, func(string) {}, nil)
 			require.NoError(t, errors.Join(err, prepared.Close()))
-			require.False(t, prepared.OtherMachine)
+			require.False(t, prepared.HasNonKVValues)
 			seen[prepared.Digest], seen[info.Digest] = true, true
 		}
 		require.Len(t, seen, 1)

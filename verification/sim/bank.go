@@ -145,7 +145,7 @@ func (r functionRunner) Run(_ string, function func()) calls.Running {
 	switch draw {
 	case 0:
 	case 1:
-		sim.schedule(calls.TimeMax*2, run)
+		sim.schedule(calls.RunTimeMax*2, run)
 	default:
 		sim.schedule(randomDuration(h.rand, 0, 4*sim.setup.delayMax), run)
 	}

@@ -101,7 +101,7 @@ func (c *client) withExpiry(op wire.Op) wire.Op {
 	if string(op.Key) == sumKey && c.rand.IntN(2) == 0 {
 		op.Key = []byte(rateLimitKey)
 	}
-	if !op.Kind.Expirable() || !bytes.HasPrefix(op.Key, []byte(deletableKey)) {
+	if !op.Kind.CanSetExpiry() || !bytes.HasPrefix(op.Key, []byte(deletableKey)) {
 		return op
 	}
 	// The TTL includes the last byte of the key, so checkedMachine.Expired can tell the key from it.

@@ -60,7 +60,7 @@ func (sim *simulator) keyLifetime() time.Duration {
 // another key, so that only the record orders it.
 func (c *client) maybeSendKeyed(i int) {
 	sim := c.sim
-	if !sim.setup.withKeys || sim.checker.sessions.format < wire.FormatOfKeys || c.rand.IntN(3) == 0 {
+	if !sim.setup.withKeys || sim.checker.sessions.format < wire.FormatOfIdempotency || c.rand.IntN(3) == 0 {
 		return
 	}
 	if !sim.faultsActive || sim.setup.limits.InFlight == 1 { // a slow cluster needs all its time for the other requests
@@ -69,7 +69,7 @@ func (c *client) maybeSendKeyed(i int) {
 	number := c.rand.IntN(12)
 	key := fmt.Append(nil, "~keyed/", number, c.rand.IntN(4) == 0)
 	request := epaxos.Request{
-		Session: epaxos.SessionID{byte(number % keyedShards), byte(number), 1}, Number: wire.KeyedNumber,
+		Session: epaxos.SessionID{byte(number % keyedShards), byte(number), 1}, Number: wire.KeyedRequestNumber,
 		User: []string{"", wire.FirstUser}[c.rand.IntN(2)], UnixMillis: sim.clientUnixMillis(),
 		Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: key, Delta: 1}),
 	}

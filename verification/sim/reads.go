@@ -227,7 +227,7 @@ func versionsOf(op *wire.Op, r *wire.Result, into map[string]uint64) {
 				into[key] = max(into[key], r.Pairs[i].Version)
 			}
 		}
-	case !op.Kind.Ranged() && neverDeleted(string(op.Key)):
+	case !op.Kind.IsForRange() && neverDeleted(string(op.Key)):
 		into[string(op.Key)] = max(into[string(op.Key)], r.Version)
 	}
 }

@@ -97,7 +97,7 @@ func TestRefusedTruncation(t *testing.T) {
 
 func TestRefusedRequests(t *testing.T) {
 	key := []byte("k")
-	large := make([]byte, wire.ValueMax+1)
+	large := make([]byte, wire.ValueBytesMax+1)
 	get := wire.Op{Kind: wire.OpGet, Key: key}
 	compare := func(c wire.Compare) wire.Op {
 		return wire.Op{Kind: wire.OpCompareAndSet, Key: key, Compares: []wire.Compare{c}}
@@ -106,7 +106,7 @@ func TestRefusedRequests(t *testing.T) {
 		"nothing":         nil,
 		"an unknown kind": {0x92, 0x7f, 0xc4, 0x01, 'k'},
 		"no key":          wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet}),
-		"a long key":      wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: large[:wire.KeyMax+1]}),
+		"a long key":      wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: large[:wire.KeyBytesMax+1]}),
 		"a large value":   wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: key, Value: large}),
 		"no comparison":   wire.AppendOp(nil, &wire.Op{Kind: wire.OpCompareAndSet, Key: key}),
 		"no relation":     wire.AppendOp(nil, new(compare(wire.Compare{Target: wire.CompareValue}))),

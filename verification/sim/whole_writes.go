@@ -13,7 +13,7 @@ import (
 
 // hasWholeWrites reports whether all new requests execute at a format level with rule X18, which the models describe.
 func (sim *simulator) hasWholeWrites() bool {
-	return sim.checker.sessions.format >= wire.FormatOfWholeWrites
+	return sim.checker.sessions.format >= wire.FormatOfAtomicWrites
 }
 
 // maybeAddFailure sometimes inserts a write into a transaction that may fail: for its type, or for an overflow.
@@ -32,7 +32,7 @@ func (c *client) maybeAddFailure(branch []wire.Op) []wire.Op {
 // contains none, and that a claim writes no version.
 func (c *checker) checkWhole(at requestPosition, payload, encoded []byte, view *recordingView) {
 	op, err := wire.DecodeOp(payload)
-	if err != nil || view.FormatLevel() < wire.FormatOfWholeWrites {
+	if err != nil || view.FormatLevel() < wire.FormatOfAtomicWrites {
 		return
 	}
 	result, _ := wire.DecodeResult(encoded) // clients check that it decodes

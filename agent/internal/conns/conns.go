@@ -17,25 +17,25 @@ import (
 // A TLS handshake can hold 64 KiB and take milliseconds, so strangers may only have a few such connections.
 const (
 	anonymousConnsMax = 256
-	// loginTime is how long a connection may stay anonymous while others wait for its place.
-	loginTime = 500 * time.Millisecond
+	// loginGracePeriod is how long a connection may stay anonymous while others wait for its place.
+	loginGracePeriod = 500 * time.Millisecond
 )
 
 // Pool contains the connections of one server. See share.Pool for the share of a user. It is safe for concurrent use.
 type Pool struct {
 	capacity int
 
-	mu        sync.Mutex
-	shares    *share.Pool
-	entries   map[net.Conn]entry
-	anonymous list.List // the net.Conns without a user, oldest first
+	mu             sync.Mutex
+	shares         *share.Pool
+	entries        map[net.Conn]entry
+	anonymousConns list.List // the net.Conns without a user, oldest first
 }
 
-// entry is the state of a connection: its user, or its element of Pool.anonymous while it has no user.
+// entry is the state of a connection: its user, or its element of Pool.anonymousConns while it has no user.
 type entry struct {
-	user      string
-	anonymous *list.Element
-	addedAt   time.Time // only set while it is anonymous
+	user             string
+	anonymousElement *list.Element
+	addedAt          time.Time // only set while it is anonymous
 }
 
 // NewPool returns an empty pool for this many connections.
@@ -50,31 +50,32 @@ func (p *Pool) Add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.entries) >= p.capacity {
-		if p.anonymous.Len() == 0 {
+		if p.anonymousConns.Len() == 0 {
 			return false
 		}
 		p.closeOldestAnonymous()
 	}
-	p.entries[c] = entry{anonymous: p.anonymous.PushBack(c), addedAt: time.Now()}
+	p.entries[c] = entry{anonymousElement: p.anonymousConns.PushBack(c), addedAt: time.Now()}
 	return true
 }
 
-// LimitStrangers returns when there is room for c as an anonymous connection, after half a second at most, and at once
-// if c has no TLS. A server that requires a secret must call it before each Add. It waits before it closes the oldest
-// anonymous connection, because thousands of programs may connect at once, and each needs some round trips to log in.
-func (p *Pool) LimitStrangers(c net.Conn) {
-	for _, secure := c.(*tls.Conn); secure && !p.makeRoomForStranger(); {
-		time.Sleep(loginTime / 100)
+// AwaitAnonymousRoom returns when there is room for c as an anonymous connection, after half a second at most, and at
+// once if c has no TLS. A server that requires a secret must call it before each Add. It waits before it closes the
+// oldest anonymous connection, because thousands of programs may connect at once, and each needs some round trips to
+// log in.
+func (p *Pool) AwaitAnonymousRoom(c net.Conn) {
+	for _, secure := c.(*tls.Conn); secure && !p.makeAnonymousRoom(); {
+		time.Sleep(loginGracePeriod / 100)
 	}
 }
 
-func (p *Pool) makeRoomForStranger() bool {
+func (p *Pool) makeAnonymousRoom() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.anonymous.Len() < anonymousConnsMax {
+	if p.anonymousConns.Len() < anonymousConnsMax {
 		return true
 	}
-	if oldest := p.anonymous.Front().Value.(net.Conn); time.Since(p.entries[oldest].addedAt) < loginTime {
+	if oldest := p.anonymousConns.Front().Value.(net.Conn); time.Since(p.entries[oldest].addedAt) < loginGracePeriod {
 		return false
 	}
 	p.closeOldestAnonymous()
@@ -82,7 +83,7 @@ func (p *Pool) makeRoomForStranger() bool {
 }
 
 func (p *Pool) closeOldestAnonymous() {
-	oldest := p.anonymous.Front().Value.(net.Conn)
+	oldest := p.anonymousConns.Front().Value.(net.Conn)
 	p.remove(oldest)
 	if secure, ok := oldest.(*tls.Conn); ok {
 		oldest = secure.NetConn() // closing TLS sends an alert, and waits if the client does not read
@@ -115,8 +116,8 @@ func (p *Pool) Remove(c net.Conn) {
 }
 
 func (p *Pool) remove(c net.Conn) {
-	if e, ok := p.entries[c]; e.anonymous != nil {
-		p.anonymous.Remove(e.anonymous)
+	if e, ok := p.entries[c]; e.anonymousElement != nil {
+		p.anonymousConns.Remove(e.anonymousElement)
 	} else if ok {
 		p.shares.Add(e.user, -1)
 	}

@@ -25,7 +25,7 @@ func TestStrangersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, all := NewPool(16<<10), make([]fakeConn, 4*anonymousConnsMax)
 		for i := range all {
-			p.LimitStrangers(&tls.Conn{})
+			p.AwaitAnonymousRoom(&tls.Conn{})
 			require.True(t, p.Add(&all[i]))
 			if i%2 == 0 {
 				time.AfterFunc(200*time.Millisecond, func() { p.Assign(&all[i], "user") })
@@ -47,7 +47,7 @@ func TestStrangersWithoutTLSDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, all, began := NewPool(16<<10), make([]fakeConn, 4*anonymousConnsMax), time.Now()
 		for i := range all {
-			p.LimitStrangers(&all[i])
+			p.AwaitAnonymousRoom(&all[i])
 			require.True(t, p.Add(&all[i]))
 		}
 		require.Zero(t, time.Since(began))

@@ -28,9 +28,9 @@ func LimitConnections(
 		limited := accepted.(*headerLimitedConn)
 		c := limited.Conn
 		open.Inc()
-		limited.anonymousErr = users.CheckAnonymous(c)
+		limited.anonymousAccessErr = users.CheckAnonymous(c)
 		if users.RequiresSecret() {
-			pool.LimitStrangers(c)
+			pool.AwaitAnonymousRoom(c)
 		}
 		if !pool.Add(c) {
 			_ = c.Close() // the server notices this when it reads
@@ -46,7 +46,7 @@ func LimitConnections(
 		}
 	}
 	return &headerLimitedListener{
-		Listener: l, openConns: pool, longHeaders: conns.NewPool(longHeadersMax),
+		Listener: l, openConns: pool, longHeaderConns: conns.NewPool(longHeaderConnsMax),
 		errorLog: cmp.Or(server.ErrorLog, log.Default()),
 	}
 }

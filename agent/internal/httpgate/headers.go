@@ -19,9 +19,9 @@ var errTooManyHeaders = errors.New("too many lines of headers")
 // headerLimitedListener accepts headerLimitedConns, and holds what they share.
 type headerLimitedListener struct {
 	net.Listener
-	openConns   *conns.Pool // divides all connections between the users
-	longHeaders *conns.Pool // closes the oldest connection if there are too many
-	errorLog    *log.Logger
+	openConns       *conns.Pool // divides all connections between the users
+	longHeaderConns *conns.Pool // closes the oldest connection if there are too many
+	errorLog        *log.Logger
 }
 
 func (l *headerLimitedListener) Accept() (net.Conn, error) {
@@ -35,13 +35,13 @@ func (l *headerLimitedListener) Accept() (net.Conn, error) {
 // headerLimitedConn is a connection that counts what net/http reads while it has no complete request.
 type headerLimitedConn struct {
 	net.Conn
-	listener      *headerLimitedListener
-	in            *bufio.Reader
-	anonymousErr  error // the result of agent.Users.CheckAnonymous
-	handshakeOnce sync.Once
+	listener           *headerLimitedListener
+	in                 *bufio.Reader
+	anonymousAccessErr error // the result of agent.Users.CheckAnonymous
+	handshakeOnce      sync.Once
 
 	mu                     sync.Mutex // net/http also reads in the background
-	active                 bool       // whether the headers of a request are complete
+	hasAllHeaders          bool       // whether the headers of a request are complete
 	lineCount, headerBytes int
 }
 
@@ -51,7 +51,7 @@ func (c *headerLimitedConn) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	buffered, _ := c.in.Peek(min(len(p), c.in.Buffered()))
-	length, lineCount := firstLines(buffered, readLinesMax)
+	length, lineCount := measureFirstLines(buffered, linesPerReadMax)
 	if !c.countHeaders(length, lineCount) {
 		return 0, errTooManyHeaders
 	}
@@ -73,8 +73,9 @@ func (c *headerLimitedConn) handshake() {
 	}
 }
 
-// firstLines returns the length of text up to the end of line number limit, and the number of line ends in this part.
-func firstLines(text []byte, limit int) (length, count int) {
+// measureFirstLines returns the length of text up to the end of line number limit, and the number of line ends in this
+// part.
+func measureFirstLines(text []byte, limit int) (length, count int) {
 	for ; count < limit; count++ {
 		i := bytes.IndexByte(text[length:], '\n')
 		if i < 0 {
@@ -89,14 +90,14 @@ func firstLines(text []byte, limit int) (length, count int) {
 func (c *headerLimitedConn) countHeaders(length, lineCount int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.active {
+	if c.hasAllHeaders {
 		return true
 	}
 	if c.lineCount >= headerLinesMax {
 		return false
 	}
-	if c.headerBytes <= shortHeaderBytes && c.headerBytes+length > shortHeaderBytes {
-		c.listener.longHeaders.Add(c.Conn)
+	if c.headerBytes <= shortHeaderBytesMax && c.headerBytes+length > shortHeaderBytesMax {
+		c.listener.longHeaderConns.Add(c.Conn)
 	}
 	c.lineCount, c.headerBytes = c.lineCount+lineCount, c.headerBytes+length
 	return true
@@ -109,15 +110,15 @@ func (c *headerLimitedConn) setState(state http.ConnState) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.active = state == http.StateActive
+	c.hasAllHeaders = state == http.StateActive
 }
 
 // releaseHeaders stops counting the headers of the current request.
 func (c *headerLimitedConn) releaseHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.headerBytes > shortHeaderBytes {
-		c.listener.longHeaders.Remove(c.Conn)
+	if c.headerBytes > shortHeaderBytesMax {
+		c.listener.longHeaderConns.Remove(c.Conn)
 	}
 	c.lineCount, c.headerBytes = 0, 0
 }

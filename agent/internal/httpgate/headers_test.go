@@ -26,7 +26,7 @@ func (c *endlessConn) Close() error {
 }
 
 func TestFewConnectionsHaveIncompleteLongHeaders(t *testing.T) {
-	listener := &headerLimitedListener{longHeaders: conns.NewPool(2)}
+	listener := &headerLimitedListener{longHeaderConns: conns.NewPool(2)}
 	read := func(bytes int64) (*endlessConn, *headerLimitedConn) {
 		socket := &endlessConn{}
 		c := &headerLimitedConn{Conn: socket, listener: listener, in: bufio.NewReader(socket)}
@@ -34,13 +34,13 @@ func TestFewConnectionsHaveIncompleteLongHeaders(t *testing.T) {
 		require.NoError(t, err)
 		return socket, c
 	}
-	short, _ := read(shortHeaderBytes)
-	complete, c := read(3 * shortHeaderBytes)
+	short, _ := read(shortHeaderBytesMax)
+	complete, c := read(3 * shortHeaderBytesMax)
 	c.setState(http.StateActive)
 	c.releaseHeaders()
-	first, c := read(3 * shortHeaderBytes)
+	first, c := read(3 * shortHeaderBytesMax)
 	c.setState(http.StateActive) // it waits for its body
-	second, _ := read(3 * shortHeaderBytes)
-	read(3 * shortHeaderBytes)
+	second, _ := read(3 * shortHeaderBytesMax)
+	read(3 * shortHeaderBytesMax)
 	require.Equal(t, []bool{false, false, true, false}, []bool{short.closed, complete.closed, first.closed, second.closed})
 }

@@ -34,8 +34,8 @@ func Errorf(status int, format string, args ...any) error {
 	return &Error{status, fmt.Sprintf(format, args...)}
 }
 
-// Shorten cuts the middle out of a long error message, which is where it repeats its input.
-func Shorten(text string) string {
+// ShortenErrorText cuts the middle out of a long error message, which is where it repeats its input.
+func ShortenErrorText(text string) string {
 	if len(text) <= errorBytesMax {
 		return text
 	}
@@ -49,8 +49,8 @@ var (
 		"This user holds too much of the agent's memory, so nothing was written: try again later")
 )
 
-// Bearer returns the secret in the header Authorization, or "".
-func Bearer(req *http.Request, _ url.Values) string {
+// BearerToken returns the secret in the header Authorization, or "".
+func BearerToken(req *http.Request, _ url.Values) string {
 	if scheme, secret, _ := strings.Cut(req.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
 		return secret
 	}
@@ -79,7 +79,7 @@ func Admit(
 	case secret != "" && users.HasSecrets():
 		user, known = users.Login(secret)
 	case limited:
-		err = c.anonymousErr
+		err = c.anonymousAccessErr
 	default:
 		err = users.CheckAnonymous(nil)
 	}
@@ -126,12 +126,12 @@ func ReadBody(
 
 // reservingWriter reserves memory for copies of what is written to it.
 type reservingWriter struct {
-	reserved *memory.Reservation
-	copies   int
+	reservation *memory.Reservation
+	copyCount   int
 }
 
 func (w reservingWriter) Write(p []byte) (int, error) {
-	if !w.reserved.Take(w.copies * len(p)) {
+	if !w.reservation.Take(w.copyCount * len(p)) {
 		return 0, ErrOutOfMemory
 	}
 	return len(p), nil

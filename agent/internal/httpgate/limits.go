@@ -13,8 +13,8 @@ const errorBytesMax = 1000
 const (
 	queryParamsMax = 32
 	headerLinesMax = 128
-	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
-	readLinesMax     = 32
-	shortHeaderBytes = 4 << 10
-	longHeadersMax   = 512
+	// linesPerReadMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
+	linesPerReadMax     = 32
+	shortHeaderBytesMax = 4 << 10
+	longHeaderConnsMax  = 512
 )

@@ -14,9 +14,9 @@ import (
 const (
 	// CapacityBytes is the size of a Pool in bytes. The Consul and the Redis server each have one pool for all users.
 	CapacityBytes = 256 << 20
-	// AllowanceBytes is the part of each reservation that does not count, so small requests work when the pool is
+	// UncountedBytes is the part of each reservation that does not count, so small requests work when the pool is
 	// exhausted. The limit for connections bounds the sum of the allowances.
-	AllowanceBytes = 8 << 10
+	UncountedBytes = 8 << 10
 )
 
 // Pool is the memory of one server. See share.Pool for the share of a user.
@@ -45,15 +45,15 @@ type Reservation struct {
 	bytes int
 }
 
-func aboveAllowance(reserved int) int { return max(reserved-AllowanceBytes, 0) }
+func countedBytes(reserved int) int { return max(reserved-UncountedBytes, 0) }
 
 func (r *Reservation) fits(n int) bool {
-	more := aboveAllowance(r.bytes+n) - aboveAllowance(r.bytes)
+	more := countedBytes(r.bytes+n) - countedBytes(r.bytes)
 	return more <= 0 || more <= r.pool.shares.Room(r.user, false)
 }
 
 func (r *Reservation) set(reserved int) {
-	if more := aboveAllowance(reserved) - aboveAllowance(r.bytes); more != 0 {
+	if more := countedBytes(reserved) - countedBytes(r.bytes); more != 0 {
 		r.pool.shares.Add(r.user, more)
 	}
 	r.bytes = reserved
@@ -98,7 +98,7 @@ func (r *Reservation) Bytes() int {
 func (r *Reservation) Transfer(user string) bool {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	if n := aboveAllowance(r.bytes); n > 0 && user != r.user {
+	if n := countedBytes(r.bytes); n > 0 && user != r.user {
 		if !r.pool.shares.Take(user, false, n) {
 			return false
 		}

@@ -16,16 +16,16 @@ type Pool struct {
 	ctx  context.Context
 	stop context.CancelFunc
 
-	mu           sync.Mutex
-	reservations []*Reservation
+	mu            sync.Mutex
+	sharedClients []*SharedClient
 }
 
-// Reservation is a client with room for a watch.
-type Reservation struct {
-	pool  *Pool
-	user  *agent.User
-	dial  func() (*clients.Client, error) // dials once, and caches the result
-	count int                             // its watches; protected by pool.mu
+// SharedClient is a client with room for a watch.
+type SharedClient struct {
+	pool       *Pool
+	user       *agent.User
+	dial       func() (*clients.Client, error) // dials once, and caches the result
+	watchCount int                             // its watches; protected by pool.mu
 }
 
 // NewPool returns a pool without clients.
@@ -34,54 +34,55 @@ func NewPool() *Pool {
 	return &Pool{ctx: ctx, stop: stop}
 }
 
-// Reserve returns room for one watch, which the caller must release. It returns false if the user has PerUserMax.
-func (p *Pool) Reserve(user *agent.User) (*Reservation, bool) {
+// Reserve returns room for one watch, which the caller must release. It returns false if the user has
+// WatchesPerUserMax.
+func (p *Pool) Reserve(user *agent.User) (*SharedClient, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	total := 0
-	for _, r := range p.reservations {
+	for _, r := range p.sharedClients {
 		if r.user != user {
 			continue
 		}
-		total += r.count
-		if r.count < perClientMax {
-			r.count++
+		total += r.watchCount
+		if r.watchCount < watchesPerClientMax {
+			r.watchCount++
 			return r, true
 		}
 	}
-	if total >= PerUserMax {
+	if total >= WatchesPerUserMax {
 		return nil, false
 	}
-	r := &Reservation{pool: p, user: user, count: 1}
+	r := &SharedClient{pool: p, user: user, watchCount: 1}
 	r.dial = sync.OnceValues(func() (*clients.Client, error) { return user.Dial(p.ctx) })
-	p.reservations = append(p.reservations, r)
+	p.sharedClients = append(p.sharedClients, r)
 	return r, true
 }
 
 // Client returns the client, and dials it if this is its first use. After an error, later watches get another one.
-func (r *Reservation) Client() (*clients.Client, error) {
+func (r *SharedClient) Client() (*clients.Client, error) {
 	client, err := r.dial()
 	if p := r.pool; err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.reservations = slices.DeleteFunc(p.reservations, func(other *Reservation) bool { return other == r })
+		p.sharedClients = slices.DeleteFunc(p.sharedClients, func(other *SharedClient) bool { return other == r })
 	}
 	return client, err
 }
 
 // Release must be called once for each result of Reserve.
-func (r *Reservation) Release() {
+func (r *SharedClient) Release() {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	r.count--
+	r.watchCount--
 }
 
 // Close closes all clients, which ends their watches. Later dials fail.
 func (p *Pool) Close() {
 	p.stop()
 	p.mu.Lock()
-	reservations := p.reservations
-	p.reservations = nil
+	reservations := p.sharedClients
+	p.sharedClients = nil
 	p.mu.Unlock()
 	for _, r := range reservations {
 		if client, err := r.dial(); err == nil {

@@ -24,7 +24,7 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-func init() { certwatch.Interval = 100 * time.Millisecond }
+func init() { certwatch.CheckInterval = 100 * time.Millisecond }
 
 // outputFile is an output that a test can read while others write it.
 type outputFile struct{ *os.File }

@@ -177,7 +177,7 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// The help shows what cli.ClientFlags.TimeEachRequest has set.
+// The help shows what cli.ClientFlags.UseTimeoutPerRequest has set.
 func TestCommandsThatWorkInPagesTimeEachRequest(t *testing.T) {
 	for _, name := range []string{
 		"del", "range", "export", "import", "history", "undo", "lease list", "lease revoke", "session list", "usage",

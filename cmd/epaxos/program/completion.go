@@ -330,7 +330,7 @@ func parseCandidates(offered, last string) []prompt.Candidate {
 		}
 		partial := directive&cobra.ShellCompDirectiveNoSpace != 0 &&
 			(strings.HasSuffix(text, "/") || strings.HasSuffix(text, "="))
-		all = append(all, prompt.Candidate{Text: text, Partial: partial})
+		all = append(all, prompt.Candidate{Text: text, IsPartialWord: partial})
 	}
 	return all
 }
@@ -353,7 +353,7 @@ func pathCandidates(flag, begin string, directories bool) []prompt.Candidate {
 		}
 		one := prompt.Candidate{Text: dir + name}
 		if entry.IsDir() {
-			one.Text, one.Partial = one.Text+"/", true
+			one.Text, one.IsPartialWord = one.Text+"/", true
 		}
 		if flag != "" {
 			one.Text = flag + "=" + one.Text

@@ -184,7 +184,7 @@ func TestShellCompletes(t *testing.T) {
 		{[]string{"get", "k"}, "--consistency=st", []prompt.Candidate{{Text: "--consistency=stale"}}},
 		{[]string{"get", "k"}, "--consist", []prompt.Candidate{{Text: "--consistency"}}},
 		{[]string{"get"}, "k", nil}, // no cluster
-		{[]string{"txn"}, dir + "/", []prompt.Candidate{{Text: dir + "/folder/", Partial: true}, {Text: dir + "/one"}, {Text: dir + "/two"}}},
+		{[]string{"txn"}, dir + "/", []prompt.Candidate{{Text: dir + "/folder/", IsPartialWord: true}, {Text: dir + "/one"}, {Text: dir + "/two"}}},
 		{[]string{"txn"}, dir + "/.h", []prompt.Candidate{{Text: dir + "/.hidden"}}},
 		{[]string{"get", "--profile"}, dir + "/t", []prompt.Candidate{{Text: dir + "/two"}}},
 		{[]string{"get"}, "--profile=" + dir + "/t", []prompt.Candidate{{Text: "--profile=" + dir + "/two"}}},

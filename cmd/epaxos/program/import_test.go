@@ -82,7 +82,7 @@ func TestImportAndExport(t *testing.T) {
 	}
 	epaxos(1, "written 1000 keys, and is safe to repeat: <stdin>, line 1001: invalid JSON", again.String()+"?", "import - --overwrite")
 	epaxos(0, "again ok 999 ", "", "get again")
-	epaxos(1, "1 key left out, such as huge: the value is longer", `{"key":"huge","value":"`+strings.Repeat("v", wire.ValueMax+1)+`"}`, "import -")
+	epaxos(1, "1 key left out, such as huge: the value is longer", `{"key":"huge","value":"`+strings.Repeat("v", wire.ValueBytesMax+1)+`"}`, "import -")
 	epaxos(0, "1 key written", `[{"key":"flagged","flags":42,"value":"eA=="}]`, "import - --format consul")
 	epaxos(0, `\x00*\x00`, "", "get flagged")
 

@@ -69,7 +69,7 @@ func shellCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		r := &repl{keepGoing: keepGoing, settings: map[string]string{}}
+		r := &repl{continuesOnError: keepGoing, settings: map[string]string{}}
 		for _, name := range []string{"output", "timeout"} {
 			if f := cmd.Flags().Lookup(name); f.Changed {
 				r.settings[name] = f.Value.String()
@@ -117,11 +117,11 @@ func (r *repl) openInput(args []string, history string) (closeInput func() error
 		if err != nil {
 			return nil, fmt.Errorf("read the commands: %w", err)
 		}
-		r.lineReader = prompt.NewPlainReader(cli.Text(file))
+		r.lineReader = prompt.NewPlainReader(cli.DecodeByBOM(file))
 		return file.Close, nil
 	}
 	if r.env.Stdin != os.Stdin || !prompt.IsTerminal(os.Stdin) || !prompt.IsTerminal(os.Stdout) {
-		r.lineReader = prompt.NewPlainReader(cli.Text(r.env.Stdin))
+		r.lineReader = prompt.NewPlainReader(cli.DecodeByBOM(r.env.Stdin))
 		return closeInput, nil
 	}
 	r.interactive, r.history = true, &prompt.History{}
@@ -167,10 +167,10 @@ func (r *repl) connectAndGreet(ctx context.Context, c *cli.ClientFlags, access p
 
 // inlineInput is the standard input of a command in a shell. It consists of the following lines, up to a single dot.
 type inlineInput struct {
-	repl   *repl
-	begun  bool
-	ended  bool
-	unread []byte
+	repl        *repl
+	hasBegun    bool
+	hasEnded    bool
+	unreadInput []byte
 }
 
 const inputAdvice = ", so this command has not run. " +
@@ -184,11 +184,11 @@ func mayHaveInput(line string) bool {
 }
 
 func (in *inlineInput) Read(p []byte) (int, error) {
-	for len(in.unread) == 0 {
-		if in.ended {
+	for len(in.unreadInput) == 0 {
+		if in.hasEnded {
 			return 0, io.EOF
 		}
-		if !in.begun && in.repl.interactive {
+		if !in.hasBegun && in.repl.interactive {
 			fmt.Fprintln(in.repl.env.Stdout, `End the input with a line that contains only a dot (.).`)
 		}
 		line, err := in.repl.readLine(in.repl.lineReader.ReadContinuation, "... ")
@@ -198,24 +198,24 @@ func (in *inlineInput) Read(p []byte) (int, error) {
 		switch {
 		case in.repl.interactive:
 		case err != nil:
-			in.repl.exited = true
+			in.repl.hasExited = true
 			return 0, cli.UsageErrorf("the script ends before a line with only a dot" + inputAdvice)
 		case mayHaveInput(line):
-			in.repl.exited = true
+			in.repl.hasExited = true
 			return 0, cli.UsageErrorf("line %d is a command, but no line with only a dot comes before it"+inputAdvice,
 				in.repl.lineNumber)
 		}
-		in.ended = err != nil || line == "."
-		if in.ended {
+		in.hasEnded = err != nil || line == "."
+		if in.hasEnded {
 			continue
 		}
-		if in.begun {
-			in.unread = append(in.unread, '\n')
+		if in.hasBegun {
+			in.unreadInput = append(in.unreadInput, '\n')
 		}
-		in.unread = append(in.unread, line...)
-		in.begun = true
+		in.unreadInput = append(in.unreadInput, line...)
+		in.hasBegun = true
 	}
-	n := copy(p, in.unread)
-	in.unread = in.unread[n:]
+	n := copy(p, in.unreadInput)
+	in.unreadInput = in.unreadInput[n:]
 	return n, nil
 }

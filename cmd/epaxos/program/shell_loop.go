@@ -22,25 +22,25 @@ import (
 
 // repl runs the commands of one shell.
 type repl struct {
-	env         *cli.Env
-	lineReader  prompt.LineReader
-	history     *prompt.History // nil unless interactive
-	interactive bool
-	interrupts  chan os.Signal // nil if an interrupt ends the process
-	keepGoing   bool
-	settings    map[string]string // flags for all commands
+	env              *cli.Env
+	lineReader       prompt.LineReader
+	history          *prompt.History // nil unless interactive
+	interactive      bool
+	interrupts       chan os.Signal // nil if an interrupt ends the process
+	continuesOnError bool
+	settings         map[string]string // flags for all commands
 
 	screen           cursorWriter // interactive output
 	lineNumber       int          // number of the current line
 	lastExitCode     int          // exit code of the last command
 	firstFailureCode int          // first exit code that was not 0
-	exited           bool         // whether no further line may run
+	hasExited        bool         // whether no further line may run
 }
 
 // loop runs commands until the input ends. Unless the shell is interactive or --keep-going is set, it stops when a
 // command fails.
 func (r *repl) loop(ctx context.Context) error {
-	for !r.exited {
+	for !r.hasExited {
 		if r.interactive {
 			r.screen.finishLine()
 		}
@@ -58,7 +58,7 @@ func (r *repl) loop(ctx context.Context) error {
 			return fmt.Errorf("read commands: %w", err)
 		}
 		r.runLine(ctx, line)
-		if r.lastExitCode != cli.ExitOK && !r.interactive && !r.keepGoing {
+		if r.lastExitCode != cli.ExitOK && !r.interactive && !r.continuesOnError {
 			break
 		}
 	}
@@ -67,16 +67,16 @@ func (r *repl) loop(ctx context.Context) error {
 
 // cursorWriter tracks whether the cursor is at the beginning of a line.
 type cursorWriter struct {
-	mu      sync.Mutex
-	out     io.Writer
-	midLine bool
+	mu        sync.Mutex
+	out       io.Writer
+	isMidLine bool
 }
 
 func (w *cursorWriter) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(p) > 0 {
-		w.midLine = p[len(p)-1] != '\n'
+		w.isMidLine = p[len(p)-1] != '\n'
 	}
 	return w.out.Write(p)
 }
@@ -85,7 +85,7 @@ func (w *cursorWriter) Write(p []byte) (int, error) {
 // prompt would follow the value or overwrite it.
 func (w *cursorWriter) finishLine() {
 	w.mu.Lock()
-	midLine := w.midLine
+	midLine := w.isMidLine
 	w.mu.Unlock()
 	if midLine {
 		fmt.Fprintln(w)
@@ -159,7 +159,8 @@ func (r *repl) runLine(ctx context.Context, line string) {
 		fmt.Fprintf(r.env.Stderr, "epaxos: %v\n", err)
 	case err != nil:
 		fmt.Fprintf(r.env.Stderr, "epaxos: line %d: %v\n", at, err)
-	case !r.interactive && !r.keepGoing && r.lastExitCode != cli.ExitOK: // the user must see where the script stopped
+	case !r.interactive && !r.continuesOnError && r.lastExitCode != cli.ExitOK:
+		// The user must see where the script stopped.
 		fmt.Fprintf(r.env.Stderr, "epaxos: line %d failed with exit code %d\n", at, r.lastExitCode)
 	}
 	if r.firstFailureCode == cli.ExitOK {
@@ -240,7 +241,7 @@ func (r *repl) exitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "exit", Aliases: []string{"quit"}, Short: "Leave the shell", Args: cobra.NoArgs, GroupID: groupShell,
 		RunE: cli.RunFunc(func(context.Context, []string) error {
-			r.exited = true
+			r.hasExited = true
 			return nil
 		}),
 	}

@@ -36,7 +36,7 @@ func (t *Tracker) AddEffects(
 		c.Requests[i].Effects = nil // those of an instance that has become a no-op
 	}
 	d := draft{Tracker: t, now: now, command: c}
-	d.roomBytes = wire.CommandMax - c.Size() - len(c.Requests)*smallEffectsBytesMax
+	d.roomBytes = wire.CommandBytesMax - c.Size() - len(c.Requests)*smallEffectsBytesMax
 	for i := range c.Requests {
 		request := &c.Requests[i]
 		if i == 0 || t.forecast == nil {
@@ -47,7 +47,7 @@ func (t *Tracker) AddEffects(
 			t.forecast.Add(c, i)
 			continue
 		}
-		request.Effects = d.attempt(callAt(i, command), i)
+		request.Effects = d.attemptEffects(callAt(i, command), i)
 		d.roomBytes -= len(request.Effects)
 	}
 	return c, d.err
@@ -68,16 +68,16 @@ func writesKeys(c *epaxos.Command) bool { return !c.Footprint.IsControl() && !c.
 func (t *Tracker) predictBefore(instance epaxos.Decision, i int) {
 	if t.forecast == nil {
 		t.forecast = t.state.Forecast(t.config.Machine, t.config.Runner.NewMutex())
-		clear(t.predicted)
+		clear(t.instancesInForecast)
 	}
 	t.predict(instance, i)
 }
 
 // predict adds the open commands that an instance depends on, and then its first requests.
 func (t *Tracker) predict(instance epaxos.Decision, requestCount int) {
-	t.predicted[instance.ID] = true
+	t.instancesInForecast[instance.ID] = true
 	for _, open := range t.core.OpenCommands(instance.Command.Footprint, instance.Deps) {
-		if !t.predicted[open.ID] && writesKeys(open.Command) {
+		if !t.instancesInForecast[open.ID] && writesKeys(open.Command) {
 			t.predict(open, len(open.Command.Requests))
 		}
 	}
@@ -86,18 +86,18 @@ func (t *Tracker) predict(instance epaxos.Decision, requestCount int) {
 	}
 }
 
-// attempt returns the encoded effects of the i-th request. Afterwards, the forecast includes them, or is nil.
-func (d *draft) attempt(call Request, i int) []byte {
+// attemptEffects returns the encoded effects of the i-th request. Afterwards, the forecast includes them, or is nil.
+func (d *draft) attemptEffects(call Request, i int) []byte {
 	request := &d.command.Requests[i]
 	budget := d.config.Budgets.Of(d.command, i)
 	effects, isInForecast := d.effectsOf(call, request, budget)
 	if effects.Ending == wire.EndDeclined && !d.hasOtherLeader(call, request) {
-		effects = failure(effects.Text)
+		effects = failedEffects(effects.Text)
 	}
 	encoded := d.encode(call, effects)
 	if len(encoded) > max(d.roomBytes, smallEffectsBytesMax) {
 		d.forecast = nil
-		return d.encode(call, d.tooLarge(len(encoded), budget))
+		return d.encode(call, d.tooLargeEffects(len(encoded), budget))
 	}
 	if !isInForecast && effects.Ending == wire.EndReturned {
 		d.forecast = nil
@@ -120,13 +120,14 @@ func (d *draft) encode(call Request, effects wire.Effects) []byte {
 	return wire.AppendEffects(make([]byte, 0, usualBytes), &effects)
 }
 
-// tooLarge returns what replaces effects that do not fit into the command.
-func (d *draft) tooLarge(effectsBytes, budget int) wire.Effects {
+// tooLargeEffects returns what replaces effects that do not fit into the command.
+func (d *draft) tooLargeEffects(effectsBytes, budget int) wire.Effects {
 	if len(d.command.Requests) > 1 {
 		return wire.Effects{Ending: wire.EndOverBudget, NeededBytes: budget} // which gives it an instance of its own
 	}
-	return failure(fmt.Sprintf("its arguments and what it writes and returns have %d bytes, and the limit is about %.1f "+
-		"MiB: split it", d.command.Size()+effectsBytes, float64(wire.CommandMax)/(1<<20)))
+	return failedEffects(fmt.Sprintf(
+		"its arguments and what it writes and returns have %d bytes, and the limit is about %.1f MiB: split it",
+		d.command.Size()+effectsBytes, float64(wire.CommandBytesMax)/(1<<20)))
 }
 
 // effectsOf runs the function of a call, unless there is a reason not to. isInForecast reports whether it has just run.
@@ -146,7 +147,7 @@ func (d *draft) effectsOf(call Request, request *epaxos.Request, budget int) (_ 
 		return postponed, false
 	case d.isStuck(call.Command):
 		return wire.Effects{Ending: wire.EndDeclined, Text: StuckText}, false
-	case d.waited >= WaitMax || d.mustWait(call, true):
+	case d.waitedThisTurn >= EventLoopWaitMax || d.mustWait(call, true):
 		return postponed, false
 	}
 	effects, err := d.runFunction(d.now, call, *request, budget)
@@ -154,4 +155,4 @@ func (d *draft) effectsOf(call Request, request *epaxos.Request, budget int) (_ 
 	return effects, true
 }
 
-func failure(text string) wire.Effects { return wire.Effects{Ending: wire.EndFailed, Text: text} }
+func failedEffects(text string) wire.Effects { return wire.Effects{Ending: wire.EndFailed, Text: text} }

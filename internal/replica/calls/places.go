@@ -15,7 +15,7 @@ import (
 // place is a call of any leader whose last attempt has not decided it.
 type place struct {
 	leader    epaxos.ReplicaID
-	call      uint64 // identifies the call at its leader, see placeOf
+	callID    uint64 // identifies the call at its leader, see placeOf
 	number    uint64 // counts from 1, in the order in which this replica has executed the attempts
 	keys      epaxos.FootprintIndex
 	isRunning bool
@@ -24,18 +24,18 @@ type place struct {
 
 // placeList contains the places of one epoch.
 type placeList struct {
-	line  []*place // oldest first
-	count uint64   // the number of the newest place that there has been
+	oldestFirst []*place // oldest first
+	lastNumber  uint64   // the number of the newest place that there has been
 }
 
 // placeOf returns the number that identifies the place of a call at its leader. It is never 0, which means no place.
 func placeOf(id epaxos.ProposalID) uint64 { return uint64(id) + 1 }
 
-func (l *placeList) isEmpty() bool { return len(l.line) == 0 }
+func (l *placeList) isEmpty() bool { return len(l.oldestFirst) == 0 }
 
 func (l *placeList) find(leader epaxos.ReplicaID, call uint64) *place {
-	for _, p := range l.line {
-		if p.call == call && p.leader == leader {
+	for _, p := range l.oldestFirst {
+		if p.callID == call && p.leader == leader {
 			return p
 		}
 	}
@@ -49,8 +49,8 @@ func (l *placeList) holdsBack(r Request, isAttempt bool, self epaxos.ReplicaID) 
 		return false
 	}
 	keys := r.Footprint.Index()
-	for _, p := range l.line {
-		if p.number > r.placesBefore {
+	for _, p := range l.oldestFirst {
+		if p.number > r.lastAwaitedPlace {
 			break
 		}
 		isPredicted := isAttempt && p.leader == self && !p.isRunning
@@ -77,13 +77,13 @@ func (t *Tracker) notePlace(
 		return
 	}
 	if p == nil {
-		t.places.count++
-		p = &place{leader: leader, call: effects.Place, number: t.places.count, keys: keys.Index()}
-		t.places.line = append(t.places.line, p)
+		t.places.lastNumber++
+		p = &place{leader: leader, callID: effects.Place, number: t.places.lastNumber, keys: keys.Index()}
+		t.places.oldestFirst = append(t.places.oldestFirst, p)
 	}
 	p.isRunning = effects.Ending == wire.EndRunning
 	p.seenAt = now
-	t.hasNews = true
+	t.waitersNeedCheck = true
 }
 
 // ExpirePlaces drops the places of leaders that have failed or restarted. The oldest place waits for no other, so its
@@ -92,7 +92,7 @@ func (t *Tracker) ExpirePlaces(now time.Duration, hasFailed func(leader epaxos.R
 	if t.places.isEmpty() {
 		return
 	}
-	oldest := t.places.line[0]
+	oldest := t.places.oldestFirst[0]
 	isAbandoned := now-oldest.seenAt > placeTimeMax
 	t.dropPlaces(now, func(p *place) bool { return hasFailed(p.leader) || isAbandoned && p.leader == oldest.leader })
 }
@@ -102,11 +102,11 @@ func (t *Tracker) dropPlaces(now time.Duration, matches func(*place) bool) {
 	if l.isEmpty() {
 		return
 	}
-	oldest := l.line[0]
-	countBefore := len(l.line)
-	l.line = slices.DeleteFunc(l.line, matches)
-	t.hasNews = t.hasNews || len(l.line) < countBefore
-	if !l.isEmpty() && l.line[0] != oldest {
-		l.line[0].seenAt = now
+	oldest := l.oldestFirst[0]
+	countBefore := len(l.oldestFirst)
+	l.oldestFirst = slices.DeleteFunc(l.oldestFirst, matches)
+	t.waitersNeedCheck = t.waitersNeedCheck || len(l.oldestFirst) < countBefore
+	if !l.isEmpty() && l.oldestFirst[0] != oldest {
+		l.oldestFirst[0].seenAt = now
 	}
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// A function that is slow or hangs must not stop the event loop (rule Y8). The loop waits for WaitMax, and then leaves
-// the function its forecast, on a pinned state. After TimeMax, the call fails. Go cannot stop the function, so it still
-// counts towards SlowRunsMax until it ends.
+// A function that is slow or hangs must not stop the event loop (rule Y8). The loop waits for EventLoopWaitMax, and
+// then leaves the function its forecast, on a pinned state. After RunTimeMax, the call fails. Go cannot stop the
+// function, so it still counts towards SlowRunsMax until it ends.
 
 // Runner runs the functions of calls in other goroutines.
 type Runner interface {
-	// Run begins to run a function of a command, and waits for at most WaitMax. It returns nil if the function has ended
-	// by then.
+	// Run begins to run a function of a command, and waits for at most EventLoopWaitMax. It returns nil if the function
+	// has ended by then.
 	Run(command string, function func()) Running
 	// NewMutex returns a lock for what the node shares with such a function.
 	NewMutex() state.Mutex
@@ -27,7 +27,7 @@ type Runner interface {
 // Running is a function that the event loop has left behind. When it ends, the node must get a turn.
 type Running interface {
 	HasEnded() bool
-	// GiveUp is called once if the function has not ended after TimeMax.
+	// GiveUp is called once if the function has not ended after RunTimeMax.
 	GiveUp()
 }
 
@@ -52,9 +52,9 @@ type run struct {
 	forecast *state.Forecast
 
 	// These are only set for a slow one.
-	function Running
-	pinned   storage.Snapshot
-	result   *wire.Effects // set when it has ended, or is overdue
+	function    Running
+	pinnedState storage.Snapshot
+	result      *wire.Effects // set when it has ended, or is overdue
 }
 
 // runFunction runs the function of a call on the forecast. If that takes long, it leaves the forecast to the function.
@@ -66,7 +66,7 @@ func (t *Tracker) runFunction(
 	began := t.config.Stopwatch()
 	r.function = t.config.Runner.Run(r.command, func() { r.effects = r.forecast.Run(&request, footprint, budget) })
 	took := t.config.Stopwatch() - began
-	t.waited += took
+	t.waitedThisTurn += took
 	t.config.Charge(r.user, took)
 
 	if r.function == nil {
@@ -88,7 +88,7 @@ func (t *Tracker) pinState(r *run, footprint epaxos.Footprint) error {
 		if err != nil {
 			return nil, nil, fmt.Errorf("pin the state for a call: %w", err)
 		}
-		r.pinned = pinned
+		r.pinnedState = pinned
 		return pinned, t.state.UnsavedOf(footprint), nil
 	})
 }
@@ -96,7 +96,7 @@ func (t *Tracker) pinState(r *run, footprint epaxos.Footprint) error {
 // finalEffects returns the effects of a function that has ended.
 func (r *run) finalEffects() wire.Effects {
 	if r.effects.Ending == 0 {
-		return failure(ExitedText)
+		return failedEffects(ExitedText)
 	}
 	return r.effects
 }
@@ -109,9 +109,9 @@ func (t *Tracker) CheckRuns(now time.Duration) {
 		case r.result != nil:
 		case hasEnded:
 			t.endRun(now, r, r.finalEffects())
-		case now-r.beganAt >= TimeMax:
+		case now-r.beganAt >= RunTimeMax:
 			r.function.GiveUp()
-			t.endRun(now, r, failure(OverdueText))
+			t.endRun(now, r, failedEffects(OverdueText))
 		}
 		return hasEnded
 	})
@@ -119,11 +119,11 @@ func (t *Tracker) CheckRuns(now time.Duration) {
 
 func (t *Tracker) endRun(now time.Duration, r *run, result wire.Effects) {
 	r.forecast.Close()
-	if r.pinned != nil {
-		r.pinned.Close()
+	if r.pinnedState != nil {
+		r.pinnedState.Close()
 	}
 	r.result = &result
-	t.hasNews = true
+	t.waitersNeedCheck = true
 	t.config.Charge(r.user, now-r.beganAt)
 }
 

@@ -41,12 +41,12 @@ type Tracker struct {
 	core   Core
 	state  *state.State // the applied state
 
-	forecast  *state.Forecast            // nil after the applied state has changed
-	predicted map[epaxos.InstanceID]bool // the commands that it includes
-	waited    time.Duration              // how long this turn has waited for functions
-	slowRuns  []*run
-	places    placeList
-	hasNews   bool // whether a waiting request may be able to continue, see TakeNews
+	forecast            *state.Forecast            // nil after the applied state has changed
+	instancesInForecast map[epaxos.InstanceID]bool // the commands that it includes
+	waitedThisTurn      time.Duration              // how long this turn has waited for functions
+	slowRuns            []*run
+	places              placeList
+	waitersNeedCheck    bool // whether a waiting request may be able to continue, see TakeWaitersNeedCheck
 }
 
 // Request is a write on its way to an instance. It need not be a call, because places hold back all writes.
@@ -58,12 +58,12 @@ type Request struct {
 	*Progress
 }
 
-// Progress is what the node must keep with a request until it is decided. Tracker.Arrive returns the first one.
+// Progress is what the node must keep with a request until it is decided. Tracker.NewProgress returns the first one.
 type Progress struct {
-	placesBefore uint64 // the number of the last place that it must wait for
-	isRetry      bool
-	wasStale     bool
-	slowRun      *run // if the next attempt must have its effects
+	lastAwaitedPlace uint64 // the number of the last place that it must wait for
+	isRetry          bool
+	wasStale         bool
+	slowRun          *run // if the next attempt must have its effects
 }
 
 // IsRetry reports whether an attempt has left the call undecided.
@@ -72,7 +72,7 @@ func (p *Progress) IsRetry() bool { return p.isRetry }
 // NewTracker returns a Tracker. SetState and BeginEpoch must be called before it is used.
 func NewTracker(config Config) *Tracker {
 	config.Runner = cmp.Or[Runner](config.Runner, inlineRunner{})
-	return &Tracker{config: config, predicted: map[epaxos.InstanceID]bool{}}
+	return &Tracker{config: config, instancesInForecast: map[epaxos.InstanceID]bool{}}
 }
 
 // SetState sets the applied state, at the start and after another one has been installed.
@@ -88,8 +88,8 @@ func (t *Tracker) BeginEpoch(now time.Duration, core Core) {
 	t.dropPlaces(now, func(*place) bool { return true })
 }
 
-// Arrive returns the progress of a request that arrives now. It comes after all calls that already have a place.
-func (t *Tracker) Arrive() Progress { return Progress{placesBefore: t.places.count} }
+// NewProgress returns the progress of a request that arrives now. It comes after all calls that already have a place.
+func (t *Tracker) NewProgress() Progress { return Progress{lastAwaitedPlace: t.places.lastNumber} }
 
 // MustWait reports whether a write must not be proposed yet.
 func (t *Tracker) MustWait(r Request) bool { return t.mustWait(r, r.isRetry) }
@@ -110,8 +110,9 @@ func (t *Tracker) HasPlace(id epaxos.ProposalID) bool {
 	return t.places.find(t.config.Self, placeOf(id)) != nil
 }
 
-// MustStay reports whether this replica must lead the next attempt of a call, because it has its place or its effects.
-func (t *Tracker) MustStay(r Request) bool { return r.slowRun != nil || t.HasPlace(r.Proposal) }
+// MustLeadHere reports whether this replica must lead the next attempt of a call, because it has its place or its
+// effects.
+func (t *Tracker) MustLeadHere(r Request) bool { return r.slowRun != nil || t.HasPlace(r.Proposal) }
 
 // NoteExecuted updates the places after a command of any leader has been executed.
 func (t *Tracker) NoteExecuted(now time.Duration, leader epaxos.ReplicaID, c *epaxos.Command, results []state.Result) {
@@ -141,21 +142,21 @@ func (t *Tracker) PrepareRetry(r Request, encodedEffects []byte) bool {
 	r.isRetry = true
 	r.wasStale = r.wasStale || effects.Ending == wire.EndReturned || effects.Ending == wire.EndFailed
 	if own := t.places.find(t.config.Self, placeOf(r.Proposal)); own != nil {
-		r.placesBefore = own.number - 1
+		r.lastAwaitedPlace = own.number - 1
 	}
-	t.hasNews = true
+	t.waitersNeedCheck = true
 	return true
 }
 
-// TakeNews reports whether MustWait may have become false for some request since the last call.
-func (t *Tracker) TakeNews() bool {
-	hasNews := t.hasNews
-	t.hasNews = false
+// TakeWaitersNeedCheck reports whether MustWait may have become false for some request since the last call.
+func (t *Tracker) TakeWaitersNeedCheck() bool {
+	hasNews := t.waitersNeedCheck
+	t.waitersNeedCheck = false
 	return hasNews
 }
 
 // EndTurn lets the next turn wait for functions again.
-func (t *Tracker) EndTurn() { t.waited = 0 }
+func (t *Tracker) EndTurn() { t.waitedThisTurn = 0 }
 
 // Quiet reports whether no place and no function has a deadline.
 func (t *Tracker) Quiet() bool { return t.places.isEmpty() && !t.awaitsRuns() }

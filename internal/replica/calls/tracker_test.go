@@ -86,7 +86,7 @@ func (l *leader) arrive(id epaxos.ProposalID, key string) call {
 	payload := wire.AppendCall(nil, program.Commands[0], args)
 	footprint, err := l.machine.Footprint(payload)
 	require.NoError(l.t, err)
-	return call{calls.Request{Proposal: id, Command: program.Commands[0], Footprint: footprint, Progress: new(l.Arrive())}, payload}
+	return call{calls.Request{Proposal: id, Command: program.Commands[0], Footprint: footprint, Progress: new(l.NewProgress())}, payload}
 }
 
 // attempt creates an instance for a call.
@@ -129,14 +129,14 @@ func TestCallKeepsItsPlaceAfterTwoStaleAttempts(t *testing.T) {
 		l.leaveUndecided(stale, command)
 	}
 	late := l.arrive(3, "a")
-	require.True(t, l.MustStay(stale.Request))
+	require.True(t, l.MustLeadHere(stale.Request))
 	require.True(t, l.MustWait(late.Request))
 	require.False(t, l.MustWait(early.Request) || l.MustWait(stale.Request) || l.MustWait(l.arrive(4, "b").Request))
 
-	l.TakeNews()
+	l.TakeWaitersNeedCheck()
 	command, _ := l.attempt(stale)
 	l.NoteExecuted(l.now, self, command, []state.Result{{Status: state.Executed}})
-	require.True(t, l.TakeNews())
+	require.True(t, l.TakeWaitersNeedCheck())
 	require.False(t, l.MustWait(late.Request))
 	require.True(t, l.Quiet())
 }
@@ -146,7 +146,7 @@ func TestPlaceEndsWithItsLeader(t *testing.T) {
 	none := func(epaxos.ReplicaID) bool { return false }
 	for name, end := range map[string]func(*leader){
 		"it is suspected":  func(l *leader) { l.ExpirePlaces(0, func(id epaxos.ReplicaID) bool { return id == other }) },
-		"it has restarted": func(l *leader) { l.ExpirePlaces(2*calls.TimeMax, none) },
+		"it has restarted": func(l *leader) { l.ExpirePlaces(2*calls.RunTimeMax, none) },
 		"the epoch ends":   func(l *leader) { l.BeginEpoch(0, l) },
 	} {
 		l := newLeader(t)
@@ -154,7 +154,7 @@ func TestPlaceEndsWithItsLeader(t *testing.T) {
 		command := &epaxos.Command{Requests: []epaxos.Request{running}, Footprint: l.arrive(1, "a").Footprint}
 		l.NoteExecuted(0, other, command, []state.Result{{Status: state.Deferred}})
 		write := l.arrive(2, "a")
-		l.ExpirePlaces(calls.TimeMax, none)
+		l.ExpirePlaces(calls.RunTimeMax, none)
 		require.True(t, l.MustWait(write.Request), name)
 		end(l)
 		require.False(t, l.MustWait(write.Request), name)
@@ -169,12 +169,12 @@ func TestSlowFunctionEndsInALaterAttempt(t *testing.T) {
 	command, effects := l.attempt(slow)
 	require.Equal(t, wire.EndRunning, effects.Ending)
 	l.leaveUndecided(slow, command)
-	l.CheckRuns(calls.TimeMax - 1)
+	l.CheckRuns(calls.RunTimeMax - 1)
 	require.True(t, l.MustWait(slow.Request))
 
 	l.functions[0]()
 	l.functions = nil
-	l.CheckRuns(calls.TimeMax)
+	l.CheckRuns(calls.RunTimeMax)
 	require.False(t, l.MustWait(slow.Request))
 	_, effects = l.attempt(slow)
 	require.Equal(t, []byte{1}, effects.Result)
@@ -191,8 +191,8 @@ func TestCommandIsRefusedWhileItsFunctionsHang(t *testing.T) {
 	_, effects := l.attempt(l.arrive(3, "c"))
 	require.Equal(t, wire.EndPostponed, effects.Ending)
 
-	l.CheckRuns(calls.TimeMax)
-	l.CheckRuns(2 * calls.TimeMax)
+	l.CheckRuns(calls.RunTimeMax)
+	l.CheckRuns(2 * calls.RunTimeMax)
 	require.Equal(t, calls.SlowRunsMax, l.givenUp)
 	_, effects = l.attempt(hanging)
 	require.Equal(t, calls.OverdueText, effects.Text)

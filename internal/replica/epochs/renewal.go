@@ -21,12 +21,12 @@ type Renewal struct {
 
 // Retained describes what a voter keeps for the other voters.
 type Retained struct {
-	CommandBytes  int                 // memory of the commands of this epoch
-	Executed      epaxos.Dependencies // the highest executed slots
-	IsMemoryShort bool
-	CostlyStates  bool // whether the earlier states exceed their limits
-	BlocksReclaim bool // whether they keep a store with a nearly full disk from freeing space
-	HasOldFormat  bool // whether the epoch has a format level at which no clients are served
+	CommandBytes       int                 // memory of the commands of this epoch
+	Executed           epaxos.Dependencies // the highest executed slots
+	IsMemoryShort      bool
+	HasCostlyOldStates bool // whether the earlier states exceed their limits
+	BlocksReclaim      bool // whether they keep a store with a nearly full disk from freeing space
+	HasOldFormat       bool // whether the epoch has a format level at which no clients are served
 }
 
 // NewRenewal returns a Renewal that allows retainBytes of commands.
@@ -38,9 +38,9 @@ func NewRenewal(ps *peers.Set, retainBytes int) Renewal {
 func (r *Renewal) IsDue(kept Retained) bool {
 	// Each live voter before this one raises its limit a little, by less than a quarter in all. So as a rule, only the
 	// first of them reaches its limit and proposes.
-	limit := r.limit(kept.IsMemoryShort)
+	limit := r.commandBytesMax(kept.IsMemoryShort)
 	limit += limit / (4 * len(r.peers.Voters)) * r.peers.OwnRank()
-	exceeded := kept.CommandBytes > limit || kept.CostlyStates
+	exceeded := kept.CommandBytes > limit || kept.HasCostlyOldStates
 	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.
 	due := exceeded && slices.ContainsFunc(kept.Executed, func(slot epaxos.Slot) bool { return slot > 0 })
 	isNeeded := due || kept.BlocksReclaim || kept.HasOldFormat
@@ -52,12 +52,13 @@ func (r *Renewal) NoteProposed() { r.proposedIn = r.peers.Epoch }
 
 // TotalBytesMax returns the limit for the commands of this epoch and the previous one together. It is above the limit
 // of each voter in IsDue.
-func (r *Renewal) TotalBytesMax(isMemoryShort bool) int { return r.limit(isMemoryShort) / 4 * 5 }
+func (r *Renewal) TotalBytesMax(isMemoryShort bool) int {
+	return r.commandBytesMax(isMemoryShort) / 4 * 5
+}
 
-// limit returns the limit for the commands of this epoch. During an outage, commands are the largest share of the
-// memory, so it must shrink like the others. Without an outage, renewals would only cause needless
-// transfers.
-func (r *Renewal) limit(isMemoryShort bool) int {
+// commandBytesMax returns the limit for the commands of this epoch. During an outage, commands are the largest share of
+// the memory, so it must shrink like the others. Without an outage, renewals would only cause needless transfers.
+func (r *Renewal) commandBytesMax(isMemoryShort bool) int {
 	isAbsent := func(p *peers.Peer) bool { return p.IsVoter && p.Suspected && p.IsBehind }
 	if isMemoryShort && slices.ContainsFunc(r.peers.All, isAbsent) {
 		return r.retainBytes / 2

@@ -44,20 +44,20 @@ type block struct {
 	wire.JournalHead
 	version byte
 	file    *io.SectionReader
-	head    part
-	body    part
+	head    blockPart
+	body    blockPart
 	scratch []byte // the encoded head
 }
 
-// part is the head or the body of a block.
-type part struct {
+// blockPart is the head or the body of a block.
+type blockPart struct {
 	offset, length int64
 	checksum       uint32
 }
 
-func (p part) end() int64 { return p.offset + p.length }
+func (p blockPart) end() int64 { return p.offset + p.length }
 
-func (p part) read(file *io.SectionReader, buffer []byte) ([]byte, error) {
+func (p blockPart) read(file *io.SectionReader, buffer []byte) ([]byte, error) {
 	if p.end() > file.Size() {
 		return nil, io.ErrUnexpectedEOF
 	}
@@ -99,8 +99,8 @@ func (b *block) readNext() (err error) {
 		return fmt.Errorf("a block has the unknown version %d", b.version)
 	}
 	field := func(i int) uint32 { return binary.LittleEndian.Uint32(header[1+4*i:]) }
-	b.head = part{b.body.end() + headerBytes, int64(field(0)), field(2)}
-	b.body = part{b.head.end(), int64(field(1)), field(3)}
+	b.head = blockPart{b.body.end() + headerBytes, int64(field(0)), field(2)}
+	b.body = blockPart{b.head.end(), int64(field(1)), field(3)}
 	if b.scratch, err = b.head.read(b.file, b.scratch); err != nil {
 		return err
 	}

@@ -25,17 +25,17 @@ type batch struct {
 	end       wire.JournalMark
 
 	// encode sets these.
-	body    []byte // of the next block
-	values  storage.Referrer
-	session epaxos.SessionID // of the last request, which the next one mostly shares
-	sender  uint64           // its hash
+	body       []byte // of the next block
+	referrer   storage.Referrer
+	session    epaxos.SessionID // of the last request, which the next one mostly shares
+	senderHash uint64           // its hash
 }
 
 // encode returns the blocks, which are valid until the next save. It changes a copy of the batch, because a full disk
 // repeats the save.
 func (b batch) encode(values storage.Referrer) []byte {
 	h, blocks := &b.head, b.buffers.blocks[:0]
-	b.body, b.values = b.buffers.body[:0], values
+	b.body, b.referrer = b.buffers.body[:0], values
 	h.Keys = b.buffers.keys[:0]
 	h.After = wire.JournalMark{Executed: h.Before.Executed.Clone(), UnixMillis: b.end.UnixMillis}
 	for i := range b.instances {
@@ -104,17 +104,17 @@ func (b *batch) addRequest(id epaxos.InstanceID, o *state.Origin) {
 		IsUndated:  r.UnixMillis == 0,
 		User:       r.User,
 		Cause:      o.Cause,
-		Command:    command[:min(len(command), wire.NameMax)],
+		Command:    command[:min(len(command), wire.NameBytesMax)],
 	}}
 	if o.Cause == wire.CauseRequest {
 		if r.Session != b.session {
-			b.session, b.sender = r.Session, wire.SenderOf(r.Session)
+			b.session, b.senderHash = r.Session, wire.SenderOf(r.Session)
 		}
-		record.Sender, record.Number = b.sender, r.Number
+		record.Sender, record.Number = b.senderHash, r.Number
 	}
 	begin := len(b.body)
 	b.body = wire.AppendJournalRequest(b.body, &record)
-	b.head.Keys = listRequest(b.head.Keys, len(b.body)-begin)
+	b.head.Keys = appendRequestItem(b.head.Keys, len(b.body)-begin)
 }
 
 // addEntry adds the record of a change.
@@ -125,16 +125,16 @@ func (b *batch) addEntry(in *instance, index int, part wire.Part) {
 		HasOld: o.HasOld, Old: wire.JournalValue{Data: o.Old, IsHead: len(o.Old) < o.OldSize},
 	}
 	if e.Old.IsHead {
-		e.Old.Reference = b.values.Before(storeKey(c.Key))
+		e.Old.Reference = b.referrer.Before(storeKey(c.Key))
 	}
 	if len(c.Value) >= storage.LargeValueBytesMin {
-		if reference := b.values.After(storeKey(c.Key), c.Value); reference != nil {
+		if reference := b.referrer.After(storeKey(c.Key), c.Value); reference != nil {
 			e.Value = wire.JournalValue{Data: c.Value[:storage.HeadBytes], IsHead: true, Reference: reference}
 		}
 	}
 	begin := len(b.body)
 	b.body = wire.AppendJournalEntry(b.body, &e)
-	b.head.Keys = listEntry(b.head.Keys, c.Key, len(b.body)-begin)
+	b.head.Keys = appendEntryItem(b.head.Keys, c.Key, len(b.body)-begin)
 }
 
 // storeKey returns the key of the store for a key of the state machine.

@@ -18,14 +18,15 @@ type entry struct {
 	source   *wire.Source
 }
 
-// listEntry adds an entry to the list of a head. The length of its key is stored plus one, because 0 marks a request.
-func listEntry(list []byte, key string, recordBytes int) []byte {
+// appendEntryItem adds an entry to the list of a head. The length of its key is stored plus one, because 0 marks a
+// request.
+func appendEntryItem(list []byte, key string, recordBytes int) []byte {
 	list = append(binary.AppendUvarint(list, uint64(len(key))+1), key...)
 	return binary.AppendUvarint(list, uint64(recordBytes))
 }
 
-// listRequest adds a request to the list of a head.
-func listRequest(list []byte, recordBytes int) []byte {
+// appendRequestItem adds a request to the list of a head.
+func appendRequestItem(list []byte, recordBytes int) []byte {
 	return binary.AppendUvarint(append(list, 0), uint64(recordBytes))
 }
 

@@ -19,7 +19,13 @@ import (
 func (r *Reader) History(
 	request *wire.HistoryRequest, token *wire.WatchToken, through *wire.InstanceSet,
 ) wire.HistoryResult {
-	s := scan{Reader: r, from: string(request.From), end: string(request.End), allKeys: request.AllReadable, goal: through}
+	s := scan{
+		Reader:          r,
+		from:            string(request.From),
+		end:             string(request.End),
+		allKeys:         request.AllReadable,
+		targetInstances: through,
+	}
 	if token != nil {
 		s.token = *token
 	} else {
@@ -34,16 +40,17 @@ func (r *Reader) History(
 	}
 	h := historyPage{
 		Reader: r, sinceMillis: request.SinceMillis,
-		limit: page{countMax: wire.HistoryChangesMax, bytesMax: wire.HistoryBytesMax},
+		limit: pageLimiter{countMax: wire.HistoryChangesMax, bytesMax: wire.HistoryBytesMax},
 	}
 	s.visit = h.add
 	s.onHidden = h.addHidden
 	s.onExcluded = h.addExcluded
 	s.run()
-	if s.gap != nil {
-		h.result = wire.HistoryResult{Gap: &wire.HistoryGap{FromMillis: s.passedMillis, ToMillis: s.gap.UnixMillis}}
+	if s.markAfterGap != nil {
+		gap := &wire.HistoryGap{FromMillis: s.lastMarkUnixMillis, ToMillis: s.markAfterGap.UnixMillis}
+		h.result = wire.HistoryResult{Gap: gap}
 		s.token.Delivered, s.token.Partial = s.token.Delivered.Clone(), nil
-		s.token.Delivered.Merge(&s.gap.Executed)
+		s.token.Delivered.Merge(&s.markAfterGap.Executed)
 	}
 	h.result.Token, h.result.More = wire.AppendWatchToken(nil, &s.token), !s.isComplete()
 	return h.result
@@ -53,7 +60,7 @@ func (r *Reader) History(
 type historyPage struct {
 	*Reader
 	sinceMillis uint64
-	limit       page
+	limit       pageLimiter
 	result      wire.HistoryResult
 }
 

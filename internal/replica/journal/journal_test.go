@@ -316,7 +316,7 @@ func TestEachVersionStaysReadable(t *testing.T) {
 func FuzzBlock(f *testing.F) {
 	request := wire.AppendJournalRequest(nil, &wire.JournalRequest{Replica: 1, Slot: 1})
 	entry := wire.AppendJournalEntry(nil, &wire.JournalEntry{Kind: 1, Value: wire.JournalValue{Data: make([]byte, 9)}})
-	f.Add(listEntry(listRequest(nil, len(request)), "a", len(entry)), append(request, entry...))
+	f.Add(appendEntryItem(appendRequestItem(nil, len(request)), "a", len(entry)), append(request, entry...))
 	f.Fuzz(func(t *testing.T, keys, body []byte) {
 		files := newFixture()
 		head := wire.JournalHead{LineageID: 7, Before: files.writer.Saved(), Keys: keys}

@@ -11,13 +11,13 @@ import (
 // Answers the poll of a watch from the files. That is for a client that was away for so long that its next changes have
 // left the memory. If the files lack them, too, the client must read the current values instead.
 
-// page limits a response. The first change always fits.
-type page struct{ count, countMax, bytes, bytesMax int }
+// pageLimiter limits a response. The first change always fits.
+type pageLimiter struct{ count, countMax, bytes, bytesMax int }
 
-func (p *page) add(bytes int) error {
-	bytes += wire.PairOverhead
+func (p *pageLimiter) add(bytes int) error {
+	bytes += wire.PairOverheadBytes
 	if p.count > 0 && (p.bytes+bytes > p.bytesMax || p.count >= p.countMax) {
-		return errFull
+		return errPageFull
 	}
 	p.count, p.bytes = p.count+1, p.bytes+bytes
 	return nil
@@ -32,8 +32,14 @@ func (r *Reader) event(key []byte, kind execution.ChangeKind, value []byte) (exe
 // Watch answers a poll with a token that Has accepts. The result is a resync if the files lack the next change.
 func (r *Reader) Watch(request *wire.WatchRequest, token wire.WatchToken) wire.WatchResult {
 	result := wire.WatchResult{More: true}
-	p := page{countMax: wire.WatchEventsMax, bytesMax: request.PageBytes()}
-	s := scan{Reader: r, token: token, from: string(request.From), end: string(request.End), goal: &r.End.Executed}
+	p := pageLimiter{countMax: wire.WatchEventsMax, bytesMax: request.PageBytes()}
+	s := scan{
+		Reader:          r,
+		token:           token,
+		from:            string(request.From),
+		end:             string(request.End),
+		targetInstances: &r.End.Executed,
+	}
 	if token.Cursor != nil {
 		s.end = string(token.Cursor)
 	}
@@ -55,7 +61,7 @@ func (r *Reader) Watch(request *wire.WatchRequest, token wire.WatchToken) wire.W
 		return nil
 	}
 	s.run()
-	if s.gap != nil {
+	if s.markAfterGap != nil {
 		return watch.Resync(token, s.from)
 	}
 	result.Token = wire.AppendWatchToken(nil, &s.token)

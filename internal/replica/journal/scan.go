@@ -40,30 +40,30 @@ func partialID(t *wire.WatchToken) epaxos.InstanceID {
 
 // A visitor returns these to end a scan before a change.
 var (
-	errFull    = errors.New("the page is full")
-	errNotKept = errors.New("the change is not kept")
+	errPageFull = errors.New("the page is full")
+	errNotKept  = errors.New("the change is not kept")
 )
 
 // scan advances a token through the files (rule H10).
 type scan struct {
 	*Reader
-	token      wire.WatchToken
-	from, end  string
-	allKeys    bool // whether it also visits the keys outside [from, end)
-	goal       *wire.InstanceSet
-	visit      func(e *entry) error
-	onHidden   func(e *entry) error // instead of visit, for a change in [from, end) that the user must not see
-	onExcluded func(prefix string) error
+	token           wire.WatchToken
+	from, end       string
+	allKeys         bool // whether it also visits the keys outside [from, end)
+	targetInstances *wire.InstanceSet
+	visit           func(e *entry) error
+	onHidden        func(e *entry) error // instead of visit, for a change in [from, end) that the user must not see
+	onExcluded      func(prefix string) error
 
-	hasMoved     bool // whether token has changed
-	bytes        int
-	passedMillis uint64            // the time of the last mark that the token covers
-	gap          *wire.JournalMark // the first mark behind the changes that are missing, if there are any
-	damage       error
+	hasTokenAdvanced   bool // whether token has changed
+	bytes              int
+	lastMarkUnixMillis uint64            // the time of the last mark that the token covers
+	markAfterGap       *wire.JournalMark // the first mark behind the changes that are missing, if there are any
+	damage             error
 }
 
 // run scans until the token covers the goal, the page is full, or the next change is missing. In the last case, it sets
-// gap, unless the token has moved.
+// markAfterGap, unless the token has moved.
 func (s *scan) run() {
 	before := s.token
 	s.token.Delivered = before.Delivered.Clone()
@@ -76,16 +76,18 @@ func (s *scan) run() {
 	switch {
 	case s.token.Delivered.EncodedBytes() > watch.TokenBytesMax:
 		s.token = before
-		s.hasMoved = false
-		s.gap = &s.End
-	case s.hasMoved:
-		s.gap = nil
-	case s.gap != nil && s.damage != nil && s.OnDamage != nil:
+		s.hasTokenAdvanced = false
+		s.markAfterGap = &s.End
+	case s.hasTokenAdvanced:
+		s.markAfterGap = nil
+	case s.markAfterGap != nil && s.damage != nil && s.OnDamage != nil:
 		s.OnDamage(s.damage)
 	}
 }
 
-func (s *scan) isComplete() bool { return s.token.Partial == nil && s.token.Delivered.Covers(s.goal) }
+func (s *scan) isComplete() bool {
+	return s.token.Partial == nil && s.token.Delivered.Covers(s.targetInstances)
+}
 
 // isPast reports whether the scan needs nothing from before a mark.
 func (s *scan) isPast(m *wire.JournalMark, partial *epaxos.InstanceID) bool {
@@ -129,7 +131,7 @@ func (s *scan) scanFiles() {
 			return
 		}
 	}
-	s.gap = cmp.Or(s.gap, &s.End)
+	s.markAfterGap = cmp.Or(s.markAfterGap, &s.End)
 }
 
 // scanFile reports whether the scan continues with the next file. It does so even after a gap, because that file may
@@ -145,21 +147,21 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 		case b.LineageID != s.LineageID:
 			return true
 		case s.isPast(&b.After, partial):
-			s.passedMillis = b.After.UnixMillis
+			s.lastMarkUnixMillis = b.After.UnixMillis
 			continue
 		case !s.isPast(&b.Before, partial):
-			s.gap = cmp.Or(s.gap, new(b.Before))
+			s.markAfterGap = cmp.Or(s.markAfterGap, new(b.Before))
 			return b.head.offset > headerBytes // later files begin no earlier than this one
 		}
-		s.passedMillis = b.Before.UnixMillis
+		s.lastMarkUnixMillis = b.Before.UnixMillis
 		if err := s.scanBlock(b, partial); err != nil {
-			s.gap = cmp.Or(s.gap, new(b.After))
-			if !errors.Is(err, errFull) && !errors.Is(err, errNotKept) {
+			s.markAfterGap = cmp.Or(s.markAfterGap, new(b.After))
+			if !errors.Is(err, errPageFull) && !errors.Is(err, errNotKept) {
 				s.damage = fmt.Errorf("file %d: %w", file, err)
 			}
-			return !s.hasMoved
+			return !s.hasTokenAdvanced
 		}
-		s.gap = nil
+		s.markAfterGap = nil
 		if partial != nil || s.isComplete() || s.bytes >= scanBytesMax {
 			return false
 		}
@@ -194,14 +196,14 @@ func (s *scan) scanBlock(b *block, partial *epaxos.InstanceID) error {
 		if err := s.visitIfVisible(e, b); err != nil {
 			return err
 		}
-		s.hasMoved, t.Partial = true, nil
+		s.hasTokenAdvanced, t.Partial = true, nil
 		if i+1 < len(entries) && entries[i+1].instance == e.instance {
 			t.Partial = &wire.PartialInstance{Replica: e.instance.Replica, Slot: e.instance.Slot, NextChange: e.Index + 1}
 		} else {
 			t.Delivered.Add(e.instance.Replica, e.instance.Slot)
 		}
 	}
-	s.hasMoved, t.Partial = true, nil
+	s.hasTokenAdvanced, t.Partial = true, nil
 	if partial != nil {
 		t.Delivered.Add(partial.Replica, partial.Slot)
 	} else {

@@ -24,8 +24,8 @@ type Writer struct {
 	Options
 
 	lineage      epaxos.LineageID
-	saved        wire.JournalMark // the end of the last save; it is replaced, and never modified
-	taken        wire.JournalMark // the same for the last call of Take
+	savedEnd     wire.JournalMark // the end of the last save; it is replaced, and never modified
+	takenEnd     wire.JournalMark // the same for the last call of Take
 	latestMillis uint64           // of all requests so far, which may be ahead of this replica's time
 	pending      []instance
 	pendingBytes int
@@ -35,7 +35,7 @@ type Writer struct {
 // buffers contains the memory that one save leaves to the next. Without this, it would be a tenth of all garbage.
 type buffers struct{ blocks, keys, body []byte }
 
-// instance is an executed instance of the epoch of Writer.taken.
+// instance is an executed instance of the epoch of Writer.takenEnd.
 type instance struct {
 	id        epaxos.InstanceID
 	changes   []execution.Change
@@ -45,7 +45,7 @@ type instance struct {
 
 // Restart continues after the instances of a saved state. If the files end elsewhere, that leaves a gap.
 func (w *Writer) Restart(lineage epaxos.LineageID, at wire.JournalMark) {
-	*w = Writer{Options: w.Options, lineage: lineage, saved: at, taken: at}
+	*w = Writer{Options: w.Options, lineage: lineage, savedEnd: at, takenEnd: at}
 }
 
 // Add adds an instance. It keeps the slices.
@@ -80,21 +80,21 @@ func (w *Writer) Take(nowMillis uint64, nextEpoch epaxos.Epoch) func(storage.Ref
 	}
 	b := batch{
 		Options: w.Options, instances: w.pending, buffers: &w.buffers, nowMillis: nowMillis,
-		head: wire.JournalHead{LineageID: w.lineage, Before: w.taken},
-		end:  wire.JournalMark{Executed: w.taken.Executed.Clone(), UnixMillis: max(nowMillis, w.latestMillis)},
+		head: wire.JournalHead{LineageID: w.lineage, Before: w.takenEnd},
+		end:  wire.JournalMark{Executed: w.takenEnd.Executed.Clone(), UnixMillis: max(nowMillis, w.latestMillis)},
 	}
 	for i := range w.pending {
 		b.end.Executed.Add(w.pending[i].id.Replica, w.pending[i].id.Slot)
 	}
 	b.end.Executed.Merge(&wire.InstanceSet{Epoch: nextEpoch})
-	w.taken = b.end
+	w.takenEnd = b.end
 	w.pending = make([]instance, 0, len(w.pending))
 	w.pendingBytes = 0
 	return b.encode
 }
 
 // NoteSaved records that the batch of the last Take is saved.
-func (w *Writer) NoteSaved() { w.saved = w.taken }
+func (w *Writer) NoteSaved() { w.savedEnd = w.takenEnd }
 
 // Saved returns the instances whose changes are in the files, or never will be. The caller must not modify them.
-func (w *Writer) Saved() wire.JournalMark { return w.saved }
+func (w *Writer) Saved() wire.JournalMark { return w.savedEnd }

@@ -25,7 +25,7 @@ type Peer struct {
 	HasDecisions     bool             // whether it can still send the decisions of the epoch before its own
 	LacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
 	Epoch            epaxos.Epoch     // the newest epoch that it has reported
-	InEpochAt        time.Duration    // the last time at which we knew it to be in the same epoch as we were
+	LastInOurEpochAt time.Duration    // the last time at which we knew it to be in the same epoch as we were
 	IsBehind         bool             // whether it has failed to begin our epoch within epochSwitchTimeout
 	EndedSentAt      time.Duration    // when we last sent it Ended; 0 if never
 	LogPosition      wire.LogPosition // the newest end of its log that we know; we send it back to reveal a loss
@@ -255,10 +255,10 @@ func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 		if isOwnVote || helps && countsForQuorum {
 			up++
 		}
-		if p.Epoch >= ps.Epoch || p.InEpochAt == 0 || p.Replica == ps.Self {
-			p.InEpochAt = now
+		if p.Epoch >= ps.Epoch || p.LastInOurEpochAt == 0 || p.Replica == ps.Self {
+			p.LastInOurEpochAt = now
 		}
-		p.IsBehind = now-p.InEpochAt > epochSwitchTimeout
+		p.IsBehind = now-p.LastInOurEpochAt > epochSwitchTimeout
 	}
 	if up >= ps.QuorumSize || up > 0 && joining {
 		ps.QuorumSeenAt = now

@@ -31,8 +31,8 @@ type cleanUps struct {
 
 // pendingInspection is a clean-up that this replica has proposed and not executed.
 type pendingInspection struct {
-	id     epaxos.SessionID
-	lostAt time.Duration // when we stop waiting for it
+	id       epaxos.SessionID
+	deadline time.Duration // when we stop waiting for it
 }
 
 // noteExecuted records that an operation on a session, which this replica has proposed itself, is executed.
@@ -50,13 +50,13 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 		case a.Space != epaxos.SpaceSession:
 			keys += max(1, len(a.Key)/bytesPerLoadUnit)
 		default:
-			if id, _ := epaxos.ParseSessionKey(a.Key); t.open[id] != nil { // zero for the record of a request
+			if id, _ := epaxos.ParseSessionKey(a.Key); t.openSessions[id] != nil { // zero for the record of a request
 				leases = append(leases, id)
 			}
 		}
 	}
 	for _, id := range leases {
-		timer := t.open[id]
+		timer := t.openSessions[id]
 		queued := timer.newlyAttachedCount >= detachedKeysMin
 		timer.newlyAttachedCount += max(1, keys/len(leases))
 		if !queued && timer.newlyAttachedCount >= detachedKeysMin {
@@ -69,7 +69,7 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 // full if its keys are created and deleted all the time. What does not fit into a turn is left for later calls.
 func (t *Tracker) CleanUpLeases(now time.Duration, propose ProposeFunc) error {
 	c := &t.cleanUps
-	c.pending = slices.DeleteFunc(c.pending, func(i pendingInspection) bool { return i.lostAt <= now })
+	c.pending = slices.DeleteFunc(c.pending, func(i pendingInspection) bool { return i.deadline <= now })
 	for spent := 0; len(c.queue) > 0 && len(c.pending) < inspectionsMax && spent < scanWorkMax; {
 		work, err := t.cleanUpLease(now, c.queue[0], propose)
 		if err != nil {
@@ -83,7 +83,7 @@ func (t *Tracker) CleanUpLeases(now time.Duration, propose ProposeFunc) error {
 // cleanUpLease proposes to inspect a lease if that is worth it, and estimates the work for finding this out.
 func (t *Tracker) cleanUpLease(now time.Duration, id epaxos.SessionID, propose ProposeFunc) (work int, err error) {
 	const scanWork = scanWorkMax / cleanUpScansMax
-	timer, pending := t.open[id], t.cleanUps.pending
+	timer, pending := t.openSessions[id], t.cleanUps.pending
 	if timer == nil {
 		return lookupWork, nil
 	}
@@ -97,7 +97,7 @@ func (t *Tracker) cleanUpLease(now time.Duration, id epaxos.SessionID, propose P
 		return lookupWork, err
 	}
 	count, keyBytes, err := t.state.CountDetached(t.machine, id)
-	isFull := session.KeyCount >= wire.LeaseKeysMax || session.KeyBytes+wire.KeyMax > wire.LeaseBytesMax
+	isFull := session.KeyCount >= wire.LeaseKeysMax || session.KeyBytes+wire.KeyBytesMax > wire.LeaseBytesMax
 	hasManyDetached := max(count, keyBytes/bytesPerLoadUnit) >= detachedKeysMin
 	isWorthIt := count != 0 && (isFull || hasManyDetached)
 	if err != nil || !isWorthIt {

@@ -33,16 +33,16 @@ const (
 // the rank.
 func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) error {
 	interval := scanInterval
-	if t.expiryNear {
+	if t.isExpiryNear {
 		interval = scanIntervalMin
 	}
 	if t.scannedAt > 0 && now-t.scannedAt < interval {
 		return nil
 	}
-	if started := t.scannedAt == 0; started || rank != t.rank {
-		t.rank = rank
+	if started := t.scannedAt == 0; started || rank != t.ownRank {
+		t.ownRank = rank
 		//lint:ordered the heaps have a total order
-		for _, timer := range t.open {
+		for _, timer := range t.openSessions {
 			if started {
 				t.renew(now, timer)
 			} else {
@@ -51,8 +51,8 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		}
 	}
 	t.scannedAt = now
-	t.small.updateLoad(now)
-	t.large.updateLoad(now)
+	t.smallQueue.updateLoad(now)
+	t.largeQueue.updateLoad(now)
 	for workLimit := t.state.Work() + scanWorkMax; t.state.Work() < workLimit; workLimit -= lookupWork {
 		timer := t.nextOverdue(now)
 		if timer == nil {
@@ -62,13 +62,13 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 			return err
 		}
 	}
-	t.expiryNear = t.small.endsBefore(now+2*scanInterval) || t.large.endsBefore(now+2*scanInterval)
+	t.isExpiryNear = t.smallQueue.endsBefore(now+2*scanInterval) || t.largeQueue.endsBefore(now+2*scanInterval)
 	return nil
 }
 
 // nextOverdue returns the oldest overdue session whose queue has room, or nil.
 func (t *Tracker) nextOverdue(now time.Duration) (oldest *sessionTimer) {
-	for _, q := range [...]*expiryQueue{&t.small, &t.large} {
+	for _, q := range [...]*expiryQueue{&t.smallQueue, &t.largeQueue} {
 		canEndOne := q.loadInFlight < expiryLoadMax && q.endsBefore(now)
 		if canEndOne && (oldest == nil || q.timers[0].precedes(oldest)) {
 			oldest = q.timers[0]
@@ -97,13 +97,13 @@ func (t *Tracker) proposeEnd(now time.Duration, timer *sessionTimer, propose Pro
 
 // schedule must follow each change of the fields that determine endsAt and the queue of a timer.
 func (t *Tracker) schedule(timer *sessionTimer) {
-	timer.endsAt = max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(t.rank)*min(timer.ttl/4, takeoverDelayMax))
-	q := &t.large
+	timer.endsAt = max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(t.ownRank)*min(timer.ttl/4, takeoverDelayMax))
+	q := &t.largeQueue
 	if timer.expiryLoad == expiryLoadMin {
-		q = &t.small
+		q = &t.smallQueue
 	}
 	if q == timer.queue {
-		heap.Fix(q, timer.position)
+		heap.Fix(q, timer.queueIndex)
 		return
 	}
 	timer.unschedule()
@@ -114,7 +114,7 @@ func (t *Tracker) schedule(timer *sessionTimer) {
 func (t *Tracker) readExpiryLoad(id epaxos.SessionID) (int, error) {
 	session, _, err := t.state.Session(id)
 	records, packs := 0, 0
-	if err == nil && t.open[id].recordedBytes > 0 { // counting them takes two scans of the store
+	if err == nil && t.openSessions[id].recordedBytes > 0 { // counting them takes two scans of the store
 		records, packs, err = t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
 	}
 	return loadOfEnding(&session, records+packs), err

@@ -37,12 +37,12 @@ func (q *expiryQueue) Less(i, j int) bool { return q.timers[i].precedes(q.timers
 
 func (q *expiryQueue) Swap(i, j int) {
 	q.timers[i], q.timers[j] = q.timers[j], q.timers[i]
-	q.timers[i].position, q.timers[j].position = i, j
+	q.timers[i].queueIndex, q.timers[j].queueIndex = i, j
 }
 
 func (q *expiryQueue) Push(x any) {
 	timer, _ := x.(*sessionTimer)
-	timer.queue, timer.position = q, len(q.timers)
+	timer.queue, timer.queueIndex = q, len(q.timers)
 	q.timers = append(q.timers, timer)
 }
 
@@ -64,6 +64,6 @@ func (t *sessionTimer) precedes(other *sessionTimer) bool {
 // unschedule removes the timer from its queue, if it has one.
 func (t *sessionTimer) unschedule() {
 	if t.queue != nil {
-		heap.Remove(t.queue, t.position)
+		heap.Remove(t.queue, t.queueIndex)
 	}
 }

@@ -16,15 +16,15 @@ import (
 // A user can let 100,000 sessions end at once, and only a few hundred are proposed at a time.
 func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 	const count, perScan = 20_000, expiryLoadMax / expiryLoadMin
-	tracker := &Tracker{state: state.New(memstore.New(memstore.Options{})), open: map[epaxos.SessionID]*sessionTimer{}, scannedAt: 1}
+	tracker := &Tracker{state: state.New(memstore.New(memstore.Options{})), openSessions: map[epaxos.SessionID]*sessionTimer{}, scannedAt: 1}
 	var want []epaxos.SessionID
 	for i := range count {
 		timer := &sessionTimer{user: "user", ttl: time.Duration(i), expiryLoad: expiryLoadMin}
 		binary.BigEndian.PutUint32(timer.id[:], uint32(count-i))
 		tracker.renew(0, timer)
-		tracker.open[timer.id] = nil // so that a visit panics
+		tracker.openSessions[timer.id] = nil // so that a visit panics
 		if i < 2*perScan {
-			tracker.open[timer.id], want = timer, append(want, timer.id)
+			tracker.openSessions[timer.id], want = timer, append(want, timer.id)
 		}
 	}
 	scanAt := func(now time.Duration) (proposed []epaxos.SessionID) {
@@ -39,7 +39,7 @@ func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 	require.Equal(t, want[:perScan], scanAt(2*time.Second))
 	require.Empty(t, scanAt(3*time.Second), "violation of boundedness: the first ones are still in flight")
 	for _, id := range want[:perScan] {
-		tracker.open[id].unschedule()
+		tracker.openSessions[id].unschedule()
 	}
 	require.Equal(t, want[perScan:], scanAt(4*time.Second))
 }
@@ -64,7 +64,7 @@ func (tt trackerTest) load() { require.NoError(tt.t, tt.Load(memstore.New(memsto
 func (tt trackerTest) openLease(user string, ttl time.Duration) (id epaxos.SessionID) {
 	_, err := tt.state.SetUser(epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}, &wire.User{Name: user, Write: []string{user}})
 	require.NoError(tt.t, err)
-	binary.BigEndian.PutUint32(id[len(id)-4:], uint32(1+len(tt.open)))
+	binary.BigEndian.PutUint32(id[len(id)-4:], uint32(1+len(tt.openSessions)))
 	lease := wire.Session{User: user, IsLease: true, TTLMillis: uint64(ttl.Milliseconds()), Version: 1, Floor: 1}
 	tt.state.Put(epaxos.SpaceSession, id.Key(), wire.AppendSession(nil, &lease))
 	require.NoError(tt.t, tt.updateSession(0, id, wire.SessionGrantLease))

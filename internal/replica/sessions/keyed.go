@@ -23,8 +23,9 @@ const (
 	// sweepsPerLifetime keeps sweeps 150 ms apart, because all replicas delete their records on the event loop. A round
 	// then takes about 80 s for each user at the limit.
 	sweepsPerLifetime = 24_000
-	// floorDoubtTime outlasts the readings of clocks. If this machine was paused, its agreed time is behind until then.
-	floorDoubtTime = 10 * time.Second
+	// futureFloorTimeout outlasts the readings of clocks. If this machine was paused, its agreed time is behind until
+	// then.
+	futureFloorTimeout = 10 * time.Second
 )
 
 // ErrTooManyKeys means that the records of a user's idempotency keys are too large.
@@ -52,8 +53,8 @@ func (t *Tracker) addKeyedBytes(user string, bytes int) {
 
 // ExecuteSweep executes a sweep.
 func (t *Tracker) ExecuteSweep(sweep *wire.Sweep) error {
-	if s := &t.sweeper; *sweep == s.proposed {
-		s.nextAt = s.proposedAt + s.lifetime/sweepsPerLifetime
+	if s := &t.sweeper; *sweep == s.proposedSweep {
+		s.nextAt = s.proposedAt + s.keyLifetime/sweepsPerLifetime
 	}
 	return t.state.Sweep(sweep, func(key string, valueBytes int) {
 		user, bytes, _ := state.KeyedRecordOwner(key, valueBytes)
@@ -63,15 +64,15 @@ func (t *Tracker) ExecuteSweep(sweep *wire.Sweep) error {
 
 // sweeper is the progress of this replica in its round through the shards.
 type sweeper struct {
-	lifetime   time.Duration
-	pausedAt   time.Duration // the last time at which a round has ended, or could not continue
-	shard      uint8
-	from       string
-	isActive   bool
-	proposed   wire.Sweep // only one is in flight, so that they cannot fill the queue of a slow cluster
-	proposedAt time.Duration
-	nextAt     time.Duration  // the earliest time for the next one
-	floors     [256]seenFloor // by shard
+	keyLifetime   time.Duration
+	pausedAt      time.Duration // the last time at which a round has ended, or could not continue
+	shard         uint8
+	from          string
+	isInRound     bool
+	proposedSweep wire.Sweep // only one is in flight, so that they cannot fill the queue of a slow cluster
+	proposedAt    time.Duration
+	nextAt        time.Duration  // the earliest time for the next one
+	floors        [256]seenFloor // by shard
 }
 
 // seenFloor is the floor of a shard, and when this replica first saw it.
@@ -80,35 +81,37 @@ type seenFloor struct {
 	at         time.Duration
 }
 
-// isWrong reports whether the floor of the current shard has lain in the future for floorDoubtTime.
-func (s *sweeper) isWrong(floor uint64, now, latest time.Duration) bool {
+// isFloorStuckInFuture reports whether the floor of the current shard has lain in the future for futureFloorTimeout.
+func (s *sweeper) isFloorStuckInFuture(floor uint64, now, latest time.Duration) bool {
 	seen := &s.floors[s.shard]
 	if seen.unixMillis != floor {
 		*seen = seenFloor{floor, now}
 	}
-	return floor > uint64(latest.Milliseconds()) && now-seen.at > floorDoubtTime
+	return floor > uint64(latest.Milliseconds()) && now-seen.at > futureFloorTimeout
 }
 
 // PauseSweeps postpones the next sweep. The caller must call it instead of NextSweep while it is not the first live
 // voter, or has no recent agreed time. After an outage, clients thus have time to repeat their requests.
-func (t *Tracker) PauseSweeps(now time.Duration) { t.sweeper.pausedAt, t.sweeper.isActive = now, false }
+func (t *Tracker) PauseSweeps(now time.Duration) {
+	t.sweeper.pausedAt, t.sweeper.isInRound = now, false
+}
 
 // NextSweep continues the round if it is due, and returns a sweep to propose, or nil. The agreed time is between
 // earliest and latest. If a sweep is lost, the next round makes up for it.
 func (t *Tracker) NextSweep(now, earliest, latest time.Duration) (*wire.Sweep, error) {
 	s := &t.sweeper
-	pause := s.lifetime / roundsPerLifetime
-	s.isActive = now >= s.pausedAt+pause && earliest > pause
-	for until := t.state.Work() + state.TurnWork; s.isActive && now >= s.nextAt && t.state.Work() < until; {
+	pause := s.keyLifetime / roundsPerLifetime
+	s.isInRound = now >= s.pausedAt+pause && earliest > pause
+	for until := t.state.Work() + state.TurnWork; s.isInRound && now >= s.nextAt && t.state.Work() < until; {
 		sweep := wire.Sweep{
 			Shard: s.shard, From: s.from, FloorMillis: uint64((earliest - pause).Milliseconds()),
-			LifetimeMillis: uint64(s.lifetime.Milliseconds()),
+			LifetimeMillis: uint64(s.keyLifetime.Milliseconds()),
 		}
 		floor, err := t.state.ShardFloor(s.shard)
 		if err != nil {
 			return nil, err
 		}
-		if s.isWrong(floor, now, latest) {
+		if s.isFloorStuckInFuture(floor, now, latest) {
 			sweep.WrongFloorMillis = floor
 		}
 		deletes, err := t.state.PlanSweep(&sweep)
@@ -120,7 +123,7 @@ func (t *Tracker) NextSweep(now, earliest, latest time.Duration) (*wire.Sweep, e
 			}
 		}
 		if err != nil || deletes || sweep.WrongFloorMillis != 0 {
-			s.proposed = sweep
+			s.proposedSweep = sweep
 			s.proposedAt = now
 			s.nextAt = now + expiryRetryDelay
 			return &sweep, err

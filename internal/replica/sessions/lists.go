@@ -33,7 +33,7 @@ func (t *Tracker) measureLists(f epaxos.Footprint) error {
 		if id.IsZero() {
 			continue
 		}
-		if timer := t.open[id]; timer != nil && timer.isLease {
+		if timer := t.openSessions[id]; timer != nil && timer.isLease {
 			lease, _, err := t.state.Session(id)
 			if err != nil {
 				return err

@@ -19,7 +19,7 @@ func (t *Tracker) ExecutePurge(instance epaxos.InstanceID, purge *wire.Purge) (n
 		}
 		session := key[:len(epaxos.SessionID{})]
 		id, _ := epaxos.ParseSessionKey(session)
-		t.addRecordedBytes(t.open[id], -bytes)
+		t.addRecordedBytes(t.openSessions[id], -bytes)
 		leases = append(leases, epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: session})
 	})
 	if err != nil {

@@ -15,13 +15,13 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Max is the default limit for the number of sessions, and for that of leases. They are counted separately, so that
-// clients can still write if leases are never revoked. Since a replica can only count what it has executed, there may
-// be a few more in the cluster.
-const Max = 1 << 16
+// DefaultCountMax is the default limit for the number of sessions, and for that of leases. They are counted separately,
+// so that clients can still write if leases are never revoked. Since a replica can only count what it has executed,
+// there may be a few more in the cluster.
+const DefaultCountMax = 1 << 16
 
-// BytesEach is the approximate memory for a session or a lease.
-const BytesEach = 512
+// BytesPerSession is the approximate memory for a session or a lease.
+const BytesPerSession = 512
 
 var (
 	// ErrTooMany means that the cluster has the maximum number of sessions.
@@ -68,16 +68,16 @@ type Tracker struct {
 	listBytes      map[string]int // bytes in the lists of leases by user
 	keyedBytes     map[string]int // bytes in the records of idempotency keys by user
 
-	open        map[epaxos.SessionID]*sessionTimer
-	sessionPool *share.Pool // counts the open sessions that are not leases
-	leasePool   *share.Pool
+	openSessions map[epaxos.SessionID]*sessionTimer
+	sessionPool  *share.Pool // counts the open sessions that are not leases
+	leasePool    *share.Pool
 	// The small sessions have their own queue and limit, so that a lock does not wait for large leases.
-	small, large expiryQueue
-	rank         int           // of this replica at the last scan
-	scannedAt    time.Duration // when we last looked for silent sessions; 0 after a start
-	expiryNear   bool          // whether the last scan found a session that is about to end
-	cleanUps     cleanUps
-	sweeper      sweeper
+	smallQueue, largeQueue expiryQueue
+	ownRank                int           // of this replica at the last scan
+	scannedAt              time.Duration // when we last looked for silent sessions; 0 after a start
+	isExpiryNear           bool          // whether the last scan found a session that is about to end
+	cleanUps               cleanUps
+	sweeper                sweeper
 }
 
 // sessionTimer contains the time when a session was last active, using the clock of this replica.
@@ -91,9 +91,9 @@ type sessionTimer struct {
 	retryAt  time.Duration // we do not propose to end the session again before this time
 
 	// These are set by schedule.
-	endsAt   time.Duration // after this time, we propose to end the session
-	queue    *expiryQueue  // nil when the session has ended
-	position int           // in queue
+	endsAt     time.Duration // after this time, we propose to end the session
+	queue      *expiryQueue  // nil when the session has ended
+	queueIndex int           // in queue
 
 	proposedAt time.Duration // when we last proposed to end the session
 	expiryLoad int           // an estimate, because keys and records may have changed since; see loadOfEnding
@@ -107,12 +107,14 @@ type sessionTimer struct {
 type ProposeFunc func(id epaxos.SessionID, op wire.SessionOp) bool
 
 // NewTracker returns a tracker that limits sessions and leases to count each, and the recorded results of each user to
-// recordBytes. Zero stands for Max, RecordedResultBytesMax and KeyLifetime. The caller must call SetState, BeginEpoch
-// and Load before any other method.
+// recordBytes. Zero stands for DefaultCountMax, RecordedResultBytesMax and KeyLifetime. The caller must call SetState,
+// BeginEpoch and Load before any other method.
 func NewTracker(machine *state.Machine, count, recordBytes int, keyLifetime time.Duration) *Tracker {
 	return &Tracker{
-		machine: machine, countMax: cmp.Or(count, Max), recordBytesMax: cmp.Or(recordBytes, RecordedResultBytesMax),
-		sweeper: sweeper{lifetime: cmp.Or(keyLifetime, KeyLifetime)},
+		machine:        machine,
+		countMax:       cmp.Or(count, DefaultCountMax),
+		recordBytesMax: cmp.Or(recordBytes, RecordedResultBytesMax),
+		sweeper:        sweeper{keyLifetime: cmp.Or(keyLifetime, KeyLifetime)},
 	}
 }
 
@@ -129,14 +131,14 @@ func (t *Tracker) Counts() (sessions, leases int) { return t.sessionPool.Total()
 
 // Quiet reports whether no session is about to end, and no clean-up or sweep waits, so that ticks may be less frequent.
 func (t *Tracker) Quiet() bool {
-	return !t.expiryNear && len(t.cleanUps.queue) == 0 && !t.sweeper.isActive
+	return !t.isExpiryNear && len(t.cleanUps.queue) == 0 && !t.sweeper.isInRound
 }
 
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
-	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
-	t.small = expiryQueue{}
-	t.large = expiryQueue{}
+	t.openSessions, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
+	t.smallQueue = expiryQueue{}
+	t.largeQueue = expiryQueue{}
 	t.listBytes = map[string]int{}
 	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
@@ -148,7 +150,7 @@ func (t *Tracker) Load(store storage.Store) error {
 		key, size := e.Key, e.Size
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
 			err := t.updateSession(0, id, wire.SessionOpen)
-			last = t.open[id]
+			last = t.openSessions[id]
 			return err
 		}
 		if user, bytes, ok := state.KeyedRecordOwner(string(key[1:]), size); ok {
@@ -189,7 +191,7 @@ func (t *Tracker) NoteExecuted(
 			t.addKeyedBytes(request.User, results[i].RecordedBytes)
 			continue
 		}
-		t.addRecordedBytes(t.open[request.Session], results[i].RecordedBytes)
+		t.addRecordedBytes(t.openSessions[request.Session], results[i].RecordedBytes)
 		if led && request.User == "" && request.Number == 0 && !request.Session.IsZero() {
 			t.cleanUps.noteExecuted(request.Session)
 		}
@@ -202,7 +204,7 @@ func (t *Tracker) NoteExecuted(
 				return err
 			}
 		default:
-			if timer := t.open[request.Session]; timer != nil {
+			if timer := t.openSessions[request.Session]; timer != nil {
 				t.renew(now, timer)
 			}
 		}
@@ -220,13 +222,13 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	if err != nil {
 		return err
 	}
-	timer, known := t.open[id]
+	timer, known := t.openSessions[id]
 	switch {
 	case !found && known:
 		t.addToPool(timer, -1)
 		t.addRecordedBytes(timer, -timer.recordedBytes)
 		t.setListBytes(timer, &wire.Session{})
-		delete(t.open, id)
+		delete(t.openSessions, id)
 		timer.unschedule()
 		return nil
 	case !found:
@@ -234,7 +236,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	case !known:
 		timer = &sessionTimer{id: id, user: session.User, isLease: session.IsLease}
 		t.addToPool(timer, 1)
-		t.open[id] = timer
+		t.openSessions[id] = timer
 	}
 	timer.ttl = time.Duration(min(session.TTLMillis, wire.LeaseTTLMillisMax)) * time.Millisecond
 	if !id.InLineage(t.lineageID) {
@@ -267,7 +269,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 // Revoke lets all sessions of a user expire soon (rule U13).
 func (t *Tracker) Revoke(user string) {
 	//lint:ordered each entry is handled independently
-	for _, timer := range t.open {
+	for _, timer := range t.openSessions {
 		if timer.user == user {
 			timer.ttl = min(timer.ttl, revokedTTLMax)
 			t.schedule(timer)
@@ -293,7 +295,7 @@ func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
 func (t *Tracker) Page(now time.Duration, r *wire.SessionsRequest) (page wire.SessionsPage, err error) {
 	next := make([]epaxos.SessionID, 0, wire.SessionsPageMax+1)
 	//lint:ordered the lowest are kept, in their order
-	for id, timer := range t.open {
+	for id, timer := range t.openSessions {
 		if timer.isLease != r.ListLeases || id.Compare(r.After) <= 0 {
 			continue
 		}
@@ -315,7 +317,7 @@ func (t *Tracker) Page(now time.Duration, r *wire.SessionsRequest) (page wire.Se
 		if err != nil {
 			return page, err
 		}
-		silent := now - t.open[id].activeAt
+		silent := now - t.openSessions[id].activeAt
 		page.Sessions = append(page.Sessions, wire.SessionInfo{
 			ID: id, Holder: session.Holder, TTLMillis: session.TTLMillis, KeyCount: session.KeyCount,
 			IdleMillis: uint64(silent.Milliseconds()),

@@ -22,14 +22,14 @@ import (
 
 // Config limits the states that can be kept for reads by a replica. Zero values mean the defaults.
 type Config struct {
-	CountMax int // number of snapshots; default DefaultMax
+	CountMax int // number of snapshots; default DefaultCountMax
 	// SavedBytesMax limits how much can be saved after a snapshot was created, or after that of an administrator was
 	// extended or read by a backup. If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot
-	// free the space of any data written since, even if it was overwritten. The default is DefaultBytes.
+	// free the space of any data written since, even if it was overwritten. The default is DefaultSavedBytesMax.
 	SavedBytesMax uint64
 	// VersionBytesMax limits the later versions of one key, for snapshots and for the states that are kept for other
 	// members (rule M17). The snapshots of restricted users may have at most 4 MiB. See VersionMeter. The default is
-	// DefaultVersionBytes.
+	// DefaultVersionBytesMax.
 	VersionBytesMax int
 	// HashKey chooses the counter for the versions of a key. Users must not be able to predict it, or they could end the
 	// snapshots of others with a few keys that share one. The default, CRC-32, is for tests.
@@ -37,14 +37,14 @@ type Config struct {
 }
 
 const (
-	// DefaultMax is the default for the maximum number of snapshots per replica.
-	DefaultMax = 16
-	// DefaultBytes is how much can be saved before a snapshot is dropped: 1 GiB.
-	DefaultBytes = 1 << 30
-	// DefaultVersionBytes is the default for Config.VersionBytesMax.
-	DefaultVersionBytes = 256 << 20
-	// droppedMax is the number of dropped snapshots for which the reason is remembered.
-	droppedMax = 64
+	// DefaultCountMax is the default for the maximum number of snapshots per replica.
+	DefaultCountMax = 16
+	// DefaultSavedBytesMax is how much can be saved before a snapshot is dropped: 1 GiB.
+	DefaultSavedBytesMax = 1 << 30
+	// DefaultVersionBytesMax is the default for Config.VersionBytesMax.
+	DefaultVersionBytesMax = 256 << 20
+	// dropReasonsMax is the number of dropped snapshots for which the reason is remembered.
+	dropReasonsMax = 64
 )
 
 var (
@@ -88,27 +88,27 @@ type Registry struct {
 	droppedSnapshots []droppedSnapshot
 	savedBytes       uint64 // total bytes saved since the start
 
-	versions           VersionMeter
-	restrictedVersions VersionMeter // for the snapshots of restricted users; it only counts while there is a snapshot
+	versionMeter    VersionMeter
+	restrictedMeter VersionMeter // for the snapshots of restricted users; it only counts while there is a snapshot
 
 	checksum epaxos.Checksum // checksum of the state at the last snapshot that the voters compare
 }
 
 type snapshot struct {
-	id              epaxos.InstanceID
-	user            *wire.User       // who created it, with the rights at that time
-	footprint       epaxos.Footprint // of its command; replicas may differ in all other keys
-	hiddenFrom      []string         // users who have gained a right since
-	logGroup        uint64
-	ttl             time.Duration
-	expiresAt       time.Duration
-	savedBytesAtPin uint64 // Registry.savedBytes when the snapshot was made
-	savedBytesLimit uint64 // value of Registry.savedBytes at which we drop it
-	versionsAtPin   uint64 // the reading of Registry.meterOf when the snapshot was made
+	id                epaxos.InstanceID
+	user              *wire.User       // who created it, with the rights at that time
+	footprint         epaxos.Footprint // of its command; replicas may differ in all other keys
+	hiddenFrom        []string         // users who have gained a right since
+	logGroup          uint64
+	ttl               time.Duration
+	expiresAt         time.Duration
+	savedBytesAtPin   uint64 // Registry.savedBytes when the snapshot was made
+	savedBytesLimit   uint64 // value of Registry.savedBytes at which we drop it
+	meterReadingAtPin uint64 // the reading of Registry.meterOf when the snapshot was made
 }
 
-// isComplete reports whether the snapshot contains all keys, including those of the service.
-func (s *snapshot) isComplete() bool { return s.footprint[0].Mode == epaxos.Everything }
+// hasAllKeys reports whether the snapshot contains all keys, including those of the service.
+func (s *snapshot) hasAllKeys() bool { return s.footprint[0].Mode == epaxos.Everything }
 
 type droppedSnapshot struct {
 	id     epaxos.InstanceID
@@ -117,14 +117,14 @@ type droppedSnapshot struct {
 
 // NewRegistry returns an empty registry that pins states in store.
 func NewRegistry(store storage.Store, c Config) *Registry {
-	c.CountMax, c.SavedBytesMax = cmp.Or(c.CountMax, DefaultMax), cmp.Or(c.SavedBytesMax, DefaultBytes)
-	c.VersionBytesMax = cmp.Or(c.VersionBytesMax, DefaultVersionBytes)
+	c.CountMax, c.SavedBytesMax = cmp.Or(c.CountMax, DefaultCountMax), cmp.Or(c.SavedBytesMax, DefaultSavedBytesMax)
+	c.VersionBytesMax = cmp.Or(c.VersionBytesMax, DefaultVersionBytesMax)
 	if c.HashKey == nil {
 		c.HashKey = func(key []byte) uint64 { return uint64(crc32.ChecksumIEEE(key)) }
 	}
 	return &Registry{
-		config: c, store: store, versions: VersionMeter{bytesMax: c.VersionBytesMax, hashKey: c.HashKey},
-		restrictedVersions: VersionMeter{bytesMax: min(c.VersionBytesMax, restrictedVersionBytesMax), hashKey: c.HashKey},
+		config: c, store: store, versionMeter: VersionMeter{bytesMax: c.VersionBytesMax, hashKey: c.HashKey},
+		restrictedMeter: VersionMeter{bytesMax: min(c.VersionBytesMax, restrictedVersionBytesMax), hashKey: c.HashKey},
 	}
 }
 
@@ -144,7 +144,7 @@ func (r *Registry) CheckContains(id epaxos.InstanceID, user string, read epaxos.
 	switch {
 	case slices.Contains(s.hiddenFrom, user):
 		return errOlderThanRight
-	case !s.isComplete() && (len(read) == 0 || !s.footprint.Includes(read)):
+	case !s.hasAllKeys() && (len(read) == 0 || !s.footprint.Includes(read)):
 		return errOtherKeys
 	}
 	return nil
@@ -168,9 +168,9 @@ func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 // NoteSaved counts a saved batch towards Config.SavedBytesMax and Config.VersionBytesMax.
 func (r *Registry) NoteSaved(batch *storage.Batch) {
 	r.savedBytes += uint64(batch.Bytes())
-	r.versions.noteSaved(batch)
+	r.versionMeter.noteSaved(batch)
 	if len(r.pinnedSnapshots) > 0 {
-		r.restrictedVersions.noteSaved(batch)
+		r.restrictedMeter.noteSaved(batch)
 	}
 }
 
@@ -179,23 +179,24 @@ func (r *Registry) SavedBytes() uint64 { return r.savedBytes }
 
 func (r *Registry) meterOf(s *snapshot) *VersionMeter {
 	if s.user.Admin {
-		return &r.versions
+		return &r.versionMeter
 	}
-	return &r.restrictedVersions
+	return &r.restrictedMeter
 }
 
-// AdminVersionsUsed returns VersionMeter.UsedSince for the oldest snapshot of an administrator, or 0 if there is none.
-func (r *Registry) AdminVersionsUsed() float64 {
+// AdminVersionLimitFraction returns VersionMeter.LimitFractionSince for the oldest snapshot of an administrator, or 0
+// if there is none.
+func (r *Registry) AdminVersionLimitFraction() float64 {
 	for i := range r.pinnedSnapshots {
 		if s := &r.pinnedSnapshots[i]; s.user.Admin {
-			return r.versions.UsedSince(s.versionsAtPin)
+			return r.versionMeter.LimitFractionSince(s.meterReadingAtPin)
 		}
 	}
 	return 0
 }
 
-// Versions returns the meter that NoteSaved updates.
-func (r *Registry) Versions() *VersionMeter { return &r.versions }
+// VersionMeter returns the meter that NoteSaved updates.
+func (r *Registry) VersionMeter() *VersionMeter { return &r.versionMeter }
 
 // HasPending reports whether an executed snapshot waits for PinPending.
 func (r *Registry) HasPending() bool { return len(r.pending) > 0 }
@@ -215,7 +216,7 @@ func (r *Registry) DropReason(id epaxos.InstanceID) error {
 }
 
 func (r *Registry) recordDrop(id epaxos.InstanceID, reason error) {
-	if len(r.droppedSnapshots) == droppedMax {
+	if len(r.droppedSnapshots) == dropReasonsMax {
 		r.droppedSnapshots = slices.Delete(r.droppedSnapshots, 0, 1)
 	}
 	r.droppedSnapshots = append(r.droppedSnapshots, droppedSnapshot{id, reason})
@@ -282,7 +283,7 @@ func (r *Registry) Revoke(user string) {
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
 	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
-	r.drop(errVersionLimit, func(s *snapshot) bool { return r.meterOf(s).UsedSince(s.versionsAtPin) > 1 })
+	r.drop(errVersionLimit, func(s *snapshot) bool { return r.meterOf(s).LimitFractionSince(s.meterReadingAtPin) > 1 })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.
@@ -315,7 +316,7 @@ func (r *Registry) RenewWriteLimit(id epaxos.InstanceID) {
 func (r *Registry) PinPending(now time.Duration) {
 	for _, s := range r.pending {
 		// Only for an administrator: others could keep replacing the checksum before it is compared.
-		if s.user.Admin && s.isComplete() {
+		if s.user.Admin && s.hasAllKeys() {
 			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
 		}
 		if r.Admit(s.user) != nil { // check the limit again: many may have been proposed before the first was pinned
@@ -324,7 +325,7 @@ func (r *Registry) PinPending(now time.Duration) {
 		}
 		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
-		s.versionsAtPin = r.meterOf(&s).Reading()
+		s.meterReadingAtPin = r.meterOf(&s).Reading()
 		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 	}
 	r.pending = nil

@@ -23,19 +23,19 @@ const (
 // the sum of the largest counters of all periods. So no key has grown by more than the difference of two readings and
 // one period.
 type VersionMeter struct {
-	bytesMax      int
-	hashKey       func(key []byte) uint64
-	counters      [versionCounters]int // of this period
-	metadataBytes int                  // the counter for the store's own key, which each save of the state writes
-	largest       int                  // the largest of them
-	earlierPeaks  uint64               // the sum of largest for the earlier periods
+	bytesMax         int
+	hashKey          func(key []byte) uint64
+	counters         [versionCounters]int // of this period
+	metadataBytes    int                  // the counter for the store's own key, which each save of the state writes
+	largestCounter   int                  // the largest of them
+	earlierPeakBytes uint64               // the sum of largestCounter for the earlier periods
 }
 
 // noteSaved counts the versions that were saved.
 func (m *VersionMeter) noteSaved(batch *storage.Batch) {
 	if batch.ChangesState() {
 		m.metadataBytes += storage.WriteBytesOverhead
-		m.largest = max(m.largest, m.metadataBytes)
+		m.largestCounter = max(m.largestCounter, m.metadataBytes)
 	}
 	for _, w := range batch.Writes {
 		if len(w.Value) >= storage.LargeValueBytesMin { // the rest is not in the table
@@ -43,20 +43,20 @@ func (m *VersionMeter) noteSaved(batch *storage.Batch) {
 		}
 		counter := &m.counters[m.hashKey(w.Key)%versionCounters]
 		*counter += w.Bytes()
-		m.largest = max(m.largest, *counter)
+		m.largestCounter = max(m.largestCounter, *counter)
 	}
-	if m.largest >= m.bytesMax/periodsPerLimit {
-		m.earlierPeaks = m.Reading()
-		m.largest = 0
+	if m.largestCounter >= m.bytesMax/periodsPerLimit {
+		m.earlierPeakBytes = m.Reading()
+		m.largestCounter = 0
 		m.metadataBytes = 0
 		clear(m.counters[:])
 	}
 }
 
 // Reading returns a number of bytes that never decreases.
-func (m *VersionMeter) Reading() uint64 { return m.earlierPeaks + uint64(m.largest) }
+func (m *VersionMeter) Reading() uint64 { return m.earlierPeakBytes + uint64(m.largestCounter) }
 
-// UsedSince returns the part of the limit that one key may have used since a reading. Above 1, it is exceeded.
-func (m *VersionMeter) UsedSince(reading uint64) float64 {
+// LimitFractionSince returns the part of the limit that one key may have used since a reading. Above 1, it is exceeded.
+func (m *VersionMeter) LimitFractionSince(reading uint64) float64 {
 	return float64(m.Reading()-reading) / float64(m.bytesMax)
 }

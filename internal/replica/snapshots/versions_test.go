@@ -18,7 +18,7 @@ func (pinStore) Pin() uint64  { return 1 }
 func (pinStore) Unpin(uint64) {}
 
 func TestRestrictedUsersPinOneTableOfVersions(t *testing.T) {
-	for admin, limit := range map[bool]int{false: restrictedVersionBytesMax, true: DefaultVersionBytes} {
+	for admin, limit := range map[bool]int{false: restrictedVersionBytesMax, true: DefaultVersionBytesMax} {
 		r := NewRegistry(pinStore{}, Config{})
 		overwrite := func(key string, bytes int) {
 			batch := storage.Batch{Writes: []storage.Write{{Key: []byte(key), Value: make([]byte, 2000)}}}
@@ -49,5 +49,5 @@ func TestSavesCountAsVersionsOfOneKey(t *testing.T) {
 		r.NoteSaved(&storage.Batch{Writes: []storage.Write{{Key: fmt.Append(nil, i)}}})
 		r.NoteSaved(&storage.Batch{Group: []byte("only for the log")})
 	}
-	require.InDelta(t, 1, r.Versions().UsedSince(0), 0.01, "violation of boundedness: versions of the metadata")
+	require.InDelta(t, 1, r.VersionMeter().LimitFractionSince(0), 0.01, "violation of boundedness: versions of the metadata")
 }

@@ -26,34 +26,39 @@ type savedState struct {
 	epoch        epaxos.Epoch
 	stateBytes   uint64 // its size; for a state from before a start, that of the newest one
 	writtenBytes uint64 // Bases.writtenBytes at that time
-	versions     uint64 // the reading of Bases.versions at that time
+	meterReading uint64 // the reading of Bases.versionMeter at that time
 }
 
 // Bases decides which earlier states the store keeps.
 type Bases struct {
 	Env
 	destinations destinationSet
-	versions     *snapshots.VersionMeter
+	versionMeter *snapshots.VersionMeter
 	retainBytes  uint64 // limit of the memory for commands that some voter has not executed
 
-	writtenBytes  uint64     // size of all saved writes, since an arbitrary time
-	writtenGroup  uint64     // the last group that may have changed a key
-	kept          savedState // the oldest state that the store keeps
-	keptAfterSave savedState // the same after the batch that is being saved
-	epochStart    savedState // the first state of this epoch; valid while the store holds it
+	writtenBytes        uint64     // size of all saved writes, since an arbitrary time
+	writtenGroup        uint64     // the last group that may have changed a key
+	oldestKept          savedState // the oldest state that the store keeps
+	oldestKeptAfterSave savedState // the same after the batch that is being saved
+	epochStart          savedState // the first state of this epoch; valid while the store holds it
 
-	sharedBase     savedState          // the base of every voter that has begun this epoch
-	candidate      savedState          // replaces sharedBase when all voters have executed candidateSlots
-	candidateSlots epaxos.Dependencies // covers all commands in candidate
+	sharedBase          savedState          // the base of every voter that has begun this epoch
+	nextSharedBase      savedState          // replaces sharedBase when all voters have executed nextSharedBaseSlots
+	nextSharedBaseSlots epaxos.Dependencies // covers all commands in nextSharedBase
 
-	awaitedGroup  uint64 // Store.ReclaimWaitsFor at awaitedSince; 0 unless freeing space is urgent
-	awaitedSince  time.Duration
-	releaseBefore uint64 // the states before this group must go, because the store has waited too long
+	awaitedGroup       uint64 // Store.ReclaimWaitsFor at awaitedSince; 0 unless freeing space is urgent
+	awaitedSince       time.Duration
+	releaseBeforeGroup uint64 // the states before this group must go, because the store has waited too long
 }
 
 // NewBases returns the bases of a replica. The caller must call Restore once the peers are those of its epoch.
 func NewBases(env Env, versions *snapshots.VersionMeter, retainBytes uint64) *Bases {
-	return &Bases{Env: env, destinations: destinationSet{peers: env.Peers}, versions: versions, retainBytes: retainBytes}
+	return &Bases{
+		Env:          env,
+		destinations: destinationSet{peers: env.Peers},
+		versionMeter: versions,
+		retainBytes:  retainBytes,
+	}
 }
 
 // TrackReclaim gives up the earlier states that keep a nearly full store from freeing space for too long. They may have
@@ -61,9 +66,9 @@ func NewBases(env Env, versions *snapshots.VersionMeter, retainBytes uint64) *Ba
 // state keeps the originals.
 func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 	if !isUrgent {
-		b.awaitedGroup, b.releaseBefore = 0, 0
+		b.awaitedGroup, b.releaseBeforeGroup = 0, 0
 	} else if now-b.awaitedSince >= reclaimTimeout {
-		b.releaseBefore = b.awaitedGroup
+		b.releaseBeforeGroup = b.awaitedGroup
 		b.awaitedGroup = b.Store.ReclaimWaitsFor()
 		b.awaitedSince = now
 	}
@@ -71,15 +76,15 @@ func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 
 // EpochBlocksReclaim reports whether freeing space must wait for a state that we keep until this epoch ends.
 func (b *Bases) EpochBlocksReclaim() bool {
-	oldest := cmp.Or(b.Store.Held(), b.sharedBase.group, b.candidate.group)
-	return oldest != 0 && oldest < b.releaseBefore
+	oldest := cmp.Or(b.Store.Held(), b.sharedBase.group, b.nextSharedBase.group)
+	return oldest != 0 && oldest < b.releaseBeforeGroup
 }
 
 // newest returns the current state of the store.
 func (b *Bases) newest() savedState {
 	return savedState{
 		group: b.Store.LastGroup(), epoch: b.Peers.Epoch, stateBytes: b.Store.StateBytes(),
-		writtenBytes: b.writtenBytes, versions: b.versions.Reading(),
+		writtenBytes: b.writtenBytes, meterReading: b.versionMeter.Reading(),
 	}
 }
 
@@ -95,26 +100,26 @@ func (b *Bases) Restore(first wire.Members) error {
 		return fmt.Errorf("open the oldest kept state: %w", err)
 	}
 	defer snapshot.Close()
-	b.kept = b.newest()
-	b.kept.group = b.Store.Kept()
+	b.oldestKept = b.newest()
+	b.oldestKept.group = b.Store.Kept()
 	members, err := epochs.MembersAt(snapshot, first)
 	if err != nil {
 		return fmt.Errorf("read the members of the oldest kept state: %w", err)
 	}
-	b.kept.epoch = members.Epoch
-	if b.kept.epoch == b.Peers.Epoch {
+	b.oldestKept.epoch = members.Epoch
+	if b.oldestKept.epoch == b.Peers.Epoch {
 		if b.Replica.Role() != epochs.Voter {
 			return nil
 		}
-		b.sharedBase = b.kept
+		b.sharedBase = b.oldestKept
 	} else {
 		// The garbage from before the start was not counted, so estimate it from the disk usage. Otherwise, each restart
 		// would reset the count, and a replica that restarts often would never reach garbageMax.
-		b.writtenBytes = max(b.Store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
+		b.writtenBytes = max(b.Store.Usage().DiskBytes, b.oldestKept.stateBytes) - b.oldestKept.stateBytes
 		b.epochStart.writtenBytes, b.sharedBase.writtenBytes = b.writtenBytes, b.writtenBytes
 	}
 	for _, p := range b.destinations.all() {
-		p.base = b.kept
+		p.base = b.oldestKept
 	}
 	return nil
 }
@@ -123,7 +128,7 @@ func (b *Bases) Restore(first wire.Members) error {
 func (b *Bases) BeginEpoch() {
 	b.epochStart = b.newest()
 	b.epochStart.group = b.Store.Held()
-	b.sharedBase, b.candidate = savedState{}, savedState{}
+	b.sharedBase, b.nextSharedBase = savedState{}, savedState{}
 	if b.Replica.Role() == epochs.Voter {
 		b.sharedBase = b.epochStart
 	}
@@ -155,50 +160,50 @@ func (b *Bases) garbageMax(isDiskCritical bool) uint64 {
 	return 2*b.Store.StateBytes() + b.retainBytes
 }
 
-// versionsUsed returns the part of the limit for versions that a state keeps. Above 1, they can take too much memory in
-// a compaction.
-func (b *Bases) versionsUsed(s savedState) float64 {
+// versionLimitFraction returns the part of the limit for versions that a state keeps. Above 1, they can take too much
+// memory in a compaction.
+func (b *Bases) versionLimitFraction(s savedState) float64 {
 	if s.group == 0 {
 		return 0
 	}
-	return b.versions.UsedSince(s.versions)
+	return b.versionMeter.LimitFractionSince(s.meterReading)
 }
 
 // KeptBytes estimates the disk space of the states that the store keeps for other members.
-func (b *Bases) KeptBytes() uint64 { return b.garbageSince(b.kept) }
+func (b *Bases) KeptBytes() uint64 { return b.garbageSince(b.oldestKept) }
 
-// VersionsUsed returns the part of the limit for versions that the oldest needed state keeps.
-func (b *Bases) VersionsUsed() float64 { return b.versionsUsed(b.oldest()) }
+// VersionLimitFraction returns the part of the limit for versions that the oldest needed state keeps.
+func (b *Bases) VersionLimitFraction() float64 { return b.versionLimitFraction(b.oldestNeeded()) }
 
 // Update advances the bases of the voters that keep up, and drops the bases that cost too much.
 func (b *Bases) Update(now time.Duration, isDiskCritical bool) {
 	if b.EpochBlocksReclaim() && b.Peers.EpochSuperseded() { // no command becomes stable any more, and no renewal commits
-		b.sharedBase, b.candidate = savedState{}, savedState{}
+		b.sharedBase, b.nextSharedBase = savedState{}, savedState{}
 	}
 	if b.Replica.Role() == epochs.Voter && b.Store.Kept() > 0 {
-		if b.candidate.group != 0 && b.Replica.Stable().CoversAll(b.candidateSlots) {
-			b.sharedBase, b.candidate = b.candidate, savedState{}
+		if b.nextSharedBase.group != 0 && b.Replica.Stable().CoversAll(b.nextSharedBaseSlots) {
+			b.sharedBase, b.nextSharedBase = b.nextSharedBase, savedState{}
 		}
 		switch {
-		case b.candidate.group != 0:
+		case b.nextSharedBase.group != 0:
 		case b.sharedBase.group != 0 && b.sharedBase.group >= b.writtenGroup:
 			// No key has changed since sharedBase, so the newest group has the same state. Prefer it, because the store may have
 			// moved values since, and would have to keep their old copies.
 			b.sharedBase = b.newest()
 		default:
-			b.candidate, b.candidateSlots = b.newest(), b.Replica.HighestExecuted()
+			b.nextSharedBase, b.nextSharedBaseSlots = b.newest(), b.Replica.HighestExecuted()
 		}
 	}
 	for _, p := range b.destinations.all() {
 		if p.Epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
-			p.outgoing.followedAt = now
+			p.outgoing.lastRequestAt = now
 		}
 		switch {
 		case p.Replica == b.Peers.Self || !p.IsMember():
 			p.base = savedState{}
 		case p.IsVoter && p.Epoch >= b.Peers.Epoch:
 			p.base = b.sharedBase
-		case b.costsTooMuch(p.base, isDiskCritical), p.followsAnother(now):
+		case b.costsTooMuch(p.base, isDiskCritical), p.followsOtherSource(now):
 			p.base = savedState{}
 		}
 	}
@@ -207,20 +212,20 @@ func (b *Bases) Update(now time.Duration, isDiskCritical bool) {
 // costsTooMuch reports whether a base takes too much disk space or memory, or keeps the store from freeing space.
 func (b *Bases) costsTooMuch(base savedState, isDiskCritical bool) bool {
 	keepsTooMuchGarbage := b.garbageSince(base) > b.garbageMax(isDiskCritical)
-	return keepsTooMuchGarbage || b.versionsUsed(base) > 1 || base.group < b.releaseBefore
+	return keepsTooMuchGarbage || b.versionLimitFraction(base) > 1 || base.group < b.releaseBeforeGroup
 }
 
-// followsAnother reports whether the peer is a running learner that has not asked us for changes for a long time.
-func (p *destination) followsAnother(now time.Duration) bool {
-	return !p.IsVoter && !p.Suspected && now-p.outgoing.followedAt > followerTimeout
+// followsOtherSource reports whether the peer is a running learner that has not asked us for changes for a long time.
+func (p *destination) followsOtherSource(now time.Duration) bool {
+	return !p.IsVoter && !p.Suspected && now-p.outgoing.lastRequestAt > followerTimeout
 }
 
 // NeedsRenewal reports whether a voter that is behind makes us keep a state that costs too much, or would get
 // one that is too large.
 func (b *Bases) NeedsRenewal(isDiskCritical bool) bool {
-	base := cmp.Or(b.sharedBase, b.candidate)
+	base := cmp.Or(b.sharedBase, b.nextSharedBase)
 	hasTooMuchGarbage := b.garbageSince(base) > b.garbageMax(isDiskCritical)
-	hasTooManyVersions := b.versionsUsed(base) > 0.5 // the other half is for its transfer
+	hasTooManyVersions := b.versionLimitFraction(base) > 0.5 // the other half is for its transfer
 	return hasTooMuchGarbage || hasTooManyVersions || b.offersOversizedState()
 }
 
@@ -233,8 +238,8 @@ func (b *Bases) offersOversizedState() bool {
 	return isOversized && slices.ContainsFunc(b.Peers.All, needsIt)
 }
 
-// oldest returns the oldest state that is needed, or the newest one if none is.
-func (b *Bases) oldest() savedState {
+// oldestNeeded returns the oldest state that is needed, or the newest one if none is.
+func (b *Bases) oldestNeeded() savedState {
 	oldest := b.newest()
 	consider := func(s savedState) {
 		if s.group != 0 && s.group < oldest.group {
@@ -242,7 +247,7 @@ func (b *Bases) oldest() savedState {
 		}
 	}
 	consider(b.sharedBase)
-	consider(b.candidate)
+	consider(b.nextSharedBase)
 	for _, p := range b.destinations.all() {
 		consider(p.base)
 	}
@@ -251,17 +256,17 @@ func (b *Bases) oldest() savedState {
 
 // HasGarbageToRelease reports whether it is worth saving a batch just to free disk space.
 func (b *Bases) HasGarbageToRelease() bool {
-	oldest := b.oldest()
-	return b.Store.Reclaim(oldest.group) || b.garbageSince(b.kept) > b.garbageSince(oldest)+b.retainBytes/64
+	oldest := b.oldestNeeded()
+	return b.Store.Reclaim(oldest.group) || b.garbageSince(b.oldestKept) > b.garbageSince(oldest)+b.retainBytes/64
 }
 
 // Prepare returns the batch that the replica saves next. If it changes the state, it tells the store which states to
 // keep.
 func (b *Bases) Prepare(batch storage.Batch, release bool) storage.Batch {
-	b.keptAfterSave = b.kept
+	b.oldestKeptAfterSave = b.oldestKept
 	if release || batch.ChangesState() {
-		b.keptAfterSave = b.oldest()
-		batch.KeepFrom = b.keptAfterSave.group
+		b.oldestKeptAfterSave = b.oldestNeeded()
+		batch.KeepFrom = b.oldestKeptAfterSave.group
 		if batch.Adopt || batch.KeepFrom == 0 {
 			batch.KeepFrom = b.Store.LastGroup() + 1
 		}
@@ -277,13 +282,13 @@ func (b *Bases) NoteSaved(batch *storage.Batch) {
 	for _, w := range batch.Writes {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)
 	}
-	b.kept = b.keptAfterSave
+	b.oldestKept = b.oldestKeptAfterSave
 	if batch.Adopt {
 		for _, p := range b.destinations.all() {
-			p.base, p.outgoing = savedState{}, outgoing{}
+			p.base, p.outgoing = savedState{}, outgoingTransfer{}
 		}
 		b.sharedBase = savedState{}
-		b.candidate = savedState{}
-		b.kept = b.newest()
+		b.nextSharedBase = savedState{}
+		b.oldestKept = b.newest()
 	}
 }

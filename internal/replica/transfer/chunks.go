@@ -24,8 +24,8 @@ func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.State
 	case r.source != p.Replica || r.progress.Complete || r.isSuperfluous(m):
 		return
 	case m.Unavailable:
-		if r.stateChosen() || m.AfterKey == nil {
-			p.LacksState = p.Epoch > r.Peers.Epoch && !r.stateChosen()
+		if r.hasFirstChunk() || m.AfterKey == nil {
+			p.LacksState = p.Epoch > r.Peers.Epoch && !r.hasFirstChunk()
 			r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
 		}
 		return
@@ -53,10 +53,10 @@ func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.State
 }
 
 // isSuperfluous reports whether a chunk belongs to another transfer, or to a part that we already have.
-func (in *incoming) isSuperfluous(c epaxos.StateChunk) bool {
+func (in *incomingTransfer) isSuperfluous(c epaxos.StateChunk) bool {
 	at := &in.progress
 	isOfOtherTransfer := c.SinceGroup != at.SinceGroup || c.AtGroup != at.Origin.Group
-	return in.stateChosen() && (isOfOtherTransfer || bytes.Compare(c.AfterKey, at.LastKey) < 0)
+	return in.hasFirstChunk() && (isOfOtherTransfer || bytes.Compare(c.AfterKey, at.LastKey) < 0)
 }
 
 // isValidChunk reports whether a chunk belongs to a state, and has its keys in ascending order.
@@ -71,10 +71,10 @@ func isValidChunk(c *epaxos.StateChunk) bool {
 	return c.AtGroup != 0
 }
 
-// continues reports whether a chunk is the next one of the transfer.
-func (r *Receiver) continues(c epaxos.StateChunk) bool {
+// isNextChunk reports whether a chunk is the next one of the transfer.
+func (r *Receiver) isNextChunk(c epaxos.StateChunk) bool {
 	at := &r.progress
-	if r.stateChosen() {
+	if r.hasFirstChunk() {
 		return !r.isSuperfluous(c) && bytes.Equal(c.AfterKey, at.LastKey)
 	}
 	isFirst := c.AfterKey == nil && c.Epoch != 0
@@ -95,7 +95,7 @@ func (r *Receiver) SaveChunks(now time.Duration) error {
 	}
 	advanced := false
 	for !r.progress.Complete {
-		i := slices.IndexFunc(r.chunks, r.continues)
+		i := slices.IndexFunc(r.chunks, r.isNextChunk)
 		if i < 0 {
 			break
 		}
@@ -106,9 +106,9 @@ func (r *Receiver) SaveChunks(now time.Duration) error {
 		r.chunks, advanced = slices.DeleteFunc(slices.Delete(r.chunks, i, i+1), r.isSuperfluous), true
 	}
 	if advanced {
-		r.timeout = requestTimeout
+		r.chunkTimeout = requestTimeout
 		if !r.progress.Complete {
-			r.request(now, false)
+			r.sendStateRequest(now, false)
 		}
 	}
 	return r.stageWrites(now)
@@ -128,11 +128,11 @@ func (r *Receiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool
 	var needed uint64
 	// The store needs more than twice the size of a short entry.
 	switch changes := r.progress.Bytes + r.keyCount*writeOverheadBytes/mergeFactor + uint64(chunkBytes(c)); {
-	case c.SinceGroup == 0 && !r.stateChosen():
+	case c.SinceGroup == 0 && !r.hasFirstChunk():
 		needed = reserved + c.TotalBytes
-	case !r.stateChosen(): // the TotalBytes of changes can be far too high, so we try them unless they have just failed
+	case !r.hasFirstChunk(): // the TotalBytes of changes can be far too high, so we try them unless they have just failed
 		if now < r.retryChangesAt {
-			needed = r.neededForChanges
+			needed = r.neededBytesForChanges
 		}
 	case c.SinceGroup == 0 || !r.hasStaged || free >= reserved+mergeFactor*changes:
 	case r.freeBytesMax >= reserved+r.Store.StateBytes(): // asking for a copy makes the source give up our base
@@ -141,7 +141,7 @@ func (r *Receiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool
 		return true
 	default: // the rest may have any size, so the next attempt waits for about twice the room
 		needed = min(r.freeBytesMax+(1+mergeFactor)*changes, reserved+r.Store.StateBytes())
-		r.neededForChanges, r.retryChangesAt = needed, now+max(time.Minute, retryFactor*(now-r.startedAt))
+		r.neededBytesForChanges, r.retryChangesAt = needed, now+max(time.Minute, retryFactor*(now-r.startedAt))
 	}
 	if free >= needed {
 		return false
@@ -162,14 +162,14 @@ func (r *Receiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool
 // takeChunk adds the next chunk to the writes in memory.
 func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 	at := &r.progress
-	if !r.stateChosen() {
+	if !r.hasFirstChunk() {
 		at.SinceGroup = c.SinceGroup
 		at.Origin.Group = c.AtGroup
 		at.TotalBytes = c.TotalBytes
 		at.Epoch = c.Epoch
 		at.EpochStart = c.EpochStart
 		at.Checksum = c.Checksum
-		r.neededFreeBytes, r.neededForChanges = 0, 0
+		r.neededFreeBytes, r.neededBytesForChanges = 0, 0
 		if p := r.Peers.Find(r.source); p != nil {
 			p.LacksState = false
 		}
@@ -187,7 +187,7 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 func (r *Receiver) stageWrites(now time.Duration) error {
 	mustStageAll := r.hasStaged || r.progress.SinceGroup == 0
 	last := r.progress.Complete && r.writeBytes > 0 && mustStageAll
-	if !last && r.writeBytes < stageChunks*r.chunkBytes {
+	if !last && r.writeBytes < chunksPerStaging*r.chunkBytes {
 		return nil
 	}
 	switch err := r.Store.Stage(r.writes, wire.AppendStagingProgress(nil, &r.progress)); {

@@ -13,7 +13,7 @@ import (
 type destination struct {
 	*peers.Peer
 	base     savedState // a state of this replica that the peer includes; zero if we keep none
-	outgoing outgoing
+	outgoing outgoingTransfer
 }
 
 // destinationSet has one destination for each peer, for as long as that remains a peer.

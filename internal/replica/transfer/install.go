@@ -23,7 +23,7 @@ var errNotInstallable = errors.New("the received state cannot be installed")
 // Received is a state that has been received completely and has passed the checks.
 type Received struct {
 	Members     wire.Members
-	Votes       bool // whether this replica is a voter of Members
+	IsVoter     bool // whether this replica is a voter of Members
 	Origin      wire.Origin
 	Batch       storage.Batch // turns the state of the store into this one; it lacks the log group
 	BeginsEpoch bool          // false if a learner has received changes within its epoch
@@ -37,7 +37,7 @@ func (r *Receiver) Install(now time.Duration, current *wire.Members, save func(*
 	if r.abortIfSourceIsGone(now) { // the last chunk may have come before the next tick
 		return nil, nil
 	}
-	s, err := r.received(current)
+	s, err := r.describeReceived(current)
 	if err == nil {
 		err = r.saveReceived(s, save)
 	}
@@ -58,8 +58,8 @@ func (r *Receiver) Install(now time.Duration, current *wire.Members, save func(*
 	return s, nil
 }
 
-// received describes the state of a complete transfer, if it can be installed.
-func (r *Receiver) received(current *wire.Members) (*Received, error) {
+// describeReceived describes the state of a complete transfer, if it can be installed.
+func (r *Receiver) describeReceived(current *wire.Members) (*Received, error) {
 	members, err := r.receivedMembers(current)
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (r *Receiver) received(current *wire.Members) (*Received, error) {
 	batch := storage.Batch{Writes: r.writes, Adopt: full, Merge: r.hasStaged && !full}
 	batch.Checksum = &r.progress.Checksum // Save returns storage.ErrChecksum unless the result is the source's state
 	return &Received{
-		Members: members, Votes: votes, Origin: r.progress.Origin, Batch: batch,
+		Members: members, IsVoter: votes, Origin: r.progress.Origin, Batch: batch,
 		BeginsEpoch: full || members.Epoch != current.Epoch, HasWrites: r.progress.Bytes > 0,
 	}, nil
 }

@@ -18,8 +18,8 @@ const (
 	// unackedChunksMax is what may be unacknowledged. With half as many, a transfer at a round trip of 100 ms stayed at
 	// 45 MB/s. They must fit into the transport's queue for bulk data.
 	unackedChunksMax = 64
-	// stageChunks is what the receiver collects in memory before it stages it.
-	stageChunks = 16
+	// chunksPerStaging is what the receiver collects in memory before it stages it.
+	chunksPerStaging = 16
 )
 
 const (

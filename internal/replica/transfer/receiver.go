@@ -24,17 +24,17 @@ type Receiver struct {
 	chunkBytes   int
 	reserveBytes uint64 // the free disk space below which the store saves nothing; 0 disables the checks of space
 
-	incoming
+	incomingTransfer
 
-	timeout        time.Duration    // how long we wait for the next chunk
+	chunkTimeout   time.Duration    // how long we wait for the next chunk
 	mustDropStaged bool             // whether the staged state must be deleted
 	nextTransferAt time.Duration    // earliest start of the next transfer
 	failedSource   epaxos.ReplicaID // the source that failed last
 	needsFullState bool             // whether the last changes failed to produce the state of their source, or to fit
 
-	neededFreeBytes  uint64        // the free space that a transfer waits for, or 0
-	neededForChanges uint64        // the same, as of the last changes that did not fit
-	retryChangesAt   time.Duration // when neededForChanges ends: it is a guess, and the changes may have shrunk
+	neededFreeBytes       uint64        // the free space that a transfer waits for, or 0
+	neededBytesForChanges uint64        // the same, as of the last changes that did not fit
+	retryChangesAt        time.Duration // when neededBytesForChanges ends: it is a guess, and the changes may have shrunk
 
 	origin    *wire.Origin  // the replica and log group that a learner's state was copied from
 	freshAsOf time.Duration // when the learner requested its current state
@@ -70,8 +70,8 @@ func (r *Receiver) Origin() *wire.Origin { return r.origin }
 // SetOrigin restores the origin from the log. With nil, it records that the state is no longer a copy.
 func (r *Receiver) SetOrigin(origin *wire.Origin) { r.origin = origin }
 
-// incoming is a transfer from a peer.
-type incoming struct {
+// incomingTransfer is a transfer from a peer.
+type incomingTransfer struct {
 	source   epaxos.ReplicaID     // 0 if there is no transfer
 	progress wire.StagingProgress // covers the staged writes and those in memory
 
@@ -88,8 +88,8 @@ type incoming struct {
 	freeBytesMax uint64 // the most free disk space at any of its chunks
 }
 
-// stateChosen reports whether the first chunk has arrived.
-func (in *incoming) stateChosen() bool { return in.progress.Origin.Group != 0 }
+// hasFirstChunk reports whether the first chunk has arrived.
+func (in *incomingTransfer) hasFirstChunk() bool { return in.progress.Origin.Group != 0 }
 
 // Restore continues a transfer that a restart interrupted.
 func (r *Receiver) Restore() error {
@@ -101,7 +101,12 @@ func (r *Receiver) Restore() error {
 	if err != nil { // the checksum was correct, so this is a wrong format and not damage
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
-	r.incoming = incoming{source: note.Origin.Replica, progress: note, hasStaged: true, bytesAtStart: note.Bytes}
+	r.incomingTransfer = incomingTransfer{
+		source:       note.Origin.Replica,
+		progress:     note,
+		hasStaged:    true,
+		bytesAtStart: note.Bytes,
+	}
 	return nil
 }
 
@@ -114,14 +119,14 @@ func (r *Receiver) Tick(now time.Duration) {
 	switch {
 	case r.source == 0:
 		if !r.needsState(now) {
-			r.neededFreeBytes, r.neededForChanges = 0, 0
+			r.neededFreeBytes, r.neededBytesForChanges = 0, 0
 		} else if now >= r.nextTransferAt {
 			r.beginTransfer(now)
 		}
 	case r.isObsolete(r.progress.Epoch):
 		r.abortTransfer(now, "")
 	case r.abortIfSourceIsGone(now):
-	case !r.progress.Complete && now-max(r.requestedAt, r.answeredAt) >= r.timeout:
+	case !r.progress.Complete && now-max(r.requestedAt, r.answeredAt) >= r.chunkTimeout:
 		r.retryChunk(now)
 	}
 }
@@ -198,13 +203,13 @@ func (r *Receiver) beginTransfer(now time.Duration) {
 	if p == nil {
 		return
 	}
-	r.incoming = incoming{source: p.Replica, startedAt: now, answeredAt: now}
+	r.incomingTransfer = incomingTransfer{source: p.Replica, startedAt: now, answeredAt: now}
 	r.progress.Origin = wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}
 	if r.followsAsLearner(p) {
 		r.progress.SinceGroup = r.origin.Group
 	}
-	r.timeout = max(r.timeout, requestTimeout)
-	r.request(now, false)
+	r.chunkTimeout = max(r.chunkTimeout, requestTimeout)
+	r.sendStateRequest(now, false)
 }
 
 // followsAsLearner reports whether this replica is a learner that just needs the changes of this peer.
@@ -275,8 +280,8 @@ func (r *Receiver) isPossibleSource(p *peers.Peer) bool {
 	}
 }
 
-// request begins the transfer, or acknowledges the chunks so far.
-func (r *Receiver) request(now time.Duration, repeat bool) {
+// sendStateRequest begins the transfer, or acknowledges the chunks so far.
+func (r *Receiver) sendStateRequest(now time.Duration, repeat bool) {
 	r.requestedAt = now
 	r.Replica.Send(r.source, epaxos.StateRequest{
 		Epoch: r.stateEpoch(), SinceGroup: r.progress.SinceGroup, AnyBase: r.acceptsAnyBase(),
@@ -303,13 +308,16 @@ func (r *Receiver) retryChunk(now time.Duration) {
 	p := r.Peers.Find(r.source)
 	limit := sourceTimeout
 	// Wait longer, because a new source would have to start over.
-	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.Suspected {
+	if (r.hasFirstChunk() || r.progress.SinceGroup > 0) && !p.Suspected {
 		limit = activeSourceTimeout
 	}
 	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
-		// It may be on probation, and wait for a state that it only gets after we have begun a later epoch (rule M11).
-		p.LacksState = p.LacksState || p.Epoch > r.Peers.Epoch && !r.stateChosen()
-		// Ignore the epoch that it has reported until it repeats the report. On probation, we give it no reason to do so.
+		// A source that reports a later epoch, but has sent no chunk, may have no state of that epoch itself. It may be on
+		// probation, and wait for a state that it only gets after we have begun a later epoch (rule M11). So we must not
+		// count on its help.
+		p.LacksState = p.LacksState || p.Epoch > r.Peers.Epoch && !r.hasFirstChunk()
+		// Forget the later epoch of the silent source until it reports that epoch again. While we are on probation
+		// ourselves, we keep it, because we send nothing that would make the source repeat its report.
 		if r.Replica.ProbationOver() {
 			p.Epoch = min(p.Epoch, r.Peers.Epoch)
 		}
@@ -322,17 +330,17 @@ func (r *Receiver) retryChunk(now time.Duration) {
 			return
 		}
 	}
-	r.timeout = min(max(2*r.timeout, requestTimeout), requestTimeoutMax)
-	r.request(now, true)
+	r.chunkTimeout = min(max(2*r.chunkTimeout, requestTimeout), requestTimeoutMax)
+	r.sendStateRequest(now, true)
 }
 
 // endTransfer forgets the current transfer.
 func (r *Receiver) endTransfer(now time.Duration) {
-	r.lastTransfer = r.incoming.status(now)
+	r.lastTransfer = r.incomingTransfer.status(now)
 	r.lastTransfer.Source = 0
 	r.lastTransfer.Full = false
 	r.lastTransfer.TotalBytes = 0
-	r.incoming = incoming{}
+	r.incomingTransfer = incomingTransfer{}
 }
 
 // abortTransfer cancels the current transfer. The next one prefers a different source.

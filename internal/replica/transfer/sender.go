@@ -37,19 +37,19 @@ func NewSender(bases *Bases, config Config) *Sender {
 // SentBytes returns the bytes of keys and values that were sent since the start.
 func (s *Sender) SentBytes() uint64 { return s.sentBytes }
 
-// outgoing is the current or last transfer to a peer.
-type outgoing struct {
-	target       savedState    // the state that we have last chosen for the peer
-	isEpochStart bool          // whether target is the first state of its epoch
-	followedAt   time.Duration // its last request; also advances while the peer has no state; see followerTimeout
-	beganAt      time.Duration
-	sentAt       time.Duration // when we last sent a chunk, including an empty one
+// outgoingTransfer is the current or last transfer to a peer.
+type outgoingTransfer struct {
+	target        savedState    // the state that we have last chosen for the peer
+	isEpochStart  bool          // whether target is the first state of its epoch
+	lastRequestAt time.Duration // its last request; also advances while the peer has no state; see followerTimeout
+	beganAt       time.Duration
+	sentAt        time.Duration // when we last sent a chunk, including an empty one
 
-	next         epaxos.StateChunk // the next chunk, without its writes
-	active       bool              // whether the last chunk has yet to be sent
-	unacked      []sentChunk       // chunks that are not acknowledged yet, oldest first
-	unackedBytes int
-	read         *chunkRead // the chunk that is being read or has not been sent yet; it need not be next any more
+	next          epaxos.StateChunk // the next chunk, without its writes
+	hasChunksLeft bool              // whether the last chunk has yet to be sent
+	unacked       []sentChunk       // chunks that are not acknowledged yet, oldest first
+	unackedBytes  int
+	read          *chunkRead // the chunk that is being read or has not been sent yet; it need not be next any more
 }
 
 // chunkRead is the read of a chunk from the store.
@@ -59,9 +59,9 @@ type chunkRead struct {
 	beganAt time.Duration
 }
 
-func (o *outgoing) isReading() bool { return o.read != nil && !o.read.done }
+func (o *outgoingTransfer) isReading() bool { return o.read != nil && !o.read.done }
 
-func (o *outgoing) readHangs(now time.Duration) bool {
+func (o *outgoingTransfer) readHangs(now time.Duration) bool {
 	return o.isReading() && now-o.read.beganAt >= chunkReadTimeout
 }
 
@@ -74,7 +74,7 @@ type sentChunk struct {
 func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.StateRequest) {
 	p := s.bases.destinations.of(from)
 	o := &p.outgoing
-	o.followedAt = now
+	o.lastRequestAt = now
 	isReadingFirstChunk := o.isReading() && o.next.AfterKey == nil
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
@@ -98,15 +98,15 @@ func (s *Sender) mustWait(p *destination, m *epaxos.StateRequest) bool {
 	return mayHaveVoted && !s.Peers.QuorumHasBegun()
 }
 
-func (o *outgoing) continueWith(next epaxos.StateChunk) {
+func (o *outgoingTransfer) continueWith(next epaxos.StateChunk) {
 	o.next = next
-	o.active = true
+	o.hasChunksLeft = true
 	o.unacked = nil
 	o.unackedBytes = 0
 }
 
 // acknowledge records that the receiver has all chunks up to a key.
-func (o *outgoing) acknowledge(key []byte) {
+func (o *outgoingTransfer) acknowledge(key []byte) {
 	for len(o.unacked) > 0 && bytes.Compare(o.unacked[0].lastKey, key) <= 0 {
 		o.unackedBytes -= o.unacked[0].bytes
 		o.unacked = o.unacked[1:]
@@ -152,16 +152,18 @@ func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.State
 	return c
 }
 
-func (s *Sender) isDue(p *destination) bool {
-	return p.IsMember() && p.outgoing.active && p.outgoing.unackedBytes < unackedChunksMax*s.config.ChunkBytes
+func (s *Sender) isChunkDue(p *destination) bool {
+	return p.IsMember() && p.outgoing.hasChunksLeft && p.outgoing.unackedBytes < unackedChunksMax*s.config.ChunkBytes
 }
 
 // HasChunksDue reports whether only the rate or a read keeps us from sending more chunks.
-func (s *Sender) HasChunksDue() bool { return slices.ContainsFunc(s.bases.destinations.all(), s.isDue) }
+func (s *Sender) HasChunksDue() bool {
+	return slices.ContainsFunc(s.bases.destinations.all(), s.isChunkDue)
+}
 
 // CanSend reports whether Serve would read or send a chunk now.
 func (s *Sender) CanSend() bool {
-	isReady := func(p *destination) bool { return s.isDue(p) && !p.outgoing.isReading() }
+	isReady := func(p *destination) bool { return s.isChunkDue(p) && !p.outgoing.isReading() }
 	return s.creditBytes > 0 && slices.ContainsFunc(s.bases.destinations.all(), isReady)
 }
 
@@ -174,7 +176,7 @@ func (s *Sender) Serve(now time.Duration) error {
 			break
 		}
 		s.nextPeer = (s.nextPeer + 1) % len(all)
-		if p := all[s.nextPeer]; s.isDue(p) {
+		if p := all[s.nextPeer]; s.isChunkDue(p) {
 			s.servePeer(now, p)
 		}
 	}
@@ -205,8 +207,8 @@ func (s *Sender) servePeer(now time.Duration, p *destination) {
 	}
 	size := chunkBytes(&c)
 	s.creditBytes -= size
-	o.active = !c.Last && !c.Unavailable
-	if o.active {
+	o.hasChunksLeft = !c.Last && !c.Unavailable
+	if o.hasChunksLeft {
 		o.next.AfterKey = c.Writes[len(c.Writes)-1].Key
 		o.unacked, o.unackedBytes = append(o.unacked, sentChunk{o.next.AfterKey, size}), o.unackedBytes+size
 		s.beginRead(now, p)

@@ -31,7 +31,7 @@ type Status struct {
 func (r *Receiver) Status(now time.Duration) Status {
 	s := r.lastTransfer
 	if r.source != 0 {
-		s = r.incoming.status(now)
+		s = r.incomingTransfer.status(now)
 	}
 	s.CompletedRounds = r.completedRounds
 	s.LastError = r.lastError
@@ -45,9 +45,9 @@ func (r *Receiver) Status(now time.Duration) Status {
 	return s
 }
 
-func (in *incoming) status(now time.Duration) Status {
+func (in *incomingTransfer) status(now time.Duration) Status {
 	s := Status{
-		Source: in.source, Full: in.stateChosen() && in.progress.SinceGroup == 0, Bytes: in.progress.Bytes,
+		Source: in.source, Full: in.hasFirstChunk() && in.progress.SinceGroup == 0, Bytes: in.progress.Bytes,
 		TotalBytes: max(in.progress.TotalBytes, in.progress.Bytes), Keys: in.keyCount,
 	}
 	if took := now - in.startedAt; took > 0 { // the first burst exceeds the rate, so average over a second

@@ -26,8 +26,8 @@ type expiryBatch struct {
 	proposal epaxos.ProposalID // 0 until it is proposed
 }
 
-// takesMore reports whether the batch is neither proposed nor full.
-func (b *expiryBatch) takesMore() bool {
+// acceptsMoreTimers reports whether the batch is neither proposed nor full.
+func (b *expiryBatch) acceptsMoreTimers() bool {
 	return b.proposal == 0 && len(b.timers) != wire.TimersMax && b.keyBytes < batchBytesMax
 }
 
@@ -63,7 +63,7 @@ func (ts *Timers) addToBatch(purpose batchPurpose, t *timer) bool {
 			last, count = b, count+1
 		}
 	}
-	if last == nil || !last.takesMore() {
+	if last == nil || !last.acceptsMoreTimers() {
 		if count >= batchesMax {
 			return false
 		}

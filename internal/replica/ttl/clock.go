@@ -24,8 +24,8 @@ const (
 	clockSettleTime = 2 * time.Second
 	// clockStepMin is the smallest change of our wall clock that counts as a step, and not as drift.
 	clockStepMin = 100 * time.Millisecond
-	// driftDivisor bounds the drift of clocks: they differ by at most this fraction of the time that has passed.
-	driftDivisor = 1000
+	// clockDriftDivisor bounds the drift of clocks: they differ by at most this fraction of the time that has passed.
+	clockDriftDivisor = 1000
 )
 
 // WallClock converts a recent time of the replica's monotonic clock to the time since 1970 on its wall clock.
@@ -34,16 +34,16 @@ type WallClock func(now time.Duration) time.Duration
 // AgreedClock estimates the time of day from the wall clocks of all voters (rule E6). As in Marzullo's algorithm, a
 // reading is an interval, because we don't know at which moment of a round trip the peer has looked at its clock.
 type AgreedClock struct {
-	wallClock WallClock     // nil if the replica has none
-	process   uint64        // distinguishes our queries from those before a restart; 0 before the first one
-	startedAt time.Duration // when we sent the first query
-	nextQuery time.Duration
+	wallClock   WallClock     // nil if the replica has none
+	processID   uint64        // distinguishes our queries from those before a restart; 0 before the first one
+	startedAt   time.Duration // when we sent the first query
+	nextQueryAt time.Duration
 
-	ownOffset time.Duration  // wall clock minus monotonic clock, when we last looked
-	readings  []clockReading // the newest one of each peer
-	agreed    offsetRange    // contains the clocks of a majority
-	agreedEnd time.Duration  // when the first of their readings stops counting; 0 if agreed is unusable
-	disagree  bool           // whether we have the readings of a majority, but no agreement
+	ownOffset          time.Duration  // wall clock minus monotonic clock, when we last looked
+	readings           []clockReading // the newest one of each peer
+	agreedOffsets      offsetRange    // contains the clocks of a majority
+	agreementExpiresAt time.Duration  // when the first of their readings stops counting; 0 if agreedOffsets is unusable
+	clocksDisagree     bool           // whether we have the readings of a majority, but no agreement
 }
 
 // offsetRange bounds the difference between a wall clock, as the time since 1970, and our monotonic clock.
@@ -51,8 +51,8 @@ type offsetRange struct{ low, high time.Duration }
 
 type clockReading struct {
 	offsetRange
-	voter epaxos.ReplicaID
-	end   time.Duration // when it stops counting
+	voter     epaxos.ReplicaID
+	expiresAt time.Duration // when it stops counting
 }
 
 // NewAgreedClock returns a clock without readings. If wallClock is nil, it sends nothing and never knows the time.
@@ -66,11 +66,11 @@ func (c *AgreedClock) Bounds(now time.Duration) (earliest, latest time.Duration,
 		return 0, 0, false
 	}
 	c.readOwnClock(now)
-	if c.agreedEnd == 0 {
+	if c.agreementExpiresAt == 0 {
 		return 0, 0, false
 	}
-	drift := max(now-c.agreedEnd, 0) / driftDivisor
-	return max(now+c.agreed.low-drift, 0), now + c.agreed.high + drift, true
+	drift := max(now-c.agreementExpiresAt, 0) / clockDriftDivisor
+	return max(now+c.agreedOffsets.low-drift, 0), now + c.agreedOffsets.high + drift, true
 }
 
 // Now returns the time since 1970 on our wall clock, or the nearest one within Bounds.
@@ -79,18 +79,18 @@ func (c *AgreedClock) Now(now time.Duration) (t time.Duration, ok bool) {
 	return min(max(now+c.ownOffset, earliest), latest), ok
 }
 
-// Start returns when the TTLs of a request begin, as a time since 1970, or 0 if the clocks do not agree. sentAt is the
-// time on the client's clock when it sent the request, or 0.
+// TTLStart returns when the TTLs of a request begin, as a time since 1970, or 0 if the clocks do not agree. sentAt is
+// the time on the client's clock when it sent the request, or 0.
 //
 // A machine cannot notice that it was paused, because its clocks stand still, too. So if the client is far ahead of the
 // agreed time, that is in doubt until it rests on readings from after the arrival. Meanwhile, start is 0.
-func (c *AgreedClock) Start(now, arrivedAt, sentAt time.Duration) (start time.Duration, inDoubt bool) {
+func (c *AgreedClock) TTLStart(now, arrivedAt, sentAt time.Duration) (start time.Duration, inDoubt bool) {
 	switch _, latest, ok := c.Bounds(now); {
 	case !ok:
 		return 0, false
 	case sentAt <= latest+ClockTolerance:
 		return max(latest, sentAt), false
-	case c.agreedEnd-readingLifetime >= arrivedAt:
+	case c.agreementExpiresAt-readingLifetime >= arrivedAt:
 		return latest, false
 	default:
 		return 0, true
@@ -110,22 +110,23 @@ func (c *AgreedClock) Correction(now, arrivedAt, sentAt time.Duration) time.Dura
 }
 
 // QuerySoon makes the next Tick return a query.
-func (c *AgreedClock) QuerySoon() { c.nextQuery = 0 }
+func (c *AgreedClock) QuerySoon() { c.nextQueryAt = 0 }
 
 // IsFresh reports whether Bounds rests on readings that still count.
 func (c *AgreedClock) IsFresh(now time.Duration) bool {
 	_, _, ok := c.Bounds(now)
-	return ok && now < c.agreedEnd
+	return ok && now < c.agreementExpiresAt
 }
 
-// IsUnread reports whether this replica has no agreed time only because it has yet to read the clocks of a majority.
-func (c *AgreedClock) IsUnread(now time.Duration) bool {
+// AwaitsReadings reports whether this replica has no agreed time only because it has yet to read the clocks of a
+// majority.
+func (c *AgreedClock) AwaitsReadings(now time.Duration) bool {
 	_, _, isAgreed := c.Bounds(now)
-	return c.wallClock != nil && !isAgreed && !c.disagree
+	return c.wallClock != nil && !isAgreed && !c.clocksDisagree
 }
 
 // Disagree reports whether this replica has read the clocks of a majority, and has found no majority that agrees.
-func (c *AgreedClock) Disagree() bool { return c.disagree }
+func (c *AgreedClock) Disagree() bool { return c.clocksDisagree }
 
 // readOwnClock updates ownOffset. After a step, it drops all readings, because it may be the monotonic clock that has
 // stood still, for example while the machine was suspended.
@@ -133,27 +134,27 @@ func (c *AgreedClock) readOwnClock(now time.Duration) {
 	offset := c.wallClock(now) - now
 	if (offset - c.ownOffset).Abs() >= clockStepMin {
 		c.readings = nil
-		c.agreedEnd = 0
-		c.nextQuery = 0
+		c.agreementExpiresAt = 0
+		c.nextQueryAt = 0
 	}
 	c.ownOffset = offset
 }
 
 // Tick returns a query for all other voters if one is due.
 func (c *AgreedClock) Tick(now time.Duration, voters []epaxos.ReplicaID) (query epaxos.ClockQuery, due bool) {
-	if c.wallClock == nil || now < c.nextQuery {
+	if c.wallClock == nil || now < c.nextQueryAt {
 		return query, false
 	}
 	c.readOwnClock(now)
-	if c.process == 0 {
-		c.process, c.startedAt = uint64(now+c.ownOffset)|1, now
+	if c.processID == 0 {
+		c.processID, c.startedAt = uint64(now+c.ownOffset)|1, now
 	}
-	c.agree(now, voters)
-	c.nextQuery = now + clockQueryInterval
-	if c.agreedEnd == 0 && now < c.startedAt+clockSettleTime {
-		c.nextQuery = now + clockSettleTime/10
+	c.updateAgreement(now, voters)
+	c.nextQueryAt = now + clockQueryInterval
+	if c.agreementExpiresAt == 0 && now < c.startedAt+clockSettleTime {
+		c.nextQueryAt = now + clockSettleTime/10
 	}
-	return epaxos.ClockQuery{Process: c.process, SentAt: now}, true
+	return epaxos.ClockQuery{Process: c.processID, SentAt: now}, true
 }
 
 // Answer returns the reply to the query of a peer. ok is false if this replica has no usable wall clock.
@@ -170,7 +171,7 @@ func (c *AgreedClock) NoteReply(now time.Duration, from epaxos.ReplicaID, reply 
 	voters []epaxos.ReplicaID,
 ) bool {
 	sentAt := reply.Query.SentAt
-	isOurs := c.process != 0 && reply.Query.Process == c.process
+	isOurs := c.processID != 0 && reply.Query.Process == c.processID
 	isRecent := sentAt <= now && now-sentAt <= ClockTolerance
 	if !isOurs || !isRecent {
 		return false
@@ -178,22 +179,22 @@ func (c *AgreedClock) NoteReply(now time.Duration, from epaxos.ReplicaID, reply 
 	c.readOwnClock(now)
 	c.readings = append(slices.DeleteFunc(c.readings, func(r clockReading) bool { return r.voter == from }),
 		clockReading{offsetRange{reply.Time - now, reply.Time - sentAt}, from, sentAt + readingLifetime})
-	c.agree(now, voters)
+	c.updateAgreement(now, voters)
 	return true
 }
 
-// agree finds the narrowest interval that contains the clocks of a majority.
-func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
+// updateAgreement finds the narrowest interval that contains the clocks of a majority.
+func (c *AgreedClock) updateAgreement(now time.Duration, voters []epaxos.ReplicaID) {
 	c.readings = slices.DeleteFunc(c.readings, func(r clockReading) bool {
-		return r.end <= now || !slices.Contains(voters, r.voter)
+		return r.expiresAt <= now || !slices.Contains(voters, r.voter)
 	})
-	own := clockReading{offsetRange: offsetRange{c.ownOffset, c.ownOffset}, end: now + readingLifetime}
+	own := clockReading{offsetRange: offsetRange{c.ownOffset, c.ownOffset}, expiresAt: now + readingLifetime}
 	all := append(slices.Clip(c.readings), own)
-	c.disagree = len(all) > len(voters)/2
-	if !c.disagree {
+	c.clocksDisagree = len(all) > len(voters)/2
+	if !c.clocksDisagree {
 		return
 	}
-	c.agreedEnd = 0
+	c.agreementExpiresAt = 0
 	width := ClockTolerance
 	for _, lowest := range all {
 		for _, highest := range all {
@@ -202,9 +203,9 @@ func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
 				continue
 			}
 			if count, end := candidate.countReadings(all); count > len(voters)/2 {
-				c.agreed = candidate
-				c.agreedEnd = end
-				c.disagree = false
+				c.agreedOffsets = candidate
+				c.agreementExpiresAt = end
+				c.clocksDisagree = false
 				width = candidate.high - candidate.low
 			}
 		}
@@ -216,7 +217,7 @@ func (o offsetRange) countReadings(readings []clockReading) (count int, end time
 	end = never
 	for _, r := range readings {
 		if o.low <= r.low && r.high <= o.high {
-			count, end = count+1, min(end, r.end)
+			count, end = count+1, min(end, r.expiresAt)
 		}
 	}
 	return count, end

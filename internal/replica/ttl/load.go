@@ -19,7 +19,7 @@ func (ts *Timers) load(now time.Duration) error {
 		return nil
 	}
 	next, count := "", 0
-	rest, err := ts.applied.Timers(ts.loadedUpTo, "", func(t wire.Timer) bool {
+	rest, err := ts.appliedState.Timers(ts.loadedUpTo, "", func(t wire.Timer) bool {
 		count++
 		if count > timersLoadedPerTick {
 			next = t.Key
@@ -39,14 +39,14 @@ func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool
 	case ts.isLoaded || end != "" && end <= ts.loadedUpTo:
 		return true, nil
 	case end == from+"\x00":
-		t, err := ts.applied.Timer(from)
+		t, err := ts.appliedState.Timer(from)
 		if err == nil {
 			ts.set(now, ts.startOf(now, &t), t)
 		}
 		return true, err
 	}
 	loaded = true
-	rest, err := ts.applied.Timers(max(from, ts.loadedUpTo), end, func(wire.Timer) bool {
+	rest, err := ts.appliedState.Timers(max(from, ts.loadedUpTo), end, func(wire.Timer) bool {
 		loaded = false
 		return false
 	})

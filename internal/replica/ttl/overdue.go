@@ -14,7 +14,7 @@ import (
 // An error is final.
 func (ts *Timers) ExpireOverdue(now, arrivedAt time.Duration, f epaxos.Footprint) (waits bool, err error) {
 	ts.noteAgreement(now)
-	settled := ts.Settled(now)
+	settled := ts.ClocksSettled(now)
 	noneIsOverdue := ts.root == nil || settled && ts.root.earliestEnd(allTimers) > arrivedAt
 	if ts.isLoaded && noneIsOverdue {
 		return false, nil

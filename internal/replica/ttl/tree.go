@@ -20,21 +20,21 @@ type timer struct {
 	batched   bool // whether it belongs to an expiryBatch
 	height    int8 // of its subtree
 
-	left, right *timer
-	earliest    [selectionCount]time.Duration // the first end among the selected timers of this subtree
+	left, right  *timer
+	earliestEnds [timerFilterCount]time.Duration // the first end among the selected timers of this subtree
 }
 
-// selection specifies the timers that a search considers.
-type selection int
+// timerFilter specifies the timers that a search considers.
+type timerFilter int
 
 const (
-	allTimers selection = iota
+	allTimers timerFilter = iota
 	unbatchedTimers
-	selectionCount
+	timerFilterCount
 )
 
 // end returns when the timer expires, or never if it is not selected.
-func (t *timer) end(s selection) time.Duration {
+func (t *timer) end(s timerFilter) time.Duration {
 	if t.batched && s == unbatchedTimers {
 		return never
 	}
@@ -42,11 +42,11 @@ func (t *timer) end(s selection) time.Duration {
 }
 
 // earliestEnd returns when the first selected timer of the tree expires, or never.
-func (t *timer) earliestEnd(s selection) time.Duration {
+func (t *timer) earliestEnd(s timerFilter) time.Duration {
 	if t == nil {
 		return never
 	}
-	return t.earliest[s]
+	return t.earliestEnds[s]
 }
 
 // find returns the timer of a key, or nil.
@@ -62,9 +62,9 @@ func (t *timer) find(key string) *timer {
 }
 
 // findEarliest returns the selected timer that expires first. There must be one.
-func (t *timer) findEarliest(s selection) *timer {
-	for t.end(s) != t.earliest[s] {
-		if t.left.earliestEnd(s) == t.earliest[s] {
+func (t *timer) findEarliest(s timerFilter) *timer {
+	for t.end(s) != t.earliestEnds[s] {
+		if t.left.earliestEnd(s) == t.earliestEnds[s] {
 			t = t.left
 		} else {
 			t = t.right
@@ -75,9 +75,9 @@ func (t *timer) findEarliest(s selection) *timer {
 
 // findDue returns a selected timer that expires by the given time and has a key in [from, end), or nil. An empty end
 // means that there is no upper bound.
-func (t *timer) findDue(s selection, from, end string, by time.Duration) *timer {
+func (t *timer) findDue(s timerFilter, from, end string, by time.Duration) *timer {
 	switch {
-	case t == nil || t.earliest[s] > by:
+	case t == nil || t.earliestEnds[s] > by:
 		return nil
 	case t.Key < from:
 		return t.right.findDue(s, from, end, by)
@@ -134,24 +134,24 @@ func (t *timer) remove(key string) *timer {
 
 // balance restores the invariants after a subtree has changed, and returns the new root.
 func (t *timer) balance() *timer {
-	switch tilt := t.tilt(); {
+	switch tilt := t.balanceFactor(); {
 	case tilt > 1:
-		if t.right.tilt() < 0 {
+		if t.right.balanceFactor() < 0 {
 			t.right = t.right.rotateRight()
 		}
 		return t.rotateLeft()
 	case tilt < -1:
-		if t.left.tilt() > 0 {
+		if t.left.balanceFactor() > 0 {
 			t.left = t.left.rotateLeft()
 		}
 		return t.rotateRight()
 	default:
-		return t.summarize()
+		return t.updateFromSubtrees()
 	}
 }
 
-// tilt returns by how much the right subtree is higher than the left one.
-func (t *timer) tilt() int8 { return t.right.treeHeight() - t.left.treeHeight() }
+// balanceFactor returns by how much the right subtree is higher than the left one.
+func (t *timer) balanceFactor() int8 { return t.right.treeHeight() - t.left.treeHeight() }
 
 func (t *timer) treeHeight() int8 {
 	if t == nil {
@@ -163,22 +163,22 @@ func (t *timer) treeHeight() int8 {
 func (t *timer) rotateLeft() *timer {
 	root := t.right
 	t.right = root.left
-	root.left = t.summarize()
-	return root.summarize()
+	root.left = t.updateFromSubtrees()
+	return root.updateFromSubtrees()
 }
 
 func (t *timer) rotateRight() *timer {
 	root := t.left
 	t.left = root.right
-	root.right = t.summarize()
-	return root.summarize()
+	root.right = t.updateFromSubtrees()
+	return root.updateFromSubtrees()
 }
 
-// summarize computes height and earliest from the subtrees, and returns t.
-func (t *timer) summarize() *timer {
+// updateFromSubtrees computes height and earliest from the subtrees, and returns t.
+func (t *timer) updateFromSubtrees() *timer {
 	t.height = 1 + max(t.left.treeHeight(), t.right.treeHeight())
-	for s := range selectionCount {
-		t.earliest[s] = min(t.end(s), t.left.earliestEnd(s), t.right.earliestEnd(s))
+	for s := range timerFilterCount {
+		t.earliestEnds[s] = min(t.end(s), t.left.earliestEnd(s), t.right.earliestEnd(s))
 	}
 	return t
 }

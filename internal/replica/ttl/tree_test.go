@@ -28,17 +28,17 @@ func TestTreeEqualsAMap(t *testing.T) {
 			}
 			from, end, by := keys.Draw(t, "from"), keys.Draw(t, "end"), time.Duration(times.Draw(t, "by"))
 			require.True(t, model[from] == root.find(from))
-			for s := range selectionCount {
+			for s := range timerFilterCount {
 				checkSearches(t, root, model, s, from, end, by)
 			}
 		}
 	})
 }
 
-func checkSearches(t *rapid.T, root *timer, model map[string]*timer, s selection, from, end string, by time.Duration) {
+func checkSearches(t *rapid.T, root *timer, model map[string]*timer, s timerFilter, from, end string, by time.Duration) {
 	earliest, due := never, map[*timer]bool{}
 	for key, one := range model {
-		require.True(t, -1 <= one.tilt() && one.tilt() <= 1, "the tree is not balanced")
+		require.True(t, -1 <= one.balanceFactor() && one.balanceFactor() <= 1, "the tree is not balanced")
 		earliest = min(earliest, one.end(s))
 		if from <= key && (end == "" || key < end) && one.end(s) <= by {
 			due[one] = true

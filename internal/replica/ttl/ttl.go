@@ -19,12 +19,12 @@ import (
 
 // Config configures the expiry of keys.
 type Config struct {
-	MemoryBytes int       // memory for timers; the default is DefaultBytes
+	MemoryBytes int       // memory for timers; the default is DefaultMemoryBytes
 	WallClock   WallClock // if it is nil, each start of the replica measures all TTLs from their beginning
 }
 
-// DefaultBytes is enough for over three million short keys.
-const DefaultBytes = 512 << 20
+// DefaultMemoryBytes is enough for over three million short keys.
+const DefaultMemoryBytes = 512 << 20
 
 // timerBytes is the memory for a timer, without its key.
 const timerBytes = 128
@@ -34,13 +34,13 @@ var ErrTooMany = wire.RefuseForNow(wire.CodeOverloaded,
 	"too many keys have a TTL; wait until some expire, or raise "+
 		"limits.expiry_bytes and limits.memory")
 
-// lagMin is the time since a voter was last up to date from which it may have missed writes. It leaves room for the
-// interval of the queries, and a slow round trip.
-const lagMin = 3 * clockQueryInterval
+// missedWritesLagMin is the time since a voter was last up to date from which it may have missed writes. It leaves room
+// for the interval of the queries, and a slow round trip.
+const missedWritesLagMin = 3 * clockQueryInterval
 
 // Timers contains a timer for each key that expires. After a state has been installed, it must be replaced.
 type Timers struct {
-	applied         *state.State
+	appliedState    *state.State
 	clock           *AgreedClock
 	root            *timer
 	count           int
@@ -49,9 +49,9 @@ type Timers struct {
 	isLoaded   bool   // whether all timers of the state are in the tree
 	loadedUpTo string // otherwise, those before this key are
 
-	hasAgreed  bool          // whether the wall clocks have agreed since the timers were created
-	settlesAt  time.Duration // until when requests wait for that; never before the first tick
-	upToDateAt time.Duration // we have executed all writes that were committed before this time; 0 if unknown
+	clocksHaveAgreed  bool          // whether the wall clocks have agreed since the timers were created
+	agreementDeadline time.Duration // until when requests wait for that; never before the first tick
+	upToDateAt        time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
 	batches       []*expiryBatch
 	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
@@ -60,7 +60,12 @@ type Timers struct {
 
 // NewTimers returns an empty set of timers. Tick loads those of the state.
 func NewTimers(c Config, applied *state.State, clock *AgreedClock) *Timers {
-	return &Timers{applied: applied, clock: clock, settlesAt: never, bytesMax: cmp.Or(c.MemoryBytes, DefaultBytes)}
+	return &Timers{
+		appliedState:      applied,
+		clock:             clock,
+		agreementDeadline: never,
+		bytesMax:          cmp.Or(c.MemoryBytes, DefaultMemoryBytes),
+	}
 }
 
 // Len returns the number of timers.
@@ -69,7 +74,7 @@ func (ts *Timers) Len() int { return ts.count }
 // Tick loads more timers from the state, and proposes to delete the keys whose time is up. rank is the number of live
 // voters before this one.
 func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
-	ts.settlesAt = min(ts.settlesAt, now+clockSettleTime)
+	ts.agreementDeadline = min(ts.agreementDeadline, now+clockSettleTime)
 	ts.noteAgreement(now)
 	if err := ts.load(now); err != nil {
 		return err
@@ -83,18 +88,18 @@ func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
 // noteAgreement records the first agreement of the wall clocks, and has all timers loaded again with it.
 func (ts *Timers) noteAgreement(now time.Duration) {
 	switch {
-	case !ts.hasAgreed && ts.clock.IsFresh(now):
-		ts.hasAgreed = true
+	case !ts.clocksHaveAgreed && ts.clock.IsFresh(now):
+		ts.clocksHaveAgreed = true
 		ts.isLoaded = false
 		ts.loadedUpTo = ""
-	case ts.hasAgreed && !ts.isLoaded: // if the agreement ends now, the rest of the timers needs the next one
-		_, _, ts.hasAgreed = ts.clock.Bounds(now)
+	case ts.clocksHaveAgreed && !ts.isLoaded: // if the agreement ends now, the rest of the timers needs the next one
+		_, _, ts.clocksHaveAgreed = ts.clock.Bounds(now)
 	}
 }
 
-// Settled reports whether the wall clocks have agreed, or have had enough time to do so.
-func (ts *Timers) Settled(now time.Duration) bool {
-	return ts.hasAgreed || now >= ts.settlesAt || ts.clock.wallClock == nil
+// ClocksSettled reports whether the wall clocks have agreed, or have had enough time to do so.
+func (ts *Timers) ClocksSettled(now time.Duration) bool {
+	return ts.clocksHaveAgreed || now >= ts.agreementDeadline || ts.clock.wallClock == nil
 }
 
 // NoteReading records that the clock of a peer was read, for which requests may be waiting.
@@ -109,7 +114,7 @@ func (ts *Timers) Update(now time.Duration, to wire.Timer) {
 	switch {
 	case ts.upToDateAt == 0:
 		start = ts.startOf(now, &to)
-	case now-ts.upToDateAt >= lagMin:
+	case now-ts.upToDateAt >= missedWritesLagMin:
 		start = max(ts.startOf(now, &to), ts.upToDateAt)
 	}
 	ts.set(now, start, to)
@@ -117,7 +122,7 @@ func (ts *Timers) Update(now time.Duration, to wire.Timer) {
 
 // startOf returns when a TTL began according to the wall clocks, or now if that is unknown.
 func (ts *Timers) startOf(now time.Duration, t *wire.Timer) time.Duration {
-	if !ts.hasAgreed || t.StartUnixMillis == 0 {
+	if !ts.clocksHaveAgreed || t.StartUnixMillis == 0 {
 		return now
 	}
 	earliest, _, _ := ts.clock.Bounds(now)
@@ -155,7 +160,7 @@ func (ts *Timers) set(now, start time.Duration, to wire.Timer) {
 
 // Quiet reports whether the timers can do without frequent ticks.
 func (ts *Timers) Quiet(now time.Duration) bool {
-	return ts.isLoaded && ts.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
+	return ts.isLoaded && ts.ClocksSettled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
 }
 
 // Admit returns ErrTooMany if a request could start a timer for which there is no memory.

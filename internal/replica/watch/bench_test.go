@@ -55,7 +55,7 @@ func BenchmarkExecuted(b *testing.B) {
 				for b.Loop() {
 					slot++
 					changes := []execution.Change{{Key: "key", Kind: execution.ChangePut, Value: value}}
-					w.Executed(epaxos.ReplicaID(1+slot%3), slot/3+1, changes)
+					w.NoteExecuted(epaxos.ReplicaID(1+slot%3), slot/3+1, changes)
 					if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
 						b.Fatal(err)
 					}
@@ -72,7 +72,7 @@ func BenchmarkPoll(b *testing.B) {
 	slot := epaxos.Slot(0)
 	executes := func(key string) {
 		slot++
-		w.Executed(1, slot, []execution.Change{{Key: key, Kind: execution.ChangePut, Value: make([]byte, 64)}})
+		w.NoteExecuted(1, slot, []execution.Change{{Key: key, Kind: execution.ChangePut, Value: make([]byte, 64)}})
 	}
 	for range 200_000 {
 		executes("other")

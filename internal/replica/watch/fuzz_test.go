@@ -32,11 +32,11 @@ func FuzzToken(f *testing.F) {
 		w := New(1<<20, 2)
 		w.Restart(wire.InstanceSet{Epoch: 1})
 		for slot := epaxos.Slot(1); slot < 300; slot++ {
-			w.Executed(1+epaxos.ReplicaID(slot%3), slot*(1+epaxos.Slot(gaps)), putOf("k", 3))
+			w.NoteExecuted(1+epaxos.ReplicaID(slot%3), slot*(1+epaxos.Slot(gaps)), putOf("k", 3))
 		}
 		w.BeginEpoch(2)
 		for slot := epaxos.Slot(1); slot < 9; slot++ {
-			w.Executed(1, slot, append(putOf("k", 3), putOf("l", 3)...))
+			w.NoteExecuted(1, slot, append(putOf("k", 3), putOf("l", 3)...))
 		}
 		token.RangeHash = wire.RangeHash([]byte("a"), []byte("z"))
 		if err := w.Open(Poll{ID: 1, From: "a", End: "z", Token: &token, BytesMax: 100}); err != nil {

@@ -14,10 +14,11 @@ import (
 // pollIndex finds the waiting polls whose ranges may contain a key. It is a radix tree of the common prefixes of their
 // ranges. The zero value is empty.
 type pollIndex struct {
-	prefix   string
-	polls    []*poll      // those with exactly this prefix; except at the root, it has one or there are two children
-	branches []byte       // for each child, the byte after prefix
-	children []*pollIndex // in no particular order
+	prefix string
+	// polls are those with exactly this prefix. Except at the root, there is a poll or there are two children.
+	polls           []*poll
+	childFirstBytes []byte       // for each child, the byte after prefix
+	children        []*pollIndex // in no particular order
 }
 
 // prefixBytesMax limits the prefixes in the index, and thus its memory and depth.
@@ -25,15 +26,15 @@ const prefixBytesMax = 512
 
 // commonPrefix returns a prefix of all keys in [from, end).
 func commonPrefix(from, end string) string {
-	n := equalBytes(from, end)
+	n := commonPrefixLength(from, end)
 	if n < len(from) && n == len(end)-1 && from[n]+1 == end[n] { // end is the first key after a prefix
 		n++
 	}
 	return from[:min(n, prefixBytesMax)]
 }
 
-// equalBytes returns the length of the longest common prefix of two strings.
-func equalBytes(a, b string) (n int) {
+// commonPrefixLength returns the length of the longest common prefix of two strings.
+func commonPrefixLength(a, b string) (n int) {
 	for n < len(a) && n < len(b) && a[n] == b[n] {
 		n++
 	}
@@ -45,11 +46,11 @@ func (x *pollIndex) branchOf(s string) int {
 	if len(s) == len(x.prefix) {
 		return -1
 	}
-	return bytes.IndexByte(x.branches, s[len(x.prefix)])
+	return bytes.IndexByte(x.childFirstBytes, s[len(x.prefix)])
 }
 
 func (x *pollIndex) addChild(child *pollIndex) {
-	x.branches, x.children = append(x.branches, child.prefix[len(x.prefix)]), append(x.children, child)
+	x.childFirstBytes, x.children = append(x.childFirstBytes, child.prefix[len(x.prefix)]), append(x.children, child)
 }
 
 func (x *pollIndex) add(p *poll) {
@@ -61,7 +62,7 @@ func (x *pollIndex) add(p *poll) {
 			x.addChild(&pollIndex{prefix: strings.Clone(s)})
 		}
 		if child := x.children[i]; !strings.HasPrefix(s, child.prefix) {
-			x.children[i] = &pollIndex{prefix: child.prefix[:equalBytes(s, child.prefix)]}
+			x.children[i] = &pollIndex{prefix: child.prefix[:commonPrefixLength(s, child.prefix)]}
 			x.children[i].addChild(child)
 		}
 		x = x.children[i]
@@ -85,7 +86,7 @@ func (x *pollIndex) removeAt(s string, p *poll) {
 	switch {
 	case len(child.polls) > 0:
 	case len(child.children) == 0:
-		x.branches, x.children = deleteAt(x.branches, i), deleteAt(x.children, i)
+		x.childFirstBytes, x.children = deleteAt(x.childFirstBytes, i), deleteAt(x.children, i)
 	case len(child.children) == 1:
 		x.children[i] = child.children[0]
 	}

@@ -246,7 +246,7 @@ func (r *modelReplica) executeRandom() bool {
 
 func (r *modelReplica) execute(at int) {
 	item := &r.model.instances[at]
-	r.watches.Executed(item.id.Replica, item.id.Slot, r.model.execute(r.state, item))
+	r.watches.NoteExecuted(item.id.Replica, item.id.Slot, r.model.execute(r.state, item))
 	checkSizes(r.model.t, &r.watches.recent)
 	r.isExecuted[at] = true
 	r.executed = append(r.executed, at)

@@ -19,13 +19,13 @@ import (
 // Invariant: there is at least one segment. Each segment starts where the previous one ends, and contains the set of
 // instances that were executed before it.
 type Recent struct {
-	bytesMax      int
-	tokenBytesMax int
-	executed      wire.InstanceSet
-	segments      []segment
-	bytes         int
-	nextPosition  uint64 // number of the next entry
-	marks         []byte // reused by markMatches
+	bytesMax         int
+	tokenBytesMax    int
+	executed         wire.InstanceSet
+	segments         []segment
+	bytes            int
+	nextPosition     uint64 // number of the next entry
+	matchMarksBuffer []byte // reused by markMatches
 }
 
 // segment contains consecutive entries of one epoch. A search starts at the beginning of a segment.
@@ -35,7 +35,7 @@ type segment struct {
 	entries        []entry
 	changes        []execution.Change // the changes of all entries
 	packedCount    int                // number of changes at the beginning that are packed
-	byKey          []uint32           // the indexes of the first len(byKey) changes, sorted by their keys
+	indexesByKey   []uint32           // the indexes of the first len(indexesByKey) changes, sorted by their keys
 	bytes          int
 }
 
@@ -51,10 +51,10 @@ func (s *segment) search(position uint64) int {
 	return int(min(max(position, s.firstPosition)-s.firstPosition, uint64(len(s.entries))))
 }
 
-// setBytes returns the size of executedBefore.
-func (s *segment) setBytes() (bytes int) {
+// executedBeforeBytes returns the size of executedBefore.
+func (s *segment) executedBeforeBytes() (bytes int) {
 	for i := range s.executedBefore.Columns {
-		bytes += runBytes * (2 + len(s.executedBefore.Columns[i].Above))
+		bytes += slotRunBytes * (2 + len(s.executedBefore.Columns[i].Above))
 	}
 	return bytes
 }
@@ -62,8 +62,8 @@ func (s *segment) setBytes() (bytes int) {
 // isFull reports whether the next segment should begin. Many gaps make segments longer, because their sets would
 // otherwise displace the changes.
 func (s *segment) isFull(bytesMax int) bool {
-	count, setBytes := len(s.entries), s.setBytes()
-	hasEnoughEntries := count >= segmentEntries && count*entryBytes >= setBytes
+	count, setBytes := len(s.entries), s.executedBeforeBytes()
+	hasEnoughEntries := count >= segmentEntriesMin && count*entryBytes >= setBytes
 	hasEnoughBytes := count > 0 && s.bytes-setBytes >= bytesMax
 	return hasEnoughEntries || hasEnoughBytes
 }
@@ -116,11 +116,11 @@ const (
 	unpackedChangesMax  = 256
 	packedValueBytesMax = 32 << 10 // Go gives each larger object its own span
 
-	segmentEntries      = 256
+	segmentEntriesMin   = 256
 	segmentCount        = 16  // a segment ends when its entries take 1/16 of the size limit
 	entryBytes          = 16  // an entry without changes
 	changeOverheadBytes = 120 // overhead of a change, including its entry
-	runBytes            = 16
+	slotRunBytes        = 16
 )
 
 func newRecent(bytesMax int) Recent {
@@ -152,7 +152,7 @@ func (r *Recent) startSegment() {
 		s.entries = make([]entry, 0, len(r.segments[last].entries))
 		s.changes = make([]execution.Change, 0, len(r.segments[last].changes))
 	}
-	s.bytes = s.setBytes()
+	s.bytes = s.executedBeforeBytes()
 	r.bytes += s.bytes
 	r.segments = append(r.segments, s)
 }

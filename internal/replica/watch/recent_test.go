@@ -16,7 +16,7 @@ import (
 func checkSizes(t *testing.T, j *Recent) {
 	total := 0
 	for _, s := range j.segments {
-		total += s.setBytes()
+		total += s.executedBeforeBytes()
 		for i := range s.entries {
 			if len(s.changesOf(i)) == 0 {
 				total += entryBytes
@@ -27,7 +27,7 @@ func checkSizes(t *testing.T, j *Recent) {
 		}
 	}
 	require.Equal(t, total, j.bytes)
-	require.LessOrEqual(t, total, max(j.bytesMax, j.segments[0].setBytes()), "violation of boundedness")
+	require.LessOrEqual(t, total, max(j.bytesMax, j.segments[0].executedBeforeBytes()), "violation of boundedness")
 }
 
 func heapInUse() int {
@@ -71,15 +71,15 @@ func pollOnce(t *testing.T, w *Watches, p *Poll) wire.WatchResult {
 func TestForgetKeepsWaitingPolls(t *testing.T) {
 	w := newTestWatches(2)
 	behind := pollOf(1, "v", "w")
-	w.Executed(1, 1, putOf("v", 1))
+	w.NoteExecuted(1, 1, putOf("v", 1))
 	waiting := pollOf(2, "v", "w")
 	require.Len(t, pollOnce(t, w, &waiting).Events, 1)
 	require.NoError(t, w.Open(waiting))
 	require.Empty(t, serve(t, w))
 
-	w.Forget()
+	w.DropChanges()
 	require.True(t, pollOnce(t, w, &behind).Resync, "violation of watch: a purged change is returned")
-	w.Executed(1, 2, putOf("v", 1))
+	w.NoteExecuted(1, 2, putOf("v", 1))
 	result, err := wire.DecodeWatchResult(serve(t, w)[0].Result)
 	require.NoError(t, err)
 	require.Len(t, result.Events, 1)
@@ -89,9 +89,9 @@ func TestForgetKeepsWaitingPolls(t *testing.T) {
 func TestGapsDoNotShortenSegments(t *testing.T) {
 	w := newTestWatches(1)
 	for gap := range epaxos.Slot(8192) {
-		w.Executed(1, 2*gap+2, nil)
+		w.NoteExecuted(1, 2*gap+2, nil)
 	}
 	slot := epaxos.Slot(0)
-	allocs := testing.AllocsPerRun(100, func() { slot++; w.Executed(2, slot, nil) })
+	allocs := testing.AllocsPerRun(100, func() { slot++; w.NoteExecuted(2, slot, nil) })
 	require.Zero(t, allocs, "violation of boundedness: each command copies the set")
 }

@@ -29,10 +29,10 @@ func (r *Recent) fitsInToken(delivered *wire.InstanceSet) bool {
 type pollOutcome uint8
 
 const (
-	outcomeRespond pollOutcome = iota // the result is complete
-	outcomeWait                       // wait for a change of its keys
-	outcomeStall                      // wait until other commands are executed or saved
-	outcomeRead                       // the result is in the files
+	outcomeRespond   pollOutcome = iota // the result is complete
+	outcomeWait                         // wait for a change of its keys
+	outcomeStall                        // wait until other commands are executed or saved
+	outcomeReadFiles                    // the result is in the files
 )
 
 // responseBuilder computes the response to one poll.
@@ -108,7 +108,7 @@ func (b *responseBuilder) readFiles() pollOutcome {
 	if b.read == nil {
 		return outcomeStall
 	}
-	return outcomeRead
+	return outcomeReadFiles
 }
 
 // stateIncludes reports whether the current values of the watched keys include all changes of some instances.
@@ -333,7 +333,7 @@ func NewEvent(id epaxos.InstanceID, index uint32, key []byte, e *execution.Event
 
 // addEvent appends an event. It returns false if the response is full.
 func (b *responseBuilder) addEvent(e wire.WatchEvent) bool {
-	size := len(e.Key) + len(e.Value) + wire.PairOverhead
+	size := len(e.Key) + len(e.Value) + wire.PairOverheadBytes
 	if n := len(b.result.Events); n > 0 && (b.bytes+size > b.poll.BytesMax || n >= wire.WatchEventsMax) {
 		return false
 	}

@@ -56,7 +56,7 @@ func floodedWatches(instances, keysEach int) *Watches {
 		for i := range changes {
 			changes[i].Key = fmt.Sprint([]string{"a/", "z/"}[(slot+i)%2], slot, i)
 		}
-		w.Executed(1, epaxos.Slot(slot+1), changes)
+		w.NoteExecuted(1, epaxos.Slot(slot+1), changes)
 	}
 	return w
 }
@@ -71,13 +71,13 @@ func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 		}
 		full := w.recent.segments[:len(w.recent.segments)-1]
 		require.Zero(t, events())
-		require.Empty(t, w.recent.segments[(len(full)+1)/2].byKey, "a single poll sorts too much")
+		require.Empty(t, w.recent.segments[(len(full)+1)/2].indexesByKey, "a single poll sorts too much")
 		for range 10 {
 			require.Zero(t, events())
 		}
 		for i := range full {
-			require.NotEmpty(t, full[i].byKey, "violation of isolation: the changes of another user are not sorted")
-			full[i].changes[full[i].byKey[1]].Key = "v"
+			require.NotEmpty(t, full[i].indexesByKey, "violation of isolation: the changes of another user are not sorted")
+			full[i].changes[full[i].indexesByKey[1]].Key = "v"
 		}
 		require.Zero(t, events(), "violation of isolation: each poll reads the changes of another user")
 	}
@@ -87,5 +87,5 @@ func TestCurrentPollReadsNoChanges(t *testing.T) {
 	w, p := floodedWatches(2, 2000), pollOf(1, "v", "w")
 	p.Token.Delivered = w.recent.executed.Clone()
 	require.Empty(t, pollOnce(t, w, &p).Events)
-	require.Empty(t, w.recent.segments[0].byKey, "the poll has read and sorted changes that its token covers")
+	require.Empty(t, w.recent.segments[0].indexesByKey, "the poll has read and sorted changes that its token covers")
 }

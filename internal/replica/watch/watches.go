@@ -62,10 +62,10 @@ type StateReader interface {
 
 // Watches contains the recent changes of a replica, and the polls that are waiting for changes.
 type Watches struct {
-	recent  Recent
-	openMax int
+	recent       Recent
+	openPollsMax int
 
-	open         map[epaxos.ProposalID]*poll
+	openPolls    map[epaxos.ProposalID]*poll
 	waiting      pollIndex // polls that wait for a change
 	runnable     []*poll   // Serve checks them again, because there may be changes
 	stalledPolls []*poll   // polls that wait until other commands are executed
@@ -78,13 +78,13 @@ type Watches struct {
 // Invariant: if position is not 0, the client does not need any changes from the entries before it.
 type poll struct {
 	Poll
-	position     uint64
-	wrongLineage bool // whether the token belongs to another lineage
-	awaitsWrites bool // whether it has last stalled for Poll.HasExecutedWrites
-	state        pollState
-	stalledAt    uint64 // Watches.progress when it last stalled, or 0; see Serve
-	falseMatches int    // number of changes that wakePolls has compared it with since it began to wait
-	listIndex    int    // its index in pollIndex.polls, while it waits
+	position        uint64
+	wrongLineage    bool // whether the token belongs to another lineage
+	awaitsWrites    bool // whether it has last stalled for Poll.HasExecutedWrites
+	state           pollState
+	progressAtStall uint64 // Watches.progress when it last stalled, or 0; see Serve
+	falseMatches    int    // number of changes that wakePolls has compared it with since it began to wait
+	listIndex       int    // its index in pollIndex.polls, while it waits
 }
 
 type pollState uint8
@@ -99,8 +99,8 @@ const (
 // waiting at the same time.
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
-		recent: newRecent(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, progress: 1,
+		recent: newRecent(bytesMax), openPollsMax: openMax,
+		openPolls: map[epaxos.ProposalID]*poll{}, progress: 1,
 	}
 }
 
@@ -111,8 +111,8 @@ func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalI
 	return w.AbortAll()
 }
 
-// Forget drops all changes. The polls that wait for the next one are not affected.
-func (w *Watches) Forget() { w.recent.restart(w.recent.executed) }
+// DropChanges drops all changes. The polls that wait for the next one are not affected.
+func (w *Watches) DropChanges() { w.recent.restart(w.recent.executed) }
 
 // EndSegment makes the instances so far precede all later ones for state.Visibility.Hides.
 func (w *Watches) EndSegment() {
@@ -129,11 +129,11 @@ func (w *Watches) BeginEpoch(epoch epaxos.Epoch) {
 	w.progress++
 }
 
-// Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
+// NoteExecuted adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
 // calls for the same instance have no effect, and return false.
-func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
+func (w *Watches) NoteExecuted(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	w.progress++
-	if isNew := w.recent.add(replica, slot, changes); !isNew || len(w.open) == 0 {
+	if isNew := w.recent.add(replica, slot, changes); !isNew || len(w.openPolls) == 0 {
 		return isNew
 	}
 	id := epaxos.InstanceID{Epoch: w.recent.executed.Epoch, Replica: replica, Slot: slot}
@@ -171,7 +171,7 @@ func inRange(key, from, end string) bool { return from <= key && (end == "" || k
 
 // Open adds a poll, whose token must be for its keys. Serve returns the response.
 func (w *Watches) Open(p Poll) error {
-	if len(w.open) >= w.openMax {
+	if len(w.openPolls) >= w.openPollsMax {
 		return ErrTooManyPolls
 	}
 	if p.BytesMax <= 0 || p.BytesMax > wire.WatchBytesMax {
@@ -181,7 +181,7 @@ func (w *Watches) Open(p Poll) error {
 	if p.Token != nil && p.Token.LineageID != p.LineageID {
 		opened.wrongLineage, opened.Token = true, &wire.WatchToken{LineageID: p.LineageID, RangeHash: p.Token.RangeHash}
 	}
-	w.open[p.ID] = opened
+	w.openPolls[p.ID] = opened
 	w.stalledPolls = append(w.stalledPolls, opened)
 	return nil
 }
@@ -189,9 +189,9 @@ func (w *Watches) Open(p Poll) error {
 // These limit the work of a single call to Serve. Otherwise, the replica would be blocked if there is a change of a
 // key with thousands of watches, or if there are thousands of new watches.
 const (
-	servePollsMax = 1024
-	serveBytesMax = 2 << 20
-	serveScanMax  = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
+	servePollsMax    = 1024
+	serveBytesMax    = 2 << 20
+	serveScanWorkMax = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
 )
 
 // Serve returns the responses to the polls for which there are changes, within a budget. Only its stopwatch limits the
@@ -209,13 +209,13 @@ func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, e
 	clear(w.stalledPolls)
 	w.runnable, w.stalledPolls = w.runnable[:0], w.stalledPolls[:0]
 	for _, p := range due {
-		if w.open[p.ID] != p {
+		if w.openPolls[p.ID] != p {
 			continue
 		}
 		allowed := budget.Allows(p.User)
 		// CanBegin and HasExecutedWrites can become true when an instance becomes known, so we ask again if the budget
 		// allows. Otherwise, the poll waits until something is executed.
-		if p.stalledAt == w.progress && (p.CanBegin == nil && !p.awaitsWrites || !allowed) {
+		if p.progressAtStall == w.progress && (p.CanBegin == nil && !p.awaitsWrites || !allowed) {
 			w.stalledPolls = append(w.stalledPolls, p)
 			continue
 		}
@@ -227,20 +227,20 @@ func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, e
 		b = responseBuilder{recent: &w.recent, state: applied, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := applied.Work()
 		outcome := b.build()
-		work := float64(applied.Work()-before) / serveScanMax
+		work := float64(applied.Work()-before) / serveScanWorkMax
 		switch {
 		case b.err != nil:
 			return responses, b.err
 		case outcome == outcomeWait:
 			w.wait(p)
 		case outcome == outcomeStall:
-			p.state, p.stalledAt = pollStalled, w.progress
+			p.state, p.progressAtStall = pollStalled, w.progress
 			w.stalledPolls = append(w.stalledPolls, p)
-		case outcome == outcomeRead:
-			delete(w.open, p.ID)
+		case outcome == outcomeReadFiles:
+			delete(w.openPolls, p.ID)
 			responses, work = append(responses, Response{ID: p.ID, Read: b.read}), 1./servePollsMax
 		default:
-			delete(w.open, p.ID)
+			delete(w.openPolls, p.ID)
 			result := make([]byte, 0, b.bytes+len(b.result.Token)+8*(1+len(b.result.Events)))
 			responses = append(responses, Response{ID: p.ID, Result: wire.AppendWatchResult(result, &b.result)})
 			events = b.result.Events
@@ -263,11 +263,11 @@ func (w *Watches) wait(p *poll) {
 // token that covers all instances that have been executed here. Otherwise, it returns nil, and the client can poll any
 // replica.
 func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
-	p := w.open[id]
+	p := w.openPolls[id]
 	if p == nil {
 		return nil
 	}
-	delete(w.open, id)
+	delete(w.openPolls, id)
 	if p.state != pollWaiting {
 		*p = poll{} // it stays in a list until Serve skips it, which may be after a pause
 		return nil
@@ -284,13 +284,13 @@ func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 
 // AbortAll removes all polls and returns their IDs in ascending order.
 func (w *Watches) AbortAll() []epaxos.ProposalID {
-	ids := make([]epaxos.ProposalID, 0, len(w.open))
+	ids := make([]epaxos.ProposalID, 0, len(w.openPolls))
 	//lint:ordered the results are sorted below
-	for id := range w.open {
+	for id := range w.openPolls {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
-	clear(w.open)
+	clear(w.openPolls)
 	w.waiting = pollIndex{}
 	w.runnable = nil
 	w.stalledPolls = nil
@@ -301,7 +301,7 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 func (w *Watches) HasWork() bool { return len(w.runnable) > 0 }
 
 // OpenPolls returns the number of open polls.
-func (w *Watches) OpenPolls() int { return len(w.open) }
+func (w *Watches) OpenPolls() int { return len(w.openPolls) }
 
 // Bytes returns the size of the recent changes.
 func (w *Watches) Bytes() int { return w.recent.bytes }

@@ -50,7 +50,7 @@ func TestChangeWakesOnlyMatchingPolls(t *testing.T) {
 	if responses := serve(t, w); len(responses) > 0 || w.HasWork() {
 		t.Fatalf("%d answers before anything has changed", len(responses))
 	}
-	w.Executed(1, 1, putOf("b", 1))
+	w.NoteExecuted(1, 1, putOf("b", 1))
 	if len(w.runnable) != 4 {
 		t.Errorf("%d polls are woken, want 4", len(w.runnable))
 	}
@@ -77,7 +77,7 @@ func TestServeLimitsResponsesPerCall(t *testing.T) {
 			require.NoError(t, w.Open(pollOf(epaxos.ProposalID(i+1), "k", "k\x00")))
 		}
 		serve(t, w)
-		w.Executed(1, 1, putOf("k", c.bytes))
+		w.NoteExecuted(1, 1, putOf("k", c.bytes))
 		delivered := map[epaxos.ProposalID]bool{}
 		for calls := 0; w.HasWork(); calls++ {
 			responses := serve(t, w)
@@ -120,7 +120,7 @@ func TestRecentChangesAreBounded(t *testing.T) {
 		if slot%100 == 0 {
 			size = 3 * limit
 		}
-		w.Executed(1, 3*slot+1, putOf("key", size)) // gaps also need memory
+		w.NoteExecuted(1, 3*slot+1, putOf("key", size)) // gaps also need memory
 		if w.Bytes() > limit && len(w.recent.segments) > 1 {
 			t.Fatalf("%d bytes in %d segments after %d", w.Bytes(), len(w.recent.segments), slot)
 		}
@@ -130,7 +130,7 @@ func TestRecentChangesAreBounded(t *testing.T) {
 func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 	const last = 3 * servePollsMax
 	w := newTestWatches(last + 1)
-	w.Executed(1, 1, putOf("k", 1))
+	w.NoteExecuted(1, 1, putOf("k", 1))
 	for id := range epaxos.ProposalID(last + 1) {
 		p := pollOf(id, "k", "")
 		if id < last {
@@ -150,12 +150,12 @@ func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	require.NoError(t, w.Open(pollOf(1, "ka", "kc")))
 	serve(t, w)
 	for slot := range epaxos.Slot(falseMatchesMax) {
-		w.Executed(1, slot+1, putOf("kz", 1))
+		w.NoteExecuted(1, slot+1, putOf("kz", 1))
 	}
 	if len(w.waiting.polls)+len(w.waiting.children) > 0 || len(serve(t, w)) > 0 {
 		t.Fatal("the poll must leave the index without an answer")
 	}
-	w.Executed(1, falseMatchesMax+1, putOf("kb", 1))
+	w.NoteExecuted(1, falseMatchesMax+1, putOf("kb", 1))
 	if len(serve(t, w)) != 1 {
 		t.Error("the poll misses its change")
 	}
@@ -175,12 +175,12 @@ func TestManyPollsDoNotSlowDownACommand(t *testing.T) {
 		return responses
 	}
 	serveAll()
-	w.Executed(1, 1, slices.Repeat(putOf("kz", 1), falseMatchesMax-1))
+	w.NoteExecuted(1, 1, slices.Repeat(putOf("kz", 1), falseMatchesMax-1))
 	require.LessOrEqual(t, w.comparisons, comparisonsMax+polls, "violation of boundedness")
 	require.Zero(t, serveAll())
-	w.Executed(1, 2, putOf("kz", 1))
+	w.NoteExecuted(1, 2, putOf("kz", 1))
 	require.False(t, w.HasWork(), "the limit applies to each turn")
-	w.Executed(1, 3, putOf("kb", 1))
+	w.NoteExecuted(1, 3, putOf("kb", 1))
 	require.Equal(t, polls, serveAll())
 }
 
@@ -195,7 +195,7 @@ func (s *tombstoneState) Visibility(string) (*state.Visibility, error) { return 
 func (s *tombstoneState) Work() uint64 { return s.work }
 
 func (s *tombstoneState) Scan(_, _ string, _ func(string, []byte) bool) (string, error) {
-	s.work += serveScanMax
+	s.work += serveScanWorkMax
 	return "", nil
 }
 
@@ -220,7 +220,7 @@ func TestTimeOfStalledPollsCounts(t *testing.T) {
 		}}))
 	}
 	require.NoError(t, w.Open(Poll{ID: polls, User: "modest"}))
-	budget := share.Budget{Stopwatch: func() time.Duration { return now }, Time: pollsPerTurn * time.Second}
+	budget := share.Budget{Stopwatch: func() time.Duration { return now }, TimeLimit: pollsPerTurn * time.Second}
 	responses, err := w.Serve(emptyState{}, budget)
 	require.NoError(t, err)
 	require.Len(t, responses, 1, "violation of progress: a poll waits behind those of another user")
@@ -236,7 +236,7 @@ func TestTimeOfStalledPollsCounts(t *testing.T) {
 
 func TestEndedPollsAreNotKept(t *testing.T) {
 	w := newTestWatches(1)
-	w.Executed(1, 1, putOf("k", 1))
+	w.NoteExecuted(1, 1, putOf("k", 1))
 	require.NoError(t, w.Open(pollOf(1, "k", "")))
 	require.Len(t, serve(t, w), 1)
 	require.Nil(t, w.stalledPolls[:1][0])
@@ -258,10 +258,10 @@ func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
 	const segments = 1000
 	w := New(64<<20, 1)
 	w.Restart(wire.InstanceSet{Epoch: 1})
-	for slot := range epaxos.Slot(segments * segmentEntries) {
-		w.Executed(1, slot+1, nil)
+	for slot := range epaxos.Slot(segments * segmentEntriesMin) {
+		w.NoteExecuted(1, slot+1, nil)
 	}
-	w.Executed(2, 1, putOf("a", 1))
+	w.NoteExecuted(2, 1, putOf("a", 1))
 	p := pollOf(1, "a", "b")
 	for run := range epaxos.Slot(TokenBytesMax) {
 		p.Token.Delivered.Add(3, 2*run+2)
@@ -279,7 +279,7 @@ func TestWatchBeginsDespiteTheGapsOfAllLeaders(t *testing.T) {
 	w := newTestWatches(1)
 	for replica := range epaxos.ReplicaID(7) {
 		for gap := range epaxos.Slot(epaxos.DefaultLimits().InFlight) {
-			w.Executed(replica+1, 2*gap+2, nil)
+			w.NoteExecuted(replica+1, 2*gap+2, nil)
 		}
 	}
 	require.NoError(t, w.Open(Poll{ID: 1, From: "a", End: "b"}))

@@ -47,7 +47,7 @@ func Compile(name, source string) (program *Program, err error) {
 	}
 	w := rewriter{constants: map[string]bool{}}
 	w.walk(reflect.ValueOf(&chunk), 0)
-	if w.tooDeep || w.functionCount > functionsMax {
+	if w.isTooDeep || w.functionCount > functionsMax {
 		return nil, errors.New("the script is nested too deeply, or has too many functions")
 	}
 	if w.hasGoto {
@@ -92,7 +92,7 @@ func removeArgTable(proto *lua.FunctionProto) (removed bool) {
 // rewriter replaces the syntax that can allocate a lot of memory, or that gopher-lua gets wrong, by calls of hooks.
 type rewriter struct {
 	functionCount     int
-	tooDeep           bool
+	isTooDeep         bool
 	hasGoto           bool
 	nodeCount         int
 	constants         map[string]bool // string constants and identifiers
@@ -108,7 +108,7 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 		w.constants[v.String()] = true
 	case reflect.Slice:
 		if block, ok := v.Interface().([]ast.Stmt); ok {
-			v.Set(reflect.ValueOf(declareFunctions(block)))
+			v.Set(reflect.ValueOf(splitLocalFunctions(block)))
 		}
 		w.longestListLength = max(w.longestListLength, v.Len())
 		for i := range v.Len() {
@@ -122,8 +122,8 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 			w.walk(field, depth)
 		}
 	case reflect.Interface:
-		w.tooDeep = w.tooDeep || depth > syntaxDepthMax
-		if !w.tooDeep && !v.IsNil() {
+		w.isTooDeep = w.isTooDeep || depth > syntaxDepthMax
+		if !w.isTooDeep && !v.IsNil() {
 			w.nodeCount++
 			functions := w.functionCount
 			w.walk(v.Elem(), depth+1)
@@ -134,16 +134,16 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 			case *ast.GotoStmt, *ast.LabelStmt:
 				w.hasGoto = true
 			}
-			padLoop(v.Interface())
+			avoidJumpAtLoopStart(v.Interface())
 			v.Set(reflect.ValueOf(rewrite(v.Interface())))
 		}
 	}
 }
 
-// declareFunctions splits "local function f" into a declaration and an assignment. We must not split "local f =
+// splitLocalFunctions splits "local function f" into a declaration and an assignment. We must not split "local f =
 // function", because f is not visible inside that function. The parser returns the same type of node for both, but only
 // sets LastLine for "local function f".
-func declareFunctions(block []ast.Stmt) (split []ast.Stmt) {
+func splitLocalFunctions(block []ast.Stmt) (split []ast.Stmt) {
 	for _, statement := range block {
 		split = append(split, statement)
 		if n, ok := statement.(*ast.LocalAssignStmt); ok && n.LastLine() != 0 {
@@ -170,9 +170,9 @@ func (w *rewriter) closeOnBreak(node reflect.Value) {
 	}
 }
 
-// padLoop makes sure that a loop does not begin with a jump. When the compiler shortens a jump to an earlier one, it
-// takes the distance in that one for the number of a label, and the loop would continue anywhere.
-func padLoop(node any) {
+// avoidJumpAtLoopStart makes sure that a loop does not begin with a jump. When the compiler shortens a jump to an
+// earlier one, it takes the distance in that one for the number of a label, and the loop would continue anywhere.
+func avoidJumpAtLoopStart(node any) {
 	pad := func(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
 		return append([]ast.Stmt{withPosition(loop, &ast.LocalAssignStmt{Names: []string{"(pad)"}})}, body...)
 	}

@@ -19,7 +19,7 @@ func (vm *Interpreter) openJSONLibrary() {
 			return out.value()
 		},
 		"decode": func(l *lua.LState) lua.LValue {
-			vm.charge(l, elementBytes*len(l.CheckString(1)))
+			vm.charge(l, arrayEntryBytes*len(l.CheckString(1)))
 			d := jsonDecoder{interp: vm, state: l, null: null, rest: l.CheckString(1)}
 			value := d.decodeValue(0)
 			d.require(d.skipToken("") && truncateAtNUL(d.rest) == "")
@@ -81,7 +81,7 @@ func (d *jsonDecoder) decodeValue(depth int) lua.LValue {
 
 func (d *jsonDecoder) decodeTable(end string, depth int) lua.LValue {
 	d.require(depth <= jsonDepthMax)
-	d.interp.charge(d.state, TableBytes)
+	d.interp.charge(d.state, EmptyTableBytes)
 	table := d.state.CreateTable(0, 1)
 	for i := 1; !d.skipToken(end); i++ {
 		d.require(i == 1 || d.skipToken(","))
@@ -113,7 +113,7 @@ func (d *jsonDecoder) decodeString() lua.LValue {
 }
 
 func (b *meteredBuilder) addJSON(value lua.LValue, depth int) {
-	b.interp.charge(b.state, instructionBytes)
+	b.interp.charge(b.state, instructionCostBytes)
 	switch value := value.(type) {
 	case *lua.LNilType, *lua.LUserData:
 		b.add("null")

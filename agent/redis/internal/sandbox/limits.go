@@ -18,10 +18,10 @@ const (
 )
 
 const (
-	// valuesMax is Lua's limit for the results of one call.
-	valuesMax = 8000
+	// callResultsMax is Lua's limit for the results of one call.
+	callResultsMax = 8000
 	// stackValuesMax leaves room for a few such calls at once.
-	stackValuesMax = 4 * valuesMax
+	stackValuesMax = 4 * callResultsMax
 	// stringBytesMax is the longest string. With its copies, it still fits into the share of a user.
 	stringBytesMax = 32 << 20
 )

@@ -239,7 +239,7 @@ func (m *matcher) wholeMatch() lua.LValue { return lua.LString(m.subject[m.start
 
 // captureValues returns the captures, or the whole match if there are none.
 func (m *matcher) captureValues() (values []lua.LValue) {
-	m.interp.charge(m.state, elementBytes*(len(m.captures)+1))
+	m.interp.charge(m.state, arrayEntryBytes*(len(m.captures)+1))
 	if len(m.captures) == 0 {
 		return []lua.LValue{m.wholeMatch()}
 	}

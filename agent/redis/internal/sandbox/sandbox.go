@@ -19,42 +19,43 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// TableBytes is what an empty table costs in a script's budget.
-const TableBytes = 1024
+// EmptyTableBytes is what an empty table costs in a script's budget.
+const EmptyTableBytes = 1024
 
 const (
-	instructionBytes = 16
-	elementBytes     = 32                  // price of an entry in the array of a table
-	fieldBytes       = 128                 // price of an entry in the map of a table
-	stackBytes       = 16 * stackValuesMax // price of a stack, whose growth we cannot see
-	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
-	stringCopies     = 4                   // how many copies of a string an error message can hold
-	freeStringBytes  = 64 << 10            // the length of a string whose copies need no reservation
+	instructionCostBytes = 16
+	arrayEntryBytes      = 32                  // price of an entry in the array of a table
+	mapEntryBytes        = 128                 // price of an entry in the map of a table
+	stackBytes           = 16 * stackValuesMax // price of a stack, whose growth we cannot see
+	// unchargedPcallDepth is how many levels of pcall have stacks without a price, because many scripts need them.
+	unchargedPcallDepth   = 2
+	stringCopies          = 4        // how many copies of a string an error message can hold
+	unreservedStringBytes = 64 << 10 // the length of a string whose copies need no reservation
 )
 
 // Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.
 type Interpreter struct {
-	state          *lua.LState
-	meter          *meteredContext
-	globals        *lua.LTable
-	readOnlyTables map[*lua.LTable]bool
-	pcallThreads   []*lua.LState // one stack for each level of pcall
-	pcallDepth     int
-	sparseTables   map[*lua.LTable]bool // tables whose arrays may contain nil
-	reserve        func(bytes int) bool
-	reservedLength int   // bytes beyond freeStringBytes that a string may have without reserving more memory
-	abortErr       error // why the script was aborted, or nil
+	state               *lua.LState
+	meter               *meteredContext
+	globals             *lua.LTable
+	readOnlyTables      map[*lua.LTable]bool
+	pcallThreads        []*lua.LState // one stack for each level of pcall
+	pcallDepth          int
+	sparseTables        map[*lua.LTable]bool // tables whose arrays may contain nil
+	reserveMemory       func(bytes int) bool
+	reservedStringBytes int   // bytes beyond unreservedStringBytes that a string may have without reserving more memory
+	abortErr            error // why the script was aborted, or nil
 }
 
 // meteredContext is the context of the interpreter, which calls Done before each instruction.
 type meteredContext struct {
 	context.Context
-	cancel context.CancelFunc
-	charge func(bytes int) bool
+	cancel       context.CancelFunc
+	chargeBudget func(bytes int) bool
 }
 
 func (m *meteredContext) Done() <-chan struct{} {
-	if !m.charge(instructionBytes) {
+	if !m.chargeBudget(instructionCostBytes) {
 		m.cancel()
 	}
 	return m.Context.Done()
@@ -69,8 +70,8 @@ func New(ctx context.Context, seed uint64, charge, reserve func(bytes int) bool)
 		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: stackValuesMax,
 	})
 	vm := &Interpreter{
-		state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnlyTables: map[*lua.LTable]bool{},
-		reserve: reserve,
+		state: l, meter: &meteredContext{chargeBudget: charge}, globals: l.NewTable(), readOnlyTables: map[*lua.LTable]bool{},
+		reserveMemory: reserve,
 	}
 	vm.meter.Context, vm.meter.cancel = context.WithCancel(ctx)
 	vm.sparseTables = map[*lua.LTable]bool{}
@@ -87,7 +88,7 @@ func (vm *Interpreter) defineHooks() {
 		hookConcat: vm.concat, hookStore: vm.store,
 		hookNumber: func(l *lua.LState) lua.LValue { return checkNumber(l, 1) },
 		hookTable: func(l *lua.LState) lua.LValue {
-			vm.charge(l, TableBytes+elementBytes*min(max(l.CheckInt(1), 0), sourceBytesMax))
+			vm.charge(l, EmptyTableBytes+arrayEntryBytes*min(max(l.CheckInt(1), 0), sourceBytesMax))
 			return finishTable
 		},
 		hookKey: func(l *lua.LState) lua.LValue {
@@ -95,7 +96,7 @@ func (vm *Interpreter) defineHooks() {
 			return l.Get(1)
 		},
 		hookClosure: func(l *lua.LState) lua.LValue {
-			vm.charge(l, fieldBytes*(1+len(l.CheckFunction(1).Upvalues)))
+			vm.charge(l, mapEntryBytes*(1+len(l.CheckFunction(1).Upvalues)))
 			return l.Get(1)
 		},
 		hookLength: func(l *lua.LState) lua.LValue {
@@ -110,7 +111,7 @@ func (vm *Interpreter) defineHooks() {
 // finishTable appends values to a new table with some length, see rewriteTable.
 func (vm *Interpreter) finishTable(l *lua.LState) int {
 	table, length := vm.checkWritable(l), min(max(l.CheckInt(2), 0), sourceBytesMax)
-	vm.charge(l, elementBytes*(length+l.GetTop()))
+	vm.charge(l, arrayEntryBytes*(length+l.GetTop()))
 	for i := 3; i <= l.GetTop(); i++ {
 		table.RawSetInt(length+i-2, l.Get(i))
 	}
@@ -244,7 +245,7 @@ func (vm *Interpreter) errorValue(err error) lua.LValue {
 func (vm *Interpreter) charge(l *lua.LState, bytes int) { vm.meter.chargeOrRaise(l, bytes) }
 
 func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
-	if !m.charge(bytes) || m.Err() != nil {
+	if !m.chargeBudget(bytes) || m.Err() != nil {
 		l.RaiseError("the script was stopped")
 	}
 }
@@ -254,10 +255,10 @@ func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
 func (vm *Interpreter) reserveCopies(length int) {
 	if length > stringBytesMax {
 		vm.stop(fmt.Sprintf("a string can have at most %d MiB", stringBytesMax>>20))
-	} else if growth := length - freeStringBytes - vm.reservedLength; growth > 0 {
-		growth = max(growth, freeStringBytes) // or a growing string would lock the pool for each byte
-		vm.reservedLength += growth
-		if !vm.reserve(stringCopies * growth) {
+	} else if growth := length - unreservedStringBytes - vm.reservedStringBytes; growth > 0 {
+		growth = max(growth, unreservedStringBytes) // or a growing string would lock the pool for each byte
+		vm.reservedStringBytes += growth
+		if !vm.reserveMemory(stringCopies * growth) {
 			vm.meter.cancel()
 		}
 	}
@@ -267,9 +268,9 @@ func (vm *Interpreter) reserveCopies(length int) {
 // integer key.
 func (vm *Interpreter) chargeForKey(l *lua.LState, length int, key lua.LValue) {
 	if n, ok := key.(lua.LNumber); ok && n >= 1 && n < lua.LNumber(lua.MaxArrayIndex) && n == lua.LNumber(int(n)) {
-		vm.charge(l, elementBytes*max(int(n)-length, 1))
+		vm.charge(l, arrayEntryBytes*max(int(n)-length, 1))
 	} else {
-		vm.charge(l, fieldBytes)
+		vm.charge(l, mapEntryBytes)
 	}
 }
 
@@ -368,7 +369,7 @@ func (vm *Interpreter) pcall(l *lua.LState) int {
 		l.RaiseError("stack overflow")
 	}
 	if vm.pcallDepth == len(vm.pcallThreads) {
-		if vm.pcallDepth >= freePcallDepth {
+		if vm.pcallDepth >= unchargedPcallDepth {
 			vm.charge(l, stackBytes)
 		}
 		thread, cancel := l.NewThread()
@@ -391,7 +392,7 @@ func (vm *Interpreter) pcall(l *lua.LState) int {
 	if table, ok := cause.(*lua.LTable); ok && table.RawGetString("err").Type() == lua.LTString {
 		cause = table.RawGetString("err") // as in Redis
 	}
-	vm.charge(l, TableBytes+len(lua.LVAsString(cause)))
+	vm.charge(l, EmptyTableBytes+len(lua.LVAsString(cause)))
 	l.Push(cause)
 	return 2
 }

@@ -27,7 +27,7 @@ func runScript(ctx context.Context, source string) (result string, ok bool) {
 	return value.String(), ok && spent <= budgetBytes
 }
 
-// twoJumps creates labels, at which a miscompiled loop can continue, see padLoop.
+// twoJumps creates labels, at which a miscompiled loop can continue, see avoidJumpAtLoopStart.
 const twoJumps = `local n, f = 0 if n > 0 then n = 100 end if n > 1 then n = 200 end `
 
 // These programs use the parts of Lua that we rewrite or replace.

@@ -145,7 +145,7 @@ func (vm *Interpreter) match(l *lua.LState) int {
 
 // gmatch implements string.gmatch, in which "^" is an ordinary character.
 func (vm *Interpreter) gmatch(l *lua.LState) lua.LValue {
-	vm.charge(l, TableBytes)
+	vm.charge(l, EmptyTableBytes)
 	m := vm.newMatcher(l)
 	m.pattern, m.anchored = truncateAtNUL(l.CheckString(2)), false
 	return l.NewFunction(func(l *lua.LState) int {
@@ -205,7 +205,7 @@ func (vm *Interpreter) gsubReplacement(l *lua.LState, m *matcher) lua.LValue {
 
 var (
 	formatDirective = regexp.MustCompile(`^%|^[-+ #0]{0,5}\d{0,2}(\.\d{0,2})?[cdiouxXeEfgGqs]`)
-	quoter          = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
+	quoteEscaper    = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
 )
 
 // format implements string.format. The interpreter's function accepts any width, and does not convert arguments.
@@ -239,7 +239,7 @@ func (vm *Interpreter) formatArgument(l *lua.LState, arg int, options, verb stri
 	switch {
 	case verb == "q":
 		vm.charge(l, len(`\000`)*len(s))
-		return `"` + quoter.Replace(s) + `"`
+		return `"` + quoteEscaper.Replace(s) + `"`
 	case verb == "s" && !precise && len(s) >= 100:
 		return s
 	case verb == "s":

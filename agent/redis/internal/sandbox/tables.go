@@ -30,7 +30,7 @@ func (vm *Interpreter) unpack(l *lua.LState) int {
 	table := l.CheckTable(1)
 	first := l.OptInt(2, 1)
 	last := vm.indexOrLength(l, 3)
-	if float64(last)-float64(first) >= valuesMax {
+	if float64(last)-float64(first) >= callResultsMax {
 		l.RaiseError("too many results to unpack") // as in Redis
 	}
 	for l.SetTop(0); first <= last; first++ {
@@ -104,7 +104,7 @@ func (vm *Interpreter) remove(l *lua.LState) int {
 func (vm *Interpreter) sort(l *lua.LState) int {
 	table, less := vm.checkWritable(l), l.OptFunction(2, nil)
 	quicksort(l, table, 1, vm.arrayLength(l, table), func(x, y lua.LValue) bool {
-		vm.charge(l, instructionBytes)
+		vm.charge(l, instructionCostBytes)
 		if less == nil {
 			return l.LessThan(x, y)
 		}

@@ -8,8 +8,8 @@ import (
 // A replica that does not respond here is not necessarily down. This machine may only reach one replica, as through a
 // load balancer, or be on the smaller side of a partition.
 
-// seenBy returns the replicas that respond and are connected to a replica.
-func seenBy(all []cli.ReplicaStatus, id clients.ReplicaID) (witnesses []clients.ReplicaID) {
+// replicasConnectedTo returns the replicas that respond and are connected to a replica.
+func replicasConnectedTo(all []cli.ReplicaStatus, id clients.ReplicaID) (witnesses []clients.ReplicaID) {
 	for _, one := range all {
 		if one.Reachable && one.Status.IsConnectedTo(id) {
 			witnesses = append(witnesses, one.Replica)
@@ -20,5 +20,5 @@ func seenBy(all []cli.ReplicaStatus, id clients.ReplicaID) (witnesses []clients.
 
 // formatAbsence returns the value of the STATE column for a replica that does not respond.
 func formatAbsence(all []cli.ReplicaStatus, id clients.ReplicaID) string {
-	return cli.Choose(len(seenBy(all, id)) > 0, "running, unreachable from here", "unreachable")
+	return cli.Choose(len(replicasConnectedTo(all, id)) > 0, "running, unreachable from here", "unreachable")
 }

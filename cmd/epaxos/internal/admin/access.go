@@ -28,7 +28,7 @@ has one user, the administrator "admin".`,
 		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(
-		accessAddCommand(env), cli.OnlyReads(accessListCommand(env)), accessRemoveCommand(env), accessConfirmCommand(env),
+		accessAddCommand(env), cli.MarkReadOnly(accessListCommand(env)), accessRemoveCommand(env), accessConfirmCommand(env),
 	)
 	return cmd
 }

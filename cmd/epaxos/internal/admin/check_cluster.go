@@ -140,7 +140,7 @@ func checkReplica(one *cli.ReplicaStatus, all []cli.ReplicaStatus, d *api.Diagno
 		f.detail = cli.Sanitize(p.Subject + " " + p.Detail)
 		advice = append(advice, cli.Sanitize(p.Advice))
 	}
-	switch witnesses := seenBy(all, one.Replica); {
+	switch witnesses := replicasConnectedTo(all, one.Replica); {
 	case !one.Reachable && len(witnesses) > 0:
 		f.detail = cmp.Or(f.detail, "is connected to "+formatReplicas(witnesses)) + ", but this machine cannot reach it"
 		advice = append(advice, "to examine it, allow UDP from here to "+cli.Sanitize(one.Addr)+", or run this command "+
@@ -168,7 +168,7 @@ func lesserProblems(s *clients.Status, all []cli.ReplicaStatus, d *api.Diagnosis
 	if newest := cli.NewestStatus(all); s.Members.Epoch < newest.Members.Epoch && !s.Members.SameAs(&newest.Members) {
 		advice = append(advice, "it does not know the current members yet: check its connections to the others")
 	}
-	if hasLaggard(s, all) && d.ProblemOf(s.HeldBy) == nil && d.Writes != api.WritesBlocked {
+	if seesLaggingVoter(s, all) && d.ProblemOf(s.HeldBy) == nil && d.Writes != api.WritesBlocked {
 		advice = append(advice, fmt.Sprintf("replica %d is behind and makes no progress: look at its log", s.HeldBy))
 	}
 	if skew := time.Since(s.Time); skew.Abs() > clockSkewMax {

@@ -129,7 +129,7 @@ func TestReplicaThatIsCutOffFromAllIsNoLaggard(t *testing.T) {
 	all[0].Status.Peers[1].Up = false
 	all[1].Status.Peers[1].Up = false
 	all[0].Status.HeldBy, all[0].Status.HeldMS = 3, 60_000
-	require.False(t, hasLaggard(all[0].Status, all))
+	require.False(t, seesLaggingVoter(all[0].Status, all))
 }
 
 // The last step of an upgrade waits for check, and comes before the level is raised.

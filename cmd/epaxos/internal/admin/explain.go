@@ -51,32 +51,32 @@ You need the right to read the key.` + cli.ExitHelpSuffix,
 
 // explanation combines what all replicas know about the commands in flight on a key.
 type explanation struct {
-	commands     []clients.CommandInfo // oldest first
-	unresponsive []epaxos.ReplicaID    // replicas that seem to be down
-	hidden       []epaxos.ReplicaID    // replicas that are running, but do not respond to us
-	lagging      []epaxos.ReplicaID    // replicas that have not executed commands which are finished
-	replicaCount int
-	quorumSize   int
-	anchor       epaxos.ReplicaID
+	commands              []clients.CommandInfo // oldest first
+	downReplicas          []epaxos.ReplicaID    // replicas that seem to be down
+	runningButUnreachable []epaxos.ReplicaID    // replicas that are running, but do not respond to us
+	laggingReplicas       []epaxos.ReplicaID    // replicas that have not executed commands which are finished
+	replicaCount          int
+	quorumSize            int
+	anchor                epaxos.ReplicaID
 }
 
 func newExplanation(all []commandList, status *server.Status) *explanation {
 	e := &explanation{replicaCount: len(all), quorumSize: status.SlowQuorum, anchor: status.Anchor}
 	for _, one := range all {
 		if !one.Reachable && status.IsConnectedTo(one.Replica) {
-			e.hidden = append(e.hidden, one.Replica)
-		} else if !one.Reachable || suspects(status, one.Replica) {
-			e.unresponsive = append(e.unresponsive, one.Replica)
+			e.runningButUnreachable = append(e.runningButUnreachable, one.Replica)
+		} else if !one.Reachable || suspectsPeer(status, one.Replica) {
+			e.downReplicas = append(e.downReplicas, one.Replica)
 		}
 	}
-	unasked := slices.Concat(e.unresponsive, e.hidden)
+	unasked := slices.Concat(e.downReplicas, e.runningButUnreachable)
 	known := map[string]int{}
 	for _, one := range all {
 		for _, command := range one.Commands {
 			leads := command.Leader == one.Replica
 			if !leads && !slices.Contains(unasked, command.Leader) && !reportsCommand(all, command.Leader, command.ID) {
-				if !slices.Contains(e.lagging, one.Replica) {
-					e.lagging = append(e.lagging, one.Replica)
+				if !slices.Contains(e.laggingReplicas, one.Replica) {
+					e.laggingReplicas = append(e.laggingReplicas, one.Replica)
 				}
 				continue
 			}
@@ -122,7 +122,7 @@ func (e *explanation) print(env *cli.Env, key string) error {
 
 // describeState says what a command waits for.
 func (e *explanation) describeState(c *clients.CommandInfo) string {
-	leaderDown := slices.Contains(e.unresponsive, c.Leader)
+	leaderDown := slices.Contains(e.downReplicas, c.Leader)
 	switch {
 	case c.Phase == clients.PhaseQueue:
 		return fmt.Sprintf("%d queued: %s", c.Requests, cmp.Or(c.Limit, "the replica is busy"))
@@ -159,22 +159,22 @@ func (e *explanation) blockerName(c *clients.CommandInfo) string {
 // advice returns the closing sentence of "epaxos explain": what delays the writes to the key, and what to do about it.
 func (e *explanation) advice(key string) string {
 	queued := func(c clients.CommandInfo) bool { return c.Phase == clients.PhaseQueue && c.Limit == perKeyLimitName }
-	leaderDown := func(c clients.CommandInfo) bool { return slices.Contains(e.unresponsive, c.Leader) }
+	leaderDown := func(c clients.CommandInfo) bool { return slices.Contains(e.downReplicas, c.Leader) }
 	switch {
-	case e.replicaCount-len(e.unresponsive) < e.quorumSize:
+	case e.replicaCount-len(e.downReplicas) < e.quorumSize:
 		return fmt.Sprintf("Only %d of %d replicas respond, but a write needs %d: start %s, or repair the network.",
-			e.replicaCount-len(e.unresponsive), e.replicaCount, e.quorumSize, formatReplicas(e.unresponsive))
-	case len(e.commands) == 0 && len(e.lagging) > 0:
+			e.replicaCount-len(e.downReplicas), e.replicaCount, e.quorumSize, formatReplicas(e.downReplicas))
+	case len(e.commands) == 0 && len(e.laggingReplicas) > 0:
 		return fmt.Sprintf("All writes to %s are finished, but %s has not executed some of them yet.",
-			cli.Printable([]byte(key)), formatReplicas(e.lagging))
-	case len(e.commands) == 0 && len(e.unresponsive)+len(e.hidden) > 0:
+			cli.Printable([]byte(key)), formatReplicas(e.laggingReplicas))
+	case len(e.commands) == 0 && len(e.downReplicas)+len(e.runningButUnreachable) > 0:
 		return fmt.Sprintf("The replicas that respond know of no write to %s in flight, but there is no response from %s.",
-			cli.Printable([]byte(key)), formatReplicas(slices.Concat(e.unresponsive, e.hidden)))
+			cli.Printable([]byte(key)), formatReplicas(slices.Concat(e.downReplicas, e.runningButUnreachable)))
 	case len(e.commands) == 0:
 		return fmt.Sprintf("No write to %s is in flight. \"epaxos slow\" lists earlier ones.", cli.Printable([]byte(key)))
 	case slices.ContainsFunc(e.commands, leaderDown):
 		return fmt.Sprintf("Wait: the others finish the writes of %s, usually within seconds. Later writes do not wait "+
-			"for it.", formatReplicas(e.unresponsive))
+			"for it.", formatReplicas(e.downReplicas))
 	case slices.ContainsFunc(e.commands, queued):
 		return "This key gets more writes than the cluster can order. Use several keys, or \"epaxos add\" for counters."
 	case len(e.commands) > 1:

@@ -31,9 +31,9 @@ effect, and its exit code is 5.`,
 		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(
-		cli.OnlyReads(memberListCommand(env)), memberAddCommand(env), memberRemoveCommand(env), memberReplaceCommand(env),
+		cli.MarkReadOnly(memberListCommand(env)), memberAddCommand(env), memberRemoveCommand(env), memberReplaceCommand(env),
 		memberPromoteCommand(env), memberSetCommand(env), memberRaiseFormatCommand(env),
-		memberUpdateCommand(env), cli.OnlyReads(memberSurvivorCommand(env)), memberForceCommand(env),
+		memberUpdateCommand(env), cli.MarkReadOnly(memberSurvivorCommand(env)), memberForceCommand(env),
 	)
 	return cmd
 }

@@ -195,7 +195,7 @@ func (c *memberChange) highestCommonFormat() (uint32, error) {
 		switch {
 		case s == nil && c.force:
 			continue
-		case s == nil && len(seenBy(c.statuses, m.Replica)) > 0:
+		case s == nil && len(replicasConnectedTo(c.statuses, m.Replica)) > 0:
 			return 0, fmt.Errorf("replica %d is running, but this machine cannot ask it for its formats: run this command "+
 				"on one that reaches %s", m.Replica, m.Addr)
 		case s == nil:

@@ -31,7 +31,7 @@ See docs/local-reads.md.`,
 			"  epaxos reads remove config/",
 		GroupID: cli.GroupCluster,
 	}
-	cmd.AddCommand(cli.OnlyReads(readsListCommand(env)), readsSetCommand(env), readsRemoveCommand(env))
+	cmd.AddCommand(cli.MarkReadOnly(readsListCommand(env)), readsSetCommand(env), readsRemoveCommand(env))
 	return cmd
 }
 

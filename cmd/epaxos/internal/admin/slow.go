@@ -98,7 +98,7 @@ func fetchCommandLists(
 		one := &all[i]
 		wg.Go(func() {
 			timeout := cli.StatusTimeout
-			if suspects(known, one.Replica) {
+			if suspectsPeer(known, one.Replica) {
 				timeout /= 6
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -116,8 +116,8 @@ func fetchCommandLists(
 	return all, known, cmp.Or(denied...)
 }
 
-// suspects reports whether a replica has no connection to another one, or suspects that it has crashed.
-func suspects(by *server.Status, replica epaxos.ReplicaID) bool {
+// suspectsPeer reports whether a replica has no connection to another one, or suspects that it has crashed.
+func suspectsPeer(by *server.Status, replica epaxos.ReplicaID) bool {
 	return slices.ContainsFunc(by.Peers, func(p clients.PeerStatus) bool {
 		return p.Replica == replica && (!p.Up || p.Suspected)
 	})
@@ -125,7 +125,7 @@ func suspects(by *server.Status, replica epaxos.ReplicaID) bool {
 
 // slowWrite is a write, and the replica that has reported it.
 type slowWrite struct {
-	list *commandList
+	replicaList *commandList
 	clients.CommandInfo
 }
 
@@ -140,7 +140,7 @@ func keepSlowest(all []commandList, limit int) (writes []slowWrite) {
 	slices.SortStableFunc(writes, func(a, b slowWrite) int { return cmp.Compare(b.Micros, a.Micros) })
 	writes = writes[:min(len(writes), cmp.Or(limit, len(writes)))]
 	for _, w := range writes {
-		w.list.Commands = append(w.list.Commands, w.CommandInfo)
+		w.replicaList.Commands = append(w.replicaList.Commands, w.CommandInfo)
 	}
 	return writes
 }
@@ -153,7 +153,7 @@ func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 		if r.Phase == "" {
 			started = time.Since(r.Began).Truncate(time.Second).String() + " ago"
 		}
-		cells := []any{formatMicros(r.Micros), started, r.list.Replica, formatSubjectOf(&r.CommandInfo)}
+		cells := []any{formatMicros(r.Micros), started, r.replicaList.Replica, formatSubjectOf(&r.CommandInfo)}
 		for _, phase := range clients.Phases[:4] {
 			cell := "-"
 			if spent, reached := r.Phases[phase]; reached {

@@ -33,7 +33,7 @@ keys that this user may read.`,
 	}
 	cmd.AddCommand(
 		snapshotCreateCommand(env), snapshotReleaseCommand(env),
-		cli.OnlyReads(snapshotSaveCommand(env)), snapshotVerifyCommand(env),
+		cli.MarkReadOnly(snapshotSaveCommand(env)), snapshotVerifyCommand(env),
 	)
 	return cmd
 }
@@ -133,7 +133,7 @@ func saveSnapshot(
 	defer cancel()
 	snapshot, err := client.CreateSnapshot(createCtx, time.Minute) // Save extends it
 	if err == nil {
-		saved := progress.Bytes("saving the backup", progress.Lines(env.Stderr))
+		saved := progress.NewByteMeter("saving the backup", progress.LinePrinter(env.Stderr))
 		if status, err := client.Admin().Status(createCtx, replica); err == nil {
 			saved.SetTotal(int64(status.StateBytes))
 		}
@@ -152,7 +152,8 @@ func saveSnapshot(
 	if err := file.Commit(); err != nil {
 		return info, err
 	}
-	return backup.Read(path, progress.Lines(env.Stderr), nil) // not Check: the replicas may be newer than this program
+	// We do not use Check, because the replicas may be newer than this program.
+	return backup.Read(path, progress.LinePrinter(env.Stderr), nil)
 }
 
 func snapshotVerifyCommand(env *cli.Env) *cobra.Command {
@@ -172,7 +173,7 @@ if it cannot be restored. FILE can also be a pipe, or - for standard input.`,
 			return fmt.Errorf("read the snapshot: %w", err)
 		}
 		defer in.Close() // read only
-		info, err := backup.Check(progress.Reader(in, "checking the backup", progress.Lines(env.Stderr)), nil)
+		info, err := backup.Check(progress.Reader(in, "checking the backup", progress.LinePrinter(env.Stderr)), nil)
 		if err != nil {
 			return fmt.Errorf("read the snapshot %s: %w", args[0], err)
 		}
@@ -202,7 +203,7 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
 		LineageID: info.Members.LineageID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
-		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherMachine: info.OtherMachine,
+		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherMachine: info.HasNonKVValues,
 	}
 	if output == cli.FormatJSON {
 		return cli.PrintJSON(env.Stdout, s)

@@ -162,11 +162,11 @@ func printWarnings(env *cli.Env, all []cli.ReplicaStatus) {
 // lagThreshold is how long a voter may be behind without progress before we report it.
 const lagThreshold = 10 * time.Second
 
-// hasLaggard reports whether a replica has long seen no progress of a voter. If only the link between them is broken,
-// that voter is not behind: the replica just does not hear of its progress.
-func hasLaggard(s *server.Status, all []cli.ReplicaStatus) bool {
+// seesLaggingVoter reports whether a replica has long seen no progress of a voter. If only the link between them is
+// broken, that voter is not behind: the replica just does not hear of its progress.
+func seesLaggingVoter(s *server.Status, all []cli.ReplicaStatus) bool {
 	responds := slices.ContainsFunc(all, func(r cli.ReplicaStatus) bool { return r.Reachable && r.Replica == s.HeldBy })
-	isLinkBroken := !s.IsConnectedTo(s.HeldBy) && (responds || len(seenBy(all, s.HeldBy)) > 0)
+	isLinkBroken := !s.IsConnectedTo(s.HeldBy) && (responds || len(replicasConnectedTo(all, s.HeldBy)) > 0)
 	return s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold && !isLinkBroken
 }
 
@@ -174,7 +174,7 @@ func hasLaggard(s *server.Status, all []cli.ReplicaStatus) bool {
 func printLaggingVoter(env *cli.Env, all []cli.ReplicaStatus) {
 	var longest *server.Status
 	for _, one := range all {
-		if one.Reachable && hasLaggard(one.Status, all) && (longest == nil || one.Status.HeldMS > longest.HeldMS) {
+		if one.Reachable && seesLaggingVoter(one.Status, all) && (longest == nil || one.Status.HeldMS > longest.HeldMS) {
 			longest = one.Status
 		}
 	}

@@ -75,7 +75,7 @@ func usageCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
-	c.TimeEachRequest(cmd)
+	c.UseTimeoutPerRequest(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&o.prefix, "prefix", "", "only the keys that begin with this `prefix`")
 	flags.StringVar(&o.separator, "separator", "/", "`text` with which a prefix ends")

@@ -32,12 +32,12 @@ type ClientFlags struct {
 	Formats       []string // possible values of Output; the first is the default
 	requestID     string   // ID of the write; may be empty
 
-	Log         *slog.Logger  // receives the warnings; if it is nil, they are printed
-	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
-	Cluster     string        // the name of the cluster, once connected
-	User        string        // the name in the certificate, likewise
-	deadline    time.Time     // when the timeout ends
-	perRequest  bool          // whether the timeout is for each request instead
+	Log                 *slog.Logger  // receives the warnings; if it is nil, they are printed
+	DialTimeout         time.Duration // set if Timeout is much longer than connecting may take
+	Cluster             string        // the name of the cluster, once connected
+	User                string        // the name in the certificate, likewise
+	deadline            time.Time     // when the timeout ends
+	isTimeoutPerRequest bool          // whether the timeout is for each request instead
 }
 
 // Values of --output.
@@ -73,10 +73,10 @@ func (c *ClientFlags) AddFlags(cmd *cobra.Command, timeout time.Duration) {
 	SetFlagSection(flags, "Connection", "timeout")
 }
 
-// TimeEachRequest makes --timeout the limit for each request. It is for a command that works in pages, and so takes as
-// long as its data requires.
-func (c *ClientFlags) TimeEachRequest(cmd *cobra.Command) {
-	c.perRequest = true
+// UseTimeoutPerRequest makes --timeout the limit for each request. It is for a command that works in pages, and so
+// takes as long as its data requires.
+func (c *ClientFlags) UseTimeoutPerRequest(cmd *cobra.Command) {
+	c.isTimeoutPerRequest = true
 	cmd.Flags().Lookup("timeout").Usage = "time limit for each request"
 }
 
@@ -122,9 +122,9 @@ func (c *ClientFlags) sourceWithDefaults() profile.Source {
 	return s.Or(profile.FromEnv(c.Env.LookupEnv))
 }
 
-// WithClient connects, calls f and disconnects. The timeout also limits f, unless TimeEachRequest was called.
+// WithClient connects, calls f and disconnects. The timeout also limits f, unless UseTimeoutPerRequest was called.
 func (c *ClientFlags) WithClient(ctx context.Context, f func(context.Context, *clients.Client) error) error {
-	if c.perRequest {
+	if c.isTimeoutPerRequest {
 		return c.WithClientNoDeadline(ctx, f)
 	}
 	return c.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
@@ -188,7 +188,7 @@ func Dial(ctx context.Context, access profile.Profile, options ...clients.Option
 	client, err := clients.Dial(ctx, access.Endpoints, options...)
 	if err != nil {
 		err = fmt.Errorf("connect to the cluster at %s: %w", strings.Join(access.Endpoints, ", "), err)
-		if errors.Is(err, context.DeadlineExceeded) && errors.Is(err, dial.ErrSilent) {
+		if errors.Is(err, context.DeadlineExceeded) && errors.Is(err, dial.ErrNoResponse) {
 			err = fmt.Errorf("%w\nIf replicas are running at other addresses, name one of them with --endpoint HOST:PORT", err)
 		}
 		if errors.Is(err, clients.ErrForbidden) && ctx.Err() == nil {
@@ -274,9 +274,9 @@ func ClientCommand(env *Env, cmd *cobra.Command, run ClientFunc) *cobra.Command 
 	return cmd
 }
 
-// PagedCommand is ClientCommand for one that may need any number of requests, see TimeEachRequest.
+// PagedCommand is ClientCommand for one that may need any number of requests, see UseTimeoutPerRequest.
 func PagedCommand(env *Env, cmd *cobra.Command, run ClientFunc) *cobra.Command {
-	newClientCommand(env, cmd, run).TimeEachRequest(cmd)
+	newClientCommand(env, cmd, run).UseTimeoutPerRequest(cmd)
 	return cmd
 }
 

@@ -52,7 +52,7 @@ func (e *diagnosedError) Unwrap() error { return e.error }
 
 // withDiagnosis adds the diagnosis to an error if the cluster could not serve a request, and writes do not work.
 func withDiagnosis(ctx context.Context, client *clients.Client, err error) error {
-	if e, ok := errors.AsType[*clients.Error](err); !ok || !isUnserved(e) || len(client.Replicas()) == 0 {
+	if e, ok := errors.AsType[*clients.Error](err); !ok || !isCausedByCluster(e) || len(client.Replicas()) == 0 {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, diagnosisTimeout)
@@ -71,8 +71,8 @@ func withDiagnosis(ctx context.Context, client *clients.Client, err error) error
 	return &diagnosedError{err, diagnosis}
 }
 
-// isUnserved reports whether a request has failed because of the state of the cluster.
-func isUnserved(e *clients.Error) bool {
+// isCausedByCluster reports whether a request has failed because of the state of the cluster.
+func isCausedByCluster(e *clients.Error) bool {
 	return e.Outcome != clients.Applied && (e.Code == clients.CodeTimeout || e.Is(clients.ErrUnavailable))
 }
 

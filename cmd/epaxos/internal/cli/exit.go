@@ -99,7 +99,7 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) (int, erro
 	// Strip the program's name from errors of package clients, because the caller prints it.
 	text := strings.TrimPrefix(failed.Err.Error(), "epaxos: ")
 	if e, ok := errors.AsType[*clients.Error](failed.Err); ok {
-		if isUnserved(e) {
+		if isCausedByCluster(e) {
 			text += explainUnserved(failed.Err)
 		}
 		text += adviceFor(e)

@@ -78,7 +78,7 @@ func TestErrorsSuggestACommand(t *testing.T) {
 
 // Scripts repeat a write with its key after exit code 3, so such a loop must end if the refusal does not.
 func TestPermanentRefusalEndsALoopOfRetries(t *testing.T) {
-	keyed := clients.RequestID{Session: clients.SessionID{1}, Number: wire.KeyedNumber}
+	keyed := clients.RequestID{Session: clients.SessionID{1}, Number: wire.KeyedRequestNumber}
 	for code, want := range map[clients.Code]int{
 		clients.CodeForbidden: ExitOutcomeForgotten, clients.CodeQuota: ExitOutcomeForgotten,
 		clients.CodeInvalid: ExitOutcomeForgotten, clients.CodeSessionCovered: ExitOutcomeForgotten,

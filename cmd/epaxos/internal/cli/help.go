@@ -56,8 +56,8 @@ const exitCodesAnnotation = "epaxos-exits"
 // MayExitWith adds an exit code to the help of a command that only few commands have: ExitSuperseded or ExitLockLost.
 func MayExitWith(cmd *cobra.Command, code int) { annotateCommand(cmd, exitCodeAnnotation(code)) }
 
-// OnlyReads removes the exit codes of unknown outcomes from the help of a command.
-func OnlyReads(cmd *cobra.Command) *cobra.Command {
+// MarkReadOnly removes the exit codes of unknown outcomes from the help of a command.
+func MarkReadOnly(cmd *cobra.Command) *cobra.Command {
 	annotateCommand(cmd, onlyReadsAnnotation)
 	return cmd
 }

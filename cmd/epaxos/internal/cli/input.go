@@ -23,8 +23,11 @@ func (env *Env) Open(name string) (io.ReadCloser, error) {
 	return os.Open(name)
 }
 
-// Text decodes a text that begins with a byte order mark, as programs on Windows write it. Other bytes are unchanged.
-func Text(in io.Reader) io.Reader { return transform.NewReader(in, unicode.BOMOverride(transform.Nop)) }
+// DecodeByBOM decodes a text that begins with a byte order mark, as programs on Windows write it. Other bytes are
+// unchanged.
+func DecodeByBOM(in io.Reader) io.Reader {
+	return transform.NewReader(in, unicode.BOMOverride(transform.Nop))
+}
 
 // TTLFlag is the value of a flag --ttl. It refuses a time outside of its limits.
 type TTLFlag struct{ TTL, Min, Max time.Duration }

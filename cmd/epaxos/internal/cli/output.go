@@ -60,15 +60,16 @@ func PrintJSON(out io.Writer, value any) error { return printJSON(out, value, " 
 // PrintJSONLine writes a value as one line of JSON.
 func PrintJSONLine(out io.Writer, value any) error { return printJSON(out, value, "") }
 
-// rawControls matches the control characters that encoding/json does not escape. Terminals obey some of them.
-var rawControls = regexp.MustCompile(`[\x{7f}-\x{9f}]`)
+// rawControlPattern matches the control characters that encoding/json does not escape. Terminals obey some of them.
+var rawControlPattern = regexp.MustCompile(`[\x{7f}-\x{9f}]`)
 
-// escapeRawControls first looks for the bytes with which they begin, because rawControls alone would slow down exports.
+// escapeRawControls first looks for the bytes with which they begin, because rawControlPattern alone would slow down
+// exports.
 func escapeRawControls(text []byte) []byte {
 	if bytes.IndexByte(text, 0x7f) < 0 && bytes.IndexByte(text, 0xc2) < 0 {
 		return text
 	}
-	return rawControls.ReplaceAllFunc(text, func(control []byte) []byte {
+	return rawControlPattern.ReplaceAllFunc(text, func(control []byte) []byte {
 		return fmt.Appendf(nil, `\u%04x`, bytes.Runes(control)[0])
 	})
 }

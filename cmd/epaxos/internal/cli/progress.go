@@ -15,33 +15,33 @@ import (
 // command has run for some seconds, the rest is counted in the background. That is several times as fast as any
 // command.
 type SpanProgress struct {
-	meter     *progress.Meter
-	ctx       context.Context
-	cancel    context.CancelFunc
-	client    *clients.Client
-	span      clients.Span
-	isReverse bool
-	countAt   time.Time // zero if the count has begun, or is skipped
-	counter   sync.WaitGroup
+	meter          *progress.Meter
+	ctx            context.Context
+	cancel         context.CancelFunc
+	client         *clients.Client
+	span           clients.Span
+	isReverse      bool
+	startCountAt   time.Time // zero if the count has begun, or is skipped
+	countGoroutine sync.WaitGroup
 }
 
 // NewSpanProgress returns the progress of a command that begins now. The caller must call Stop.
 func (env *Env) NewSpanProgress(ctx context.Context, client *clients.Client, span clients.Span) *SpanProgress {
 	p := &SpanProgress{
-		meter:   progress.Keys(progress.Lines(env.Stderr)),
-		client:  client,
-		span:    span,
-		countAt: time.Now().Add(progress.Interval),
+		meter:        progress.NewKeyMeter(progress.LinePrinter(env.Stderr)),
+		client:       client,
+		span:         span,
+		startCountAt: time.Now().Add(progress.Interval),
 	}
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	return p
 }
 
 // SkipCount is for a command that only counts itself. A second count would end no sooner.
-func (p *SpanProgress) SkipCount() { p.countAt = time.Time{} }
+func (p *SpanProgress) SkipCount() { p.startCountAt = time.Time{} }
 
-// Reverse is for a command that begins with the greatest key.
-func (p *SpanProgress) Reverse() { p.isReverse = true }
+// SetReverse is for a command that begins with the greatest key.
+func (p *SpanProgress) SetReverse() { p.isReverse = true }
 
 // RestOfSpan returns the keys of a span that are left after a page.
 func RestOfSpan(span clients.Span, page clients.Page, isReverse bool) clients.Span {
@@ -57,12 +57,12 @@ func (p *SpanProgress) AddPage(page clients.Page) {
 		return
 	}
 	p.meter.Add(page.Count)
-	if p.countAt.IsZero() || time.Now().Before(p.countAt) {
+	if p.startCountAt.IsZero() || time.Now().Before(p.startCountAt) {
 		return
 	}
-	p.countAt = time.Time{}
-	done := p.meter.Done()
-	p.counter.Go(func() { p.countRest(done, RestOfSpan(p.span, page, p.isReverse)) })
+	p.startCountAt = time.Time{}
+	done := p.meter.WorkDone()
+	p.countGoroutine.Go(func() { p.countRest(done, RestOfSpan(p.span, page, p.isReverse)) })
 }
 
 // countRest uses stale reads, which delay no write. After an error, the lines just lack the time that is left.
@@ -81,5 +81,5 @@ func (p *SpanProgress) countRest(total int64, rest clients.Span) {
 // Stop ends the count.
 func (p *SpanProgress) Stop() {
 	p.cancel()
-	p.counter.Wait()
+	p.countGoroutine.Wait()
 }

@@ -301,8 +301,8 @@ func readSecret(name string) (string, error) {
 // httpServer is the protocolServer for our own API and Consul's, which share an address.
 type httpServer struct {
 	*http.Server
-	own    *httpapi.Handler
-	consul *consul.Handler
+	nativeAPI *httpapi.Handler
+	consul    *consul.Handler
 }
 
 func newHTTPServer(own *httpapi.Handler, consul *consul.Handler, log *slog.Logger) httpServer {
@@ -327,14 +327,14 @@ func (s httpServer) Serve(l net.Listener) error {
 
 func (s httpServer) Shutdown(drain context.Context) error {
 	s.consul.Close()
-	s.own.Close()
+	s.nativeAPI.Close()
 	return cmp.Or(s.Server.Shutdown(drain), s.Close()) // Close ends the connections that are left
 }
 
 func (s httpServer) Collector() prometheus.Collector {
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
 		s.consul.Collector().Collect(to)
-		s.own.Collector().Collect(to)
+		s.nativeAPI.Collector().Collect(to)
 	})
 }
 

@@ -17,19 +17,19 @@ func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) conf
 		limit = config.Bytes(smallestLimit(memlimit.FromSystem, memlimit.FromCgroup) / 4 * 3)
 	}
 	if value, _ := lookupEnv("GOMEMLIMIT"); value == "" && limit > 0 {
-		followLiveHeap(int64(limit))
+		keepAdjustingGCLimit(int64(limit))
 	}
 	return limit
 }
 
-// followLiveHeap sets the limit of the collector now and after each collection, until somebody else changes it.
-func followLiveHeap(limit int64) {
-	current := collectorLimit(limit, liveHeapBytes(), unusedHeapBytes())
+// keepAdjustingGCLimit sets the limit of the collector now and after each collection, until somebody else changes it.
+func keepAdjustingGCLimit(limit int64) {
+	current := gcMemoryLimit(limit, liveHeapBytes(), unusedHeapBytes())
 	debug.SetMemoryLimit(current)
 	// The object has a pointer, so that Go does not allocate it together with others that stay alive.
 	runtime.AddCleanup(new(*byte), func(struct{}) {
 		if debug.SetMemoryLimit(-1) == current {
-			followLiveHeap(limit)
+			keepAdjustingGCLimit(limit)
 		}
 	}, struct{}{})
 }
@@ -46,13 +46,13 @@ func readMetric(name string) int64 {
 	return int64(samples[0].Value.Uint64())
 }
 
-// collectorLimit returns the limit of the collector. If there would be little room for garbage, it gives up the
+// gcMemoryLimit returns the limit of the collector. If there would be little room for garbage, it gives up the
 // reserve, and then exceeds the limit by up to a sixth. Otherwise, collections would follow each other without a gap.
 // The replica would fall behind, and its backlog would take more memory than the garbage.
 // New objects may not fit into unusedBytes, so it also gives up as much of the reserve for these.
-func collectorLimit(limit, liveBytes, unusedBytes int64) int64 {
+func gcMemoryLimit(limit, liveBytes, unusedBytes int64) int64 {
 	needed := liveBytes + liveBytes/2
-	return max(limit-min(limit/4, mappedReserveBytes), min(needed+unusedBytes, limit), min(needed, limit+limit/6))
+	return max(limit-min(limit/4, nonGoMemoryBytes), min(needed+unusedBytes, limit), min(needed, limit+limit/6))
 }
 
 // smallestLimit returns the smallest limit in bytes that a provider knows, or 0 if none does. A control group may

@@ -28,7 +28,7 @@ func TestCollectorGetsTheReserveIfTheHeapIsNearlyFull(t *testing.T) {
 
 func TestUnusedPagesOnlyTakeTheReserve(t *testing.T) {
 	for unused, want := range map[int64]int64{0: 192, 40: 220, 150: 256} {
-		if got := collectorLimit(256<<20, 120<<20, unused<<20) >> 20; got != want {
+		if got := gcMemoryLimit(256<<20, 120<<20, unused<<20) >> 20; got != want {
 			t.Errorf("with %d MiB unused, the limit is %d MiB, want %d", unused, got, want)
 		}
 	}

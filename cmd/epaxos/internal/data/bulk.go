@@ -17,15 +17,15 @@ import (
 
 // record is a key that is exported or imported.
 type record struct {
-	key     string
-	value   []byte
-	expires time.Time     // zero if it has no TTL
-	ttl     time.Duration // set if expires only follows from the time of the import
-	leftOut string        // why it cannot be carried over, or ""
+	key           string
+	value         []byte
+	expires       time.Time     // zero if it has no TTL
+	ttl           time.Duration // set if expires only follows from the time of the import
+	leftOutReason string        // why it cannot be carried over, or ""
 }
 
-// source passes records to emit, until there are no more or emit returns an error.
-type source func(ctx context.Context, emit func(record) error) error
+// recordSource passes records to emit, until there are no more or emit returns an error.
+type recordSource func(ctx context.Context, emit func(record) error) error
 
 // reasonLeased is why we leave out keys with a lease. Without their holder, locks would never be released.
 const reasonLeased = "attached to a lease"
@@ -41,23 +41,23 @@ type recordJSON struct {
 // so that filters for jq accept them. They are lines of their own with the same words, so that a filter keeps both or
 // none.
 const (
-	exportBegin = "(epaxos export ...)"
-	exportEnd   = "(... epaxos export)"
+	exportBeginMark = "(epaxos export ...)"
+	exportEndMark   = "(... epaxos export)"
 )
 
 // addBulkFlags adds the flags of the connection.
 func addBulkFlags(c *cli.ClientFlags, cmd *cobra.Command) {
 	c.AddFlags(cmd, bulkTimeout)
 	c.DialTimeout = cli.TimeoutDefault
-	c.TimeEachRequest(cmd)
+	c.UseTimeoutPerRequest(cmd)
 }
 
-// errOmitted means that the values of several keys did not fit into one response.
-var errOmitted = errors.New("the response is incomplete")
+// errValuesOmitted means that the values of several keys did not fit into one response.
+var errValuesOmitted = errors.New("the response is incomplete")
 
 // commitInParts commits a transaction to which add has added each record, and passes the results to visit. If the
-// cluster refuses it for its size or for one of its keys, or if visit returns errOmitted, the two halves follow as
-// transactions of their own. So an error names a single key, and all earlier records are done.
+// cluster refuses it for its size or for one of its keys, or if visit returns errValuesOmitted, the two halves follow
+// as transactions of their own. So an error names a single key, and all earlier records are done.
 func commitInParts(
 	ctx context.Context, newTxn func(context.Context) *clients.Txn, records []record,
 	add func(*clients.Txn, *record), visit func([]record, []clients.Result) error,
@@ -74,7 +74,7 @@ func commitInParts(
 		err = visit(records, result.Results)
 	}
 	switch {
-	case !errors.Is(err, errOmitted) && !errors.Is(err, clients.ErrInvalid) && !errors.Is(err, clients.ErrForbidden):
+	case !errors.Is(err, errValuesOmitted) && !errors.Is(err, clients.ErrInvalid) && !errors.Is(err, clients.ErrForbidden):
 		return err
 	case len(records) == 1:
 		return fmt.Errorf("key %s: %w", cli.Sanitize(records[0].key), err)

@@ -85,7 +85,8 @@ func callCommand(env *cli.Env) *cobra.Command {
 func readArguments(env *cli.Env, arg string) (arguments []byte, err error) {
 	arguments = []byte(arg)
 	if arg == cli.Stdio {
-		if arguments, err = io.ReadAll(io.LimitReader(cli.Text(env.PromptInput("the JSON")), scriptBytesMax+1)); err != nil {
+		input := cli.DecodeByBOM(env.PromptInput("the JSON"))
+		if arguments, err = io.ReadAll(io.LimitReader(input, scriptBytesMax+1)); err != nil {
 			return nil, fmt.Errorf("read the arguments: %w", err)
 		}
 	}

@@ -22,7 +22,7 @@ func Commands(env *cli.Env) []*cobra.Command {
 		compareAndSetCommand(env),
 		txnCommand(env),
 		callCommand(env),
-		cli.OnlyReads(historyCommand(env)),
+		cli.MarkReadOnly(historyCommand(env)),
 		undoCommand(env),
 		purgeHistoryCommand(env),
 		exportCommand(env),

@@ -28,10 +28,10 @@ import (
 const exportHelp = `Prints the keys with a prefix, or all keys, for "epaxos import". They are from one snapshot
 of the cluster, or from a backup. Each key is a line of JSON:
 
-  {"key":"","value":"` + exportBegin + `"}
+  {"key":"","value":"` + exportBeginMark + `"}
   {"key":"cart/7","value":"3 books","expires":"2030-01-02T15:04:05Z"}
   {"key":{"base64":"/w=="},"value_base64":"AP8="}
-  {"key":"","value":"` + exportEnd + `"}
+  {"key":"","value":"` + exportEndMark + `"}
 
 The first and the last line are no keys: they tell an import that the export is complete.
 Keys with a lease, such as locks, are left out. See docs/import-export.md.`
@@ -49,7 +49,7 @@ func exportCommand(env *cli.Env) *cobra.Command {
 		Example: "  epaxos export --prefix shop/ > new.jsonl && mv new.jsonl shop.jsonl    # a failure keeps the old file\n" +
 			"  epaxos export --prefix shop/ --backup monday.snapshot | epaxos import -",
 	}
-	addBulkFlags(&e.ClientFlags, cli.OnlyReads(cmd))
+	addBulkFlags(&e.ClientFlags, cli.MarkReadOnly(cmd))
 	cmd.Flags().StringVar(&e.prefix, "prefix", "", "only export the keys that begin with this `prefix`")
 	cli.AllowEmpty(cmd.Flags(), "prefix")
 	cmd.Flags().StringVar(&e.backup, "backup", "", "read this `file` of \"epaxos snapshot save\", or - for standard input")
@@ -77,26 +77,26 @@ func exportCommand(env *cli.Env) *cobra.Command {
 
 // print writes the records to standard output, and their number to standard error. The first line comes before anything
 // can fail, so that the failure also shows in a file to which several exports append.
-func (e *exporter) print(ctx context.Context, read source) error {
-	if err := printMark(e.Env.Stdout, exportBegin); err != nil {
+func (e *exporter) print(ctx context.Context, read recordSource) error {
+	if err := printMark(e.Env.Stdout, exportBeginMark); err != nil {
 		return err
 	}
 	out := bufio.NewWriterSize(e.Env.Stdout, 64<<10)
 	exported, leased := 0, 0
 	err := read(ctx, func(r record) error {
-		if r.leftOut != "" {
+		if r.leftOutReason != "" {
 			leased++
 			return nil
 		}
 		exported++
 		value := kvjson.NewValue(r.value)
-		if string(r.value) == exportBegin || string(r.value) == exportEnd {
+		if string(r.value) == exportBeginMark || string(r.value) == exportEndMark {
 			value = kvjson.Value{Bytes: r.value} // in base64, it is no mark
 		}
 		return cli.PrintJSONLine(out, recordJSON{kvjson.Key(r.key), value, r.expires.UTC()})
 	})
 	if err == nil {
-		err = printMark(out, exportEnd)
+		err = printMark(out, exportEndMark)
 	}
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return fmt.Errorf("the export is incomplete, and ends after %s: %w", formatKeyCount(exported), err)
@@ -128,7 +128,7 @@ func (e *exporter) readCluster(ctx context.Context, client *clients.Client, emit
 		}
 		for _, pair := range page.Pairs {
 			r := record{key: pair.Key, value: pair.Value, expires: pair.Expires}
-			r.leftOut = cli.Choose(pair.Leased, reasonLeased, "")
+			r.leftOutReason = cli.Choose(pair.Leased, reasonLeased, "")
 			if err := emit(r); err != nil {
 				return err
 			}
@@ -166,7 +166,7 @@ func (e *exporter) readBackup(_ context.Context, emit func(record) error) error 
 		return err
 	}
 	defer in.Close() // read only
-	followed := progress.Reader(in, "reading the backup", progress.Lines(e.Env.Stderr))
+	followed := progress.Reader(in, "reading the backup", progress.LinePrinter(e.Env.Stderr))
 	_, err = backup.Check(followed, func(part *wire.SnapshotPart) error {
 		for _, entry := range part.Entries {
 			key := string(entry.Key[1:])
@@ -177,7 +177,7 @@ func (e *exporter) readBackup(_ context.Context, emit func(record) error) error 
 			if err != nil {
 				return errors.New("the backup has values of another state machine")
 			}
-			r := record{key: key, value: saved.Value, leftOut: cli.Choose(saved.Leased, reasonLeased, "")}
+			r := record{key: key, value: saved.Value, leftOutReason: cli.Choose(saved.Leased, reasonLeased, "")}
 			if saved.ExpiresUnixMillis != 0 {
 				r.expires = time.UnixMilli(int64(saved.ExpiresUnixMillis))
 			}

@@ -58,8 +58,8 @@ func importCommand(env *cli.Env) *cobra.Command {
 	redis.addFlags(cmd)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		c.WarnAboutPrefix(options.prefix)
-		var read source
-		done := progress.Keys(progress.Lines(env.Stderr))
+		var read recordSource
+		done := progress.NewKeyMeter(progress.LinePrinter(env.Stderr))
 		name, isURL := args[0], strings.Contains(args[0], "://")
 		misplaced := cli.RefuseFlags(flags, "requires the URL of a Redis", redisFlagNames...)
 		switch {
@@ -85,7 +85,7 @@ func importCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			defer in.Close() // read only
-			read = jsonSource(cli.Choose(name == cli.Stdio, "<stdin>", name), done.Follow(in), importFormats[format])
+			read = jsonSource(cli.Choose(name == cli.Stdio, "<stdin>", name), done.TrackReader(in), importFormats[format])
 		}
 		ctx, stop := cli.CancelOnSignal(ctx)
 		defer stop()
@@ -99,23 +99,23 @@ func importCommand(env *cli.Env) *cobra.Command {
 
 // importSummary says what has become of the keys of an import.
 type importSummary struct {
-	DryRun    bool                `json:"dry_run,omitempty"`
-	Prefix    kvjson.Key          `json:"prefix,omitempty"`
-	Written   int                 `json:"written"`
-	Unchanged int                 `json:"unchanged"`         // the cluster had them with the same value and TTL
-	Expired   int                 `json:"expired"`           // their TTL had ended
-	Unknown   int                 `json:"unknown,omitempty"` // they may have been written
-	LeftOut   map[string]*leftOut `json:"left_out"`          // by reason
+	DryRun           bool                    `json:"dry_run,omitempty"`
+	Prefix           kvjson.Key              `json:"prefix,omitempty"`
+	WrittenKeys      int                     `json:"written"`
+	UnchangedKeys    int                     `json:"unchanged"`         // the cluster had them with the same value and TTL
+	ExpiredKeys      int                     `json:"expired"`           // their TTL had ended
+	MaybeWrittenKeys int                     `json:"unknown,omitempty"` // they may have been written
+	LeftOut          map[string]*leftOutKeys `json:"left_out"`          // by reason
 }
 
-type leftOut struct {
-	Keys  int        `json:"keys"`
-	First kvjson.Key `json:"first"`
+type leftOutKeys struct {
+	Keys     int        `json:"keys"`
+	FirstKey kvjson.Key `json:"first"`
 }
 
 func (s *importSummary) leaveOut(reason, key string) {
 	if s.LeftOut[reason] == nil {
-		s.LeftOut[reason] = &leftOut{First: kvjson.Key(key)}
+		s.LeftOut[reason] = &leftOutKeys{FirstKey: kvjson.Key(key)}
 	}
 	s.LeftOut[reason].Keys++
 }
@@ -124,7 +124,7 @@ func (s *importSummary) print(c *cli.ClientFlags) error {
 	if c.Output == cli.FormatJSON {
 		return cli.PrintJSON(c.Env.Stdout, s)
 	}
-	text := formatKeyCount(s.Written) + cli.Choose(s.DryRun, " would be written", " written")
+	text := formatKeyCount(s.WrittenKeys) + cli.Choose(s.DryRun, " would be written", " written")
 	if s.Prefix != "" {
 		text += ", with the prefix " + cli.Sanitize(string(s.Prefix))
 	}
@@ -133,12 +133,12 @@ func (s *importSummary) print(c *cli.ClientFlags) error {
 			text += "\n" + formatKeyCount(keys) + " " + what
 		}
 	}
-	add(s.Unknown, "may have been written")
-	add(s.Unchanged, "already had the same value")
-	add(s.Expired, "had expired")
+	add(s.MaybeWrittenKeys, "may have been written")
+	add(s.UnchangedKeys, "already had the same value")
+	add(s.ExpiredKeys, "had expired")
 	for _, reason := range slices.Sorted(maps.Keys(s.LeftOut)) {
-		add(s.LeftOut[reason].Keys, fmt.Sprintf("left out, such as %.100s: %s", cli.Sanitize(string(s.LeftOut[reason].First)),
-			reason))
+		example := cli.Sanitize(string(s.LeftOut[reason].FirstKey))
+		add(s.LeftOut[reason].Keys, fmt.Sprintf("left out, such as %.100s: %s", example, reason))
 	}
 	_, err := fmt.Fprintln(c.Env.Stdout, text)
 	return err
@@ -151,13 +151,13 @@ func (s *importSummary) exitError(err error) error {
 		return failUnless(len(s.LeftOut) == 0)
 	case s.DryRun && errors.Is(err, clients.ErrOutcomeUnknown): // the check of the rights has no effect
 		return &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("nothing was written: the cluster does not respond")}
-	case s.DryRun || s.Written+s.Unknown == 0:
+	case s.DryRun || s.WrittenKeys+s.MaybeWrittenKeys == 0:
 		return fmt.Errorf("nothing was written: %w", err)
 	}
 	// The exit code and the advice for the request that has failed would not be true for the earlier ones.
 	text := fmt.Sprintf("the import has stopped after it has written %s, and is safe to repeat: %v",
-		formatKeyCount(s.Written), strings.Replace(err.Error(), "epaxos: ", "", 1))
-	if s.Unknown > 0 || clients.IsRetryable(err) {
+		formatKeyCount(s.WrittenKeys), strings.Replace(err.Error(), "epaxos: ", "", 1))
+	if s.MaybeWrittenKeys > 0 || clients.IsRetryable(err) {
 		return &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: errors.New(text)}
 	}
 	return errors.New(text)

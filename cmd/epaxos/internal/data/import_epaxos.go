@@ -21,9 +21,9 @@ func readEpaxos(r *jsonReader) error {
 	unfinished := 0
 	use := func(e *epaxosEntry) error {
 		switch {
-		case e.Text != nil && *e.Text == exportBegin:
+		case e.Text != nil && *e.Text == exportBeginMark:
 			unfinished++
-		case e.Text != nil && *e.Text == exportEnd:
+		case e.Text != nil && *e.Text == exportEndMark:
 			unfinished--
 		case e.Key == "" && e.Text != nil:
 			return errors.New(`the field "key" is missing or empty; if a filter has changed the first and the last line of ` +
@@ -43,7 +43,7 @@ func readEpaxos(r *jsonReader) error {
 func (e *epaxosEntry) emit(r *jsonReader) error {
 	rec := record{key: string(e.Key), value: e.Data(), expires: e.Expires}
 	switch {
-	case e.FieldsSet() != 1:
+	case e.CountSetFields() != 1:
 		return errors.New(`it must have either "value" or "value_base64"`)
 	case e.TTL == nil:
 		return r.emitRecord(rec)

@@ -55,18 +55,18 @@ type etcdObject struct {
 
 // etcdEntries passes on the entries of a response while it is being decoded, because they may not fit into memory.
 type etcdEntries struct {
-	dump     *etcdDump
-	isSet    bool
-	count    int
-	overlaps bool  // whether the first one repeats the last key before it
-	err      error // as it was, because package json wraps it
+	dump           *etcdDump
+	isSet          bool
+	count          int
+	repeatsLastKey bool  // whether the first one repeats the last key before it
+	err            error // as it was, because package json wraps it
 }
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
 func (e *etcdEntries) UnmarshalJSONFrom(*jsontext.Decoder) error {
 	e.isSet = true
 	e.err = e.dump.reader.readEntries(func(entry *etcdEntry) error {
-		e.overlaps = e.overlaps || e.count == 0 && string(entry.Key) == e.dump.lastKey
+		e.repeatsLastKey = e.repeatsLastKey || e.count == 0 && string(entry.Key) == e.dump.lastKey
 		e.count++
 		return e.dump.add(entry)
 	})
@@ -75,23 +75,23 @@ func (e *etcdEntries) UnmarshalJSONFrom(*jsontext.Decoder) error {
 
 // etcdDump checks that a dump is complete while it passes on its entries.
 type etcdDump struct {
-	reader  *jsonReader
-	lastKey string
-	more    bool // whether the last response needs a next page
-	missing int  // the count that this page must have
+	reader            *jsonReader
+	lastKey           string
+	needsNextPage     bool // whether the last response needs a next page
+	remainingKeyCount int  // the count that this page must have
 
 	// An empty value looks like one that --keys-only has omitted. So entries are held back until one of their range has a
 	// value.
-	hasValues    bool
-	pending      []record
-	pendingBytes int
+	hasValues      bool
+	pendingRecords []record
+	pendingBytes   int
 }
 
 func readEtcd(r *jsonReader) error {
 	d := &etcdDump{reader: r}
 	if err := r.readToEnd(d.readNext); err != nil {
 		return err
-	} else if d.more {
+	} else if d.needsNextPage {
 		return errEtcdLimit
 	}
 	return d.endRange()
@@ -105,50 +105,51 @@ func (d *etcdDump) readNext() error {
 	if err := json.UnmarshalDecode(d.reader.decoder, &o, json.RejectUnknownMembers(true)); err != nil {
 		return cmp.Or(o.KVs.err, err)
 	}
-	d.reader.hasEntries, d.reader.pending = true, 0
+	d.reader.hasEntries, d.reader.pendingBytes = true, 0
 	count := int(o.Count)
+	hasExpectedCount := count == d.remainingKeyCount || o.KVs.repeatsLastKey && count == d.remainingKeyCount+1
 	switch {
 	case o.Key != nil || o.Header == nil && !o.KVs.isSet && count == 0:
 		return d.add(&o.etcdEntry)
 	case !o.KVs.isSet && count > 0:
 		return errEtcdCountOnly
-	case d.more && (count == 0 || count != d.missing && !(o.KVs.overlaps && count == d.missing+1)):
+	case d.needsNextPage && (count == 0 || !hasExpectedCount):
 		return errEtcdLimit // this is another range
 	}
-	d.more, d.missing = o.More, count-o.KVs.count
-	if d.more {
+	d.needsNextPage, d.remainingKeyCount = o.More, count-o.KVs.count
+	if d.needsNextPage {
 		return nil
 	}
 	return d.endRange()
 }
 
 func (d *etcdDump) add(e *etcdEntry) error {
-	rec := record{key: string(e.Key), value: e.Value, leftOut: cli.Choose(e.Lease != 0, reasonLeased, "")}
+	rec := record{key: string(e.Key), value: e.Value, leftOutReason: cli.Choose(e.Lease != 0, reasonLeased, "")}
 	d.lastKey = rec.key
-	d.pending = append(d.pending, rec)
+	d.pendingRecords = append(d.pendingRecords, rec)
 	d.pendingBytes = d.pendingBytes + len(rec.key)
 	d.hasValues = d.hasValues || e.Value != nil
 	switch {
 	case rec.key == "":
 		return errNoKey
-	case !d.hasValues && (len(d.pending) > pendingKeysMax || d.pendingBytes > importBytesMax):
+	case !d.hasValues && (len(d.pendingRecords) > etcdPendingKeysMax || d.pendingBytes > importBytesMax):
 		return errEtcdKeysOnly
 	case !d.hasValues:
 		return nil
 	}
-	for _, rec := range d.pending {
+	for _, rec := range d.pendingRecords {
 		if err := d.reader.emitRecord(rec); err != nil {
 			return err
 		}
 	}
-	clear(d.pending)
-	d.pending, d.pendingBytes = d.pending[:0], 0
+	clear(d.pendingRecords)
+	d.pendingRecords, d.pendingBytes = d.pendingRecords[:0], 0
 	return nil
 }
 
 func (d *etcdDump) endRange() error {
 	d.hasValues = false
-	if len(d.pending) > 0 {
+	if len(d.pendingRecords) > 0 {
 		return errEtcdKeysOnly
 	}
 	return nil

@@ -18,9 +18,9 @@ type importFormat func(*jsonReader) error
 var importFormats = map[string]importFormat{"epaxos": readEpaxos, "etcd": readEtcd, "consul": readConsul}
 
 // jsonSource returns the records of a file. Its errors name the line.
-func jsonSource(name string, in io.Reader, format importFormat) source {
+func jsonSource(name string, in io.Reader, format importFormat) recordSource {
 	return func(_ context.Context, emit func(record) error) error {
-		r := &jsonReader{in: cli.Text(in), emit: emit}
+		r := &jsonReader{in: cli.DecodeByBOM(in), emit: emit}
 		r.decoder = jsontext.NewDecoder(r)
 		err := format(r)
 		if err == nil {
@@ -68,30 +68,30 @@ type jsonReader struct {
 	decoder *jsontext.Decoder // reads from this jsonReader
 	emit    func(record) error
 
-	hasEntries        bool           // whether it has read a valid entry
-	current           jsontext.Value // the record that is being decoded, or nil
-	newlines, pending int            // newlines that the decoder has read, and bytes since the last value
+	hasEntries                 bool           // whether it has read a valid entry
+	currentRecord              jsontext.Value // the record that is being decoded, or nil
+	newlineCount, pendingBytes int            // newlines that the decoder has read, and bytes since the last value
 }
 
 var errEntryTooLong = fmt.Errorf("an entry is longer than %d bytes", recordBytesMax)
 
 // Read implements io.Reader for the decoder, which would buffer a value of any size.
 func (r *jsonReader) Read(p []byte) (int, error) {
-	if r.pending > recordBytesMax {
+	if r.pendingBytes > recordBytesMax {
 		return 0, errEntryTooLong
 	}
 	n, err := r.in.Read(p[:min(len(p), 64<<10)])
-	r.newlines, r.pending = r.newlines+bytes.Count(p[:n], []byte("\n")), r.pending+n
+	r.newlineCount, r.pendingBytes = r.newlineCount+bytes.Count(p[:n], []byte("\n")), r.pendingBytes+n
 	return n, err
 }
 
 // line returns the line at which the current record begins, or else the next one.
 func (r *jsonReader) line() int {
 	rest := r.decoder.UnreadBuffer()
-	if r.current == nil {
+	if r.currentRecord == nil {
 		rest = bytes.TrimLeft(rest, ", \t\r\n")
 	}
-	return 1 + r.newlines - bytes.Count(rest, []byte("\n")) - bytes.Count(r.current, []byte("\n"))
+	return 1 + r.newlineCount - bytes.Count(rest, []byte("\n")) - bytes.Count(r.currentRecord, []byte("\n"))
 }
 
 var errNoKey = errors.New(`the field "key" is missing or empty`)
@@ -105,19 +105,19 @@ func (r *jsonReader) emitRecord(rec record) error {
 
 // readEntry reads the next entry, and passes it to use.
 func (r *jsonReader) readEntry[E any](use func(*E) error) (err error) {
-	if r.current, err = r.decoder.ReadValue(); err != nil {
+	if r.currentRecord, err = r.decoder.ReadValue(); err != nil {
 		return err
 	}
 	var e E
-	if err := json.Unmarshal(r.current, &e, json.RejectUnknownMembers(true)); err != nil {
+	if err := json.Unmarshal(r.currentRecord, &e, json.RejectUnknownMembers(true)); err != nil {
 		return err
 	}
 	if err := use(&e); err != nil {
 		return err
 	}
 	r.hasEntries = true
-	r.current = nil
-	r.pending = 0
+	r.currentRecord = nil
+	r.pendingBytes = 0
 	return nil
 }
 

@@ -101,7 +101,7 @@ func TestImportFormats(t *testing.T) {
 			all, err := readAll(c.format, in)
 			var got []string
 			for _, r := range all {
-				got = append(got, fmt.Sprintf("%q=%q%s", r.key, r.value, r.leftOut))
+				got = append(got, fmt.Sprintf("%q=%q%s", r.key, r.value, r.leftOutReason))
 			}
 			if strings.Join(got, " ") != c.records || (err == nil) != (c.err == "") || !strings.Contains(fmt.Sprint(err), c.err) {
 				t.Errorf("%s %q: %s and %v, want %s and %q", c.format, c.text, got, err, c.records, c.err)
@@ -118,7 +118,7 @@ func TestImportRefusesAnEndlessEntry(t *testing.T) {
 }
 
 func TestImportHoldsBackFewKeys(t *testing.T) {
-	in := strings.NewReader(strings.Repeat(etcdC, 2*pendingKeysMax))
+	in := strings.NewReader(strings.Repeat(etcdC, 2*etcdPendingKeysMax))
 	all, err := readAll("etcd", in)
 	require.ErrorIs(t, err, errEtcdKeysOnly)
 	require.Empty(t, all)
@@ -139,7 +139,7 @@ func export(records []record, err error) string {
 }
 
 func TestIncompleteExportNeverImports(t *testing.T) {
-	records := []record{{key: "a", value: []byte("1")}, {key: "b", value: []byte(exportEnd)}, {key: "c", value: []byte(exportBegin)}}
+	records := []record{{key: "a", value: []byte("1")}, {key: "b", value: []byte(exportEndMark)}, {key: "c", value: []byte(exportBeginMark)}}
 	whole := export(records, nil)
 	var broken []string
 	for n := range len(whole) - 1 { // without its last newline, it still has everything
@@ -154,7 +154,7 @@ func TestIncompleteExportNeverImports(t *testing.T) {
 		require.Error(t, err, text)
 	}
 
-	require.ElementsMatch(t, []byte(exportBegin), []byte(exportEnd), "a search for a letter would only find one mark")
+	require.ElementsMatch(t, []byte(exportBeginMark), []byte(exportEndMark), "a search for a letter would only find one mark")
 	lines := strings.SplitAfter(whole, "\n")
 	for text, want := range map[string][]record{
 		whole: records, whole + whole: slices.Concat(records, records),

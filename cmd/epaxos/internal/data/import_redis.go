@@ -32,14 +32,14 @@ type redisSource struct {
 	url      *url.URL
 	database uint64
 
-	match, caFile, certFile, keyFile string
+	keyPattern, caFile, certFile, keyFile string
 }
 
 var redisFlagNames = []string{"redis-match", "redis-ca", "redis-cert", "redis-key"}
 
 func (s *redisSource) addFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&s.match, "redis-match", "*", "only copy the keys with this `pattern` of SCAN, such as 'app:*'")
+	flags.StringVar(&s.keyPattern, "redis-match", "*", "only copy the keys with this `pattern` of SCAN, such as 'app:*'")
 	flags.StringVar(&s.caFile, "redis-ca", "", "`file` with the authorities for rediss:// (default: those of the system)")
 	flags.StringVar(&s.certFile, "redis-cert", "", "`file` with a client certificate")
 	flags.StringVar(&s.keyFile, "redis-key", "", "`file` with its key")
@@ -147,7 +147,7 @@ func checkRedisSync(info string) error {
 func (s *redisSource) scan(conn redis.Conn, emit func(record) error) error {
 	for cursor := "0"; ; {
 		var keys []string
-		page, err := redis.Values(conn.Do("SCAN", cursor, "MATCH", s.match, "COUNT", pageKeysMax))
+		page, err := redis.Values(conn.Do("SCAN", cursor, "MATCH", s.keyPattern, "COUNT", pageKeysMax))
 		if err == nil {
 			_, err = redis.Scan(page, &cursor, &keys)
 		}
@@ -208,7 +208,7 @@ func pipeline(
 		}
 		var err error
 		if denied {
-			err = emit(record{key: key, leftOut: "the user of Redis may not read it; --redis-match selects keys"})
+			err = emit(record{key: key, leftOutReason: "the user of Redis may not read it; --redis-match selects keys"})
 		} else {
 			err = visit(key, replies)
 		}
@@ -226,11 +226,11 @@ func selectRedisStrings(conn redis.Conn, keys []string, emit func(record) error)
 		case err != nil || kind == "none": // it was deleted after the scan
 			return err
 		case kind != "string":
-			return emit(record{key: key, leftOut: "its type in Redis is " + cli.Sanitize(kind)})
+			return emit(record{key: key, leftOutReason: "its type in Redis is " + cli.Sanitize(kind)})
 		}
 		size, err := redis.Int(replies[1], nil)
 		if reason := exceededLimit(1, size); reason != "" {
-			return emit(record{key: key, leftOut: reason})
+			return emit(record{key: key, leftOutReason: reason})
 		}
 		selected = append(selected, key)
 		return err

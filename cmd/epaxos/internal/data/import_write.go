@@ -24,17 +24,17 @@ type importOptions struct {
 	overwrite, dryRun bool
 }
 
-// group contains consecutive records of the source.
-type group struct {
-	records []record // those to write
-	skipped []record // those that are left out, or have expired
-	bytes   int
+// recordGroup contains consecutive records of the source.
+type recordGroup struct {
+	records        []record // those to write
+	skippedRecords []record // those that are left out, or have expired
+	bytes          int
 
 	// These are valid once done is closed.
-	done                        chan struct{}
-	written, unchanged, unknown int
-	conflicts                   []string
-	err                         error
+	done                                            chan struct{}
+	writtenCount, unchangedCount, maybeWrittenCount int
+	conflictingKeys                                 []string
+	err                                             error
 }
 
 const reasonConflict = "the cluster has another value, TTL or lease, which --overwrite replaces"
@@ -42,15 +42,15 @@ const reasonConflict = "the cluster has another value, TTL or lease, which --ove
 // importRecords writes the records of a source. After an error of the source, all earlier records are written. If ctx
 // ends, it awaits the open requests, so that the summary is exact.
 func importRecords(
-	ctx context.Context, client *clients.Client, o importOptions, read source, done *progress.Meter,
+	ctx context.Context, client *clients.Client, o importOptions, read recordSource, done *progress.Meter,
 ) (*importSummary, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	groups, readErr := make(chan *group), make(chan error, 1)
+	groups, readErr := make(chan *recordGroup), make(chan error, 1)
 	go func() { readErr <- readGroups(ctx, read, o.prefix, groups) }() // we do not await it: a pipe may block for ever
 
-	summary := &importSummary{DryRun: o.dryRun, Prefix: kvjson.Key(o.prefix), LeftOut: map[string]*leftOut{}}
-	var open []*group
+	summary := &importSummary{DryRun: o.dryRun, Prefix: kvjson.Key(o.prefix), LeftOut: map[string]*leftOutKeys{}}
+	var open []*recordGroup
 	openKeys, openBytes := map[string]bool{}, 0
 	finishOldest := func() {
 		g := open[0]
@@ -65,7 +65,7 @@ func importRecords(
 		if g.err != nil {
 			cancel(g.err)
 		}
-		done.Add(len(g.records) + len(g.skipped))
+		done.Add(len(g.records) + len(g.skippedRecords))
 	}
 	isOpen := func(r record) bool { return openKeys[r.key] }
 	for ctx.Err() == nil {
@@ -109,16 +109,16 @@ func importRecords(
 }
 
 // readGroups sends the records of a source in groups, also those right before an error or a pause.
-func readGroups(ctx context.Context, read source, prefix string, groups chan<- *group) error {
+func readGroups(ctx context.Context, read recordSource, prefix string, groups chan<- *recordGroup) error {
 	var mu sync.Mutex // protects g, and keeps the groups in order
-	g := new(group)
+	g := new(recordGroup)
 	send := func() error {
-		if len(g.records)+len(g.skipped) == 0 {
+		if len(g.records)+len(g.skippedRecords) == 0 {
 			return nil
 		}
 		select {
 		case groups <- g:
-			g = &group{records: make([]record, 0, len(g.records))}
+			g = &recordGroup{records: make([]record, 0, len(g.records))}
 			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -135,22 +135,22 @@ func readGroups(ctx context.Context, read source, prefix string, groups chan<- *
 		mu.Lock()
 		defer mu.Unlock()
 		r.key = prefix + r.key
-		r.leftOut = cmp.Or(r.leftOut, exceededLimit(len(r.key), len(r.value)))
-		if r.leftOut != "" {
+		r.leftOutReason = cmp.Or(r.leftOutReason, exceededLimit(len(r.key), len(r.value)))
+		if r.leftOutReason != "" {
 			r.value = nil
 		}
 		size := len(r.key) + len(r.value)
-		if len(g.records)+len(g.skipped) == groupKeysMax || g.bytes > 0 && g.bytes+size > groupBytesMax {
+		if len(g.records)+len(g.skippedRecords) == groupKeysMax || g.bytes > 0 && g.bytes+size > groupBytesMax {
 			if err := send(); err != nil {
 				return err
 			}
 		}
-		if len(g.records)+len(g.skipped) == 0 {
+		if len(g.records)+len(g.skippedRecords) == 0 {
 			timer.Reset(groupDelayMax)
 		}
 		g.bytes += size
-		if r.leftOut != "" || !r.expires.IsZero() && time.Until(r.expires) <= 0 {
-			g.skipped = append(g.skipped, r)
+		if r.leftOutReason != "" || !r.expires.IsZero() && time.Until(r.expires) <= 0 {
+			g.skippedRecords = append(g.skippedRecords, r)
 		} else {
 			g.records = append(g.records, r)
 		}
@@ -164,16 +164,16 @@ func exceededLimit(keyBytes, valueBytes int) string {
 	switch {
 	case keyBytes == 0:
 		return "the key is empty"
-	case keyBytes > wire.KeyMax:
-		return fmt.Sprintf("the key is longer than %d bytes", wire.KeyMax)
-	case valueBytes > wire.ValueMax:
-		return fmt.Sprintf("the value is longer than %d bytes", wire.ValueMax)
+	case keyBytes > wire.KeyBytesMax:
+		return fmt.Sprintf("the key is longer than %d bytes", wire.KeyBytesMax)
+	case valueBytes > wire.ValueBytesMax:
+		return fmt.Sprintf("the value is longer than %d bytes", wire.ValueBytesMax)
 	}
 	return ""
 }
 
 // write writes the records, and then compares those that the cluster already had. A dry run compares all of them.
-func (g *group) write(ctx context.Context, client *clients.Client, o importOptions) error {
+func (g *recordGroup) write(ctx context.Context, client *clients.Client, o importOptions) error {
 	if o.dryRun {
 		if err := g.checkRights(ctx, client, o); err != nil {
 			return err
@@ -195,7 +195,7 @@ func (g *group) write(ctx context.Context, client *clients.Client, o importOptio
 	err := commitInParts(ctx, client.Txn, g.records, put, func(part []record, results []clients.Result) error {
 		for i := range results {
 			if results[i].Succeeded {
-				g.written++
+				g.writtenCount++
 			} else {
 				existing = append(existing, part[i])
 			}
@@ -203,7 +203,7 @@ func (g *group) write(ctx context.Context, client *clients.Client, o importOptio
 		return nil
 	})
 	if errors.Is(err, clients.ErrOutcomeUnknown) {
-		g.unknown = len(g.records) - g.written - len(existing)
+		g.maybeWrittenCount = len(g.records) - g.writtenCount - len(existing)
 	}
 	if err != nil {
 		return err
@@ -213,24 +213,24 @@ func (g *group) write(ctx context.Context, client *clients.Client, o importOptio
 
 // checkRights lets the cluster decide whether the user may write the records. It checks both branches of a transaction,
 // but one without conditions never runs its second.
-func (g *group) checkRights(ctx context.Context, client *clients.Client, o importOptions) error {
+func (g *recordGroup) checkRights(ctx context.Context, client *clients.Client, o importOptions) error {
 	put := func(txn *clients.Txn, r *record) { txn.Else(clients.OpPut(r.key, nil)) }
 	return commitInParts(ctx, client.Txn, g.records, put, func([]record, []clients.Result) error { return nil })
 }
 
-func (g *group) compare(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
+func (g *recordGroup) compare(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
 	return commitInParts(ctx, client.Txn, records, addGet, func(part []record, results []clients.Result) error {
 		if slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted }) {
-			return errOmitted
+			return errValuesOmitted
 		}
 		for i := range results {
 			switch current := &results[i]; {
 			case o.dryRun && (o.overwrite || !current.Found):
-				g.written++
+				g.writtenCount++
 			case part[i].isSame(current):
-				g.unchanged++
+				g.unchangedCount++
 			default:
-				g.conflicts = append(g.conflicts, part[i].key)
+				g.conflictingKeys = append(g.conflictingKeys, part[i].key)
 			}
 		}
 		return nil
@@ -240,21 +240,21 @@ func (g *group) compare(ctx context.Context, client *clients.Client, o importOpt
 // isSame reports whether the cluster has the value of a record, and keeps it for as long.
 func (r *record) isSame(current *clients.Result) bool {
 	return current.Found && bytes.Equal(current.Value, r.value) && current.Lease.IsZero() &&
-		current.Expires.Sub(r.expires).Abs() <= max(expirySlack, r.ttl/ttlSlackDivisor)
+		current.Expires.Sub(r.expires).Abs() <= max(expiryTolerance, r.ttl/ttlToleranceDivisor)
 }
 
-func (s *importSummary) add(g *group) {
-	s.Written = s.Written + g.written
-	s.Unchanged = s.Unchanged + g.unchanged
-	s.Unknown = s.Unknown + g.unknown
-	for _, r := range g.skipped {
-		if r.leftOut == "" {
-			s.Expired++
+func (s *importSummary) add(g *recordGroup) {
+	s.WrittenKeys = s.WrittenKeys + g.writtenCount
+	s.UnchangedKeys = s.UnchangedKeys + g.unchangedCount
+	s.MaybeWrittenKeys = s.MaybeWrittenKeys + g.maybeWrittenCount
+	for _, r := range g.skippedRecords {
+		if r.leftOutReason == "" {
+			s.ExpiredKeys++
 		} else {
-			s.leaveOut(r.leftOut, r.key)
+			s.leaveOut(r.leftOutReason, r.key)
 		}
 	}
-	for _, key := range g.conflicts {
+	for _, key := range g.conflictingKeys {
 		s.leaveOut(reasonConflict, key)
 	}
 }

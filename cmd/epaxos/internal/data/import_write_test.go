@@ -33,16 +33,16 @@ func TestInterruptedImportIsExact(t *testing.T) {
 		<-t.Context().Done()
 		return nil
 	}
-	summary, err := importRecords(ctx, client, importOptions{}, read, progress.Keys(progress.Lines(io.Discard)))
+	summary, err := importRecords(ctx, client, importOptions{}, read, progress.NewKeyMeter(progress.LinePrinter(io.Discard)))
 	require.ErrorIs(t, err, context.Canceled)
 	page, err := client.Range(t.Context(), clients.Span{}, clients.CountOnly())
 	require.NoError(t, err)
-	require.Equal(t, page.Count, summary.Written)
-	require.GreaterOrEqual(t, summary.Written, 8*groupKeysMax)
+	require.Equal(t, page.Count, summary.WrittenKeys)
+	require.GreaterOrEqual(t, summary.WrittenKeys, 8*groupKeysMax)
 }
 
 func TestPausedSourceHoldsNothingBack(t *testing.T) {
-	groups := make(chan *group)
+	groups := make(chan *recordGroup)
 	read := func(_ context.Context, emit func(record) error) error {
 		for _, key := range []string{"a", "b"} {
 			require.NoError(t, emit(record{key: key}))
@@ -86,9 +86,9 @@ func BenchmarkImport(b *testing.B) {
 		}
 		b.ResetTimer()
 		summary, err := importRecords(b.Context(), client, importOptions{},
-			jsonSource("f", &file, readEpaxos), progress.Keys(progress.Lines(io.Discard)))
+			jsonSource("f", &file, readEpaxos), progress.NewKeyMeter(progress.LinePrinter(io.Discard)))
 		require.NoError(b, err)
-		require.Equal(b, b.N, summary.Written)
+		require.Equal(b, b.N, summary.WrittenKeys)
 	}
 	byBatch := func(b *testing.B, client *clients.Client) {
 		ctx, cancel := context.WithTimeout(b.Context(), bulkTimeout)

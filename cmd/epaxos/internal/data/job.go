@@ -29,7 +29,10 @@ func jobCommand(env *cli.Env) *cobra.Command {
 			"  epaxos job retry mail --all",
 	}
 	cmd.AddCommand(
-		cli.OnlyReads(jobStatusCommand(env)), cli.OnlyReads(jobListCommand(env)), jobRetryCommand(env), jobDropCommand(env),
+		cli.MarkReadOnly(jobStatusCommand(env)),
+		cli.MarkReadOnly(jobListCommand(env)),
+		jobRetryCommand(env),
+		jobDropCommand(env),
 	)
 	return cmd
 }
@@ -52,7 +55,7 @@ func jobStatusCommand(env *cli.Env) *cobra.Command {
 			"OLDEST is for how long the first one has been due. It reads at the nearest replica." + cli.ExitHelpSuffix,
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
-	c.TimeEachRequest(cmd)
+	c.UseTimeoutPerRequest(cmd)
 	limit := cmd.Flags().Int("limit", 0, "end each count at this `number`, which is faster for a long queue")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, names []string) error {
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
@@ -93,9 +96,9 @@ func jobListCommand(env *cli.Env) *cobra.Command {
 			cli.ExitHelpSuffix,
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
-	c.TimeEachRequest(cmd)
+	c.UseTimeoutPerRequest(cmd)
 	failed := cmd.Flags().Bool("failed", false, "list the jobs that have failed, instead of those that wait or run")
-	limit := cmd.Flags().Int("limit", jobListDefault, "list at most this `number` of jobs, or all if it is 0")
+	limit := cmd.Flags().Int("limit", jobListLimitDefault, "list at most this `number` of jobs, or all if it is 0")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			return printJobs(ctx, c, client, jobFolder{args[0], *failed}, cmp.Or(*limit, math.MaxInt))

@@ -21,15 +21,15 @@ import (
 
 // jobFolder is the failed jobs of a queue, or those that wait or run.
 type jobFolder struct {
-	queue  string
-	failed bool
+	queue          string
+	isFailedFolder bool
 }
 
-func (f jobFolder) state() string { return cli.Choose(f.failed, "failed", "waiting") }
+func (f jobFolder) state() string { return cli.Choose(f.isFailedFolder, "failed", "waiting") }
 
 func (f jobFolder) jobs(ctx context.Context, client *clients.Client) iter.Seq2[*recipes.Job, error] {
 	queue := recipes.NewJobQueue(f.queue)
-	if f.failed {
+	if f.isFailedFolder {
 		return queue.Failed(ctx, client, nil)
 	}
 	return queue.Waiting(ctx, client)
@@ -63,25 +63,27 @@ func (f jobFolder) find(ctx context.Context, client *clients.Client, ids []strin
 // jobChange is one of the two commands.
 type jobChange struct {
 	cli.ClientFlags
-	done    string // what it has done to a job, such as "dropped"
-	apply   func(context.Context, *clients.Client, *recipes.Job) error
-	all     bool
-	waiting bool
+	pastTenseVerb  string // what it has done to a job, such as "dropped"
+	apply          func(context.Context, *clients.Client, *recipes.Job) error
+	selectsAll     bool
+	selectsWaiting bool
 }
 
 func jobRetryCommand(env *cli.Env) *cobra.Command {
-	c := &jobChange{done: "retried", apply: func(ctx context.Context, client *clients.Client, job *recipes.Job) error {
+	retry := func(ctx context.Context, client *clients.Client, job *recipes.Job) error {
 		return job.Retry(ctx, client, 0)
-	}}
+	}
+	c := &jobChange{pastTenseVerb: "retried", apply: retry}
 	return c.command(env, "retry", "Put failed jobs back, with all their attempts")
 }
 
 func jobDropCommand(env *cli.Env) *cobra.Command {
-	c := &jobChange{done: "dropped", apply: func(ctx context.Context, client *clients.Client, job *recipes.Job) error {
+	drop := func(ctx context.Context, client *clients.Client, job *recipes.Job) error {
 		return job.Ack(ctx, client)
-	}}
+	}
+	c := &jobChange{pastTenseVerb: "dropped", apply: drop}
 	cmd := c.command(env, "drop", "Delete failed jobs for good")
-	cmd.Flags().BoolVar(&c.waiting, "waiting", false, "delete jobs that wait or run, instead of failed ones")
+	cmd.Flags().BoolVar(&c.selectsWaiting, "waiting", false, "delete jobs that wait or run, instead of failed ones")
 	return cmd
 }
 
@@ -93,11 +95,11 @@ func (c *jobChange) command(env *cli.Env, name, short string) *cobra.Command {
 	}
 	c.Env = env
 	c.AddFlags(cmd, cli.TimeoutDefault)
-	c.TimeEachRequest(cmd)
-	cmd.Flags().BoolVar(&c.all, "all", false, "all these jobs of the queue")
+	c.UseTimeoutPerRequest(cmd)
+	cmd.Flags().BoolVar(&c.selectsAll, "all", false, "all these jobs of the queue")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		folder, ids := jobFolder{queue: args[0], failed: !c.waiting}, args[1:]
-		if c.all == (len(ids) > 0) {
+		folder, ids := jobFolder{queue: args[0], isFailedFolder: !c.selectsWaiting}, args[1:]
+		if c.selectsAll == (len(ids) > 0) {
 			return cli.UsageErrorf("give either the IDs of jobs or --all")
 		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
@@ -140,8 +142,8 @@ func (c *jobChange) run(ctx context.Context, client *clients.Client, jobs []*rec
 		failure = fmt.Errorf("a worker or somebody else has changed %d of the jobs meanwhile: list them again", stale)
 	}
 	if c.Output == cli.FormatJSON {
-		return errors.Join(failure, cli.PrintJSON(c.Env.Stdout, map[string]int{c.done: changed}))
+		return errors.Join(failure, cli.PrintJSON(c.Env.Stdout, map[string]int{c.pastTenseVerb: changed}))
 	}
-	fmt.Fprintf(c.Env.Stdout, "%s %d %s\n", c.done, changed, cli.Plural(changed, "job"))
+	fmt.Fprintf(c.Env.Stdout, "%s %d %s\n", c.pastTenseVerb, changed, cli.Plural(changed, "job"))
 	return failure
 }

@@ -32,7 +32,7 @@ func newKeyCommand(env *cli.Env, cmd *cobra.Command) *keyCommand {
 	if name := cmd.Name(); name != "get" && name != "range" {
 		c.AddRequestFlag(cmd)
 	} else {
-		cli.OnlyReads(cmd)
+		cli.MarkReadOnly(cmd)
 	}
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		if c.validate != nil {
@@ -74,7 +74,7 @@ func getCommand(env *cli.Env) *cobra.Command {
 		}
 		s := kvjson.NewResult("get", args[0], result)
 		s.AgeMS = opts.ageMillis(result.Age)
-		if err := c.printResultWithPath(s, opts.keySource(&result)); err != nil {
+		if err := c.printResultWithPath(s, opts.describeReadPath(&result)); err != nil {
 			return err
 		}
 		return failUnless(result.Found)
@@ -168,12 +168,12 @@ func readValue(env *cli.Env, args []string) ([]byte, error) {
 	if len(args) > 0 {
 		return []byte(args[0]), nil
 	}
-	value, err := io.ReadAll(io.LimitReader(env.PromptInput("the value"), wire.ValueMax+1))
+	value, err := io.ReadAll(io.LimitReader(env.PromptInput("the value"), wire.ValueBytesMax+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the value from standard input: %w", err)
 	}
-	if len(value) > wire.ValueMax {
-		return nil, fmt.Errorf("the value on standard input is longer than %d bytes", wire.ValueMax)
+	if len(value) > wire.ValueBytesMax {
+		return nil, fmt.Errorf("the value on standard input is longer than %d bytes", wire.ValueBytesMax)
 	}
 	return value, nil
 }

@@ -145,7 +145,7 @@ func listCommand[T any](
 	env *cli.Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error],
 	toJSON func(T) sessionInfoJSON, more string,
 ) *cobra.Command {
-	return cli.PagedCommand(env, cli.OnlyReads(&cobra.Command{
+	return cli.PagedCommand(env, cli.MarkReadOnly(&cobra.Command{
 		Use: "list", Short: "List all " + what, Args: cobra.NoArgs,
 		Long: "Lists all " + what + ", with the time to live, the time since the last keep-alive, and the client\n" +
 			"that opened each. " + more,

@@ -16,8 +16,8 @@ const (
 	// 70 ms, they allow 230,000 keys or 60 MB per second.
 	importGroupsMax = 128
 	importBytesMax  = 4 << 20
-	// pendingKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
-	pendingKeysMax = 1 << 16
+	// etcdPendingKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
+	etcdPendingKeysMax = 1 << 16
 	// pageKeysMax is the number of keys that an import reads from Redis at a time.
 	pageKeysMax = 2048
 
@@ -26,18 +26,18 @@ const (
 	bulkTimeout = time.Minute
 	// groupDelayMax is how long an import waits for more keys to fill a request.
 	groupDelayMax = 100 * time.Millisecond
-	// expirySlack is the difference up to which two ends of a TTL count as the same. Clients tolerate as much between
+	// expiryTolerance is the difference up to which two ends of a TTL count as the same. Clients tolerate as much between
 	// their clock and that of the cluster.
-	expirySlack = 2 * time.Second
-	// ttlSlackDivisor lets a "ttl" differ by a tenth. It begins anew with each import, so repeating one would otherwise
-	// report all keys that the first has written.
-	ttlSlackDivisor = 10
+	expiryTolerance = 2 * time.Second
+	// ttlToleranceDivisor lets a "ttl" differ by a tenth. It begins anew with each import, so repeating one would
+	// otherwise report all keys that the first has written.
+	ttlToleranceDivisor = 10
 	// exportSnapshotTTL is how long replicas keep the snapshot of an export that was killed.
 	exportSnapshotTTL = time.Minute
 )
 
 // The limits of "epaxos job".
 const (
-	jobListDefault     = 100
-	jobChangesInFlight = 512
+	jobListLimitDefault = 100
+	jobChangesInFlight  = 512
 )

@@ -181,15 +181,17 @@ func (r *lockRunner) acquireError(ctx context.Context, err error) error {
 	return err
 }
 
-// holding is a lock or a leadership.
-type holding interface {
+// lockOrLeadership is a lock or a leadership.
+type lockOrLeadership interface {
 	Lost() <-chan struct{}
 	Err() error
 }
 
 // holdUntilSignal waits until a signal cancels ctx, and then calls release. If the lock or leadership is lost first, it
 // fails with ExitLockLost.
-func (r *lockRunner) holdUntilSignal(ctx context.Context, held holding, release func(context.Context) error) error {
+func (r *lockRunner) holdUntilSignal(
+	ctx context.Context, held lockOrLeadership, release func(context.Context) error,
+) error {
 	select {
 	case <-held.Lost():
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: held.Err()}

@@ -18,21 +18,21 @@ import (
 // killDelay is the time between SIGTERM and SIGKILL.
 const killDelay = 5 * time.Second
 
-// guardScript runs in the process group of a command. Its input ends when this process ends, even if it was killed
+// watchdogScript runs in the process group of a command. Its input ends when this process ends, even if it was killed
 // with SIGKILL. The script then ends the whole group.
-const guardScript = `trap '' HUP INT QUIT TERM; read _; kill -TERM 0; sleep "$0"; kill -KILL 0`
+const watchdogScript = `trap '' HUP INT QUIT TERM; read _; kill -TERM 0; sleep "$0"; kill -KILL 0`
 
 // processGroup contains a command and all processes that it starts.
 type processGroup struct {
-	id         int // process ID of the guard
-	guard      *exec.Cmd
-	guardStdin io.Closer // input of the guard
+	id            int // process ID of the guard
+	watchdog      *exec.Cmd
+	watchdogStdin io.Closer // input of the guard
 }
 
 // newProcessGroup starts a group whose processes get SIGTERM when this process dies, and SIGKILL after the grace time.
 func newProcessGroup(grace time.Duration) (*processGroup, error) {
 	seconds := strconv.FormatFloat(grace.Seconds(), 'f', 3, 64)
-	guard := exec.Command("/bin/sh", "-c", guardScript, seconds)
+	guard := exec.Command("/bin/sh", "-c", watchdogScript, seconds)
 	guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	alive, err := guard.StdinPipe()
 	if err != nil {
@@ -41,16 +41,16 @@ func newProcessGroup(grace time.Duration) (*processGroup, error) {
 	if err := guard.Start(); err != nil {
 		return nil, fmt.Errorf("start the guard of the command: %w", err)
 	}
-	return &processGroup{id: guard.Process.Pid, guard: guard, guardStdin: alive}, nil
+	return &processGroup{id: guard.Process.Pid, watchdog: guard, watchdogStdin: alive}, nil
 }
 
 func (g *processGroup) signal(s syscall.Signal) { _ = syscall.Kill(-g.id, s) } // fails only if the group is empty
 
 // close ends what is left of the group: the guard, and processes that the command left behind.
 func (g *processGroup) close(grace time.Duration) {
-	_ = g.guard.Process.Kill()
-	_ = g.guard.Wait()
-	_ = g.guardStdin.Close()
+	_ = g.watchdog.Process.Kill()
+	_ = g.watchdog.Wait()
+	_ = g.watchdogStdin.Close()
 	g.signal(syscall.SIGTERM)
 	for end := time.Now().Add(grace); syscall.Kill(-g.id, 0) == nil && time.Now().Before(end); {
 		time.Sleep(5 * time.Millisecond)

@@ -85,7 +85,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 			"  epaxos range --keys-only --all -o raw",
 		Args: cobra.MaximumNArgs(2),
 	})
-	c.TimeEachRequest(c.cmd)
+	c.UseTimeoutPerRequest(c.cmd)
 	flags.register(&c.ClientFlags, c.cmd)
 	cli.AllowEmptyArgument(c.cmd)
 	opts.register(c.cmd)
@@ -121,9 +121,10 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 		}
 		if reverse {
 			options = append(options, clients.Reverse())
-			done.Reverse()
+			done.SetReverse()
 		}
-		page, err := readPages(span, paging{all: all, reverse: reverse}, func(span clients.Span) (clients.Page, error) {
+		paging := pagingOptions{wantsAllPages: all, reverse: reverse}
+		page, err := readPages(span, paging, func(span clients.Span) (clients.Page, error) {
 			page, err := client.Range(ctx, span, options...)
 			if all {
 				done.AddPage(page)
@@ -135,17 +136,19 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// paging says which pages of a range a command wants.
-type paging struct {
-	all     bool // otherwise only the first
-	reverse bool
+// pagingOptions says which pages of a range a command wants.
+type pagingOptions struct {
+	wantsAllPages bool // otherwise only the first
+	reverse       bool
 }
 
 // readPages reads the first page of a range, or combines all its pages. If there is an error, the pages before it are
 // returned.
-func readPages(span clients.Span, p paging, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
+func readPages(
+	span clients.Span, p pagingOptions, read func(clients.Span) (clients.Page, error),
+) (clients.Page, error) {
 	whole, err := read(span)
-	for err == nil && p.all && whole.More() {
+	for err == nil && p.wantsAllPages && whole.More() {
 		var next clients.Page
 		if next, err = read(cli.RestOfSpan(span, whole, p.reverse)); err == nil {
 			whole.Pairs = append(whole.Pairs, next.Pairs...)
@@ -188,7 +191,7 @@ func (c *keyCommand) printPage(page clients.Page, pairs, reverse bool, opts *rea
 		}
 	}
 	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count),
-		formatNext(s.Next, reverse), s.Replica, opts.rangeSource(page))
+		formatNext(s.Next, reverse), s.Replica, opts.describePageSource(page))
 	return err
 }
 
@@ -235,7 +238,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		Example: "  epaxos del colour\n  epaxos del --prefix user/",
 		Args:    cobra.MaximumNArgs(1),
 	})
-	c.TimeEachRequest(c.cmd)
+	c.UseTimeoutPerRequest(c.cmd)
 	flags.register(&c.ClientFlags, c.cmd)
 	c.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
 	c.cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: delete all keys of the cluster")
@@ -292,7 +295,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 func (c *keyCommand) deletePrefix(
 	prefix string, allSteps bool, deleteRange func(clients.Span) (clients.Page, error),
 ) error {
-	page, err := readPages(clients.Prefix(prefix), paging{all: allSteps}, deleteRange)
+	page, err := readPages(clients.Prefix(prefix), pagingOptions{wantsAllPages: allSteps}, deleteRange)
 	if err != nil && page.Count > 0 {
 		err = partlyDeletedError(err)
 	} else if page.More() {
@@ -328,7 +331,7 @@ func (c *keyCommand) printCount(done string, page clients.Page, err error) error
 		err = errors.Join(c.printRaw(fmt.Appendln(nil, page.Count)), err)
 	default:
 		_, failed := fmt.Fprintf(c.Env.Stdout, "%s %s, by replica %d on the %s path\n",
-			formatKeyCount(page.Count), done, page.Replica, pathName(page.Fast))
+			formatKeyCount(page.Count), done, page.Replica, commitPathName(page.Fast))
 		err = errors.Join(failed, err)
 	}
 	return err

@@ -80,9 +80,9 @@ func (r *readFlags) parse() ([]clients.ReadOption, error) {
 	return options, nil
 }
 
-// rangeSource says for the last line of "epaxos range" where a page came from: a snapshot, the local state, a
+// describePageSource says for the last line of "epaxos range" where a page came from: a snapshot, the local state, a
 // local reader, or a quorum.
-func (r *readFlags) rangeSource(page clients.Page) string {
+func (r *readFlags) describePageSource(page clients.Page) string {
 	switch {
 	case r.snapshot != "":
 		return "from the snapshot"
@@ -95,9 +95,9 @@ func (r *readFlags) rangeSource(page clients.Page) string {
 	}
 }
 
-// keySource returns the PATH column of "epaxos get": "quorum" or "local reader" for a linearizable read, and otherwise
-// "local".
-func (r *readFlags) keySource(result *clients.Result) string {
+// describeReadPath returns the PATH column of "epaxos get": "quorum" or "local reader" for a linearizable read, and
+// otherwise "local".
+func (r *readFlags) describeReadPath(result *clients.Result) string {
 	if r.consistency == "linearizable" && r.snapshot == "" {
 		return cli.Choose(result.Local, "local reader", "quorum")
 	}

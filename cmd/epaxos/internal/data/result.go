@@ -62,7 +62,7 @@ func (c *keyCommand) printResultWithPath(s kvjson.Result, path string) error {
 	}
 	t := cli.NewTable(c.Env.Stdout, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
 	t.AddRow(cli.Printable([]byte(s.Key)), resultCell(&s), valueCell(&s), s.Version, s.Replica,
-		cmp.Or(path, pathName(s.Fast)))
+		cmp.Or(path, commitPathName(s.Fast)))
 	return t.Flush()
 }
 
@@ -74,4 +74,4 @@ func (c *keyCommand) printRaw(value []byte) error {
 	return nil
 }
 
-func pathName(fast bool) string { return cli.Choose(fast, "fast", "slow") }
+func commitPathName(fast bool) string { return cli.Choose(fast, "fast", "slow") }

@@ -172,7 +172,7 @@ func FuzzParseScript(f *testing.F) {
 		}
 		for _, c := range s.If {
 			others := []bool{c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != nil}
-			if kvjson.Relations[c.Relation] == 0 || c.FieldsSet()+len(slices.DeleteFunc(others, func(set bool) bool { return !set })) != 1 {
+			if kvjson.Relations[c.Relation] == 0 || c.CountSetFields()+len(slices.DeleteFunc(others, func(set bool) bool { return !set })) != 1 {
 				t.Errorf("violation of integrity: accepted %+v", c)
 			}
 		}

@@ -107,7 +107,7 @@ func readScript(env *cli.Env, args []string) (kvjson.Txn, error) {
 	} else {
 		in = env.PromptInput("the transaction")
 	}
-	content, err := io.ReadAll(io.LimitReader(cli.Text(in), scriptBytesMax+1))
+	content, err := io.ReadAll(io.LimitReader(cli.DecodeByBOM(in), scriptBytesMax+1))
 	if err != nil {
 		return kvjson.Txn{}, fmt.Errorf("read the transaction: %w", err)
 	}
@@ -176,7 +176,7 @@ func printTxn(c *cli.ClientFlags, s kvjson.TxnResult, readsOnly bool) error {
 	if c.Output == cli.FormatJSON {
 		return cli.PrintJSON(c.Env.Stdout, s)
 	}
-	source := fmt.Sprintf("led by replica %d on the %s path", cmp.Or(s.Home, s.Replica), pathName(s.Fast))
+	source := fmt.Sprintf("led by replica %d on the %s path", cmp.Or(s.Home, s.Replica), commitPathName(s.Fast))
 	if readsOnly {
 		source = fmt.Sprintf("read by replica %d %s", s.Replica, cli.Choose(s.Local, "as a local reader", "with a quorum"))
 	}

@@ -85,11 +85,11 @@ func (u *undoFlags) run(ctx context.Context, f *selectionFlags, client *clients.
 }
 
 func applyUndo(ctx context.Context, c *cli.ClientFlags, undo *clients.Undo) error {
-	done := progress.Keys(progress.Lines(c.Env.Stderr))
+	done := progress.NewKeyMeter(progress.LinePrinter(c.Env.Stderr))
 	err := undo.Apply(ctx, done.Add)
-	left, printErr := printUndo(c, undo, int(done.Done()))
+	left, printErr := printUndo(c, undo, int(done.WorkDone()))
 	switch conflicts := left[clients.UndoConflict]; {
-	case err != nil && done.Done() > 0: // err may say "not applied"
+	case err != nil && done.WorkDone() > 0: // err may say "not applied"
 		err = &cli.ExitError{
 			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were written, so repeat the command: %w", err),
 		}
@@ -99,14 +99,15 @@ func applyUndo(ctx context.Context, c *cli.ClientFlags, undo *clients.Undo) erro
 	return errors.Join(printErr, err)
 }
 
-// clockLeadMax is more than the clock of a client can be ahead of the cluster's and still count as right (rule E6).
-const clockLeadMax = 3 * time.Second
+// clientClockAheadMax is more than the clock of a client can be ahead of the cluster's and still count as right (rule
+// E6).
+const clientClockAheadMax = 3 * time.Second
 
 // printUndoHint prints the command that takes back some requests. Its time only tells where the search begins.
 func printUndoHint(
 	c *cli.ClientFlags, client *clients.Client, prefix string, began time.Time, requests []clients.RequestID,
 ) {
-	since := began.Add(-client.ClockError() - clockLeadMax).Truncate(time.Second)
+	since := began.Add(-client.ClockError() - clientClockAheadMax).Truncate(time.Second)
 	fmt.Fprintf(c.Env.Stderr, "to take this back: epaxos undo --prefix %s --since %s --sender %s\n",
 		cli.Choose(prefix == "", "'' --all", shellWord(prefix)), since.UTC().Format(time.RFC3339),
 		clients.SenderOf(requests...))

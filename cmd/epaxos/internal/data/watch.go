@@ -53,7 +53,7 @@ func watchCommand(env *cli.Env) *cobra.Command {
 		Long: watchHelp + cli.ExitHelpSuffix,
 		Args: cobra.MaximumNArgs(2),
 	}
-	w.AddFlags(cli.OnlyReads(cmd), cli.TimeoutDefault)
+	w.AddFlags(cli.MarkReadOnly(cmd), cli.TimeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting"
 	w.span.register(&w.ClientFlags, cmd)
 	cli.AllowEmptyArgument(cmd)

@@ -39,7 +39,7 @@ type benchmark struct {
 	seed            uint64
 	quiet           bool
 	hdrFile, outDir string
-	command         []string // for run.json
+	commandLine     []string // for run.json
 
 	readConsistency  clients.Consistency // parsed from consistency
 	initialEndpoints []string
@@ -83,7 +83,7 @@ stop at once.` + cli.ExitHelpSuffix,
 	}
 	b.addBenchFlags(cmd)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
-		b.command = commandLine(cmd.CommandPath(), cmd.Flags())
+		b.commandLine = commandLine(cmd.CommandPath(), cmd.Flags())
 		switch shared := b.spec.ZipfExponent > 0; {
 		case shared && b.spec.ShareAllKeys:
 			return cli.UsageErrorf("use either --zipf or --uniform")

@@ -79,7 +79,7 @@ func (b *benchmark) report(o *bench.Outcome, resolved bench.Resolved, wall time.
 		}
 	}
 	if b.outDir != "" {
-		options := experiments.Options{Name: "bench", OutDir: b.outDir, Command: b.command, Version: version.String()}
+		options := experiments.Options{Name: "bench", OutDir: b.outDir, Command: b.commandLine, Version: version.String()}
 		if err := options.WriteFiles(b.htmlReport(o, &result), []measure.Result{result}, wall); err != nil {
 			return err
 		}

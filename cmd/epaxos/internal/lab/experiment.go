@@ -47,22 +47,23 @@ type experimentFlags struct {
 
 // outputFlags contains the flags that have no effect on the results.
 type outputFlags struct {
-	dir             string
-	requests, quiet bool
+	dir                      string
+	writesRequestsCSV, quiet bool
 }
 
 func (f *outputFlags) define(flags *pflag.FlagSet) {
 	flags.StringVar(&f.dir, "out", "", "write report.html, its plots as SVG, and the raw results to this directory")
-	flags.BoolVar(&f.requests, "requests", false, "with --out: also write requests.csv, with the latency of every request")
+	flags.BoolVar(&f.writesRequestsCSV, "requests", false,
+		"with --out: also write requests.csv, with the latency of every request")
 	flags.BoolVar(&f.quiet, "quiet", false, "do not print the progress")
 }
 
 // experiment is one run of `epaxos experiment`.
 type experiment struct {
-	flags   *pflag.FlagSet
-	options experiments.Options
-	texts   experimentFlags
-	output  outputFlags
+	flags     *pflag.FlagSet
+	options   experiments.Options
+	flagTexts experimentFlags
+	output    outputFlags
 }
 
 // newExperiment returns an experiment with its defaults, and defines its flags.
@@ -72,8 +73,8 @@ func newExperiment(name string, flags *pflag.FlagSet) (*experiment, error) {
 		return nil, err
 	}
 	e := &experiment{flags: flags, options: o}
-	defineExperimentFlags(flags, &e.options, &e.texts)
-	defineOwnFlags(flags, &e.options, &e.texts)
+	defineExperimentFlags(flags, &e.options, &e.flagTexts)
+	defineSpecificFlags(flags, &e.options, &e.flagTexts)
 	e.output.define(flags)
 	return e, nil
 }
@@ -94,12 +95,12 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 // validate completes the options from the flags, and returns the notes on the round trips.
 func (e *experiment) validate() (notes []string, err error) {
 	o := &e.options
-	o.OutDir, o.KeepRequests = e.output.dir, e.output.requests
+	o.OutDir, o.KeepRequests = e.output.dir, e.output.writesRequestsCSV
 	if o.KeepRequests && o.OutDir == "" {
 		return nil, errors.New("--requests requires --out")
 	}
 	takesOneRate := len(o.ConflictPercents) == 1 // as in its defaults
-	if err := e.texts.parseInto(o); err != nil {
+	if err := e.flagTexts.parseInto(o); err != nil {
 		return nil, err
 	}
 	switch {
@@ -108,7 +109,7 @@ func (e *experiment) validate() (notes []string, err error) {
 	case e.flags.Changed("keys") && e.flags.Lookup("zipf") != nil && len(o.ZipfExponents) == 0:
 		return nil, errors.New("--keys requires --zipf")
 	}
-	if err := e.texts.applyMode(e.flags, o); err != nil {
+	if err := e.flagTexts.applyMode(e.flags, o); err != nil {
 		return nil, err
 	}
 	if notes, err = o.LoadRoundTrips(); err != nil {
@@ -179,8 +180,8 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.IntVar(&o.WorkerCount, "workers", 0, "parallel runs; 0 is one per CPU")
 }
 
-// defineOwnFlags defines the flags that only some experiments have.
-func defineOwnFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
+// defineSpecificFlags defines the flags that only some experiments have.
+func defineSpecificFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
 	if len(o.ConflictPercents) > 0 {
 		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.ConflictPercents),
 			cli.Choose(len(o.ConflictPercents) == 1, "percentage of requests on one shared key",

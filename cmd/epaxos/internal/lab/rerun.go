@@ -53,7 +53,7 @@ In virtual time, the same version of epaxos produces the same results.`,
 // readRecord returns the experiment in a run.json, and the version that has run it.
 func readRecord(in io.Reader) (e *experiment, version string, err error) {
 	var r experiments.Record
-	if err := json.UnmarshalRead(io.LimitReader(cli.Text(in), recordBytesMax), &r); err != nil {
+	if err := json.UnmarshalRead(io.LimitReader(cli.DecodeByBOM(in), recordBytesMax), &r); err != nil {
 		return nil, "", fmt.Errorf("need the run.json of an experiment: %w", err)
 	}
 	switch {

@@ -59,7 +59,7 @@ func TestRecordKeepsAllFlags(t *testing.T) {
 		got, _, err := readRecord(strings.NewReader("\ufeff" + string(text)))
 		require.NoError(t, err, "seed %d", seed)
 		require.Equal(t, want.options, got.options, "seed %d", seed)
-		require.Equal(t, want.texts, got.texts, "seed %d", seed)
+		require.Equal(t, want.flagTexts, got.flagTexts, "seed %d", seed)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 
 // Candidate is a possible completion.
 type Candidate struct {
-	Text    string
-	Partial bool // whether the word is incomplete, so that no space follows
+	Text          string
+	IsPartialWord bool // whether the word is incomplete, so that no space follows
 }
 
 // Completer returns the candidates for the last word. words contains the previous ones.
@@ -97,7 +97,7 @@ func (complete Completer) completeWord(line string, cursor int) (head string, re
 	candidates := complete(words, last.Text)
 	candidates = slices.DeleteFunc(candidates, func(c Candidate) bool { return !strings.HasPrefix(c.Text, last.Text) })
 	slices.SortFunc(candidates, func(a, b Candidate) int { return cmp.Compare(a.Text, b.Text) })
-	return head[:last.Start], quoteCandidates(slices.Compact(candidates), last.Quote), tail
+	return head[:last.Start], quoteCandidates(slices.Compact(candidates), last.OpenQuote), tail
 }
 
 // quoteCandidates escapes candidates, so that text from a cluster can neither add words nor control the terminal. All
@@ -112,7 +112,7 @@ func quoteCandidates(candidates []Candidate, openQuote byte) (quoted []string) {
 		case openQuote != 0:
 			text, closingQuote = string(openQuote)+text, string(openQuote)
 		}
-		if !c.Partial {
+		if !c.IsPartialWord {
 			text += closingQuote + " "
 		}
 		quoted = append(quoted, text)

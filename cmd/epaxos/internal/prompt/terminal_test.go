@@ -14,7 +14,7 @@ func testCompleter(words []string, _ string) []Candidate {
 	if len(words) == 0 {
 		return []Candidate{{Text: "get"}, {Text: "put"}, {Text: "range"}, {Text: "get"}}
 	}
-	return []Candidate{{Text: "jobs/", Partial: true}, {Text: "job x"}, {Text: "日本"}, {Text: "z\x1b[2J"}}
+	return []Candidate{{Text: "jobs/", IsPartialWord: true}, {Text: "job x"}, {Text: "日本"}, {Text: "z\x1b[2J"}}
 }
 
 func TestCompleteWord(t *testing.T) {

@@ -19,7 +19,7 @@ func Split(line string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if last.started {
+	if last.hasStarted {
 		words = append(words, last.Text)
 	}
 	return words, nil
@@ -27,10 +27,10 @@ func Split(line string) ([]string, error) {
 
 // Word is the word before the cursor.
 type Word struct {
-	Start   int    // start of the word in the line, in bytes
-	Text    string // the text so far, without quotes
-	Quote   byte   // the open quote, or 0
-	started bool   // whether the word has begun, even if it is ""
+	Start      int    // start of the word in the line, in bytes
+	Text       string // the text so far, without quotes
+	OpenQuote  byte   // the open quote, or 0
+	hasStarted bool   // whether the word has begun, even if it is ""
 }
 
 // SplitAtCursor splits the part of a line before the cursor into complete words and the word that is being typed. The
@@ -41,7 +41,7 @@ func SplitAtCursor(before string) ([]string, Word, bool) {
 	if err != nil && !errors.Is(err, errUnclosedQuote) || last.Start < 0 {
 		return nil, Word{}, false
 	}
-	if !last.started {
+	if !last.hasStarted {
 		last.Start = len(before)
 	}
 	return words, last, true
@@ -55,7 +55,7 @@ func scanWords(line string) ([]string, Word, error) {
 	for at := 0; at < len(line); {
 		r, size := utf8.DecodeRuneInString(line[at:])
 		if unicode.IsSpace(r) {
-			if last.started {
+			if last.hasStarted {
 				words = append(words, word.String())
 				word.Reset()
 				last = Word{}
@@ -63,18 +63,18 @@ func scanWords(line string) ([]string, Word, error) {
 			at += size
 			continue
 		}
-		if !last.started {
+		if !last.hasStarted {
 			if r == '#' {
 				return words, Word{Start: -1}, nil
 			}
-			last = Word{Start: at, started: true}
+			last = Word{Start: at, hasStarted: true}
 		}
 		piece, length, err := scanPiece(line[at:])
 		word.WriteString(piece)
 		if err != nil {
 			last.Text = word.String()
 			if errors.Is(err, errUnclosedQuote) && line[at] != '\\' {
-				last.Quote = line[at]
+				last.OpenQuote = line[at]
 			}
 			return words, last, err
 		}

@@ -51,13 +51,13 @@ func TestSplitAtCursor(t *testing.T) {
 		{"ge", nil, Word{Text: "ge"}},
 		{"get ", []string{"get"}, Word{Start: 4}},
 		{"get a/", []string{"get"}, Word{Start: 4, Text: "a/"}},
-		{`get "a b`, []string{"get"}, Word{Start: 4, Text: "a b", Quote: '"'}},
-		{`get "a\n`, []string{"get"}, Word{Start: 4, Text: "a\n", Quote: '"'}},
-		{`get 'a b`, []string{"get"}, Word{Start: 4, Text: "a b", Quote: '\''}},
-		{`get x"a\`, []string{"get"}, Word{Start: 4, Text: "xa", Quote: '"'}},
+		{`get "a b`, []string{"get"}, Word{Start: 4, Text: "a b", OpenQuote: '"'}},
+		{`get "a\n`, []string{"get"}, Word{Start: 4, Text: "a\n", OpenQuote: '"'}},
+		{`get 'a b`, []string{"get"}, Word{Start: 4, Text: "a b", OpenQuote: '\''}},
+		{`get x"a\`, []string{"get"}, Word{Start: 4, Text: "xa", OpenQuote: '"'}},
 	} {
 		words, last, ok := SplitAtCursor(c.before)
-		last.started = false
+		last.hasStarted = false
 		if !ok || !slices.Equal(words, c.words) || last != c.last {
 			t.Errorf("%q: %q, %+v, %t, want %q, %+v", c.before, words, last, ok, c.words, c.last)
 		}

@@ -26,10 +26,10 @@ import (
 
 // blockChecker knows which blocks have been verified. It is safe for concurrent use.
 type blockChecker struct {
-	tables map[uint32]uncheckedTable // by ID; never changed after newBlockChecker
-	cache  *ristretto.Cache[[]byte, *table.Block]
-	isOff  *atomic.Bool // while it is set, the cache returns without calling the hash function
-	fail   func(error)
+	tables          map[uint32]uncheckedTable // by ID; never changed after newBlockChecker
+	cache           *ristretto.Cache[[]byte, *table.Block]
+	isCacheDisabled *atomic.Bool // while it is set, the cache returns without calling the hash function
+	fail            func(error)
 
 	closeOnce sync.Once
 }
@@ -56,7 +56,7 @@ func newBlockChecker(tables []*table.Table, fail func(error)) (c *blockChecker, 
 	if err != nil {
 		return nil, err
 	}
-	c.isOff = privateField[atomic.Bool](reflect.ValueOf(c.cache).Elem(), "isClosed")
+	c.isCacheDisabled = privateField[atomic.Bool](reflect.ValueOf(c.cache).Elem(), "isClosed")
 	for _, t := range tables {
 		fields := reflect.ValueOf(t).Elem()
 		index := *privateField[*fb.TableIndex](fields, "_index")
@@ -105,12 +105,12 @@ func (c *blockChecker) tableIDs() (ids []uint64) {
 }
 
 // stop ends the checks, once all tables have been verified in another way.
-func (c *blockChecker) stop() { c.isOff.Store(true) }
+func (c *blockChecker) stop() { c.isCacheDisabled.Store(true) }
 
 // close ends the goroutines of the cache. It may be called several times.
 func (c *blockChecker) close() {
 	c.closeOnce.Do(func() {
-		c.isOff.Store(false) // otherwise, the cache would take itself for closed
+		c.isCacheDisabled.Store(false) // otherwise, the cache would take itself for closed
 		c.cache.Close()
 	})
 }

@@ -40,11 +40,11 @@ func dbWithDamagedBlock(t *testing.T, damage func(table []byte, keyAt int)) *DB 
 func TestNoReadSeesADamagedBlock(t *testing.T) {
 	reads := map[string]func(db *DB) error{
 		"get": func(db *DB) error {
-			_, _, err := db.Get(Newest, []byte("middle"))
+			_, _, err := db.Get(NewestVersion, []byte("middle"))
 			return err
 		},
 		"walk": func(db *DB) error {
-			it, err := db.NewIterator(Selection{Version: Newest})
+			it, err := db.NewIterator(Selection{Version: NewestVersion})
 			must(t, err)
 			defer it.Close()
 			return it.Walk([]byte("a"), func(*storage.Write) error { return nil })
@@ -54,7 +54,7 @@ func TestNoReadSeesADamagedBlock(t *testing.T) {
 		for readName, read := range reads {
 			t.Run(fmt.Sprint(readName, ", ", damageName), func(t *testing.T) {
 				db := dbWithDamagedBlock(t, damage)
-				_, found, err := db.Get(Newest, []byte("zzz"))
+				_, found, err := db.Get(NewestVersion, []byte("zzz"))
 				must(t, err)
 				require.True(t, found)
 				require.ErrorIs(t, read(db), storage.ErrDamaged)

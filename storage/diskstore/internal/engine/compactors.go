@@ -7,13 +7,13 @@ package engine
 // setCompactors waits for the running compaction, and then starts a number of compactors. It returns early if the
 // database fails. Flatten must not be running.
 func (db *DB) setCompactors(count int) {
-	storeUnobserved(db.internals.compactorCount, count)
+	storeWithoutRaceCheck(db.internals.compactorCount, count)
 	db.Flatten(func() bool { return true }) // it stops the compactors, and starts the configured number when it ends
 }
 
-// storeUnobserved sets an option of Badger. A flush may be copying all options at this moment, but does not use this
-// one.
+// storeWithoutRaceCheck sets an option of Badger. A flush may be copying all options at this moment, but does not use
+// this one.
 //
 //go:norace
 //go:noinline
-func storeUnobserved(option *int, value int) { *option = value }
+func storeWithoutRaceCheck(option *int, value int) { *option = value }

@@ -167,7 +167,7 @@ func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
 	require.ErrorContains(t, err, "index out of range")
 	db := newDB(t)
 	commitNewKeys(t, db)
-	it, err := db.NewIterator(Selection{Version: Newest})
+	it, err := db.NewIterator(Selection{Version: NewestVersion})
 	must(t, err)
 	defer it.Close()
 	require.PanicsWithValue(t, "own", func() { _ = it.Walk(nil, func(*storage.Write) error { panic("own") }) })
@@ -178,7 +178,7 @@ func TestLoggedFailuresAreFinal(t *testing.T) {
 	for _, report := range []func(*badgerLogger, string, ...any){(*badgerLogger).Errorf, (*badgerLogger).Warningf} {
 		db := newDB(t)
 		report(db.log, "While running doCompact: %v", os.ErrInvalid)
-		_, _, err := db.Get(Newest, []byte("k"))
+		_, _, err := db.Get(NewestVersion, []byte("k"))
 		require.Error(t, err)
 		require.Error(t, db.Commit(1, nil))
 		must(t, db.badger.Close())

@@ -59,13 +59,13 @@ func openRaw(t *testing.T, o badger.Options) rawDB {
 
 // set writes a key in the next version. A nil value deletes it.
 func (db rawDB) set(key string, value []byte) {
-	txn := db.NewTransactionAt(Newest, true)
+	txn := db.NewTransactionAt(NewestVersion, true)
 	must(db.t, addWrite(txn, &storage.Write{Key: []byte(key), Value: value, Delete: value == nil}, &badger.Entry{}))
 	must(db.t, txn.CommitAt(db.MaxVersion()+1, nil))
 }
 
 func (db rawDB) has(key string) bool {
-	_, err := db.NewTransactionAt(Newest, false).Get([]byte(key))
+	_, err := db.NewTransactionAt(NewestVersion, false).Get([]byte(key))
 	if !errors.Is(err, badger.ErrKeyNotFound) {
 		must(db.t, err)
 	}
@@ -104,7 +104,7 @@ func TestBadgerReplaysFlushedLogs(t *testing.T) {
 	db := rawWithKey(t)
 	log := db.read("00001.mem")
 	db.set("k", nil)
-	db.compact(Newest)
+	db.compact(NewestVersion)
 	db.write("00001.mem", log)
 	require.True(t, openRaw(t, db.options).has("k"), "delete removeFlushedLogs")
 }
@@ -169,7 +169,7 @@ func TestBadgerDeletesTablesInTheCloseOfAnIterator(t *testing.T) {
 	guarded, inputs := dbWithTwoLevels(t)
 	must(t, guarded.Close())
 	db := openRaw(t, rawOptions(guarded.opts.Dir))
-	it := db.NewTransactionAt(Newest, false).NewIterator(badger.IteratorOptions{})
+	it := db.NewTransactionAt(NewestVersion, false).NewIterator(badger.IteratorOptions{})
 	must(t, db.Flatten(1))
 	require.FileExists(t, inputs[0])
 	it.Close()
@@ -181,7 +181,7 @@ func TestBadgerKeepsGarbageInTheLastLevel(t *testing.T) {
 	db.set("k", nil)
 	db.compact(0)
 	db = openRaw(t, db.options)
-	db.SetDiscardTs(Newest)
+	db.SetDiscardTs(NewestVersion)
 	must(t, db.Flatten(1))
 	require.NotEmpty(t, db.Tables(), "delete SpanningDeletions, and see whether fillers are still needed")
 }

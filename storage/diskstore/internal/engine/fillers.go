@@ -19,14 +19,14 @@ import (
 
 // fillerCursor is the progress of Fillers.
 type fillerCursor struct {
-	dueBytes     int64  // how much of the old tables may get fillers; negative after a large table
-	writtenBytes int64  // written since the last step
-	after        []byte // the first key of the last table that has got fillers
+	dueBytes           int64  // how much of the old tables may get fillers; negative after a large table
+	writtenBytes       int64  // written since the last step
+	lastFilledTableKey []byte // the first key of the last table that has got fillers
 }
 
 // NoteReplaced must be called with the size of the writes that can turn data into garbage. Fillers keep pace with them.
 func (db *DB) NoteReplaced(bytes int) {
-	db.fillers.dueBytes += rewriteFactor * int64(bytes)
+	db.fillers.dueBytes += oldBytesPerWrittenByte * int64(bytes)
 	db.fillers.writtenBytes += int64(bytes)
 }
 
@@ -37,7 +37,7 @@ func (db *DB) NoteReplaced(bytes int) {
 // while compactions lag, the missed steps come later. The result fits into a memory table, but not into a transaction.
 func (db *DB) Fillers(prefix byte, floor uint64, toleratedBytes int64) (fillers []storage.Write) {
 	c, memTableBytes := &db.fillers, db.opts.MemTableBytes
-	isDue := c.dueBytes >= rewriteFactor*memTableBytes
+	isDue := c.dueBytes >= oldBytesPerWrittenByte*memTableBytes
 	mayWait := c.writtenBytes < memTablesPerStepMax*memTableBytes
 	if !isDue || mayWait && db.CompactionsLag() {
 		return nil
@@ -49,7 +49,9 @@ func (db *DB) Fillers(prefix byte, floor uint64, toleratedBytes int64) (fillers 
 		return nil
 	}
 	c.dueBytes = min(c.dueBytes, oldBytes) // a second round of fillers would free nothing more
-	next := slices.IndexFunc(tables, func(t badger.TableInfo) bool { return bytes.Compare(firstKey(t), c.after) > 0 })
+	next := slices.IndexFunc(tables, func(t badger.TableInfo) bool {
+		return bytes.Compare(firstKey(t), c.lastFilledTableKey) > 0
+	})
 	value := make([]byte, memTableBytes/fillersPerMemTable)
 	coveredBytes := int64(len(value)) * tableBytesPerFillerByte // by each filler
 	for _, t := range tables[max(next, 0):] {
@@ -57,9 +59,9 @@ func (db *DB) Fillers(prefix byte, floor uint64, toleratedBytes int64) (fillers 
 		if c.dueBytes <= 0 || len(fillers)+count > fillersPerMemTable {
 			break
 		}
-		c.after, c.dueBytes = bytes.Clone(firstKey(t)), c.dueBytes-int64(count)*coveredBytes
+		c.lastFilledTableKey, c.dueBytes = bytes.Clone(firstKey(t)), c.dueBytes-int64(count)*coveredBytes
 		for range count {
-			fillers = append(fillers, storage.Write{Key: randomKeyAfter(c.after), Value: value, Delete: true})
+			fillers = append(fillers, storage.Write{Key: randomKeyAfter(c.lastFilledTableKey), Value: value, Delete: true})
 		}
 	}
 	return fillers

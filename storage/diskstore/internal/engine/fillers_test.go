@@ -28,7 +28,7 @@ func TestOnlyOldTablesAboveTheToleranceGetFillers(t *testing.T) {
 		prefix         byte
 		floor          uint64
 		toleratedBytes int64
-	}{"old": {'s', Newest, 0}, "readable": {'s', 0, 0}, "tolerated": {'s', Newest, 1 << 30}, "foreign": {'m', Newest, 0}} {
+	}{"old": {'s', NewestVersion, 0}, "readable": {'s', 0, 0}, "tolerated": {'s', NewestVersion, 1 << 30}, "foreign": {'m', NewestVersion, 0}} {
 		db.fillers = fillerCursor{}
 		db.NoteReplaced(MemTableBytesMin)
 		require.Equal(t, name == "old", db.Fillers(test.prefix, test.floor, test.toleratedBytes) != nil, name)
@@ -39,7 +39,7 @@ func TestOnlyOldTablesAboveTheToleranceGetFillers(t *testing.T) {
 func TestLargeChangeCausesOneRoundOfFillers(t *testing.T) {
 	db := dbWithLastLevel(t)
 	db.NoteReplaced(1 << 40)
-	require.NotEmpty(t, db.Fillers('s', Newest, 0))
+	require.NotEmpty(t, db.Fillers('s', NewestVersion, 0))
 	require.Less(t, db.fillers.dueBytes, int64(db.FileBytes()))
 }
 
@@ -48,9 +48,9 @@ func TestFillersWaitForCompactions(t *testing.T) {
 	defer blockCompactions(db)()
 	fillLevelZero(t, db, levelZeroLagTables)
 	db.fillers = fillerCursor{dueBytes: 1 << 40}
-	require.Empty(t, db.Fillers('s', Newest, 0), "violation of progress: fillers can make Badger block writes")
+	require.Empty(t, db.Fillers('s', NewestVersion, 0), "violation of progress: fillers can make Badger block writes")
 	db.NoteReplaced(memTablesPerStepMax * MemTableBytesMin)
-	require.NotEmpty(t, db.Fillers('s', Newest, 0), "violation of boundedness: a busy store never writes fillers")
+	require.NotEmpty(t, db.Fillers('s', NewestVersion, 0), "violation of boundedness: a busy store never writes fillers")
 	require.Zero(t, db.fillers.writtenBytes)
 }
 

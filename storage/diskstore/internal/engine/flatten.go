@@ -17,12 +17,13 @@ import (
 // table. The resulting table spans all others, so Flatten also rewrites those of the last level. This is needed because
 // a compaction moves garbage to the last level, instead of dropping it, while an earlier version is readable.
 func (db *DB) SpanningDeletions(prefix byte) iter.Seq[[]storage.Write] {
-	keysPerTxn := max(1, storage.BatchBytesMax(db.opts.MemTableBytes)/2/spanKeyBytes)
+	keysPerTxn := max(1, storage.BatchBytesMax(db.opts.MemTableBytes)/2/spanningKeyBytes)
 	return func(yield func([]storage.Write) bool) {
-		for i := 0; int64(i-keysPerTxn)*spanKeyBytes <= db.opts.MemTableBytes; i += keysPerTxn {
+		for i := 0; int64(i-keysPerTxn)*spanningKeyBytes <= db.opts.MemTableBytes; i += keysPerTxn {
 			writes := []storage.Write{{Key: []byte{prefix - 1}, Delete: true}}
 			for k := range keysPerTxn {
-				writes = append(writes, storage.Write{Key: fmt.Appendf(nil, "%c%0*d", prefix+1, spanKeyBytes, i+k), Delete: true})
+				key := fmt.Appendf(nil, "%c%0*d", prefix+1, spanningKeyBytes, i+k)
+				writes = append(writes, storage.Write{Key: key, Delete: true})
 			}
 			if !yield(writes) {
 				return

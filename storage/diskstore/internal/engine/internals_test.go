@@ -31,7 +31,7 @@ func TestSlowCompactionRevivesNoKey(t *testing.T) {
 	for i := range dbs {
 		db, blocked := newDB(t), make(chan struct{})
 		db.guard.awaitSpace = sync.OnceFunc(func() { close(blocked); <-resumed })
-		db.DiscardBefore(Newest)
+		db.DiscardBefore(NewestVersion)
 		fill := func(tables int) { // with tables that overlap, so that one compaction takes all
 			for db.badger.Levels()[0].NumTables < tables {
 				commit(t, db, storage.Write{Key: []byte("a"), Value: make([]byte, 100_000)})
@@ -51,7 +51,7 @@ func TestSlowCompactionRevivesNoKey(t *testing.T) {
 			tables := db.badger.Levels()[0].NumTables
 			return tables, tables < 5
 		})
-		_, found, err := db.Get(Newest, key)
+		_, found, err := db.Get(NewestVersion, key)
 		must(t, err)
 		assert.False(t, found, "violation of durability: a deleted key is back")
 	}

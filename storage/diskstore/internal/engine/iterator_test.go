@@ -22,7 +22,7 @@ func blockIteratorClose(db *DB) (unblock func()) {
 // An iterator that outlasts a compaction is the last to release its inputs.
 func TestIteratorDoesNotWaitForDeletedTables(t *testing.T) {
 	db, inputs := dbWithTwoLevels(t)
-	it, err := db.NewIterator(Selection{Version: Newest})
+	it, err := db.NewIterator(Selection{Version: NewestVersion})
 	must(t, err)
 	require.True(t, db.Flatten(never))
 	unblock := blockIteratorClose(db)
@@ -42,7 +42,7 @@ func TestGuardIsUnlockedWhileItDeletesTables(t *testing.T) {
 	go func() { flattened <- db.badger.Flatten(1) }()
 	defer func() { unblock(); require.NoError(t, <-flattened) }()
 	g := db.guard
-	require.Eventually(t, func() bool { return g.finished.get() > 0 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return g.finishedCount.get() > 0 }, time.Minute, time.Millisecond)
 	requireReturn(t, "a reader waits for the deletion", func() {
 		g.mu.Lock() // like a reader that has found the compaction unverified a moment before
 		defer g.mu.Unlock()

@@ -39,23 +39,23 @@ const (
 	compactorCount = 2
 	// idleBuffersMax is the number of unused buffers for tables: one for flushes, and one for compactions.
 	idleBuffersMax = 2
-	// spanKeyBytes is close to the size of the longest key that Badger accepts, so that few keys fill a memory table.
-	spanKeyBytes = 60_000
+	// spanningKeyBytes is close to the size of the longest key that Badger accepts, so that few keys fill a memory table.
+	spanningKeyBytes = 60_000
 )
 
 // Fillers.
 const (
 	// tableBytesPerFillerByte decides how much of the last level the compaction of a table with fillers rewrites.
 	tableBytesPerFillerByte = 16
-	// rewriteFactor is how many bytes of old tables get fillers for each written byte. At least half of them are
+	// oldBytesPerWrittenByte is how many bytes of old tables get fillers for each written byte. At least half of them are
 	// replaced data, so it is freed faster than it is written.
-	rewriteFactor = 3
+	oldBytesPerWrittenByte = 3
 	// memTablesPerStepMax is how much is written between two steps while compactions lag.
 	memTablesPerStepMax = 4
 	// fillersPerMemTable is the number of fillers that fit into a memory table, and the limit for one step.
 	fillersPerMemTable = 128
 
-	_ = uint(tableBytesPerFillerByte - rewriteFactor*memTablesPerStepMax) // even the rarer steps keep up
+	_ = uint(tableBytesPerFillerByte - oldBytesPerWrittenByte*memTablesPerStepMax) // even the rarer steps keep up
 )
 
 // Times.

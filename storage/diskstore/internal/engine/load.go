@@ -30,10 +30,10 @@ type Loader struct {
 	version uint64
 	options table.Options
 
-	builder    *table.Builder // nil between two tables
-	key        []byte         // the last key, with its version
-	tableCount int
-	written    chan error // holds the result of the last table, once that is durable
+	builder         *table.Builder // nil between two tables
+	key             []byte         // the last key, with its version
+	tableCount      int
+	lastTableResult chan error // holds the result of the last table, once that is durable
 }
 
 // NewLoader returns a loader whose entries have a version. The caller must call Finish or Abort.
@@ -43,14 +43,14 @@ func (db *DB) NewLoader(version uint64) (*Loader, error) {
 		return nil, fmt.Errorf("storage: begin to load: %w", err)
 	}
 	o := db.badger.Opts()
-	l := &Loader{db: db, dir: dir, version: version, written: make(chan error, 1)}
+	l := &Loader{db: db, dir: dir, version: version, lastTableResult: make(chan error, 1)}
 	l.options = table.Options{
 		TableSize:          uint64(o.BaseTableSize) * uint64(o.TableSizeMultiplier*o.TableSizeMultiplier),
 		BlockSize:          o.BlockSize,
 		BloomFalsePositive: o.BloomFalsePositive,
 		AllocPool:          z.NewAllocatorPool(2), // one table is built while the previous one is written
 	}
-	l.written <- nil
+	l.lastTableResult <- nil
 	return l, nil
 }
 
@@ -83,18 +83,18 @@ func (l *Loader) endTable() error {
 	builder, path := l.builder, l.path(l.tableCount)
 	l.builder = nil
 	l.tableCount++
-	<-l.written
+	<-l.lastTableResult
 	go func() {
 		data := builder.Finish()
 		builder.Close()
-		l.written <- writeTable(path, data)
+		l.lastTableResult <- writeTable(path, data)
 	}()
 	return nil
 }
 
 func (l *Loader) awaitTable() error {
-	err := <-l.written
-	l.written <- err
+	err := <-l.lastTableResult
+	l.lastTableResult <- err
 	return err
 }
 

@@ -43,7 +43,7 @@ func (db *DB) openBadger() error {
 	options.NumMemtables = max(options.NumMemtables, db.logCountAtOpen-1)
 	opened, err := openManaged(options, db.log)
 	if err == nil {
-		err = db.takeOver(opened)
+		err = db.installWorkarounds(opened)
 	}
 	switch err = cmp.Or(err, db.log.err()); {
 	case err == nil:
@@ -61,10 +61,10 @@ func (db *DB) openBadger() error {
 	return nil
 }
 
-// takeOver puts the workarounds in place, and then starts the compactions.
-func (db *DB) takeOver(opened *badger.DB) (err error) {
+// installWorkarounds puts the workarounds in place, and then starts the compactions.
+func (db *DB) installWorkarounds(opened *badger.DB) (err error) {
 	if db.internals, err = findInternals(opened); err == nil {
-		db.blocks, err = newBlockChecker(db.internals.tables(), db.log.failWith)
+		db.blockChecker, err = newBlockChecker(db.internals.tables(), db.log.failWith)
 	}
 	if err != nil {
 		return errors.Join(err, opened.Close())
@@ -115,7 +115,7 @@ func (db *DB) Close() error {
 	var err error
 	select {
 	case err = <-closed:
-		db.blocks.close()
+		db.blockChecker.close()
 	case <-db.log.failed:
 	}
 	return errors.Join(err, db.log.err(), db.Release())

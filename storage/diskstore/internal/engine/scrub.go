@@ -50,12 +50,12 @@ func (db *DB) VerifyTable(id uint64) (readBytes int, err error) {
 // VerifyTables verifies all tables that Open has found. Unlike the other checks, it need not be repeated.
 func (db *DB) VerifyTables() error {
 	// It keeps the tables from being deleted. Otherwise, one could look cut short.
-	it, err := db.NewIterator(Selection{Version: Newest})
+	it, err := db.NewIterator(Selection{Version: NewestVersion})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	for _, id := range db.blocks.tableIDs() {
+	for _, id := range db.blockChecker.tableIDs() {
 		if _, err := db.VerifyTable(id); err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func (db *DB) VerifyTables() error {
 
 // NoteTablesVerified may be called when VerifyTable has succeeded for all tables that Open has found. Reads then no
 // longer verify their blocks.
-func (db *DB) NoteTablesVerified() { db.blocks.stop() }
+func (db *DB) NoteTablesVerified() { db.blockChecker.stop() }
 
 func (db *DB) checkKeyRegistry() error {
 	now, err := os.ReadFile(filepath.Join(db.opts.Dir, badger.KeyRegistryFileName))

@@ -26,15 +26,15 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // A table consists of blocks, the index, the length of the index (4 bytes), the checksum of the index, and the length
 // of this checksum (4 bytes). A block consists of entries, their checksum, and the length of the checksum (4 bytes).
 
-// flushedMarks describes the newest commit in some tables.
-type flushedMarks struct {
+// newestFlushedCommit describes the newest commit in some tables.
+type newestFlushedCommit struct {
 	version uint64
 	commit  uint64 // see commit_numbers.go; 0 if none has a number
 }
 
 // verifyTableEnds verifies what Badger reads when it opens the tables in its manifest: the index and the last block of
 // each. That is about a hundredth of their size.
-func verifyTableEnds(o Options, log badger.Logger) (newest flushedMarks, err error) {
+func verifyTableEnds(o Options, log badger.Logger) (newest newestFlushedCommit, err error) {
 	manifest, err := readManifest(o, log)
 	if err != nil {
 		return newest, err
@@ -63,7 +63,7 @@ type tableEndReader struct {
 const tableTrailerBytesMax = 32
 
 // verify verifies the index and the last block of a table.
-func (r *tableEndReader) verify(path string) (marks flushedMarks, err error) {
+func (r *tableEndReader) verify(path string) (marks newestFlushedCommit, err error) {
 	if r.file, err = os.Open(path); err != nil {
 		return marks, tableReadError(err)
 	}
@@ -86,7 +86,7 @@ func (r *tableEndReader) verify(path string) (marks flushedMarks, err error) {
 			return fmt.Errorf("%w: it has no blocks", storage.ErrDamaged)
 		}
 		index.Offsets(&block, 0)
-		marks = flushedMarks{version: index.MaxVersion(), commit: commitNumberOf(block.KeyBytes())}
+		marks = newestFlushedCommit{version: index.MaxVersion(), commit: commitNumberOf(block.KeyBytes())}
 		index.Offsets(&block, lastBlock)
 		from, size = int64(block.Offset()), int64(block.Len())
 		return nil

@@ -29,9 +29,9 @@ import (
 const (
 	// A file ends at the first of these limits. A reader finds its place in a file by reading it from the beginning, and
 	// the journal only shrinks by whole files.
-	fileBytesMax   = 4 << 20
-	fileAppendsMax = 2048
-	filesMin       = 24 // a file takes at most this part of the size and of the age
+	fileBytesMax     = 4 << 20
+	fileAppendsMax   = 2048
+	fileShareDivisor = 24 // a file takes at most this part of the size and of the age
 
 	diskShareDivisor = 10 // the journal takes at most this part of its file system
 	trimInterval     = time.Second
@@ -59,19 +59,19 @@ type Usage struct {
 // Dir is an open journal. Append, Keep and Close must not be called concurrently. All other methods can be called from
 // any goroutine.
 type Dir struct {
-	options  Options
-	keepFree atomic.Uint64
-	isShort  atomic.Bool   // whether the disk has less than keepFree, or a file cannot be deleted
-	grown    chan struct{} // holds a token if the journal has exceeded its size
-	stop     chan struct{}
-	trimmer  sync.WaitGroup
+	options        Options
+	freeBytesMin   atomic.Uint64
+	isShortOfSpace atomic.Bool   // whether the disk has less than freeBytesMin, or a file cannot be deleted
+	sizeExceeded   chan struct{} // holds a token if the journal has exceeded its size
+	stop           chan struct{}
+	trimmer        sync.WaitGroup
 
 	// Only Append uses these.
-	out     *os.File // nil if the next append begins a file
-	current file
-	appends int
+	appendFile  *os.File // nil if the next append begins a file
+	current     file
+	appendCount int
 
-	deleting sync.Mutex // is held while files are deleted
+	deletionMu sync.Mutex // is held while files are deleted
 
 	mu              sync.Mutex
 	changes, values []file // in ascending order
@@ -86,7 +86,7 @@ type file struct {
 
 // Open opens or creates a journal. The caller must call Close.
 func Open(o Options) *Dir {
-	d := &Dir{options: o, grown: make(chan struct{}, 1), stop: make(chan struct{})}
+	d := &Dir{options: o, sizeExceeded: make(chan struct{}, 1), stop: make(chan struct{})}
 	var disk unix.Statfs_t
 	if unix.Statfs(filepath.Dir(o.Path), &disk) == nil && disk.Blocks > 0 {
 		d.options.BytesMax = min(o.BytesMax, int64(disk.Blocks*uint64(disk.Bsize))/diskShareDivisor)
@@ -137,7 +137,7 @@ func (d *Dir) put(files *[]file, f file) {
 	(*files)[i] = f
 	if d.usage.Bytes > d.options.BytesMax {
 		select {
-		case d.grown <- struct{}{}:
+		case d.sizeExceeded <- struct{}{}:
 		default:
 		}
 	}
@@ -145,7 +145,7 @@ func (d *Dir) put(files *[]file, f file) {
 
 // Append makes bytes durable, with one sync. A failure loses them, and ends the file.
 func (d *Dir) Append(b []byte) {
-	if !d.isShort.Load() {
+	if !d.isShortOfSpace.Load() {
 		err := d.write(b, time.Now())
 		if err == nil {
 			return
@@ -164,44 +164,44 @@ func (d *Dir) write(b []byte, now time.Time) (err error) {
 	}
 	var nameErr error
 	var naming sync.WaitGroup
-	if d.out == nil {
-		d.current, d.appends = file{number: max(d.current.number+1, uint64(now.UnixMilli()))}, 0
+	if d.appendFile == nil {
+		d.current, d.appendCount = file{number: max(d.current.number+1, uint64(now.UnixMilli()))}, 0
 		_ = os.Mkdir(d.options.Path, 0o700) // somebody may have deleted it
-		d.out, err = os.OpenFile(d.path(changesFormat, d.current.number), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		d.appendFile, err = os.OpenFile(d.path(changesFormat, d.current.number), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if err != nil {
 			return err
 		}
 		naming.Go(func() { nameErr = segment.SyncDir(d.options.Path) })
 	}
-	n, err := d.out.Write(b)
+	n, err := d.appendFile.Write(b)
 	d.current.bytes += int64(n)
 	d.current.writtenAt = now
-	d.appends++
+	d.appendCount++
 	d.put(&d.changes, d.current)
 	if err == nil {
-		err = segment.SyncData(d.out)
+		err = segment.SyncData(d.appendFile)
 	}
 	naming.Wait()
 	return cmp.Or(err, nameErr)
 }
 
 func (d *Dir) mustEndFile(now time.Time) bool {
-	if d.out == nil {
+	if d.appendFile == nil {
 		return true
 	}
-	isFull := d.current.bytes >= min(fileBytesMax, d.options.BytesMax/filesMin) || d.appends >= fileAppendsMax
-	isOld := now.Sub(time.UnixMilli(int64(d.current.number))).Abs() >= d.options.AgeMax/filesMin
+	isFull := d.current.bytes >= min(fileBytesMax, d.options.BytesMax/fileShareDivisor) || d.appendCount >= fileAppendsMax
+	isOld := now.Sub(time.UnixMilli(int64(d.current.number))).Abs() >= d.options.AgeMax/fileShareDivisor
 	if isFull || isOld {
 		return true
 	}
 	var st unix.Stat_t
-	return unix.Fstat(int(d.out.Fd()), &st) != nil || st.Nlink == 0 // it has been deleted
+	return unix.Fstat(int(d.appendFile.Fd()), &st) != nil || st.Nlink == 0 // it has been deleted
 }
 
 func (d *Dir) endFile() {
-	if d.out != nil {
-		_ = d.out.Close() // it is synced, or has failed before
-		d.out = nil
+	if d.appendFile != nil {
+		_ = d.appendFile.Close() // it is synced, or has failed before
+		d.appendFile = nil
 	}
 }
 
@@ -209,7 +209,7 @@ func (d *Dir) endFile() {
 func (d *Dir) Keep(sequence uint64, path string) bool {
 	now := time.Now() // its age counts from now, because its values may just have been replaced
 	info, err := os.Stat(path)
-	if d.isShort.Load() || err != nil {
+	if d.isShortOfSpace.Load() || err != nil {
 		return false
 	}
 	if os.Chtimes(path, now, now) != nil || os.Rename(path, d.path(valuesFormat, sequence)) != nil {
@@ -244,7 +244,7 @@ func (d *Dir) Files() []uint64 {
 // Open implements storage.Journal.
 func (d *Dir) Open(number uint64) (*io.SectionReader, func(), error) {
 	f, err := os.Open(d.path(changesFormat, number))
-	if errors.Is(err, fs.ErrNotExist) && !d.keeps(number) {
+	if errors.Is(err, fs.ErrNotExist) && !d.keepsChangesFile(number) {
 		return nil, nil, storage.ErrGone
 	}
 	if err != nil {
@@ -257,10 +257,10 @@ func (d *Dir) Open(number uint64) (*io.SectionReader, func(), error) {
 	return io.NewSectionReader(f, 0, size), func() { _ = f.Close() }, nil
 }
 
-// keeps reports whether a file of changes should exist. It waits for a deletion that is under way.
-func (d *Dir) keeps(number uint64) bool {
-	d.deleting.Lock()
-	defer d.deleting.Unlock()
+// keepsChangesFile reports whether a file of changes should exist. It waits for a deletion that is under way.
+func (d *Dir) keepsChangesFile(number uint64) bool {
+	d.deletionMu.Lock()
+	defer d.deletionMu.Unlock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	_, found := search(d.changes, number)
@@ -268,14 +268,14 @@ func (d *Dir) keeps(number uint64) bool {
 }
 
 // KeepFree implements storage.Journal.
-func (d *Dir) KeepFree(bytes uint64) { d.keepFree.Store(bytes) }
+func (d *Dir) KeepFree(bytes uint64) { d.freeBytesMin.Store(bytes) }
 
 // Usage returns what the journal contains.
 func (d *Dir) Usage() Usage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	u := d.usage
-	u.IsFull = u.IsFull || d.isShort.Load()
+	u.IsFull = u.IsFull || d.isShortOfSpace.Load()
 	if len(d.changes) > 0 {
 		u.Oldest = time.UnixMilli(int64(d.changes[0].number))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-const testBytesMax = 100 * filesMin
+const testBytesMax = 100 * fileShareDivisor
 
 // open returns a journal on a disk of 10,000 bytes, whose files end after 100.
 func open(t *testing.T, path string) *Dir {
@@ -74,7 +74,7 @@ func TestLimits(t *testing.T) {
 		require.True(t, keep(t, d, sequence, 400))
 		require.NoError(t, d.trim(time.Now()))
 	}
-	require.Len(t, d.Files(), filesMin/2, "violation of progress: large values displace the changes")
+	require.Len(t, d.Files(), fileShareDivisor/2, "violation of progress: large values displace the changes")
 
 	d.KeepFree(9000)
 	trimTo(time.Now(), 1000)
@@ -100,7 +100,7 @@ func TestStartsAndFailuresBeginAFile(t *testing.T) {
 	d := open(t, path)
 	d.Append([]byte("b"))
 	d.Append([]byte("c"))
-	require.NoError(t, d.out.Close())
+	require.NoError(t, d.appendFile.Close())
 	d.Append([]byte("d"))
 	require.Equal(t, []string{"a", "bc", "d"}, contents(t, d))
 	for _, name := range []string{path, d.path(changesFormat, d.current.number)} {

@@ -19,7 +19,7 @@ func (d *Dir) trimRegularly() {
 		select {
 		case <-d.stop:
 			return
-		case <-d.grown:
+		case <-d.sizeExceeded:
 		case <-ticker.C:
 		}
 		d.report(d.trim(time.Now()))
@@ -28,18 +28,18 @@ func (d *Dir) trimRegularly() {
 
 // trim deletes the oldest files until the journal is within its limits.
 func (d *Dir) trim(now time.Time) error {
-	d.deleting.Lock()
-	defer d.deleting.Unlock()
+	d.deletionMu.Lock()
+	defer d.deletionMu.Unlock()
 	for {
 		free, err := d.options.FreeBytes()
-		isShort := err == nil && free < d.keepFree.Load()
+		isShort := err == nil && free < d.freeBytesMin.Load()
 		files := d.nextToDelete(now, isShort)
 		if files == nil {
-			d.isShort.Store(isShort)
+			d.isShortOfSpace.Store(isShort)
 			return nil
 		}
 		if err := d.deleteOldest(files); err != nil {
-			d.isShort.Store(true) // or nothing would limit the journal
+			d.isShortOfSpace.Store(true) // or nothing would limit the journal
 			return err
 		}
 	}
@@ -91,8 +91,8 @@ func (d *Dir) deleteOldest(files *[]file) error {
 
 // Clear implements storage.Journal.
 func (d *Dir) Clear() error {
-	d.deleting.Lock()
-	defer d.deleting.Unlock()
+	d.deletionMu.Lock()
+	defer d.deletionMu.Unlock()
 	for _, files := range []*[]file{&d.changes, &d.values} {
 		d.mu.Lock()
 		count := len(*files)
