@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// Without compactors, nothing makes room in level 0.
-func TestOpenAndCloseDoNotWaitForAFullLevelZero(t *testing.T) {
+// dbWithBlockedFlushes returns a database without compactors, so that nothing makes room in its full level 0.
+func dbWithBlockedFlushes(t *testing.T) *DB {
 	db := newDB(t)
 	db.setCompactors(0)
 	fillLevelZero(t, db, levelZeroStallTables)
@@ -22,6 +22,11 @@ func TestOpenAndCloseDoNotWaitForAFullLevelZero(t *testing.T) {
 	for logCount() < MemTableCount+2 { // one is being flushed, and one is being written
 		commitNewKeys(t, db)
 	}
+	return db
+}
+
+func TestOpenAndCloseDoNotWaitForAFullLevelZero(t *testing.T) {
+	db := dbWithBlockedFlushes(t)
 	poll.Until(t, "the blocked flush", func() (int, bool) {
 		manifest, err := readManifest(db.opts, db.log)
 		return len(manifest.Tables), err == nil && len(manifest.Tables) > levelZeroStallTables
@@ -34,19 +39,16 @@ func TestOpenAndCloseDoNotWaitForAFullLevelZero(t *testing.T) {
 	requireReturn(t, "Open waits for a compaction", func() { mustOpen(t, crashed) })
 }
 
-// A full level 0 blocks the flush here. A run that began now would miss its table.
+// A run that began now would miss the tables of the blocked flushes.
 func TestFlattenWaitsForFlushes(t *testing.T) {
-	db := newDB(t)
-	db.setCompactors(0)
-	fillLevelZero(t, db, levelZeroStallTables)
-	for range 25 { // fills two more memory tables
-		commitNewKeys(t, db)
-	}
-	tableCount, callCount := db.LevelZeroTables(), 0
+	db := dbWithBlockedFlushes(t)
+	var callCount int
+	var compactionsBefore uint64 // before the run is cancelled
 	completed := db.Flatten(func() bool {
 		callCount++
+		compactionsBefore = db.guard.finishedCount.get()
 		return callCount > 3
 	})
 	require.False(t, completed)
-	require.GreaterOrEqual(t, db.LevelZeroTables(), tableCount, "violation of boundedness: the run has begun before a flush")
+	require.Zero(t, compactionsBefore, "violation of boundedness: the run has begun before a flush")
 }
