@@ -56,7 +56,7 @@ log: {level: warn, format: json}
 		Name: "virginia", Dir: filepath.Join(dir, "data"), Listen: ":7000", Advertise: "b.example:7000",
 		Join: []string{"a.example:7000", "b.example:7000", "c.example:7000"}, AutoReplace: true, AdminUser: "admin", FormatMax: 2,
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
-		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, RequestKeys: 4000, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 1, ExpiryBytes: 512 * MiB, Watches: 16384},
+		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, RequestKeys: 4000, PeerQueueBytes: 3 * MiB, TransferRate: 256 * MiB, Homes: 1, ExpiryBytes: 512 * MiB, Watches: 16384},
 		Watch:   Watch{RecentBytes: 16 * MiB},
 		Journal: Journal{Bytes: GiB, Age: 24 * time.Hour},
 		Timing:  Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
@@ -76,7 +76,7 @@ func TestDefaults(t *testing.T) {
 	if c.Limits != d.Limits || c.Timing != d.Timing || c.Storage != d.Storage || c.Log != d.Log {
 		t.Errorf("a file without settings differs from Default: %+v, %+v", c, d)
 	}
-	if want := (Limits{1024, 16, 16384, 4096, 4000, 8 * MiB, 32 * MiB, 1, 16384, 512 * MiB, 0}); d.Limits != want {
+	if want := (Limits{1024, 16, 16384, 4096, 4000, 8 * MiB, 256 * MiB, 1, 16384, 512 * MiB, 0}); d.Limits != want {
 		t.Errorf("limits: %+v, want %+v", d.Limits, want)
 	}
 	l, timing := epaxos.DefaultLimits(), epaxos.DefaultTiming()

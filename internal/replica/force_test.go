@@ -112,7 +112,7 @@ func TestForceBeginsALineage(t *testing.T) {
 	c.nodes = []*replica.Node{nil, nil, nil}
 	c.start(1)
 
-	if err := c.nodes[1].HandleHello(c.now, left.Hello(2)); err == nil || !strings.Contains(err.Error(), "history") {
+	if err := c.nodes[1].HandleHello(c.now, left.Hello(2)); err == nil || !strings.Contains(err.Error(), "lineage") {
 		t.Errorf("a replica that was left behind: %v", err)
 	}
 	read := replica.Request{

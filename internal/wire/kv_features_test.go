@@ -51,6 +51,6 @@ func TestEachFieldOfARequestHasALevel(t *testing.T) {
 	for kind := OpLastVersion + 1; kind <= OpKindMax; kind++ {
 		require.Error(t, (&Op{Kind: kind}).NewestFeature().CheckLevel(FormatMin), "kind %d", kind)
 	}
-	require.Error(t, (&Op{Kind: OpRange, Options: RangeTTLs}).NewestFeature().CheckLevel(FormatOfJobs))
+	require.Error(t, (&Op{Kind: OpRange, Options: RangeTTLs}).NewestFeature().CheckLevel(FormatMin))
 	require.Equal(t, CompareLastVersion, CompareTargetMax, "a new target needs a row")
 }

@@ -104,7 +104,7 @@ func TestBackupAndRestore(t *testing.T) {
 	c.Restart(0)
 	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different lineage.
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
-	do(cli.ExitOutcomeForgotten, "history", "put", "named", "2", "--request", session+"/1")
+	do(cli.ExitOutcomeForgotten, "lineage", "put", "named", "2", "--request", session+"/1")
 	do(0, "ok 1 ", "incr", "keyed", "--request", "before the backup")
 	do(0, "1", "get", "keyed", "-o", "raw")
 	do(0, "ok 2 ", "incr", "keyed", "--request", "after the backup")
