@@ -35,11 +35,19 @@ func addReplica(
 	return empty.Await()
 }
 
+// newClusterWithoutAnchor is for tests that count epochs. On a busy machine, replicas seem to be in different sites, and
+// would begin an epoch to choose an anchor.
+func newClusterWithoutAnchor(t *testing.T, replicas int) *servertest.Cluster {
+	c := servertest.NewCluster(t, replicas)
+	c.Configure = func(config *server.Config) { config.Limits.Homes = 0 }
+	return c
+}
+
 // TestMemberCommands adds, promotes, replaces and removes replicas, using one command each.
 func TestMemberCommands(t *testing.T) {
 	longtest.Slow(t)
 	t.Parallel()
-	c := servertest.NewCluster(t, 3)
+	c := newClusterWithoutAnchor(t, 3)
 	c.StartAll()
 	profile := c.Profile
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -155,7 +163,7 @@ func TestForceNewCluster(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	c := servertest.NewCluster(t, 3)
+	c := newClusterWithoutAnchor(t, 3)
 	c.StartAll()
 	vars := map[string]string{cli.ProfileEnv: c.Profile}
 	do := func(code int, wantText string, args ...string) {

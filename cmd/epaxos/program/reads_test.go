@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
@@ -14,7 +13,7 @@ import (
 func TestReadsCommands(t *testing.T) {
 	longtest.Slow(t)
 	t.Parallel()
-	c := servertest.NewCluster(t, 3)
+	c := newClusterWithoutAnchor(t, 3)
 	c.StartAll()
 	try := func(code int, wantText, line string) (commandResult, bool) {
 		got := runCommand(t.Context(), "", map[string]string{cli.ProfileEnv: c.Profile}, strings.Fields(line)...)

@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
@@ -16,7 +15,7 @@ import (
 func TestOlderSurvivorIsNeitherChosenNorAccepted(t *testing.T) {
 	longtest.Slow(t)
 	t.Parallel()
-	c := servertest.NewCluster(t, 5)
+	c := newClusterWithoutAnchor(t, 5)
 	c.StartAll()
 	client := c.Dial(t.Context())
 	put := func(key string) {
