@@ -157,7 +157,7 @@ func (q *longReadPool) takeTimeSpent() map[string]time.Duration {
 func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientResponse) {
 	began := l.stopwatch()
 	snapshot, savedBefore := a.Snapshot, l.longReads.savedBytes.Load()
-	findsPauses := !l.allowance.IsIdle() && req.Command == "" // the function of a command reads in another goroutine
+	findsPauses := l.findsPauses() && req.Command == "" // the function of a command reads in another goroutine
 	one := &longRead{req: req, isAdmin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {

@@ -74,6 +74,10 @@ func (m *pauseMeter) subtractPause(took time.Duration) time.Duration {
 	return took - part
 }
 
+// findsPauses reports whether pauses should be measured now. That is needless while no user is limited. And an
+// application's state machine may sleep or wait, which looks like a pause, although its caller must pay for it.
+func (l *loop) findsPauses() bool { return !l.allowance.IsIdle() && l.machine.IsBuiltin() }
+
 // stopwatch returns the time for measuring the work of a user on the event loop.
 func (l *loop) stopwatch() time.Duration {
 	now := l.now()

@@ -87,6 +87,9 @@ func NewMachine(app execution.StateMachine) *Machine {
 	return m
 }
 
+// IsBuiltin reports whether this is the key-value machine, with or without commands.
+func (m *Machine) IsBuiltin() bool { return m.isBuiltin }
+
 // Program returns the name of the machine with the commands that it offers, and its retired commands.
 func (m *Machine) Program() (offer wire.Program, retired []string) {
 	return m.offeredProgram, m.retiredCommands
