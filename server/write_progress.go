@@ -49,7 +49,9 @@ func (l *loop) recordWriteMetrics(req *request, a *replica.Answer, executed time
 		p.proposedAt = p.arrivedAt
 		p.syncedAt = p.arrivedAt
 		a.Led.DecidedAt = executed
-		a.Led.LastVoter = a.Led.ID.Replica
+		if a.Led.ID.Replica != l.id { // otherwise, the home has not answered, and we have led a copy
+			a.Led.LastVoter = a.Led.ID.Replica
+		}
 	}
 	now := l.now()
 	ends := [...]time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt, max(p.syncedAt, a.Led.DecidedAt), executed, now}
