@@ -81,6 +81,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 		Long:  rangeHelp,
 		Example: "  epaxos range --prefix user/ --limit 10\n" +
 			"  epaxos range --prefix feed/ --reverse --limit 10\n" +
+			"  epaxos range feed/ feed/0016 --reverse --limit 10   # the page before feed/0016\n" +
 			"  epaxos range user/a user/n --count-only\n" +
 			"  epaxos range --keys-only --all -o raw",
 		Args: cobra.MaximumNArgs(2),
