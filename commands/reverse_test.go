@@ -61,6 +61,9 @@ func TestConcurrentCallsSeeTheNewestEntry(t *testing.T) {
 		got = append(got, page...)
 	}
 	require.Equal(t, want, got)
+	must(client.Put(ctx, "feed/", nil))
+	require.Equal(t, []string{"feed/"}, must(older.Call(ctx, client, "feed/001")))
+	require.Empty(t, must(older.Call(ctx, client, "feed/")))
 	_, err := older.Call(ctx, client, "a")
 	wantError(t, err, clients.ErrInvalid, "the range is empty")
 }
