@@ -50,6 +50,29 @@ func TestLaggingReplicaInstallsState(t *testing.T) {
 	}
 }
 
+// Rule M17: the receiver decides by this size whether its disk has room.
+func TestRestartedSourceAnnouncesTheSizeOfItsHeldState(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.isolate(3)
+	c.overwrite(300, 5) // so much that the others give up its base
+	c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
+	c.putKeysAtTwoReplicas(9, "makes the newest state larger")
+	c.runFor(3 * time.Second)
+	c.crash(0)
+	c.crash(1)
+	var copies []epaxos.StateChunk
+	c.drop = func(e epaxos.Envelope) bool {
+		if chunk, ok := e.Message.(epaxos.StateChunk); ok && chunk.SinceGroup == 0 && chunk.TotalBytes > 0 {
+			copies = append(copies, chunk)
+		}
+		return false
+	}
+	c.exchangeHellos()
+	c.runFor(15 * time.Second)
+	require.NotEmpty(t, copies)
+	require.Equal(t, c.nodes[2].Status().Transfer.Bytes, copies[0].TotalBytes, "violation of boundedness: another size")
+}
+
 // The other replicas may have executed a proposal, even if its leader only receives the state at the end of the epoch.
 // The leader must not report that the request did not take effect.
 func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
