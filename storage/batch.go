@@ -54,8 +54,9 @@ func ValidateWrites(writes []Write) error {
 	return nil
 }
 
-// ChangesState reports whether the batch contains more than its group. Otherwise, a store may complete it with the sync
-// of that group. So the bytes for the journal count, too: the group must not survive a crash without them (rule H9).
+// ChangesState reports whether the batch contains more than its group of log records. If it does not, the batch is
+// saved as soon as that group is synced. Bytes for the journal count as more, because the group must not survive a
+// crash without them (rule H9).
 func (b *Batch) ChangesState() bool {
 	changesKeys := len(b.Writes) > 0 || b.Adopt || b.Merge
 	changesEarlierStates := b.Hold != HoldKeep || b.KeepFrom > 0

@@ -16,8 +16,8 @@ type collectedPrefix struct {
 	copiedBytes     int64 // valueLog.copiedBytes when the prefix was complete
 }
 
-// prefixesToDelete returns how many collected prefixes the save of a batch may delete. They are few, so that it rarely
-// waits for the removal of files. A save adds at most one.
+// prefixesToDelete returns how many of valueLog.collectedPrefixes the save of a batch is allowed to delete. The number
+// is small, so that a save rarely waits for the removal of files. It still keeps up, because a save adds at most one.
 func prefixesToDelete(batch *storage.Batch) int {
 	if batch.CollectEagerly {
 		return 8
@@ -86,12 +86,13 @@ type collectStepBudget struct {
 	work  int // its time, as the number of bytes that could be copied instead
 }
 
-// collectBudget returns the step that may follow the save of a batch. It depends on the new values, and not on what
-// others have stored. The limit for the work only applies to old values that are much more expensive than the new
-// ones, so that more garbage piles up meanwhile.
+// collectBudget returns how much collectValues is allowed to do after the save of a batch. The budget grows with the
+// large values of this batch, so a writer does not wait longer because of what others have stored. If the old values
+// take much more work for each byte than the new ones, the step ends early, and garbage piles up for a while.
 func (s *Store) collectBudget(batch *storage.Batch) collectStepBudget {
-	// Their product must exceed the highest work for a byte, which is 14.5 with execution.KeyBytesMax. Otherwise, a
-	// writer who always chooses the other kind of values than those being collected could let the log grow for ever.
+	// bytesFactor * workFactor must exceed the highest collectWork for one byte, which is 14.5 with execution.KeyBytesMax.
+	// Otherwise, a writer who always chooses the other kind of values than those being collected could let the log grow
+	// for ever.
 	const bytesFactor, workFactor = 3, 5
 	least := collectWorkMin
 	switch {

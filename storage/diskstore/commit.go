@@ -19,7 +19,7 @@ func (s *Store) commit(version uint64, entries []storage.Write) error {
 	}
 	for _, e := range entries {
 		if e.Delete {
-			e.Value = nil // its padding
+			e.Value = nil // the value of a deletion is only padding
 		}
 		if e.Key[0] == prefixState {
 			s.cache.put(e.Key, e.Value)
@@ -71,7 +71,7 @@ func (s *Store) encodeWrites(generation byte, writes []storage.Write, isStaged b
 // encodeEntries appends the large values of some writes to the value log, and returns their entries. These are valid
 // until the next call. Staged deletions are stored as values, because a compaction could drop a deletion of Badger.
 func (s *Store) encodeEntries(generation byte, writes []storage.Write, isStaged bool) ([]storage.Write, error) {
-	entries := append(make([]storage.Write, 0, len(writes)+2), writes...) // with room for two records
+	entries := append(make([]storage.Write, 0, len(writes)+2), writes...) // room for two more of the store's own
 	if err := s.saveValues(generation, entries); err != nil {
 		return nil, err
 	}

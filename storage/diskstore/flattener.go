@@ -13,9 +13,9 @@ type flattener struct {
 	quietPeriod     time.Duration
 	collectsEagerly bool // Batch.CollectEagerly of the last change
 
-	peakBytes          int64  // the largest size of the state in Badger since a run has last become due or ended
+	peakBytes          int64  // the peak size of the state in Badger since a flattenRun last became due or ended
 	roundsLeft         int    // each round writes a span (see writeSpanIfNeeded), and then runs Flatten
-	dueGroup           uint64 // the next span or run waits until no state before this group is readable
+	dueGroup           uint64 // flattening waits until no state before this group is readable
 	bytesSinceDue      int64  // written to Badger or deleted there after dueGroup
 	needsSpanningTable bool
 	hasSpanningTable   bool
@@ -36,7 +36,7 @@ type flattenRun struct {
 	cancelled atomic.Bool
 }
 
-// toleratedTableBytes returns the size that tables with this much live data may have before a run is due.
+// toleratedTableBytes returns the size that tables with this much live data may have before they must be flattened.
 func (f *flattener) toleratedTableBytes(liveBytes int64) int64 {
 	if f.collectsEagerly { // new data is refused, so no later writes free the garbage
 		return liveBytes + liveBytes/8
@@ -48,7 +48,7 @@ func (f *flattener) toleratedTableBytes(liveBytes int64) int64 {
 // keys and values there.
 func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64) {
 	f.peakBytes = max(f.peakBytes, before, after)
-	if badgerBytes > 0 { // otherwise, before includes garbage
+	if badgerBytes > 0 { // otherwise, the caller only reports garbage, which before includes
 		f.bytesSinceDue += int64(badgerBytes) + max(before-after, 0)
 	}
 	if after < before && f.peakBytes > f.toleratedTableBytes(after)+f.memTableBytes {
@@ -60,8 +60,9 @@ func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64
 	}
 }
 
-// noteLoad records a saved batch, of which badgerBytes went to Badger. While new data is refused, nothing else counts:
-// the log and large values make no collection in Badger advance, so they would keep the disk full.
+// noteLoad counts a saved batch as write load, which postpones flattening. badgerBytes of it went to Badger. While new
+// data is refused, only these count: writes to the log and of large values free no garbage in Badger, so if they
+// postponed flattening, the disk would stay full.
 func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
 	if f.collectsEagerly {
 		f.noteWritten(badgerBytes)
@@ -70,7 +71,8 @@ func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
 	}
 }
 
-// noteWritten cancels the run if there are many new writes, because it would keep rewriting the last level.
+// noteWritten counts written bytes. If there are many, it cancels a running Flatten, which would keep rewriting the
+// last level.
 func (f *flattener) noteWritten(bytes int) {
 	f.writtenBytes += int64(bytes)
 	if f.writtenBytes > f.memTableBytes && f.run != nil {
@@ -96,7 +98,8 @@ func (f *flattener) isQuiet(now time.Time) bool {
 	if now.Sub(f.periodStart) < f.quietPeriod {
 		return false
 	}
-	// While new data is refused, keep-alives and claims must not prevent a run. More writes advance collectLastLevel.
+	// While new data is refused, a few writes, such as the keep-alives of leases, must not prevent flattening. If there
+	// are more than a memory table of them, they make collectLastLevel free the garbage instead.
 	quiet := f.writtenBytes < f.memTableBytes/8 || f.collectsEagerly && f.writtenBytes < f.memTableBytes
 	f.periodStart, f.writtenBytes = now, 0
 	if f.isRunning() {

@@ -9,8 +9,8 @@ import (
 )
 
 // generationsToDelete contains the generations that are no longer used. A generation is a byte in each stored key,
-// which keeps the current state apart from a staged or replaced one. A stale one can belong to a state that was
-// replaced or dropped, or to one that had only been staged in part before a crash. Each Save deletes some of their
+// which keeps the current state apart from a staged or replaced one. An unused generation can belong to a state that
+// was replaced or dropped, or to one that had only been staged in part before a crash. Each Save deletes some of their
 // keys. Badger would be able to drop a whole prefix, but it would block all writes in the meantime.
 type generationsToDelete struct {
 	generations [256]bool
@@ -121,7 +121,8 @@ func (s *Store) emptyGeneration() (byte, error) {
 			return next, nil
 		}
 	}
-	// All other generations contain keys, so we empty one now. This requires 255 transfers without a Save in between.
+	// All other generations contain keys, so we empty one now. That only happens after 255 state transfers without a Save
+	// in between.
 	next++
 	if next == s.meta.generation {
 		next++

@@ -120,6 +120,6 @@ func (j storeJournal) Value(key, reference []byte) ([]byte, error) {
 	if value, err := r.dereference(storedKey, pointer); err == nil {
 		return value, nil
 	}
-	r.log = j.Dir // segments only move in this direction
+	r.log = j.Dir // the value log may have passed the segment on to the journal; it never moves back
 	return r.dereference(storedKey, pointer)
 }

@@ -39,17 +39,19 @@ const (
 	// sweepKeysMax is the number of keys of a stale generation that each Save deletes. This takes little time, and a
 	// million keys are gone after four thousand groups.
 	sweepKeysMax = 256
-	// sweepEntriesMax limits the entries that it reads for this, including deleted keys and old versions.
+	// sweepEntriesMax limits the entries that a Save reads to find those keys, including deleted keys and old versions.
 	sweepEntriesMax = 16 * sweepKeysMax
 )
 
 // Garbage in the value log.
 const (
-	// collectWorkMin is the least collectWork for each change of the state if there is too much garbage.
+	// collectWorkMin is the least work (see collectWork) that each change of the state spends on collecting values while
+	// the value log has too much garbage.
 	collectWorkMin = 256 << 10
-	// waitingCopySegmentsMax roughly limits the copies whose originals cannot be deleted, because an old state needs them.
-	// At the limit, collectValues pauses, since further copies would take space and count as changes since that state. The
-	// garbage between them must not count. Otherwise, overlapping pins would make the collection slower than the writes.
+	// waitingCopySegmentsMax roughly limits, in segments, the live values that collectValues has copied, but whose
+	// originals cannot be deleted yet because an old state needs them. At the limit, collectValues pauses, since further
+	// copies would take space and count as changes since that state. Only the copied bytes count, and not the dead values
+	// that it has skipped. Otherwise, if some old state were always pinned, collecting would be slower than writing.
 	waitingCopySegmentsMax = 8
 )
 
@@ -57,14 +59,16 @@ const (
 const (
 	// entriesPerSeek is the time of one seek, and thus the shortest deleted run that is worth remembering.
 	entriesPerSeek = 32
-	// rangeCheckEntriesMin is the size of a batch beside which a seek costs next to nothing.
+	// rangeCheckEntriesMin is the number of writes from which ascendInEmptyRange checks a batch. The seek of that check
+	// then costs next to nothing in comparison.
 	rangeCheckEntriesMin = 32 * entriesPerSeek
 	// keyBytesPerEntry and fillerBytesPerEntry are the bytes of a key and of a filler that count as one more entry.
 	keyBytesPerEntry    = 128
 	fillerBytesPerEntry = 4 << 10
 	// seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
 	seekVersionsMin = 8
-	// reverseSeekVersionsMin replaces it in a reverse scan, which then needs both a lookup and a seek.
+	// reverseSeekVersionsMin replaces seekVersionsMin in a reverse scan, where skipping the versions takes both a lookup
+	// and a seek.
 	reverseSeekVersionsMin = 2 * entriesPerSeek
 	// entriesPerYield is how long a scan in the background keeps its processor, about 100 µs.
 	entriesPerYield = 256

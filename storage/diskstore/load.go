@@ -16,7 +16,7 @@ var _ storage.Loadable = (*Store)(nil)
 // Load implements storage.Loadable.
 func (s *Store) Load() (storage.Loader, error) {
 	isEmpty := s.LastGroup() == 0 && s.state == summary{} && s.stagedState.record.seq == 0
-	hasUndoneBatch := s.attempt != commitAttempt{} // its deletions would hide the loaded keys
+	hasUndoneBatch := s.attempt != commitAttempt{} // the undo's deletions would hide the loaded keys
 	if err := s.checkRunning(); err != nil || !isEmpty || hasUndoneBatch {
 		return nil, err
 	}

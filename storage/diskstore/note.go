@@ -13,7 +13,8 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
-// The note is a small file with a checksum, which can be used before the store exists.
+// The note is a small file with a checksum, in which the caller keeps a few bytes of its own. It can be used before the
+// store exists.
 const (
 	noteFileName = "note"
 	noteBytesMax = 1 << 20

@@ -27,7 +27,8 @@ func makePrivate(dir string) error {
 	unix.Umask(unix.Umask(groupAndOthers) | groupAndOthers)
 	names, err := listDir(dir)
 	for _, name := range append(names, secretFileName, lockFileName, inodeFileName) {
-		// Where the user changes between starts, the files of the previous one reach us through the group.
+		// If the process runs as another user than last time, it cannot change the old files, and needs their group's rights
+		// to use them. So a failure only counts if the file is open to everybody.
 		if mode, failed := closeToOthers(filepath.Join(dir, name)); failed != nil && mode&others != 0 {
 			err = errors.Join(err, failed)
 		}

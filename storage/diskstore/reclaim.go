@@ -42,13 +42,13 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	return f.needsSpanningTable || f.roundsLeft > 0 && awaits(f.dueGroup)
 }
 
-// shouldFlatten reports whether a run is due, and the disk has room for its output.
+// shouldFlatten reports whether Badger's levels are due to be merged, and the disk has room for its output.
 func (s *Store) shouldFlatten() bool {
 	return s.flattener.roundsLeft > 0 && s.bytesAboveReserve() > int64(s.flattenBytesMax())
 }
 
-// lacksRoomForKeptVersions reports whether a run must also wait for the states that were kept after dueGroup. It would
-// rewrite the versions that these need, which flattenBytesMax does not count.
+// lacksRoomForKeptVersions reports whether flattening must also wait until the states that were kept after dueGroup are
+// released. It would rewrite the old versions that these states need, which flattenBytesMax does not count.
 func (s *Store) lacksRoomForKeptVersions() bool {
 	f := &s.flattener
 	hasManyNewWrites := f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes
@@ -62,8 +62,8 @@ func (s *Store) keptBytesMax() uint64 {
 	return 2 * uint64(min(s.flattener.bytesSinceDue, storedBytes))
 }
 
-// flattenBytesMax returns the space above the reserve that a run may need. A quarter of the reserve stays free for the
-// keep-alives of leases (rule U10).
+// flattenBytesMax returns the space above the reserve that flattening can need. A quarter of the reserve stays free for
+// the keep-alives of leases (rule U10).
 func (s *Store) flattenBytesMax() uint64 {
 	// The index of a table repeats one key of each block. The output has no more of them than the input, or than there are
 	// live keys.
@@ -93,7 +93,7 @@ func (s *Store) ReclaimWaitsFor() (group uint64) {
 	return 0
 }
 
-// writeSpanIfNeeded commits the deletions that make the next run rewrite all tables, if Reclaim has asked for them.
+// writeSpanIfNeeded commits the deletions that make the next Flatten rewrite all tables, if Reclaim has asked for them.
 func (s *Store) writeSpanIfNeeded(number uint64) error {
 	f := &s.flattener
 	if !f.needsSpanningTable {

@@ -21,15 +21,15 @@ func (s *Store) requireSpaceForBatch(batch *storage.Batch) error {
 		staged := s.stagedState.total
 		bytes += int(max(2*staged.bytes, staged.tableBytes+staged.valueLogBytes)) / diskBytesPerSavedByte
 		if s.flattener.isRunning() {
-			s.flattener.noteWritten(bytes) // the run must end if it keeps the merge out
+			s.flattener.noteWritten(bytes) // cancel Flatten if the space that it needs prevents the merge
 			reserve = s.reserveForTransfers()
 		}
 	}
 	return s.requireSpace(reserve, bytes)
 }
 
-// reserveForTransfers returns the space that staging and merging must leave free. It includes the output of a run, or
-// each could wait for the space that the other has taken.
+// reserveForTransfers returns the space that staging and merging must leave free. It includes the output of a running
+// Flatten. Otherwise, the transfer and Flatten could each wait for the space that the other has taken.
 func (s *Store) reserveForTransfers() uint64 {
 	if s.flattener.isRunning() {
 		return s.opts.FreeReserveBytes + max(s.flattener.run.bytesMax, s.flattenBytesMax())
@@ -40,7 +40,7 @@ func (s *Store) reserveForTransfers() uint64 {
 // requireSpace returns ErrNoSpace if there is no room for this much above a reserve. Any other error stops the store.
 func (s *Store) requireSpace(reserve uint64, bytes int) error {
 	err := s.checkSpace(reserve, bytes)
-	if errors.Is(err, storage.ErrNoSpace) { // the caller would give up snapshots, although we may be freeing enough
+	if errors.Is(err, storage.ErrNoSpace) { // wait for pending deletions first: on this error, the caller drops snapshots
 		if err = errors.Join(s.log.AwaitRemovals(), s.values.log.AwaitRemovals()); err == nil {
 			err = s.checkSpace(reserve, bytes)
 		}

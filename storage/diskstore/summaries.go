@@ -14,7 +14,7 @@ import (
 
 // savedSummaries is the record with the summaries.
 type savedSummaries struct {
-	appliedGroup uint64 // that of its meta record; earlier programs write the meta record alone
+	appliedGroup uint64 // meta.appliedGroup at this save; older programs update meta without the summaries
 	state, held  summary
 }
 

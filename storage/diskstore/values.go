@@ -32,7 +32,7 @@ type valueLog struct {
 	waitingCopyBytesMax int64 // limit for copied values whose originals an old state still needs
 
 	collectFrom       segment.ScrubCursor // where collectValues continues
-	excessWork        int                 // by which earlier steps have exceeded their budgets to finish a record
+	excessWork        int                 // work that earlier steps have done beyond their budgets, to finish a record
 	copiedBytes       int64               // of all values that collectValues has copied since the start
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }

@@ -277,8 +277,8 @@ func testRandomVersions(t *testing.T, f Factory) {
 	}
 }
 
-// randomWrites returns random writes. One in deletions is a deletion; 0 means that there are none. In this case, a
-// key always has the same value.
+// randomWrites returns random writes. With deletions = 4, one in four is a deletion. With 0, there are none, and a key
+// always has the same value.
 func randomWrites(r *rand.Rand, n, deletions int) (writes []storage.Write) {
 	for range r.IntN(n) {
 		key := fmt.Sprintf("k%02d", r.IntN(40))

@@ -19,7 +19,7 @@ import (
 
 // fillerCursor is the progress of Fillers.
 type fillerCursor struct {
-	dueBytes           int64  // how much of the old tables may get fillers; negative after a large table
+	dueBytes           int64  // bytes of old tables that are due for fillers; negative after a large table
 	writtenBytes       int64  // written since the last step
 	lastFilledTableKey []byte // the first key of the last table that has got fillers
 }

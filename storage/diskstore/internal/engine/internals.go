@@ -20,7 +20,8 @@ import (
 //   - It must not keep eight unused buffers for tables, each of which grows to the size for a flush.
 //   - A flush that waits for room in level 0 must notice that Badger is closing, although no compaction wakes it.
 
-// startSupervisor postdates level 0, and starts the goroutine of the supervisor.
+// startSupervisor starts the supervisor: a goroutine that regularly applies the workarounds of this file. It first
+// calls postdateLevelZero itself.
 func (b badgerInternals) startSupervisor() (stop func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	b.postdateLevelZero()
@@ -46,7 +47,7 @@ type badgerInternals struct {
 	compactorCount *int
 	levelZeroStall *sync.Cond
 	memTablesMu    *sync.RWMutex
-	fullMemTables  reflect.Value // a slice of those that wait for their flush
+	fullMemTables  reflect.Value // a slice of the memory tables that wait for their flush
 }
 
 type badgerLevel struct {
@@ -105,7 +106,8 @@ func (b badgerInternals) releaseIdleBuffers() {
 	}
 }
 
-// postdateLevelZero moves the creation of all tables in level 0 into the far future.
+// postdateLevelZero moves the creation time of all tables in level 0 into the far future, so that Badger never finds
+// them old enough to merge them with each other.
 func (b badgerInternals) postdateLevelZero() {
 	level := b.levels[0]
 	level.mu.Lock()

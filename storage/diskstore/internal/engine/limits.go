@@ -15,7 +15,8 @@ const (
 	// levelZeroCompactTables is the number of tables in level 0 from which Badger compacts it. With two tables and a base
 	// level of 10 MiB, values of 16 KiB would cause twice as many disk writes.
 	levelZeroCompactTables = 5
-	// levelZeroLagTables is where CompactionsLag begins. One table more than the above is normal during a compaction.
+	// levelZeroLagTables is the number of tables in level 0 from which CompactionsLag returns true. One table more than
+	// levelZeroCompactTables is normal during a compaction.
 	levelZeroLagTables = 7
 	// levelZeroStallTables is where Badger blocks all writes. Level 0 cannot shrink while a compaction rewrites another
 	// level, so writers must be slowed down long before.
@@ -45,12 +46,13 @@ const (
 
 // Fillers.
 const (
-	// tableBytesPerFillerByte decides how much of the last level the compaction of a table with fillers rewrites.
+	// tableBytesPerFillerByte is how many bytes of an old table get one byte of fillers. So it decides how much of the
+	// last level is rewritten when a table with fillers is compacted.
 	tableBytesPerFillerByte = 16
 	// oldBytesPerWrittenByte is how many bytes of old tables get fillers for each written byte. At least half of them are
 	// replaced data, so it is freed faster than it is written.
 	oldBytesPerWrittenByte = 3
-	// memTablesPerStepMax is how much is written between two steps while compactions lag.
+	// memTablesPerStepMax is how many memory tables are written between two steps of DB.Fillers while compactions lag.
 	memTablesPerStepMax = 4
 	// fillersPerMemTable is the number of fillers that fit into a memory table, and the limit for one step.
 	fillersPerMemTable = 128
@@ -60,7 +62,8 @@ const (
 
 // Times.
 const (
-	// supervisorInterval is too short for Badger to flush four tables.
+	// supervisorInterval is the time between two rounds of the supervisor (internals.go). Badger cannot flush four tables
+	// in this time, which it would need for a merge within level 0.
 	supervisorInterval = 100 * time.Millisecond
 	// flushPollInterval is a small part of the time that a flush takes.
 	flushPollInterval = 5 * time.Millisecond

@@ -119,8 +119,8 @@ func (l *Loader) Abort() error {
 	return os.RemoveAll(l.dir)
 }
 
-// Finish adds all entries at once, and returns the database that replaces the loader's. That one is closed, even after
-// an error. No table of its last level may overlap the entries, and nobody else may be using it.
+// Finish adds all entries at once, and returns the database that replaces the loader's. The old database is closed,
+// even after an error. No table of its last level may overlap the entries, and nobody else may be using it.
 func (l *Loader) Finish() (*DB, error) {
 	err := errors.Join(l.endTable(), l.awaitTable(), l.db.Close())
 	if err == nil {

@@ -50,7 +50,7 @@ func (db *DB) openBadger() error {
 	case errors.Is(err, storage.ErrDamaged), errors.Is(err, errBadgerVersion):
 		return err
 	case errors.Is(err, errOpenStuck), isSystemError(err),
-		strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
+		strings.Contains(err.Error(), "manifest has bad magic"): // only a failed read: readManifest has checked the header
 		return fmt.Errorf("storage: open the database: %w; it may be healthy, remove the cause and start again", err)
 	default:
 		return fmt.Errorf("%w: the database cannot be opened: %w", storage.ErrDamaged, err)

@@ -49,7 +49,7 @@ func (db *DB) VerifyTable(id uint64) (readBytes int, err error) {
 
 // VerifyTables verifies all tables that Open has found. Unlike the other checks, it need not be repeated.
 func (db *DB) VerifyTables() error {
-	// It keeps the tables from being deleted. Otherwise, one could look cut short.
+	// An open iterator keeps the tables from being deleted. Otherwise, one could look cut short.
 	it, err := db.NewIterator(Selection{Version: NewestVersion})
 	if err != nil {
 		return err

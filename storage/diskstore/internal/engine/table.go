@@ -59,7 +59,7 @@ type tableEndReader struct {
 	buffer []byte
 }
 
-// tableTrailerBytesMax is more than follows the index of a table.
+// tableTrailerBytesMax is an upper bound for the bytes after the index of a table: a checksum and two lengths.
 const tableTrailerBytesMax = 32
 
 // verify verifies the index and the last block of a table.

@@ -27,13 +27,13 @@ import (
 )
 
 const (
-	// A file ends at the first of these limits. A reader finds its place in a file by reading it from the beginning, and
-	// the journal only shrinks by whole files.
+	// A new file begins when the current one reaches any of the next three limits. A reader finds its place in a file by
+	// reading it from the beginning, and the journal only shrinks by whole files.
 	fileBytesMax     = 4 << 20
 	fileAppendsMax   = 2048
-	fileShareDivisor = 24 // a file takes at most this part of the size and of the age
+	fileShareDivisor = 24 // a file covers at most 1/24 of the journal's limits for size and age
 
-	diskShareDivisor = 10 // the journal takes at most this part of its file system
+	diskShareDivisor = 10 // the journal takes at most 1/10 of its file system
 	trimInterval     = time.Second
 
 	changesFormat, valuesFormat = "%d.changes", "%d.values"
@@ -52,7 +52,7 @@ type Options struct {
 type Usage struct {
 	Bytes    int64
 	Oldest   time.Time // when its oldest file was begun; zero if it has none
-	IsFull   bool      // whether the last file that it has deleted was not too old yet
+	IsFull   bool      // whether it last deleted a file for lack of space, and not for its age
 	Failures uint64    // appends that were lost
 }
 
@@ -98,7 +98,7 @@ func Open(o Options) *Dir {
 		info, err := e.Info()
 		for format, files := range map[string]*[]file{changesFormat: &d.changes, valuesFormat: &d.values} {
 			var number uint64
-			_, _ = fmt.Sscanf(e.Name(), format, &number) // the comparison fails, too
+			_, _ = fmt.Sscanf(e.Name(), format, &number) // after an error, the name differs in the next line
 			if err == nil && fmt.Sprintf(format, number) == e.Name() {
 				d.put(files, file{number, info.Size(), info.ModTime()})
 			}

@@ -39,7 +39,7 @@ func (d *Dir) trim(now time.Time) error {
 			return nil
 		}
 		if err := d.deleteOldest(files); err != nil {
-			d.isShortOfSpace.Store(true) // or nothing would limit the journal
+			d.isShortOfSpace.Store(true) // stop appending, or the journal would grow without a limit
 			return err
 		}
 	}
@@ -70,7 +70,7 @@ func (d *Dir) nextToDelete(now time.Time, isShort bool) *[]file {
 	return &d.changes
 }
 
-// deleteOldest deletes the first file of a list. The caller must hold deleting.
+// deleteOldest deletes the first file of a list. The caller must hold deletionMu.
 func (d *Dir) deleteOldest(files *[]file) error {
 	d.mu.Lock()
 	number, format := (*files)[0].number, changesFormat
