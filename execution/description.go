@@ -11,7 +11,7 @@ type Description struct {
 	Grows      bool   // whether it can make the state larger, see Grower
 	SetsTTL    bool   // whether it gives a key a time to live, see Expirer
 
-	OnlyMovesJobs bool // whether it only grows the state by the reasons of jobs, so that no quota applies
+	OnlyMovesJobs bool // whether it adds no data except why a job has failed, so that no quota applies
 
 	FormatLevel uint32 // the lowest format level at which all replicas can execute it; 0 for any
 	Feature     string // what needs this level, for a refusal

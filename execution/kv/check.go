@@ -10,7 +10,7 @@ func CheckValue(saved []byte) (ours bool, err error) {
 		return false, nil
 	}
 	rec, err := parseKeyState(saved)
-	// We have taken the value for this field.
+	// Without a TTL, there can be no start time. So we have read the first bytes of the value as one.
 	if err == nil && rec.expiry.ttlMillis == 0 && rec.expiry.startUnixMillis != 0 {
 		err = errMalformedValue
 	}

@@ -19,7 +19,8 @@ func (Machine) Event(c *execution.Change) (e execution.Event, ok bool, err error
 			return execution.Event{Kind: execution.EventDelete, Version: rec.version}, true, nil
 		}
 		if rec.expiry.ttlMillis > 0 {
-			rec.expiry.deadline = max(rec.expiry.deadline, 1) // Store.Put sets none without an agreed time
+			// The deadline 1 means "unknown". Store.Put sets none without an agreed time.
+			rec.expiry.deadline = max(rec.expiry.deadline, 1)
 		}
 		return execution.Event{
 			Kind: execution.EventPut, Value: rec.value, Version: rec.version,

@@ -93,7 +93,7 @@ func (e *executor) listJobs(op *wire.Op) wire.Result {
 func (e *executor) takeJob(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	isUnchanged := rec.hasVersion(op.Job.Version) && rec.job.DueMillis == op.Job.DueMillis
-	if !isUnchanged || rec.valueSize != len(op.Value) { // a move must not add data, see onlyMovesJobs
+	if !isUnchanged || rec.valueSize != len(op.Value) { // taking a job must not add data, see onlyMovesJobs
 		return rec.result(wire.OpCompareFailed)
 	}
 	return e.changeJobKey(op, &rec, op.Value)
@@ -108,7 +108,8 @@ func (e *executor) moveJob(op *wire.Op) wire.Result {
 	return e.changeJobKey(op, &rec, e.get(op.Key).value)
 }
 
-// changeJobKey gives a job its next key, unless another job with the same ID has that. from must be from getHead.
+// changeJobKey moves a job to the key op.Job.To, unless a job with the same ID is already there. from must be the
+// result of getHead for its current key.
 func (e *executor) changeJobKey(op *wire.Op, from *keyState, payload []byte) wire.Result {
 	target := e.getHead(op.Job.To)
 	if target.found {
@@ -186,7 +187,8 @@ func validateJobOp(op *wire.Op) error {
 
 func movesJob(kind wire.OpKind) bool { return kind == wire.OpTakeJob || kind == wire.OpMoveJob }
 
-// onlyMovesJobs reports whether an operation adds no data, except for a reason to each job that exists (rule U9).
+// onlyMovesJobs reports whether an operation adds no data, except that an existing job can get the reason why it has
+// failed (rule U9).
 func onlyMovesJobs(op wire.Op) bool {
 	if op.Kind != wire.OpTxn {
 		return movesJob(op.Kind) || op.Kind == wire.OpExtendJob || !mayGrowState(op)

@@ -186,7 +186,7 @@ func (rec *keyState) satisfies(c *wire.Compare) bool {
 		order = cmp.Compare(cmp.Or(rec.claim, math.MaxUint64), c.Version)
 	case wire.CompareNumber:
 		number, ok := rec.number()
-		if !ok { // only below wire.FormatOfStrictConditions
+		if !ok { // from wire.FormatOfStrictConditions on, the request has failed before
 			return c.Relation == wire.NotEqual
 		}
 		order = cmp.Compare(number, c.Number)

@@ -8,9 +8,10 @@ import (
 )
 
 // What the machine tells history and undo about its changes (rule H16 of docs/internals/protocol): the name of the
-// operation, which changes belong together, and which of them somebody may have acted on.
+// operation, which changes belong together, and which are final: somebody may have acted on them, so that they cannot
+// be undone.
 
-// commandNames are those that the command line uses.
+// commandNames are the names of the operations in history. They are the same as on the command line.
 var commandNames = [wire.OpKindMax + 1]string{
 	wire.OpPut:           "put",
 	wire.OpDelete:        "del",
@@ -39,7 +40,8 @@ func (e *executor) beginRequest(op *wire.Op) {
 	e.view.Label(e.label)
 }
 
-// beginBranch notes whether a transaction only deletes pages, which may end at any key.
+// beginBranch notes whether a branch of a transaction consists only of range deletes with a limit. Such a page can end
+// at any key, so its keys do not belong together, and an undo can bring back each of them separately.
 func (e *executor) beginBranch(branch []wire.Op) {
 	isNoPage := func(op wire.Op) bool { return op.Kind != wire.OpDeleteRange || op.Limit == 0 }
 	e.hasPartPerDeletedKey = !slices.ContainsFunc(branch, isNoPage)
@@ -54,8 +56,8 @@ func (e *executor) applyMark(mark *wire.Mark) {
 	e.view.Label(e.label)
 }
 
-// beginRangeKey labels the next key that the delete of a range removes. It is never final because of that key, so an
-// undo also brings back the locks and the running jobs that were deleted with their prefix.
+// beginRangeKey labels the next key that the delete of a range removes. Unlike in write, a lock does not make the
+// change final. So an undo also brings back the locks and the running jobs that were deleted with their prefix.
 func (e *executor) beginRangeKey() {
 	if e.hasPartPerDeletedKey {
 		e.label.Part++
@@ -63,8 +65,8 @@ func (e *executor) beginRangeKey() {
 	}
 }
 
-// write sets a key, or deletes it unless it is found afterwards. Somebody relies on each change of a lock, so that is
-// final. An undo has checked for itself that nobody does.
+// write stores after as the state of a key, or deletes the key if after.found is false. A change of a lock is labelled
+// final, because a client may have acted on it, unless the request is itself an undo, which has checked that already.
 func (e *executor) write(key []byte, before, after *keyState) {
 	isFinal := (before.isLock || after.isLock) && e.label.Undoes == execution.ChangeID{}
 	if isFinal {

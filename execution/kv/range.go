@@ -118,7 +118,7 @@ func (e *executor) readRange(op *wire.Op) wire.Result {
 	}
 	if op.Reverse && result.NextKey != nil {
 		end := cmp.Or(lastKey, endAfter(string(result.NextKey)))
-		if end == "" { // this would say that no keys are left
+		if end == "" { // an empty NextKey would tell the client that no keys are left
 			return wire.Result{Status: wire.OpResultTooLarge}
 		}
 		result.NextKey = []byte(end)

@@ -85,8 +85,9 @@ func (e *executor) evaluateCondition(c *wire.Compare) (holds bool, status wire.O
 	return rec.satisfies(c), wire.OpOK
 }
 
-// conditionFailure returns the result of a transaction whose condition i could not be evaluated. Sessions record
-// results, so those of a lower level must stay as they were.
+// conditionFailure returns the result of a transaction whose condition i could not be evaluated. Below
+// wire.FormatOfStrictConditions, it does not name the condition: sessions record results, so older replicas must
+// compute the same bytes.
 func (e *executor) conditionFailure(status wire.OpStatus, i int) wire.Result {
 	result := wire.Result{Status: status}
 	if e.hasStrictConditions() {

@@ -76,7 +76,8 @@ func readablePrefixes(u *wire.User) []string {
 	return slices.Concat(u.Read, u.Write)
 }
 
-// datedRights returns since when a user may read its prefixes. Without a record, it always could.
+// datedRights returns since when a user may read its prefixes. If the state has no dates for the user, it has always
+// had these rights.
 func (s *State) datedRights(u *wire.User) (rights []wire.DatedRight, err error) {
 	var record wire.DatedRights
 	body, found, err := s.Get(epaxos.SpaceControl, wire.RightsPrefix+u.Name)
@@ -130,7 +131,7 @@ func updatedRights(old []wire.DatedRight, prefixes []string, id epaxos.InstanceI
 		}
 		rights = append(rights, right)
 	}
-	for _, r := range old { // such as "shop/orders/", if the user now has "shop/"
+	for _, r := range old { // keep the older date of a narrower right: "shop/orders/", if the user now has "shop/"
 		isKept := slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(r.Prefix, prefix) })
 		if isKept && !slices.Contains(prefixes, r.Prefix) && len(rights) < wire.DatedRightsMax {
 			rights = append(rights, r)

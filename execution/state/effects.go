@@ -8,13 +8,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// How all replicas execute a call. Only its leader has run the function, and has recorded its reads and writes as
-// steps. Each replica takes these steps again. If they return what the leader has seen, the writes stay. Otherwise,
-// they are undone, and the leader tries again (rule Y5 of docs/internals/protocol). None of this uses code of the
-// application, so no function can make replicas differ.
+// How all replicas execute a call of an application's command. Only its leader has run the function, and has recorded
+// its reads and writes as steps. Each replica takes these steps again. If they return what the leader has seen, the
+// writes stay. Otherwise, they are undone, and the leader tries again (rule Y5 of docs/internals/protocol). None of
+// this uses code of the application, so no function can make replicas differ.
 
-// executeEffects is executeIfPermitted for a call from format level 3 on. The rights are those for its steps: the
-// replica that has accepted the call has checked those for all its keys.
+// executeEffects executes a call of an application's command from format level 3 on, if its user has the rights. It
+// only checks the keys in the recorded steps. The replica that accepted the call has checked its whole footprint.
 func (s *State) executeEffects(m *Machine, a attempt) (Result, error) {
 	e, err := wire.DecodeEffects(a.Effects)
 	if err != nil {
@@ -30,7 +30,8 @@ func (s *State) executeEffects(m *Machine, a attempt) (Result, error) {
 	return s.applyEffects(m, a, &e)
 }
 
-// applyEffects returns Deferred without a NextBudget if an attempt does not decide its call.
+// applyEffects repeats the recorded steps of a call. If the leader must try the call again, for example because a step
+// reads another value than it has seen, the result is Deferred without a NextBudget.
 func (s *State) applyEffects(m *Machine, a attempt, e *wire.Effects) (Result, error) {
 	switch e.Ending {
 	case wire.EndReturned, wire.EndFailed:
@@ -40,7 +41,7 @@ func (s *State) applyEffects(m *Machine, a attempt, e *wire.Effects) (Result, er
 		return Result{Status: Deferred}, nil
 	}
 	s.changeSource.IsFinal = e.Final
-	isStale := true // also if a step exceeds the budget, which it has not done at the leader
+	isStale := true // stays true if a step exceeds the budget, which it has not done at the leader
 	_, err := s.runFunction(m, a.footprint, a.budget, func(view execution.View) ([]byte, error) {
 		same, err := m.builtin.Repeat(view, e)
 		isStale = err == nil && !same

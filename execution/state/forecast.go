@@ -42,7 +42,7 @@ func (s *State) Forecast(m *Machine, mu Mutex) *Forecast {
 	return f
 }
 
-// ForecastOf returns a forecast for an immutable state, as Query takes it.
+// ForecastOf is like State.Forecast, but for an immutable state: a saved one and later writes, as for Query.
 func ForecastOf(
 	saved storage.Reader, unsaved Unsaved, m *Machine, footprint epaxos.Footprint, format uint32, mu Mutex,
 ) *Forecast {
@@ -154,7 +154,8 @@ func (r *baseReader) Head(key []byte) (head []byte, size int, found bool, err er
 	return head, size, found, err
 }
 
-// Scan only scans one space, as State does. The state below counts the entries as its own work.
+// Scan implements storage.Reader. The range must lie within one epaxos.Space. The entries that it reads count as work
+// of the underlying state, and not of the forecast.
 func (r *baseReader) Scan(scan storage.Scan, visit storage.Visitor) (result storage.ScanResult, err error) {
 	err = r.withLockedState(func(s *State) error {
 		var visitErr, scanErr error

@@ -22,7 +22,7 @@ import (
 type Machine struct {
 	app execution.StateMachine
 
-	// Each of these is app, or nil.
+	// The optional interfaces. Each is app if app implements it, and otherwise nil.
 	builtin        builtinMachine
 	commandMachine commandMachine
 	merger         execution.Merger
@@ -114,7 +114,7 @@ func (m *Machine) Describe(payload []byte) (execution.Description, error) {
 		d.SetsTTL = m.expirer != nil && panics.CallOrFallback(true, func() bool { return m.expirer.SetsTTL(payload) })
 	}
 	if m.builtin != nil { // the machine may pass the request on to the one that it embeds
-		embedded, _ := m.describeBuiltin(payload) // a request of its own needs no level
+		embedded, _ := m.describeBuiltin(payload) // the machine's own requests fail here, and need no format level
 		d.FormatLevel, d.Feature = embedded.FormatLevel, embedded.Feature
 	}
 	return d, nil

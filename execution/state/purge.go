@@ -32,7 +32,7 @@ type purgeStep struct {
 	*State
 	machine        *Machine
 	purge          *wire.Purge
-	from, end      string // the keys
+	from, end      string // the range of the keys that are purged
 	onRecordShrunk func(key string, bytes int)
 }
 
@@ -71,7 +71,7 @@ func (p *purgeStep) nextKeys(space epaxos.Space, from, end string) (keys []strin
 	return keys, next, err
 }
 
-// purgeTombstones deletes the next tombstones of the keys. The floor takes their place (rule X8).
+// purgeTombstones deletes the next tombstones of the purged keys. The tombstone floor takes their place (rule X8).
 func (p *purgeStep) purgeTombstones(from string) (next []byte, err error) {
 	var keys []string
 	from = max(from, p.from, firstTombstoneKey)
@@ -96,7 +96,7 @@ func (p *purgeStep) purgeTombstones(from string) (next []byte, err error) {
 	return next, nil
 }
 
-// purgeSessions cleans the next lists and records.
+// purgeSessions removes the purged keys from the next lists of leases, and their data from the next recorded results.
 func (p *purgeStep) purgeSessions(from string) (next []byte, err error) {
 	keys, next, err := p.nextKeys(epaxos.SpaceSession, from, "")
 	if err != nil {
@@ -162,7 +162,9 @@ func (p *purgeStep) purgeKeyedRecord(key, user string) error {
 	})
 }
 
-// mayHaveRead reports whether a user could read one of the keys when it had lost a right that many times.
+// mayHaveRead reports whether a result that was recorded for a user can contain one of the purged keys. revocationCount
+// is that of the user at that time. If the user has lost a right since, we do not know what it could read, and return
+// true.
 func (p *purgeStep) mayHaveRead(user string, revocationCount uint64) (bool, error) {
 	u, err := p.User(user)
 	if err != nil {
@@ -189,7 +191,7 @@ func (p *purgeStep) rewrite(key string, purged func([]byte) ([]byte, error)) err
 	return nil
 }
 
-// purgedEncodedRecord is purgedRecord for an encoded one.
+// purgedEncodedRecord decodes a record, applies purgedRecord to it, and encodes it again.
 func purgedEncodedRecord(body []byte) ([]byte, error) {
 	record, err := wire.DecodeSessionRecord(body)
 	if err != nil {

@@ -87,7 +87,7 @@ func (x *unsavedIndex) truncate(dirtyCount int) {
 		case e.dirty || e.isBeingSaved:
 			x.entries[kept] = e
 			kept++
-		case kept > 0: // the store may have the removed key
+		case kept > 0: // drop e; the store may have its key, so the run of writes ends here
 			x.entries[kept-1].adjoinsNext = false
 		}
 	}
