@@ -144,7 +144,8 @@ func (l *slotList) truncate(floor epaxos.Dependencies) bool {
 		from, _ := slices.BinarySearch(l.olderSlots, covered+1)
 		l.olderSlots = l.olderSlots[from:]
 		if len(l.olderSlots) <= 8*from { // the copy takes time in proportion to the removed slots
-			l.olderSlots = append([]epaxos.Slot(nil), l.olderSlots...) // or rare accesses would keep the array of a burst
+			// Copy, or a key that is now rarely used would keep the large array from a burst of accesses.
+			l.olderSlots = append([]epaxos.Slot(nil), l.olderSlots...)
 		}
 	}
 	return true

@@ -20,7 +20,7 @@ type rangeSlots struct {
 // intervalChunk contains neighbouring intervals.
 type intervalChunk struct {
 	intervals []interval
-	lowest    epaxos.Slot // replaces lower slots in intervals, so that a broad range need not visit them
+	lowest    epaxos.Slot // lower slots in intervals count as this one, so a broad range need not visit them
 	highest   epaxos.Slot // of all intervals, including lowest
 }
 
