@@ -15,8 +15,8 @@ import (
 // The choice is in the state beside the members, and not among them, so that clients who change the members neither see
 // nor drop it. Only the command that ends an epoch writes it, so all voters of the next epoch read the same.
 
-// anchorKey is their key in epaxos.SpaceControl. Its value is the ID of the anchor, which may be 0, followed by those
-// of the deputies.
+// anchorKey is the key in epaxos.SpaceControl that stores the anchor and its deputies. Its value is the ID of the
+// anchor, which may be 0, followed by those of the deputies.
 const anchorKey = "anchor"
 
 // proposeAnchoringIfDue proposes the anchor and the deputies that the core wants for the next epoch, at most once.
@@ -34,7 +34,7 @@ func (n *Node) proposeAnchoringIfDue() {
 	})
 }
 
-// formatOf returns the format level from which all programs can execute a choice.
+// formatOf returns the lowest format level at which all replicas understand this choice of the anchor and its deputies.
 func formatOf(a *epaxos.Anchoring) uint32 {
 	if a.Anchor != 0 && len(a.Deputies) == 0 {
 		return wire.FormatMin

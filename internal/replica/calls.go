@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// What connects the node to package calls. That decides when a call of an application's command runs, and which writes
-// must wait for it. The node keeps these requests meanwhile, and proposes them again.
+// What connects the node to package calls. That package decides when a call of an application's command runs, and which
+// writes must wait for it. The node keeps these requests meanwhile, and proposes them again.
 
 func (n *Node) initCalls() {
 	n.calls = calls.NewTracker(calls.Config{

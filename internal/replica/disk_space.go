@@ -67,8 +67,8 @@ func (n *Node) measureStorage() {
 }
 
 // isReclaimUrgent reports whether freeing space matters more than the earlier states that we keep for other members. At
-// spaceLow, a running transfer may finish first. If this voter is behind, it may need the space of a transfer that it
-// has aborted for the next one.
+// spaceLow, a running transfer may finish first. It is also urgent if this voter is behind: the data of an aborted
+// transfer may take the space that the next transfer needs.
 func (n *Node) isReclaimUrgent() bool {
 	needsSpace := n.diskLevel > spaceLow || n.diskLevel == spaceLow && !n.stateSender.HasLongTransfer(n.now)
 	isBehind := n.isVoter() && n.peers.EpochSuperseded()
@@ -160,7 +160,8 @@ func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 	}
 }
 
-// checkStorage returns an error if a request could add data for which there is no space.
+// checkStorage returns an error if a request could add data, and its user must not add any now: the user has reached
+// the quota, with keys or with the lists of leases, has too many tombstones, or the disks are nearly full.
 func (n *Node) checkStorage(u *wire.User, level diskLevel, d *execution.Description) error {
 	switch {
 	case !d.Grows || d.Footprint.ReadsOnly():

@@ -20,7 +20,7 @@ type expiryWait struct {
 	arrivedAt      time.Duration
 	isWaiting      bool   // the result of the last check
 	timersProgress uint64 // ttl.Timers.Progress at that time
-	hasQueried     bool   // whether it has had the clocks read again
+	hasQueried     bool   // whether it has already asked for a new reading of the voters' clocks
 }
 
 // tickExpiry reads the clocks of the other voters, and proposes to delete the keys whose time is up.
@@ -59,7 +59,7 @@ func (n *Node) mustWaitForExpiry(r *waitingRequest) bool {
 		return false
 	}
 	if w := &r.expiry; n.awaitsTime(r) {
-		w.isWaiting, w.timersProgress = true, n.timers.Progress() // until the next tick or reading
+		w.isWaiting, w.timersProgress = true, n.timers.Progress() // check again after the next tick or clock reading
 		return true
 	}
 	return n.awaitsExpiry(r.Footprint, &r.expiry)

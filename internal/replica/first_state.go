@@ -73,7 +73,8 @@ func (f *FirstState) Add(key, value []byte) error {
 	return f.addUser(u, wire.AllCertificates)
 }
 
-// addUser writes a user. Its certificates before a time need a confirmation.
+// addUser writes a user. After a restore, the user's certificates from before unconfirmedBefore only work once an
+// administrator has confirmed the users, unless FirstAccess.ConfirmUsers is set.
 func (f *FirstState) addUser(u wire.User, unconfirmedBefore uint64) error {
 	u.UnconfirmedBefore = 0
 	if f.isRestore && !f.access.ConfirmUsers && !u.HasNoRights() {

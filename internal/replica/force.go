@@ -51,7 +51,8 @@ const forcingKey = "forcing"
 
 // OpenSurvivor replays the store of a stopped replica, without writing to it.
 func OpenSurvivor(config Config) (*Survivor, error) {
-	// ForceNewEpoch saves the results of the replay at once.
+	// Raise the limits, so that the replay need not stop for a save. ForceNewEpoch later saves all its results in one
+	// batch.
 	config.UnsavedBytesMax, config.UnsavedWritesMax = storage.SaveBytesMax/2, math.MaxInt
 	n, err := open(config)
 	if err != nil {

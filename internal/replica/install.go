@@ -49,7 +49,8 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 	case s.IsVoter:
 		batch.Hold = storage.HoldThis
 	case n.config.Store.Held() != 0:
-		// Ask the store, because a release among the unsaved changes is dropped with the old epoch.
+		// The case asks the store, and not the node: if the node had released the state but not saved that yet, the release
+		// would be dropped with the old epoch.
 		batch.Hold = storage.HoldNone // release the held state, because this replica no longer votes
 	}
 	batch.CollectEagerly = n.diskLevel != spaceAmple && batch.ChangesState()

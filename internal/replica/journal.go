@@ -64,7 +64,8 @@ func (n *Node) TakePurged() bool {
 	return hasPurged
 }
 
-// addToJournal adds executed instances, unless it has them. The first gets the changes that the state has recorded.
+// addToJournal adds executed instances to the recent changes and the journal, except for those that were added before.
+// The changes that the state has recorded since the last call belong to the first instance.
 func (n *Node) addToJournal(ids ...epaxos.InstanceID) {
 	for _, id := range ids {
 		changes, origins := n.state.TakeChanges(), n.state.TakeOrigins()

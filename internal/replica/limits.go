@@ -68,7 +68,7 @@ const RecentBytes = 16 << 20
 // pollsMaxDefault is the default of WatchConfig.PollsMax. Each waiting poll takes memory, and a change may wake all.
 const pollsMaxDefault = 1 << 14
 
-// waitingHistoriesMax limits the requests for history that wait for a save, each of which checks them all.
+// waitingHistoriesMax limits the requests for history that wait for a save, because each save has to check all of them.
 const waitingHistoriesMax = 1 << 10
 
 // What is kept, and how it is freed.

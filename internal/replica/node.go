@@ -31,7 +31,7 @@ type Node struct {
 	// The current epoch and its neighbours.
 	epoch
 	previousEpoch     epochs.Previous   // the previous epoch, while peers may still ask for its decisions
-	nextEpochBuffer   epochs.NextBuffer // requests of the next epoch
+	nextEpochBuffer   epochs.NextBuffer // messages of the next epoch that have arrived early
 	renewal           epochs.Renewal
 	hasState          bool // whether the applied state belongs to a later epoch than the first
 	holdsInitialState bool // whether the store keeps the state at the beginning of this epoch
@@ -113,7 +113,7 @@ func (n *Node) Propose(now time.Duration, request Request) error {
 
 // Cancel withdraws a proposal that has no instance yet. If it returns true, the request never takes effect.
 func (n *Node) Cancel(id epaxos.ProposalID) bool {
-	if n.calls.HasPlace(id) { // others would wait until it expires
+	if n.calls.HasPlace(id) { // other writes wait for this call, and would go on until its place expires
 		return false
 	}
 	cancelled := n.waiting.isUnproposed(id) || n.isVoter() && n.core.Cancel(id)

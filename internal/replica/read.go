@@ -76,7 +76,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 	n.reads.dropCancelled()
 	n.reads.markInvalidated()
 	waiting, budget := n.reads.waiting[:0], n.newSharedBudget()
-	firstUnchecked := -1 // in waiting
+	firstUnchecked := -1 // the index in waiting of the first read for which there was no budget
 	for _, r := range n.reads.waiting {
 		if !budget.Allows(r.User) {
 			if firstUnchecked < 0 {
@@ -103,7 +103,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 		budget.Spend(r.User, max(work, float64(resultBytes)/turnReadBytesMax))
 	}
 	clear(n.reads.waiting[len(waiting):])
-	if firstUnchecked > 0 { // the next turn begins there, because checking the reads before it may take a whole one
+	if firstUnchecked > 0 { // begin there next turn, or the reads before it could use up each turn
 		rotate(waiting, firstUnchecked)
 	}
 	n.reads.waiting = waiting
@@ -122,8 +122,8 @@ type readProgress uint8
 
 const (
 	readWaits         readProgress = iota
-	readReady                      // it is executed, which completes its answer
-	readAborted                    // its answer is complete
+	readReady                      // it can be executed now, which completes its answer
+	readAborted                    // it cannot be served here, and its answer says so
 	readNeedsNoAnswer              // it needs no answer here, because it has become a command or was a probe
 )
 
@@ -172,8 +172,8 @@ func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added
-// to the answer, so that another goroutine can execute them. So it is for a read that needs more than budgetBytes, and
-// for a call, whose function may hang. For a snapshot, the answer already contains the state.
+// to the answer, so that another goroutine can execute them. The same applies to a read that needs more than
+// budgetBytes, and for a call, whose function may hang. For a snapshot, the answer already contains the state.
 func (n *Node) executeRead(r *Request, budgetBytes int, answer *Answer) (err error) {
 	wide := func(a epaxos.Access) bool { return a.Range }
 	denied, err := n.deniesRead(r)

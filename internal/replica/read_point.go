@@ -33,7 +33,7 @@ func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 	return true, nil
 }
 
-// noteStart resets a linearizable read before it requests a read point.
+// noteStart prepares a linearizable read for a new attempt. It must be called before the read requests a read point.
 func (n *Node) noteStart(r *pendingRead) {
 	r.hasReadPoint = false
 	r.invalidated = false
@@ -112,7 +112,7 @@ func (n *Node) hasNewConflicts(r *pendingRead) bool {
 // is denied shows no state, so it only has to wait for its read point.
 func (n *Node) mustRepeat(r *pendingRead, ready bool) bool {
 	hasFailed := ready && (r.invalidated || n.hasNewConflicts(r))
-	// After a query, a read of several keys becomes a command anyway, so it does not wait for its read point.
+	// A read of several keys that is invalidated becomes a command anyway, so it need not wait until it is ready.
 	willFail := r.invalidated && r.showsOneMoment()
 	return (hasFailed || willFail) && !n.isDenied(r)
 }

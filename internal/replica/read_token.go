@@ -5,8 +5,8 @@ import (
 )
 
 // Each answer has a token, which names the commands that this replica has executed. A client sends it with its next
-// session read, and any replica waits until it has executed as much. So the client never sees older data than before,
-// even at another replica (rules Q4 and Q8 in docs/internals/protocol).
+// session read, and the replica that gets the read waits until it has executed these commands. So the client never sees
+// older data than before, even at another replica (rules Q4 and Q8 in docs/internals/protocol).
 
 // ErrOtherLineage means that a token or a snapshot belongs to a different lineage of the cluster, in which the same
 // instance IDs refer to other commands.

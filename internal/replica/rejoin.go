@@ -24,7 +24,7 @@ type rejoinTracker struct {
 	targetSlots   epaxos.Dependencies // what the peers had executed at targetTakenAt; nil if unknown
 	targetEpoch   epaxos.Epoch
 	targetTakenAt time.Duration
-	deadline      time.Duration // see rejoinTimeout; 0 until a target is missed
+	deadline      time.Duration // when the rejoin ends in any case (rejoinTimeout); 0 until a target is missed
 }
 
 // CatchingUp reports whether this replica refuses all requests that need a quorum, because it is far behind.

@@ -23,7 +23,7 @@ import (
 //     if those inputs had come after the save (rule S1). The exceptions are those of epaxos.Replica.ReadyEarly.
 //   - During a save, the node only reads keys, and states that are pinned. The writes of the batch stay in its state.
 //   - Work that needs the store for itself runs between two saves: ticks, transfers, snapshots and the end of an epoch.
-//     If it saves, the node waits for the disk. So it does while the disk is full.
+//     If it saves, the node waits for the disk. It also waits for each save while the disk is full.
 
 // runningSave is a save between stages 1 and 3.
 type runningSave struct {
@@ -165,7 +165,7 @@ func (n *Node) Flush() error {
 // flush saves all records, and the applied state if withState is set. It waits for the disk.
 func (n *Node) flush(withState bool) error {
 	n.assertStoreIsIdle()
-	if err := n.writePendingBatch(); err != nil { // the disk was full
+	if err := n.writePendingBatch(); err != nil { // a batch may be left from when the disk was full
 		return err
 	}
 	n.buildBatch(withState)

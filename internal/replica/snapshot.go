@@ -91,7 +91,8 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 	return answer, true
 }
 
-// hasPassedSnapshot reports whether waiting can no longer bring the snapshot of a read to this replica.
+// hasPassedSnapshot reports whether this replica has executed so far that it would have the snapshot of a read by now.
+// If it lacks the snapshot, waiting is then useless.
 func (n *Node) hasPassedSnapshot(r *pendingRead) bool {
 	if n.fromEarlierEpoch(r.Token) {
 		return true

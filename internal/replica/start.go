@@ -150,7 +150,8 @@ func (n *Node) replayRecords() error {
 		for _, h := range g.PeerPositions {
 			n.peers.NotePosition(h.Replica, h.Incarnation, h.LogPosition)
 		}
-		// The state is no longer a copy if this replica has executed commands since, or is about to.
+		// A learner's state is a copy of its origin. It stops being one if this replica has executed commands since, or is
+		// about to.
 		if !n.isVoter() && (g.Origin != nil || len(g.Executed) > 0) {
 			n.stateReceiver.SetOrigin(g.Origin)
 		}
@@ -192,7 +193,7 @@ func (n *Node) openState() {
 	n.sessions.SetState(n.state)
 	n.calls.SetState(n.state)
 	c := &n.tombstoneCollector
-	// All other fields start anew.
+	// Reset the collector, but keep its proposals, so that they can still be cancelled.
 	*c = tombstoneCollector{
 		isCollectionDue:   true,
 		proposals:         c.proposals,

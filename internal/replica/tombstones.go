@@ -37,7 +37,8 @@ type tombstoneCollector struct {
 	newFloor          []byte        // the floor that is still to be proposed, or nil
 
 	proposals []epaxos.ProposalID // the steps of the last round
-	// lastFloorProposal may wait in the queue during further rounds, so only the next raise cancels it.
+	// lastFloorProposal is the last proposal to raise the floor. It can wait in the queue during further rounds, so it is
+	// only cancelled by the next such proposal.
 	lastFloorProposal epaxos.ProposalID
 }
 
@@ -72,7 +73,7 @@ func (n *Node) collectTombstones() error {
 		c.earlyStepWeight = 0
 		c.weightAtStart = n.state.TombstoneWeightWritten()
 	}
-	until := n.state.Work() + n.config.TurnWork // a step can skip many deleted entries, which counts for no user
+	until := n.state.Work() + n.config.TurnWork // limit the work here, because no user's budget covers it
 	for range stepsPerTickMax {
 		stepped, err := n.collectStepIfDue()
 		mayContinue := stepped && c.cursor != "" && n.state.Work() < until
@@ -90,11 +91,12 @@ func (n *Node) needsSpaceOfTombstones(weight uint64) bool {
 	return weight >= collectStartWeightFactor*least || weight >= least && n.quorumDiskLevel() != spaceAmple
 }
 
-// hasTooManyTombstones reports whether a user with a quota must wait for the collection before it adds data. Its quota
-// does not stop it, and the collection has a limited pace and may be postponed.
+// hasTooManyTombstones reports whether a user with a quota must wait for the collection before it adds data. The quota
+// itself does not limit tombstones, and the collection has a limited pace and may be postponed.
 //
-// The limit grows with the quota, so that a user with a small one cannot use up that of an enclosing prefix. It only
-// doubles, because the small one would otherwise wait for hours behind the large one.
+// The limit grows with the quota. Otherwise, a user with a small quota on "shop/a/" could use up the limit of a user
+// with a large quota on "shop/". But it doubles at most, or the first user would wait for hours while the tombstones of
+// the second are collected.
 func (n *Node) hasTooManyTombstones(u *wire.User) bool {
 	limit := userTombstoneWeightFactor * uint64(n.config.TombstonesMax)
 	limit += min(limit, u.Quota/state.TombstoneBytesPerWeight)
@@ -123,7 +125,7 @@ func (n *Node) collectStepIfDue() (stepped bool, err error) {
 	isAwaited, err := n.anyUserAwaitsCollection() // such a user deletes little, and so causes no early steps
 	switch {
 	case isAwaited && !deletes:
-		c.nextStepAt = n.now + 1 // the next tick, because only this replica has any work
+		c.nextStepAt = n.now + 1 // the next tick: a step that deletes nothing costs the other replicas nothing
 	case isAwaited || n.quorumDiskLevel() != spaceAmple:
 		c.nextStepAt = n.now + urgentStepInterval
 	default:
@@ -164,7 +166,7 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
-	if rest != "" { // many of the tombstones that earlier rounds have deleted are not compacted yet
+	if rest != "" { // the scan has stopped early, after skipping many tombstones that were deleted before
 		c.cursor = rest
 	}
 	if deletes {

@@ -31,7 +31,8 @@ type waitingRequest struct {
 	expiry       expiryWait
 	callProgress calls.Progress
 
-	// A call or a deferred request stays in byProposal until it is executed.
+	// proposed is set once the request is with the core. A call or a deferred request still stays in byProposal until it
+	// is executed.
 	proposed  bool
 	copyBytes int // its part of deferredTotals.copyBytes
 }

@@ -44,7 +44,7 @@ func (n *Node) initWatches() {
 	n.watches = watch.New(cmp.Or(w.RecentBytes, RecentBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.journal.Options = journal.Options{Exclude: n.config.Journal.Exclude, BlockBytes: n.config.Journal.BlockBytes}
 	if files := n.config.Journal.Files; files != nil {
-		n.journal.Restart(0, wire.JournalMark{UnixMillis: journal.LastMillis(files)}) // for unixMillis
+		n.journal.Restart(0, wire.JournalMark{UnixMillis: journal.LastMillis(files)}) // keeps unixMillis from going back
 	}
 }
 
@@ -102,8 +102,9 @@ func (n *Node) decodeWatchToken(encoded, from, end []byte) (*wire.WatchToken, er
 	return &token, nil
 }
 
-// knowsEarlierPurges reports whether this replica has executed the purges that it may have missed before its start.
-// It learns that from the replies to its readings of clocks, so a replica without a clock cannot wait for it.
+// knowsEarlierPurges reports whether this replica has executed the purges that it may have missed before its start. The
+// replies to its clock queries tell it how far it must execute. A replica without a clock sends none, so it always
+// returns true.
 func (n *Node) knowsEarlierPurges() bool { return n.hasCaughtUp || n.config.Expiry.WallClock == nil }
 
 // newPoll converts a request, and says how much this replica must have executed to serve it.

@@ -33,7 +33,7 @@ func (t *Tracker) AddEffects(
 	}
 	c := &epaxos.Command{Requests: slices.Clone(instance.Command.Requests), Footprint: instance.Command.Footprint}
 	for i := range c.Requests {
-		c.Requests[i].Effects = nil // those of an instance that has become a no-op
+		c.Requests[i].Effects = nil // a request that is proposed again after a no-op still has its old effects
 	}
 	d := draft{Tracker: t, now: now, command: c}
 	d.roomBytes = wire.CommandBytesMax - c.Size() - len(c.Requests)*smallEffectsBytesMax
@@ -123,7 +123,8 @@ func (d *draft) encode(call Request, effects wire.Effects) []byte {
 // tooLargeEffects returns what replaces effects that do not fit into the command.
 func (d *draft) tooLargeEffects(effectsBytes, budget int) wire.Effects {
 	if len(d.command.Requests) > 1 {
-		return wire.Effects{Ending: wire.EndOverBudget, NeededBytes: budget} // which gives it an instance of its own
+		// This defers the request, which then gets an instance of its own.
+		return wire.Effects{Ending: wire.EndOverBudget, NeededBytes: budget}
 	}
 	return failedEffects(fmt.Sprintf(
 		"its arguments and what it writes and returns have %d bytes, and the limit is about %.1f MiB: split it",

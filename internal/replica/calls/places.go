@@ -42,8 +42,9 @@ func (l *placeList) find(leader epaxos.ReplicaID, call uint64) *place {
 	return nil
 }
 
-// holdsBack reports whether a request must wait for an earlier place. An attempt need not wait for those of its own
-// leader, whose forecast will include it, unless their function is running.
+// holdsBack reports whether a request must wait for an earlier place. An attempt of a call need not wait for the places
+// of calls that this replica leads, too, because they share a forecast. It does wait if the function of such a call is
+// running.
 func (l *placeList) holdsBack(r Request, isAttempt bool, self epaxos.ReplicaID) bool {
 	if l.isEmpty() {
 		return false

@@ -51,7 +51,7 @@ type run struct {
 	beganAt  time.Duration
 	forecast *state.Forecast
 
-	// These are only set for a slow one.
+	// These are only set if the function is slow, so that the event loop has stopped waiting for it.
 	function    Running
 	pinnedState storage.Snapshot
 	result      *wire.Effects // set when it has ended, or is overdue

@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// What a node asks about calls between their attempts. The node keeps the requests that wait, and the Tracker says how
-// long they must.
+// The Tracker decides when a call can make its next attempt, and which other writes must wait for it. The node itself
+// keeps the waiting requests.
 
 // Config configures a Tracker.
 type Config struct {
@@ -63,7 +63,7 @@ type Progress struct {
 	lastAwaitedPlace uint64 // the number of the last place that it must wait for
 	isRetry          bool
 	wasStale         bool
-	slowRun          *run // if the next attempt must have its effects
+	slowRun          *run // a slow run whose effects the next attempt must use; otherwise nil
 }
 
 // IsRetry reports whether an attempt has left the call undecided.
@@ -94,7 +94,7 @@ func (t *Tracker) NewProgress() Progress { return Progress{lastAwaitedPlace: t.p
 // MustWait reports whether a write must not be proposed yet.
 func (t *Tracker) MustWait(r Request) bool { return t.mustWait(r, r.isRetry) }
 
-// mustWait is MustWait for a request that may be about to run its function.
+// mustWait implements MustWait. isAttempt says that the request is a call whose function is about to run.
 func (t *Tracker) mustWait(r Request, isAttempt bool) bool {
 	switch {
 	case r.slowRun != nil && r.slowRun.result == nil:
@@ -110,8 +110,8 @@ func (t *Tracker) HasPlace(id epaxos.ProposalID) bool {
 	return t.places.find(t.config.Self, placeOf(id)) != nil
 }
 
-// MustLeadHere reports whether this replica must lead the next attempt of a call, because it has its place or its
-// effects.
+// MustLeadHere reports whether this replica must lead the next attempt of a call, because the call holds back other
+// writes from here, or this replica has a slow run of its function.
 func (t *Tracker) MustLeadHere(r Request) bool { return r.slowRun != nil || t.HasPlace(r.Proposal) }
 
 // NoteExecuted updates the places after a command of any leader has been executed.
@@ -132,8 +132,8 @@ func (t *Tracker) NoteExecuted(now time.Duration, leader epaxos.ReplicaID, c *ep
 	}
 }
 
-// PrepareRetry follows an attempt of this replica that has not decided its call. It returns false if the call has no
-// further attempt here, because this replica has declined it (rule Y9).
+// PrepareRetry must be called after an attempt of this replica that has not decided its call. It returns false if the
+// call has no further attempt here, because this replica has declined it (rule Y9).
 func (t *Tracker) PrepareRetry(r Request, encodedEffects []byte) bool {
 	effects, _ := wire.DecodeEffects(encodedEffects)
 	if effects.Ending == wire.EndDeclined {

@@ -41,7 +41,8 @@ func (r *Renewal) IsDue(kept Retained) bool {
 	limit := r.commandBytesMax(kept.IsMemoryShort)
 	limit += limit / (4 * len(r.peers.Voters)) * r.peers.OwnRank()
 	exceeded := kept.CommandBytes > limit || kept.HasCostlyOldStates
-	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.
+	// A renewal aborts the open commands, which are proposed again. So require that the epoch has executed something.
+	// Otherwise, if the open commands alone exceeded the limit, renewals could abort them forever.
 	due := exceeded && slices.ContainsFunc(kept.Executed, func(slot epaxos.Slot) bool { return slot > 0 })
 	isNeeded := due || kept.BlocksReclaim || kept.HasOldFormat
 	return isNeeded && r.proposedIn != r.peers.Epoch

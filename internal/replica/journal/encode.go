@@ -61,7 +61,7 @@ func (b batch) encode(values storage.Referrer) []byte {
 // addInstance adds the changes of an instance, one part after the other. A part consists of the changes of a request
 // that an undo must take back together (rule H16).
 func (b *batch) addInstance(in *instance) {
-	var listed *state.Origin // has the request of the last entry
+	var listed *state.Origin // the origin whose request was last added to the block
 	for begin, end := 0, 0; begin < len(in.changes); begin = end {
 		first := &in.origins[begin]
 		isFinal := first.IsFinal

@@ -29,7 +29,8 @@ type Reader struct {
 	OnDamage   func(error)       // is told why a read has found a gap, if a file is the reason; may be nil
 }
 
-// Has reports whether the files have been written as far as the instance that a token ends in, if there is one.
+// Has reports whether the files can continue a token. That is only false if the token ends in the middle of an instance
+// that is not in the files yet.
 func (r *Reader) Has(token *wire.WatchToken) bool {
 	return token.Partial == nil || r.End.Executed.Has(partialID(token))
 }
@@ -151,7 +152,7 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 			continue
 		case !s.isPast(&b.Before, partial):
 			s.markAfterGap = cmp.Or(s.markAfterGap, new(b.Before))
-			return b.head.offset > headerBytes // later files begin no earlier than this one
+			return b.head.offset > headerBytes // stop at a file's first block: later files begin no earlier
 		}
 		s.lastMarkUnixMillis = b.Before.UnixMillis
 		if err := s.scanBlock(b, partial); err != nil {

@@ -26,7 +26,7 @@ type Writer struct {
 	lineage      epaxos.LineageID
 	savedEnd     wire.JournalMark // the end of the last save; it is replaced, and never modified
 	takenEnd     wire.JournalMark // the same for the last call of Take
-	latestMillis uint64           // of all requests so far, which may be ahead of this replica's time
+	latestMillis uint64           // the latest time of any request; it can be ahead of this replica's clock
 	pending      []instance
 	pendingBytes int
 	buffers      buffers // belong to the save that is running

@@ -86,7 +86,7 @@ func (t *Tracker) proposeEnd(now time.Duration, timer *sessionTimer, propose Pro
 	switch q := timer.queue; {
 	case q.loadInFlight >= expiryLoadMax:
 	case !propose(timer.id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}):
-		q.loadInFlight = expiryLoadMax // until the next scan
+		q.loadInFlight = expiryLoadMax // the replica is overloaded: propose no more until the next scan
 	default:
 		q.loadInFlight, q.proposed = q.loadInFlight+timer.expiryLoad, append(q.proposed, timer)
 		timer.proposedAt, timer.retryAt = now, now+max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)

@@ -17,14 +17,14 @@ const (
 	// KeyLifetime is how long an idempotency key counts. A longer time would lower the rate of writes that fits into
 	// RecordedResultBytesMax, which is about 300 per second.
 	KeyLifetime = time.Hour
-	// roundsPerLifetime divides it into the pause between two rounds of sweeps, which is also how long a request may be
-	// on its way to execution.
+	// KeyLifetime divided by roundsPerLifetime is the pause between two rounds of sweeps: five minutes. It is also how
+	// long a request is allowed to take from being dated to being executed.
 	roundsPerLifetime = 12
 	// sweepsPerLifetime keeps sweeps 150 ms apart, because all replicas delete their records on the event loop. A round
 	// then takes about 80 s for each user at the limit.
 	sweepsPerLifetime = 24_000
-	// futureFloorTimeout outlasts the readings of clocks. If this machine was paused, its agreed time is behind until
-	// then.
+	// futureFloorTimeout is how long the floor of a shard must lie in the future before we take it for wrong. It is longer
+	// than a reading of the clocks counts, because after a pause of this machine, its agreed time is behind for that long.
 	futureFloorTimeout = 10 * time.Second
 )
 

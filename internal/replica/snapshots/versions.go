@@ -9,7 +9,7 @@ import "github.com/epaxos/epaxos/storage"
 const (
 	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
 	versionCounters = 1024
-	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of its limit.
+	// periodsPerLimit is the resolution of a VersionMeter: its reading can be too low by a quarter of its limit.
 	periodsPerLimit = 4
 	// restrictedVersionBytesMax lowers the limit for the snapshots of restricted users to about two ordinary tables,
 	// because a compaction cannot pause within a table.

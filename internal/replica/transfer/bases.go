@@ -154,7 +154,7 @@ func (b *Bases) garbageSince(s savedState) uint64 {
 // whose link is faster than the writes. Less than the size of the state is written while that member receives the whole
 // state, and less again while it receives the changes since. After that, the first state is no longer needed.
 func (b *Bases) garbageMax(isDiskCritical bool) uint64 {
-	if isDiskCritical { // under load, this causes one renewal after another, so TrackReclaim comes first
+	if isDiskCritical { // a last resort after TrackReclaim: under load, this low limit causes one renewal after another
 		return b.retainBytes / 16
 	}
 	return 2*b.Store.StateBytes() + b.retainBytes
@@ -225,7 +225,7 @@ func (p *destination) followsOtherSource(now time.Duration) bool {
 func (b *Bases) NeedsRenewal(isDiskCritical bool) bool {
 	base := cmp.Or(b.sharedBase, b.nextSharedBase)
 	hasTooMuchGarbage := b.garbageSince(base) > b.garbageMax(isDiskCritical)
-	hasTooManyVersions := b.versionLimitFraction(base) > 0.5 // the other half is for its transfer
+	hasTooManyVersions := b.versionLimitFraction(base) > 0.5 // the other half is for when that voter catches up
 	return hasTooMuchGarbage || hasTooManyVersions || b.offersOversizedState()
 }
 

@@ -130,12 +130,12 @@ func (r *Receiver) abortIfTooLarge(now time.Duration, c *epaxos.StateChunk) bool
 	switch changes := r.progress.Bytes + r.keyCount*writeOverheadBytes/mergeFactor + uint64(chunkBytes(c)); {
 	case c.SinceGroup == 0 && !r.hasFirstChunk():
 		needed = reserved + c.TotalBytes
-	case !r.hasFirstChunk(): // the TotalBytes of changes can be far too high, so we try them unless they have just failed
+	case !r.hasFirstChunk(): // TotalBytes of changes can be far too high: try, unless that has just failed
 		if now < r.retryChangesAt {
 			needed = r.neededBytesForChanges
 		}
 	case c.SinceGroup == 0 || !r.hasStaged || free >= reserved+mergeFactor*changes:
-	case r.freeBytesMax >= reserved+r.Store.StateBytes(): // asking for a copy makes the source give up our base
+	case r.freeBytesMax >= reserved+r.Store.StateBytes(): // only if a copy fits: asking for it costs us our base
 		r.abortTransfer(now, "the disk has no room to merge the changes, so the replica tries a full copy")
 		r.needsFullState = true
 		return true

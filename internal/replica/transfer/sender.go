@@ -78,8 +78,8 @@ func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.S
 	isReadingFirstChunk := o.isReading() && o.next.AfterKey == nil
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
-	case m.Repeat && m.AtGroup == 0 && isReadingFirstChunk: // a newer target would start over
-	case m.AtGroup == 0 && s.mustWait(p, m): // it asks again
+	case m.Repeat && m.AtGroup == 0 && isReadingFirstChunk: // keep reading: choosing a newer state would start over
+	case m.AtGroup == 0 && s.mustWait(p, m): // ignore the request; the learner repeats it
 	case m.AtGroup == 0:
 		o.continueWith(s.firstChunk(p, m))
 		o.beganAt, o.sentAt = now, now

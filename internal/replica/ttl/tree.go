@@ -174,7 +174,7 @@ func (t *timer) rotateRight() *timer {
 	return root.updateFromSubtrees()
 }
 
-// updateFromSubtrees computes height and earliest from the subtrees, and returns t.
+// updateFromSubtrees computes height and earliestEnds from the subtrees, and returns t.
 func (t *timer) updateFromSubtrees() *timer {
 	t.height = 1 + max(t.left.treeHeight(), t.right.treeHeight())
 	for s := range timerFilterCount {

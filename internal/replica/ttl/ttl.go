@@ -50,7 +50,7 @@ type Timers struct {
 	loadedUpTo string // otherwise, those before this key are
 
 	clocksHaveAgreed  bool          // whether the wall clocks have agreed since the timers were created
-	agreementDeadline time.Duration // until when requests wait for that; never before the first tick
+	agreementDeadline time.Duration // until when requests wait for that; the first tick sets it
 	upToDateAt        time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
 	batches       []*expiryBatch

@@ -6,9 +6,9 @@
 // order. Thus, if a replica returns the changes that are missing in the set, in the order of its recent changes, the
 // client sees the changes of each key in the correct order, even if it switches between replicas.
 //
-//	watches.Executed(replica, slot, changes)    // for each instance, in execution order
-//	watches.Open(watch.Poll{...})               // for each request of a client
-//	responses, err := watches.Serve(state, b)   // after executing commands
+//	watches.NoteExecuted(replica, slot, changes)  // for each instance, in execution order
+//	watches.Open(watch.Poll{...})                 // for each request of a client
+//	responses, err := watches.Serve(state, b)     // after executing commands
 //
 // This package does not use I/O, goroutines, or a clock other than the stopwatch of the budget b. It is not safe for
 // concurrent use.

@@ -92,7 +92,8 @@ func (x *pollIndex) removeAt(s string, p *poll) {
 	}
 }
 
-// deleteAt removes an element, and releases the spare capacity if it has become most of the slice. No share counts it.
+// deleteAt removes an element, and releases the spare capacity if it has become most of the slice. No user's limit
+// counts that memory.
 func deleteAt[T any](s []T, i int) []T {
 	s = slices.Delete(s, i, i+1)
 	if len(s) < cap(s)/4 {

@@ -59,8 +59,8 @@ func (s *segment) executedBeforeBytes() (bytes int) {
 	return bytes
 }
 
-// isFull reports whether the next segment should begin. Many gaps make segments longer, because their sets would
-// otherwise displace the changes.
+// isFull reports whether the next segment should begin. If executedBefore is large because it has many gaps, the
+// segment gets more entries. Otherwise, these sets would take the memory that is meant for changes.
 func (s *segment) isFull(bytesMax int) bool {
 	count, setBytes := len(s.entries), s.executedBeforeBytes()
 	hasEnoughEntries := count >= segmentEntriesMin && count*entryBytes >= setBytes

@@ -114,7 +114,8 @@ func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalI
 // DropChanges drops all changes. The polls that wait for the next one are not affected.
 func (w *Watches) DropChanges() { w.recent.restart(w.recent.executed) }
 
-// EndSegment makes the instances so far precede all later ones for state.Visibility.Hides.
+// EndSegment begins a new segment of the recent changes. It must be called after each command that may be a purge, so
+// that state.Visibility.Hides can tell the changes before that command from those after it.
 func (w *Watches) EndSegment() {
 	w.recent.startSegment()
 	w.recent.truncate()
