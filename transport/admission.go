@@ -26,7 +26,7 @@ type admission struct {
 	mu                   sync.Mutex
 	verifiedHandshakes   handshakeCounter
 	unverifiedHandshakes handshakeCounter
-	largeHandshakes      handshakeCounter // these also count for one of the others
+	largeHandshakes      handshakeCounter // each of these also counts as verified or unverified
 	refusedCount         uint64
 
 	startSemaphore chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
@@ -46,7 +46,8 @@ type handshakeCounter struct {
 
 type sourceHandshakes struct {
 	count int
-	// These semaphores let only one handshake of the source wait for each of those in admission.
+	// A handshake takes one of these semaphores before that of the same name in admission. So only one handshake of each
+	// source waits there.
 	startSemaphore, verifyingChain, verifyingLeaf chan struct{}
 }
 
@@ -57,7 +58,8 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 }
 
 // handshakeSlot is the share of one handshake in the limit. The connection keeps it until it ends, or until another
-// limit has admitted it. A refusal is not enough, because the caller can delay the end of a connection that we close.
+// limit has admitted it. Refusing the connection does not free the slot, because the caller can delay the end of a
+// connection that we close.
 type handshakeSlot struct {
 	release func() // it may be called repeatedly
 	source  sourceHandshakes

@@ -67,9 +67,9 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		end := min(s.offset+packetBytes(control), from.N)
 		switch packet := from.Buffers[0][s.offset:end]; {
 		case len(packet) < packetBytesMin:
-			end = from.N // no later packet of the datagram is longer
+			end = from.N // drop the rest of the datagram, whose packets are no longer than this one
 		case !s.limiter.allow(from.Addr, packet):
-			end = from.N // this takes less time than looking at each of the others
+			end = from.N // drop the rest of the datagram, which is cheaper than checking each packet
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= coalescedPacketsMax:
 			to.N = copy(to.Buffers[0], packet)
 			to.NN = copy(to.OOB, control)

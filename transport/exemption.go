@@ -7,12 +7,13 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// exemptExpectedPeers returns a configuration that spares members the guard and the small receive window of limited.
-// Both take processor time for as long as a connection lasts, and must be chosen before we know the caller.
+// exemptExpectedPeers returns a configuration like limited, in which the connections that we expect from members are
+// exempt: they get no connGuard, and a larger receive window. The guard and the small window take processor time for as
+// long as a connection lasts, and must be chosen before we know the caller.
 //
-// An address proves nothing, so it is only good for one connection after the first dial to it, and for one after each
-// connection of its member. Such a connection must be closed unless confirmExemption accepts it (decision
-// "The guard of QUIC").
+// So we go by the address, which can be forged. Therefore, an address only gets one exempt connection after our first
+// dial to it, and one more each time that its member has really connected. Such a connection must be closed unless
+// confirmExemption accepts it (decision "The guard of QUIC").
 func (h *Host) exemptExpectedPeers(limited *quic.Config) *quic.Config {
 	config, exempt := limited.Clone(), limited.Clone()
 	exempt.Tracer, exempt.InitialConnectionReceiveWindow = nil, extraLaneWindowBytes
@@ -35,7 +36,8 @@ func (p *peer) expectConnFrom(addr net.Addr) {
 	}
 }
 
-// isExempt reports whether an accepted connection was expected.
+// isExempt reports whether an accepted connection has no guard, because exemptExpectedPeers has expected a member at
+// its address.
 func isExempt(conn *quic.Conn) bool { return conn.QlogTrace() == nil }
 
 // confirmExemption reports whether an exempt connection comes from a member, and then expects another one.

@@ -37,7 +37,7 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 	config.CurvePreferences = []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256}
 	getCertificate, verify := config.GetCertificate, config.VerifyConnection
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if hello.HelloRetryRequest { // our signature follows
+		if hello.HelloRetryRequest { // we are about to sign, which is expensive
 			if err := a.awaitTurn(ctx, s); err != nil {
 				return nil, err
 			}
@@ -46,7 +46,7 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 	}
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if identity.CheckChainSize(state.PeerCertificates) != nil {
-			return verify(state) // it fails at once, and must not stay in memory
+			return verify(state) // it fails at once, so the oversized chain does not wait in memory
 		}
 		source, common := s.source.verifyingLeaf, a.verifyingLeaf
 		if len(state.PeerCertificates) > 1 { // the caller chooses the keys, and can make this take 30 ms

@@ -23,8 +23,9 @@ const (
 	// tlsMessageBytesMax limits the messages for TLS. crypto/tls accepts 256 KiB of certificates from anybody, and parses
 	// them into 75 times their size before any callback.
 	tlsMessageBytesMax = 20 << 10
-	// A handshake is large if its certificates and its signature exceed smallCertificatesBytesMax. Their callers choose
-	// when they are parsed, so largeHandshakesMax of them can take their memory at the same moment.
+	// A handshake is large if its certificates and its signature exceed smallCertificatesBytesMax. We allow only
+	// largeHandshakesMax large ones, because their callers can make us parse all of them at the same moment, which takes
+	// much memory.
 	smallCertificatesBytesMax = 4 << 10
 	largeHandshakesMax        = 48
 	// cryptoFramesMax limits the frames for TLS, each of which quic-go keeps separately. A handshake needs about 20.
@@ -57,7 +58,7 @@ const (
 	// rpcsMax limits the RPCs that a replica serves at the same time, and rpcsPerNameMax those of one caller.
 	rpcsMax        = 256
 	rpcsPerNameMax = 16
-	// rpcTimeout frees their places, unless the handler calls RemoveDeadline.
+	// rpcTimeout ends an RPC, so that it stops counting towards these limits, unless the handler calls RemoveDeadline.
 	rpcTimeout = 5 * time.Second
 	// rpcResponseBytesMax is the largest response that a caller reads.
 	rpcResponseBytesMax = 256 << 10
@@ -98,8 +99,9 @@ const (
 	// after an outage.
 	disconnectedQueueBytesMax = 128 << 10
 
-	// The receiver must keep all bodies that are partly taken, so at these sizes no further one begins. Short bodies have
-	// their own limit, so that they never wait for long ones. One user cannot reach either.
+	// The receiver must keep each body in memory until its last piece arrives. So the sender begins no further split body
+	// while the unfinished ones have shortSplitBytesMax or longSplitBytesMax. Bodies up to shortBodyBytesMax count as
+	// short, and have their own limit, so that they never wait for long ones. One user alone cannot reach either limit.
 	shortBodyBytesMax  = 512 << 10
 	shortSplitBytesMax = 2 << 20
 	longSplitBytesMax  = 6 << 20

@@ -84,7 +84,7 @@ func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
 		return true
 	}
 	source := addrPortOf(from).Addr()
-	if kind != smallPacket { // otherwise, a client could make us drop the votes of a member in its IPv6 network
+	if kind != smallPacket { // votes are small: a client in a member's IPv6 /64 must not share their bucket
 		source = sourceOf(from)
 	}
 	buckets := &l.bucketsFullAt[maphash.Comparable(l.seed, source.As16())%uint64(len(l.bucketsFullAt))]

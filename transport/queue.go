@@ -66,7 +66,7 @@ type fifo struct {
 	Flow
 	head, tail *entry
 	bytes      int64
-	turnBytes  int // what it has had in its turn, including the excess of the previous one
+	turnBytes  int // bytes taken in its current turn, including the excess of the previous one
 }
 
 func (f *fifo) sharesTurnsWith(other fifo) bool {
