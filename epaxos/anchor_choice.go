@@ -10,10 +10,11 @@ import (
 
 const (
 	// A voter proposes a change when it has wanted one for anchorMoveDelay. Each change ends an epoch, which pauses all
-	// writes. It only waits for anchorFirstDelay if there is no anchor yet, or if it must give the anchor up.
+	// writes. The shorter anchorFirstDelay applies if there is no anchor yet, or if the anchor must be given up.
 	anchorMoveDelay  = time.Minute
 	anchorFirstDelay = 2 * time.Second
-	// anchorProbesMin round trips must show a distance, because the first one may have waited for its connection.
+	// anchorProbesMin is how many probes of a voter must return before we trust that it is far away. The first one may
+	// have waited for its connection.
 	anchorProbesMin = 3
 )
 

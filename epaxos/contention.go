@@ -13,7 +13,8 @@ const (
 	// contentionRoundTrips is how long the command of another leader makes its keys contended, in the longest round trips
 	// to a voter, each with a save. Clients that write a key in a loop then never miss each other.
 	contentionRoundTrips = 8
-	// recentWriteRoundTrips is the same for the table. Two regions that write a key more rarely seldom meet.
+	// recentWriteRoundTrips is how long a key stays in the table recentWrites, in the same unit. If two regions write a
+	// key less often than that, their writes seldom conflict.
 	recentWriteRoundTrips = 32
 	// recentWritesMax is the size of the table, which takes 256 KiB.
 	recentWritesMax = 1 << 14
@@ -69,7 +70,8 @@ func (r *Replica) timeOfRoundTrips(count time.Duration) time.Duration {
 }
 
 // noteRecentWrites remembers the keys that the proposal of another leader writes, except for this replica's own
-// requests. Otherwise, a key would never return to its only writer.
+// requests. Otherwise, a replica that is the only writer of a key would keep forwarding it because of its own forwarded
+// writes.
 func (r *Replica) noteRecentWrites(command *Command) {
 	forwardsToAnchor := r.members.Anchor != 0 && !r.members.isAnchor(r.column) && r.admission.limits.Homes > 0
 	if !forwardsToAnchor {

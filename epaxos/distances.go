@@ -78,7 +78,8 @@ func (d *distances) longestFrom(column int) time.Duration {
 	return slices.Max(d.measuredRoundTrips[column])
 }
 
-// roundTrip is the same on all replicas, and for both ends.
+// roundTrip returns the shorter of the round trips that two voters have measured to each other, or unknownTime. So all
+// replicas, including these two, use the same value.
 func (d *distances) roundTrip(from, to int) time.Duration {
 	if from == to {
 		return 0

@@ -91,13 +91,13 @@ type grantTracker struct {
 
 // peerGrants contains the read grants between this replica and a peer. All times are on the clock of this replica.
 type peerGrants struct {
-	// From this replica to the peer.
+	// The grant that this replica has given to the peer.
 	givenUntil    time.Duration
 	withheldUntil time.Duration // the peer gets no new grant before this time (rule B9)
 	isLateReader  bool          // whether this replica has waited too long for the peer, since lateSince
 	lateSince     time.Duration
 
-	// From the peer to this replica.
+	// The grant that the peer has given to this replica.
 	validUntil   time.Duration
 	reportedDeps Dependencies // the instances that the grant has reported
 }

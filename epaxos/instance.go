@@ -39,7 +39,7 @@ type instance struct {
 	backOffUntil     time.Duration // no recovery before this time (back-off)
 	highestRefusal   Ballot        // the highest ballot in a Refusal
 	equalVotes       columnSet     // own instances: the voters whose votes equal the initial dependencies
-	fastQuorumAt     time.Duration // when they became a fast quorum; 0 before that, and once they are a sure one
+	fastQuorumAt     time.Duration // when equalVotes became a fast quorum; 0 before, and after a sure quorum
 	openVotes        *openVotes    // those that have arrived, until the commit; nil if there are none (rule P7)
 	earlyCommit      *Commit       // a Commit that has arrived before the command (rule C3)
 	round            *round        // the current attempt of this replica, or nil

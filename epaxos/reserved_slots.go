@@ -7,8 +7,9 @@ import "iter"
 // restarted replica does not know whether it has used them. So it skips them, and behaves as if they contained commands
 // that interfere with everything.
 
-// ReservedSlots is their number. It is part of the format, because a restart must skip at least as many as the previous
-// run has reserved. A leader rarely begins more instances during two saves.
+// ReservedSlots is how many slots after the last saved one a leader can use without waiting for a save. It is part of
+// the format, because a restart must skip at least as many as the previous run has reserved. A leader rarely begins
+// more instances during two saves.
 const ReservedSlots Slot = 32
 
 // skipReservedSlots marks the reserved slots after the log as lost, so that they are never used again.

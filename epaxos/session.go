@@ -22,7 +22,7 @@ const lineageRandomBits = 11
 // NewLineageID returns the ID of a lineage that begins at a time since 1970. It is greater than after.
 func NewLineageID(now time.Duration, after LineageID, random uint64) LineageID {
 	ticks := uint64(now/time.Second)<<21 | uint64(now%time.Second)<<21/uint64(time.Second)
-	if after.Began() > now+time.Minute { // a wrong clock has dated it, so the time does not cover its changes
+	if after.Began() > now+time.Minute { // after was dated by a wrong clock: skip an hour of versions beyond it
 		ticks = after.VersionFloor() + uint64(time.Hour/time.Second)<<21
 	}
 	return LineageID(max(ticks, after.VersionFloor()+1)<<lineageRandomBits | random&(1<<lineageRandomBits-1))

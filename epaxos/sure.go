@@ -14,8 +14,8 @@ const (
 	meanSmoothingDivisor = 8
 	// minSmoothingDivisor is the same for a minimum, which must rise when the disk gets slower.
 	minSmoothingDivisor = 32
-	// A leader waits for sureWaitSavesMax saves at most. A lag counts with sureLagSavesMax of them at most, so that the
-	// mean returns soon after an outage.
+	// A leader waits for a sure quorum for at most the time of sureWaitSavesMax saves. One measurement of meanSureLag
+	// counts as at most the time of sureLagSavesMax saves, so that the mean recovers soon after an outage.
 	sureWaitSavesMax = 2
 	sureLagSavesMax  = 4
 )

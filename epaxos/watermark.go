@@ -11,7 +11,7 @@ import (
 
 // watermarks contains the progress of all replicas in each column.
 //
-// Invariants: dropped <= truncated <= stable <= E of every replica. None of them decreases.
+// Invariants: deletedFromTable <= truncated <= stable <= executedDurably (E) of every replica. None of them decreases.
 type watermarks struct {
 	stable           Dependencies // S: executed and saved by all voters (their lowest E), as far as we know
 	truncated        Dependencies // G: the lowest S of all voters, as far as we know
@@ -19,7 +19,7 @@ type watermarks struct {
 	sweepFloor       Dependencies // the floor when the current or last pass through the index began
 	sweeping         bool         // whether a pass through the index is in progress
 	sweepWeightDue   int          // the work that recent inserts require, see sweepWeightPerInsert
-	indexWeight      int          // after the last tick
+	indexWeight      int          // ConflictIndex.Weight after the last tick
 }
 
 func newWatermarks(n int) watermarks {
