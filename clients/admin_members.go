@@ -159,7 +159,7 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 	}
 }
 
-// changeResult is the result of the last copy of a membership change.
+// changeResult is the response to the last attempt of a membership change, and whether an earlier response was lost.
 type changeResult struct {
 	wire.ControlResult
 	lostResponseErr error // set if the response to an earlier copy was lost; that copy may have taken effect
@@ -203,8 +203,8 @@ func sameMembers(a, b wire.Members) bool {
 	return bytes.Equal(wire.AppendMembers(nil, &a), wire.AppendMembers(nil, &b))
 }
 
-// mayHaveBeenApplied reports whether a change from one membership to another may have taken effect, although the
-// cluster now has other members than it should have led to.
+// mayHaveBeenApplied reports whether our change (from → to) may have taken effect, although the cluster now has other
+// members than to. That is possible if a later change has followed ours, or has reversed it.
 func mayHaveBeenApplied(from, to, now *wire.Members) bool {
 	return now.Epoch > to.Epoch && (!sameMembers(*now, *from) || isReversible(from, to))
 }
@@ -260,7 +260,7 @@ func (a Admin) countRunning(ctx context.Context, current *Members, members []Mem
 }
 
 // awaitChangeOutcome polls the members after all responses to a change were lost, until the epoch of the change has
-// begun. It returns the result that another copy would get, which is a refusal with the current members. If ctx ends
+// begun. It then returns what a repetition of the change would get: a refusal with the current members. If ctx ends
 // first, it returns the argument lost as its error.
 func (a Admin) awaitChangeOutcome(ctx context.Context, epoch epaxos.Epoch, lost error) (changeResult, error) {
 	for ; ctx.Err() == nil; sleepBeforeRetry(ctx) {

@@ -71,8 +71,8 @@ func (a Admin) purge(ctx context.Context, purge wire.Purge) error {
 	return errors.Join(failures...)
 }
 
-// confirmPurge waits until a voter has saved the instances of a token. It asks for a history that begins after them, or
-// lets the voter delete its journal.
+// confirmPurge waits until a voter has saved all writes that the token through covers. For this, it sends a request
+// that waits for them: to delete the journal if deletesFiles is set, and otherwise for an empty page of history.
 func (a Admin) confirmPurge(ctx context.Context, voter ReplicaID, through wire.ReadToken, deletesFiles bool) error {
 	ctx, cancel := context.WithTimeout(ctx, busyVoterTimeout)
 	defer cancel()

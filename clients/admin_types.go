@@ -33,7 +33,7 @@ type (
 	SnapshotStatus = api.SnapshotStatus
 	// QuotaStatus says how much of the quota of a user is used.
 	QuotaStatus = api.QuotaStatus
-	// FunctionStatus describes the troubles of one command of the application.
+	// FunctionStatus counts how often the function of an application's command has failed or hung.
 	FunctionStatus = api.FunctionStatus
 	// ComparisonStatus is the result of the last comparison of the voters' data.
 	ComparisonStatus = api.ComparisonStatus

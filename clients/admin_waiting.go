@@ -27,8 +27,8 @@ func (a Admin) ReplaceMember(ctx context.Context, name string, progress func(str
 	return (&joinApproval{admin: a, name: name, isReplacement: true, progress: progress}).run(ctx)
 }
 
-// refusalReportDelay is how long a refusal must last before we report it. A member that has just crashed still seems to
-// work.
+// refusalReportDelay is how long the cluster must refuse a waiting replica before we return an error. A member that has
+// just crashed still seems to work.
 const refusalReportDelay = 2 * time.Second
 
 // joinApproval is one call of AddMember or ReplaceMember.
@@ -63,8 +63,8 @@ func (p *joinApproval) run(ctx context.Context) (Member, error) {
 	return Member{}, fmt.Errorf("epaxos: %s %s: %w", p.name, last, ctx.Err())
 }
 
-// step approves the waiting replica if it can. It returns the member when nothing is missing. It relies on no earlier
-// step, so it also approves a replica whose directory was emptied again.
+// step is one round of polling. It approves the waiting replica if it can, and returns what is still missing, or else
+// the member. It relies on no earlier step, so it also approves a replica whose directory was emptied again.
 func (p *joinApproval) step(ctx context.Context) (member Member, missing string, err error) {
 	members, err := p.admin.Members(ctx)
 	if err != nil {

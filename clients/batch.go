@@ -60,8 +60,8 @@ type batchRequest struct {
 }
 
 // groupIntoRequests divides the operations into requests. Only puts are combined, because a transaction executes them
-// alike and callers rarely need their results. Those with a TTL stay apart, since a replica may have no room for
-// timers.
+// alike and callers rarely need their results. Puts with a TTL do not share a request with those without, because a
+// replica refuses them if it has no room for more timers.
 func (b *Batch) groupIntoRequests() (requests []*batchRequest) {
 	open := map[bool]*batchRequest{} // by whether its puts have a TTL
 	hasCallerID := b.ctx.Value(requestIDKey{}) != nil

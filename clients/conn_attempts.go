@@ -15,15 +15,15 @@ import (
 	"github.com/epaxos/epaxos/internal/dial"
 )
 
-// The results of the dialers' attempts, for which Dial waits.
+// This file records how each attempt to connect has ended, and decides from these results when Dial returns.
 
 // A removed replica or one of an old lineage may answer first, so Dial gives the other endpoints time to contradict it.
 const (
-	// waitAfterMajority begins when a majority agrees. It suffices within a site, and is all that a replica costs that is
-	// far away or down.
+	// waitAfterMajority is how long Dial still waits once a majority is connected. That suffices within a site, and is the
+	// longest delay that a distant or crashed replica causes.
 	waitAfterMajority = 50 * time.Millisecond
-	// waitAfterFirstConn begins with the first connection. It suffices for a handshake and a hello between any two
-	// regions.
+	// waitAfterFirstConn is how long Dial waits for further replicas after the first connection. It suffices for a
+	// handshake and a hello between any two regions.
 	waitAfterFirstConn = time.Second
 )
 
@@ -132,8 +132,8 @@ func (d *dialer) describe(err error) error {
 	return fmt.Errorf("connect to %s: %w", d.endpoint, err)
 }
 
-// isRefused reports whether the last attempts have failed permanently, apart from silent addresses of a name that has
-// others. mu must be held.
+// isRefused reports whether it is useless to dial the endpoint again: at least one of its addresses has failed
+// permanently, and all others have done so too, or are silent. mu must be held.
 func (d *dialer) isRefused() bool {
 	refused := false
 	for _, err := range d.lastErrByAddr {

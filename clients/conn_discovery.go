@@ -193,8 +193,8 @@ func (p *connPool) rerouteAll(removed []*conn) {
 	}
 }
 
-// isMember reports whether a replica may be a member, as far as we know. Members without an epoch may be of any age, so
-// they exclude nobody. mu must be held.
+// isMember reports whether a replica may be a member, as far as we know. A list of members without an epoch could be
+// outdated, so every replica then counts as a member. mu must be held.
 func (p *connPool) isMember(replica ReplicaID) bool {
 	return p.epoch == 0 || slices.ContainsFunc(p.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
 }

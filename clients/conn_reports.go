@@ -62,8 +62,8 @@ func (rs clusterReports) newest() *wire.ServerHello {
 	return newest.hello
 }
 
-// revoker returns the name of a replica that revokes a certificate, or "". A removed replica may report that the
-// members are revoked, so a report does not count if more names revoke its author than its target. In a tie, both
+// revoker returns the name of a replica that revokes a certificate, or "". A removed replica could falsely report that
+// the members are revoked, so a report does not count if more names revoke its author than its target. In a tie, both
 // count.
 func (rs clusterReports) revoker(target certificate) string {
 	authors := rs.revokersOf(target)

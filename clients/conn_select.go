@@ -198,9 +198,9 @@ func (s *replicaSelector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	s.updateStreaks(r)
 }
 
-// updateStreaks updates nearerProbeCount of all replicas after a probe. A probe of another replica extends or ends that
-// replica's streak. A probe of the current replica can only end streaks, so that a fast probe of another replica is not
-// counted twice.
+// updateStreaks counts, for each replica, its streak: the probes in a row at which it was clearly nearer than the
+// current one. A probe of another replica extends or ends that replica's streak. A probe of the current replica can
+// only end streaks, so that a fast probe of another replica is not counted twice.
 func (s *replicaSelector) updateStreaks(probed *replicaHealth) {
 	current := s.lookup(s.current)
 	if current == nil {
@@ -290,8 +290,8 @@ func (s *replicaSelector) reachesQuorum(now time.Time) bool {
 	return false
 }
 
-// fallbackIfLate returns replica, or the fallback while replica is late. Since current does not change, the client
-// moves back as soon as the replica responds.
+// fallbackIfLate returns replica, or the best responsive voter while an operation at replica is overdue. Since current
+// does not change, the client moves back as soon as the replica responds.
 func (s *replicaSelector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
 	if r := s.lookup(replica); r != nil && r.hasLateOperation {
 		return cmp.Or(s.bestResponsiveVoter(now), replica)

@@ -18,7 +18,8 @@ func (p *connPool) updateFormatLevel() {
 	p.formatLevel.Store(lowest)
 }
 
-// encode returns the payload of an operation. It leaves out the hints for an undo that the cluster does not know yet.
+// encode returns the payload of an operation. If the cluster's format level is too low for the marks that help an undo
+// (see undo_marks.go), it leaves them out.
 func (c *Client) encode(op *wire.Op) []byte {
 	if c.FormatLevel() < wire.FormatOfUndo {
 		op = new(op.WithoutHints())

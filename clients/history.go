@@ -111,7 +111,8 @@ func (c *Change) isBefore(t time.Time) bool {
 	return hasTime && c.Time.Before(t) && c.Until.Before(t)
 }
 
-// historyReader reads the history of a span. It may begin before its time, and then leaves out nothing (rule H13).
+// historyReader reads the history of a span. The first page can begin before the requested time, and the reader also
+// returns those earlier changes (rule H13).
 type historyReader struct {
 	client *Client
 	span   Span
@@ -126,7 +127,7 @@ func (c *Client) newHistoryReader(span Span, since time.Time) *historyReader {
 	}}
 }
 
-// changes iterates up to now. After a complete iteration, the next one continues there.
+// changes iterates over the changes up to now. After a complete iteration, the next one continues where it has ended.
 func (h *historyReader) changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		for more := true; more; {
@@ -236,8 +237,8 @@ func newChange(e *wire.HistoryChange, reply *Reply, id LineageID) Change {
 	return c
 }
 
-// changeCause returns why a key has changed. The files of format level 3 do not say so, but there only the end of a TTL
-// or a lease deletes such a key without a user.
+// changeCause returns why a key has changed. The journals of format level 3 do not record the cause. There, we infer
+// it: a delete without a user is the end of the key's lease or TTL.
 func changeCause(e *wire.HistoryChange) wire.Cause {
 	hasRecordedCause := e.Part.Size > 0
 	isDeleteWithoutUser := e.User == "" && e.Kind == wire.WatchDelete && e.Old != nil

@@ -33,7 +33,8 @@ func WithIdempotencyKey(ctx context.Context, key string) context.Context {
 // IsKeyed reports whether the ID stands for an idempotency key. Client.Outcome refuses such an ID.
 func (id RequestID) IsKeyed() bool { return id.Number == wire.KeyedRequestNumber }
 
-// blankKeyPattern matches what is left of "$KEY" or "$SESSION/1". The next run would get the results of this one.
+// blankKeyPattern matches what a shell makes of "$KEY" or "$SESSION/1" if the variable is not set. We refuse such an
+// idempotency key, because the next run of the script would get the results of this one.
 var blankKeyPattern = regexp.MustCompile(`^\s*(/\d+)?$`)
 
 var errHasIdempotencyKey = errors.New("the request has an idempotency key: repeat it with this key to get its result")

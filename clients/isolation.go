@@ -41,7 +41,7 @@ func (p *connPool) hasQuorum() bool {
 	return !p.isClosed() && p.selector.reachesQuorum(time.Now())
 }
 
-// isFinalRefusal reports whether an operation must end because an isolated replica has refused it. The operation
+// isFinalRefusal reports whether an operation must end because a replica without a quorum has refused it. The operation
 // continues if an earlier copy may still take effect, since only a result can reveal the outcome. Unless it names its
 // replica, it also continues until the client has been cut off for Policy.SuspectAfter, because the client may just be
 // connecting to a replica that has a quorum.

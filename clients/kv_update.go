@@ -65,8 +65,8 @@ type updateCall struct {
 	claims claims.Writer[Op]
 
 	currentValues []Result // the keys at one moment; nil if they must be read
-	// readsLinearizably is set once the reads are linearizable. The first one only asks the nearest replica, because the
-	// commit checks it anyway. Nothing else may follow from it, neither an error nor that there is nothing to write.
+	// readsLinearizably is false at first: the first read only asks the nearest replica, because the commit checks the
+	// versions anyway. If change returns an error or no operations, there is no commit, so we set this and read again.
 	readsLinearizably bool
 	// claimsOnlyWrittenKeys is set if the cluster has refused a commit that claims keys which it does not write. The user
 	// may lack the right to write them.

@@ -51,23 +51,29 @@ const (
 	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
 	// bandwidth.
 	hedgeBytesMax = 64 << 10
-	// batchPutsMax and batchBytesMax limit the puts of a Batch that share a request, and their keys and values. It then
-	// neither counts as wide (rule L10), nor is too large to be forwarded to a home (rule N2).
+	// batchPutsMax and batchBytesMax limit the puts of a Batch that share a request, and their keys and values. The
+	// request then has too few keys to count as wide, of which few may be in flight (rule L10), and is small enough to be
+	// forwarded to a home (rule N2).
 	batchPutsMax  = 128
 	batchBytesMax = 24 << 10
 	// updateKeysMax leaves room in a transaction for two conditions and two operations on each key of an Update.
 	updateKeysMax = wire.OpsMax / 2
-	// undoKeysMax and undoBytesMax end a transaction of an undo. The first is below the lowest limits.request_keys.
+	// undoKeysMax and undoBytesMax limit the requests that an undo takes back in one transaction. undoKeysMax is below the
+	// lowest value of the setting limits.request_keys, so that every cluster accepts it.
 	undoKeysMax  = 200
 	undoBytesMax = 1 << 20
-	// A larger request is taken back in a transaction of its own. Above these limits, no cluster would accept that.
+	// A request above those two limits is taken back in a transaction of its own. undoPartChangesMax and undoPartBytesMax
+	// limit that transaction, because no cluster would accept a larger one.
 	undoPartChangesMax = wire.OpsMax
 	undoPartBytesMax   = wire.CommandBytesMax
-	// undoInFlightMax transactions write 32,000 keys per second at a distance of 100 ms.
+	// undoInFlightMax limits the open transactions of an undo. At a round trip of 100 ms, it allows 32,000 keys per
+	// second.
 	undoInFlightMax = 16
-	// undoFailedKeysMax ends a pass of an undo. It then finds out why so many conditions were false.
+	// undoFailedKeysMax is how many keys the failed transactions of an undo can have before it stops writing, and reads
+	// the history again to find out what has changed.
 	undoFailedKeysMax = undoInFlightMax * undoKeysMax
-	// undoStalledRoundsMax is how often an undo decides again without progress. Then the rest are conflicts.
+	// undoStalledRoundsMax is how often an undo plans again without any progress. It then reports the remaining requests
+	// as conflicts.
 	undoStalledRoundsMax = 8
 	// spoolChunkBytes is about how much of its history an undo keeps in memory, and undoChangeOverheadBytes what a change
 	// takes there without its key and values.

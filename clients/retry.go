@@ -102,7 +102,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
-	// Only pollOtherReplicas names the replica of a poll, and it continues with the next one.
+	// A poll only names a replica if pollOtherReplicas has sent it. If that replica is unavailable, we do not retry, so
+	// that pollOtherReplicas can ask the next one.
 	pollsOneReplica := f.isWatchPoll() && f.request.Replica != 0
 	if c.isFinalRefusal(f, err) || pollsOneReplica && c.pool.isUnavailable(f.request.Replica) {
 		f.finish(stateSent, Reply{}, err)
@@ -123,7 +124,8 @@ func (c *Client) classifyError(f *Future, err *Error) {
 	}
 	gone := err.Code == CodeSessionGone
 	if err.Code == CodeTooManyRecords {
-		// A replica also sends this for a session that has ended (rule O10), and only then do we replace ours.
+		// A replica also sends this code for a session that has ended (rule O10). The write only gets a new request ID if we
+		// have left its session already. Otherwise, a checkpoint makes room.
 		gone = err.Outcome == NotApplied && f.usesClientSession() && err.Request.Session != c.SessionID()
 		if !gone {
 			c.session.forceCheckpoint()

@@ -29,7 +29,8 @@ func (s *Selection) Validate() error {
 	return err
 }
 
-// Has reports whether a put, a delete or an add is selected. An undated one may be of any time.
+// Has reports whether the selection contains a put, a delete or an add. A change with Undated matches any Since and
+// Until.
 func (s *Selection) Has(c *Change) bool {
 	senders, err := parseSenders(s.Sender)
 	return err == nil && s.has(c, senders)

@@ -38,7 +38,7 @@ const (
 	UndoDelete   UndoAction = "delete"   // its key did not exist, or would have expired by now
 	UndoDone     UndoAction = "done"     // it has been taken back, or has no effect any more
 	UndoSkip     UndoAction = "skip"     // its request is final, see Txn.Final
-	UndoConflict UndoAction = "conflict" // its request stays, although it is wrong
+	UndoConflict UndoAction = "conflict" // its request is selected, but cannot be taken back; see Reason
 )
 
 // UndoStep is the plan for one change, or for a prefix whose changes are not kept or are hidden.

@@ -14,15 +14,15 @@ type undoKeys struct {
 	numberByHash  map[keyHash]uint32 // the index in byNumber
 	byNumber      []undoKey
 	counterValues map[uint32]int64 // the present values of the keys that have had an add
-	// missingVersionFloor is at most the version that all missing keys have since their tombstones were collected (rule
-	// X8).
+	// missingVersionFloor is a lower bound for the last version of any missing key. The cluster raises that version when
+	// it collects the records of deleted keys (rule X8).
 	missingVersionFloor uint64
 	// earlyReads has the keys that were read before the history, and that have had no change in it since.
 	earlyReads map[uint32]undoKeyRead
 }
 
-// keyHash has 64 bits, in halves that need no padding in a map. If two keys shared one, the conditions of the undo
-// would fail for one of them.
+// keyHash is a hash of 64 bits that stands for a key, in two halves so that a map needs no padding. If two keys had the
+// same hash, the conditions of the undo would fail for one of them.
 type keyHash [2]uint32
 
 type undoKey struct {
@@ -49,7 +49,7 @@ func (keys *undoKeys) hash(name string) keyHash {
 	return keyHash{uint32(sum), uint32(sum >> 32)}
 }
 
-// numberOf returns the number of a key that is known.
+// numberOf returns the index of a key in byNumber. noteChange must have recorded the key.
 func (keys *undoKeys) numberOf(name string) uint32 { return keys.numberByHash[keys.hash(name)] }
 
 // noteChange records the next change of a key, and returns the number of that key. It ignores a key until a change of
@@ -83,9 +83,9 @@ func (keys *undoKeys) noteChange(c *Change, values *undoChange, isSelected bool)
 	return number, true
 }
 
-// adoptReadVersions takes over the versions that the history does not tell. Those of missing keys rise with the floor.
-// And the last add that the history shows need not be the last one at its replica, if the history has come from
-// several.
+// adoptReadVersions takes versions from earlyReads in the two cases in which the history does not tell them. The last
+// version of a missing key rises without any change, see missingVersionFloor. And replicas execute adds in different
+// orders, so the last add in a history from several replicas need not have the last version.
 func (keys *undoKeys) adoptReadVersions() {
 	for number, reading := range keys.earlyReads {
 		switch k := &keys.byNumber[number]; {
@@ -107,7 +107,7 @@ func (keys *undoKeys) isUnchanged(c *undoChange) Compare {
 	return CompareLastVersion(c.Key, LessOrEqual, max(k.version, keys.missingVersionFloor))
 }
 
-// checksumOf is the same for equal values that both have a TTL, or none.
+// checksumOf returns a checksum of a value and of whether it has a TTL. The length of the TTL does not count.
 func checksumOf(v *HistoryValue) uint32 {
 	const (
 		missing   = 0

@@ -12,8 +12,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The second stage of an undo: one pass from the newest part to the oldest. A part that stays blocks the earlier ones
-// on its keys, which then stay, too.
+// The second stage of an undo: one pass over the history, from the newest part to the oldest. A part is a request, or a
+// piece of one that can be taken back alone. It "stays" if the undo does not take it back. Such a part blocks the
+// earlier ones on its keys, which then stay, too.
 //
 //	a: 100 ── 70 ──────── 69     The transfer is selected, and the withdrawal from a stays.
 //	b: 100 ── 130                So the transfer stays, also for b.
@@ -33,24 +34,25 @@ type undoWrite struct {
 	op     Op
 }
 
-// undoPass is the state of a pass.
+// undoPass is one walk backwards through the history. It remembers, for each key, what has happened after the part that
+// it has reached.
 type undoPass struct {
 	*Undo
 	now            time.Time
 	laterChanges   []laterKeyChanges // by the number of a key
-	counterValues  map[uint32]int64  // like undoKeys.counterValues, after the writes that are planned so far
+	counterValues  map[uint32]int64  // the value of each counter after the writes that are planned so far
 	undoneAdds     map[keyChange]bool
-	blockerTexts   []string // tells who has changed a key
+	blockerTexts   []string // texts such as "ann changed it again at ...", see blockerOf
 	blockerNumbers map[string]uint32
 }
 
 // laterKeyChanges sums up the changes of a key that follow the position of the pass.
 type laterKeyChanges struct {
-	// undoneUntilHash is the hash of a change whose earlier value an undo has restored, until the pass reaches it. That
-	// undo has also taken back all changes in between.
+	// undoneUntilHash is set while the pass walks through changes that an earlier undo has taken back. It is the hash of
+	// the oldest of them, whose old value that undo has restored.
 	undoneUntilHash uint64
 	keptAddCount    uint32 // how many adds stay
-	blockerNumber   uint32 // the first change that stays, in undoPass.blockerTexts
+	blockerNumber   uint32 // the index in undoPass.blockerTexts for the first change that stays
 	isOverwritten   bool   // whether a put or a delete stays
 	hasExpired      bool   // whether the value at this position is gone by itself: it has expired, or would have
 }
@@ -87,7 +89,7 @@ func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
 	}
 }
 
-// decide decides about a selected part, and passes it.
+// decide decides whether a selected part is taken back, and records the effect on its keys for the older parts.
 func (p *undoPass) decide(part *undoPart) *undoDecision {
 	stays := func(action UndoAction, reason, cause string) *undoDecision {
 		p.noteKeptPart(part)
@@ -109,7 +111,7 @@ func (p *undoPass) decide(part *undoPart) *undoDecision {
 	}
 }
 
-// plannedKey is a key while a part is taken back on trial.
+// plannedKey is a copy of the state of a key, on which planPartUndo tries out whether a part can be taken back.
 type plannedKey struct {
 	laterKeyChanges
 	counterValue int64
@@ -133,7 +135,7 @@ func (p *undoPass) planPartUndo(part *undoPart) (d *undoDecision, after map[uint
 			isPartlyUndone = true
 		case part.Obstacle != "":
 			return &undoDecision{keepReason: part.Obstacle}, nil
-		case !p.isAlive(c.Old) && (k.hasExpired || c.Type == EventDelete): // with or without it, there is no value by now
+		case !p.isAlive(c.Old) && (k.hasExpired || c.Type == EventDelete): // the old value would be gone by now anyway
 			k.hasExpired = true
 		default:
 			op, reason := p.planChangeUndo(c, &k)
@@ -172,8 +174,8 @@ func (p *undoPass) whyNotWritten(part *undoPart, isPartlyUndone bool) string {
 	}
 }
 
-// planChangeUndo returns the operation that takes back a change, and passes that change. Otherwise, it returns why
-// there is none.
+// planChangeUndo returns the operation that takes back a change, and sets k to the state before that change. If it
+// cannot be taken back, it returns the reason.
 func (p *undoPass) planChangeUndo(c *undoChange, k *plannedKey) (op Op, reason string) {
 	switch {
 	case p.record.isExcluded(c.Key):
@@ -201,8 +203,8 @@ func (p *undoPass) planChangeUndo(c *undoChange, k *plannedKey) (op Op, reason s
 	}
 }
 
-// needsOppositeAdd reports whether an add is taken back by its opposite. That would not remove a TTL that it has set,
-// nor a key that it has created and that no other add needs.
+// needsOppositeAdd reports whether an add of n is taken back by adding -n, instead of restoring the old value. Adding
+// -n is not enough if the add has set a TTL, or has created a key that no other add needs.
 func needsOppositeAdd(c *undoChange, k *plannedKey) bool {
 	switch {
 	case k.hasExpired:
@@ -216,15 +218,16 @@ func needsOppositeAdd(c *undoChange, k *plannedKey) bool {
 	}
 }
 
-// isLastAdd reports whether a key has the sum that an add has left. That is not so if another one precedes it in the
-// history, but has followed it at its replica.
+// isLastAdd reports whether the counter still has the sum that this add has produced. It does not if another add comes
+// earlier in the history, but was executed later at the replica that has recorded this one.
 func isLastAdd(c *undoChange, k *plannedKey) bool { return k.counterValue == numberIn(c.New) }
 
 func (p *undoPass) isAlive(v *HistoryValue) bool {
 	return v != nil && (v.Expires.IsZero() || v.Expires.After(p.now))
 }
 
-// skipIfUndone passes a change if an earlier undo has taken it back. From here on, the two cancel out.
+// skipIfUndone reports whether an earlier undo has already taken a change back. If so, it updates k so that the change
+// and its undo cancel out.
 func (p *undoPass) skipIfUndone(c *undoChange, k *plannedKey) bool {
 	switch {
 	case k.undoneUntilHash == p.hashOf(c.ID):
@@ -238,12 +241,12 @@ func (p *undoPass) skipIfUndone(c *undoChange, k *plannedKey) bool {
 	return true
 }
 
-// hashOf is never 0.
+// hashOf returns a hash of a change. It is never 0, which undoneUntilHash uses for none.
 func (p *undoPass) hashOf(id wire.ChangeID) uint64 {
 	return maphash.Comparable(p.record.keys.seed, id) | 1
 }
 
-// noteUndonePart passes a part that is taken back.
+// noteUndonePart records the state that the keys of a part have once it is taken back.
 func (p *undoPass) noteUndonePart(part *undoPart, after map[uint32]plannedKey) {
 	for i := range part.Changes {
 		c := &part.Changes[i]
@@ -251,7 +254,7 @@ func (p *undoPass) noteUndonePart(part *undoPart, after map[uint32]plannedKey) {
 	}
 }
 
-// noteKeptPart passes a part that stays.
+// noteKeptPart records that a part is not taken back, so that it blocks the older parts on its keys.
 func (p *undoPass) noteKeptPart(part *undoPart) {
 	for i := range slices.Backward(part.Changes) {
 		c := &part.Changes[i]
@@ -288,7 +291,8 @@ func (p *undoPass) storeKeyState(c *undoChange, k plannedKey) {
 	}
 }
 
-// blockerOf returns the number of a text that describes a part. Times have whole seconds, so there are few texts.
+// blockerOf returns the index in blockerTexts of a text that says who has made a part, and when. Times have whole
+// seconds, so many parts share a text.
 func (p *undoPass) blockerOf(part *undoPart) uint32 {
 	at := time.Unix(part.UnixTime, 0).UTC().Format(time.RFC3339)
 	text := fmt.Sprintf("%s changed it again at %s", cmp.Or(part.User, "a replica"), at)

@@ -28,7 +28,8 @@ type undoPart struct {
 	Changes    []undoChange
 }
 
-// undoChange is a change of a part. Unless that is selected, it only has an old value that is a number.
+// undoChange is one change of a key within a part. To save space, the change of a part that is not selected keeps its
+// old value only if that is a number.
 type undoChange struct {
 	Key        string
 	KeyNumber  uint32 // in undoKeys
@@ -59,12 +60,12 @@ type undoHistory struct {
 	senders   []senderRange // of selection
 	scope     undoScope
 	history   *historyReader
-	// hiddenUntil is the end of the changes that a purge or a new right hides, or zero. These are the oldest changes of
-	// their keys, so they cannot follow one that the undo takes back.
+	// hiddenUntil is the end of the changes that a purge or a new right hides, or zero. The changes that are hidden are
+	// the oldest of their keys, so none of them follows a change that the undo takes back.
 	hiddenUntil time.Time
 
 	keys      undoKeys // all that have a selected change
-	spool     spool    // the selected parts, and the changes of other parts that follow theirs
+	spool     spool    // the selected parts, and all later changes of their keys
 	partCount int
 }
 
@@ -188,8 +189,9 @@ func nonzeroNumberOrNil(v *HistoryValue) *HistoryValue {
 	return v
 }
 
-// isFinal reports whether somebody may have acted on a change outside the store (rule H16). The delete of a range is no
-// step of a job, and neither is an undo of that.
+// isFinal reports whether an undo must leave a change alone, because somebody may have acted on it outside the store
+// (rule H16): it is marked as final, has a lease, or is a worker's step of a job. Deleting a range of jobs is no such
+// step, and neither is an undo.
 func isFinal(c Change) bool {
 	isLeased := func(v *HistoryValue) bool { return v != nil && v.Leased }
 	isJobStep := c.Command != wire.CommandDeleteRange && c.details.Undoes.IsZero() && isTakenJobKey(c.Key)
@@ -203,7 +205,7 @@ func isTakenJobKey(key string) bool {
 	return isJob && !job.IsNew()
 }
 
-// isSelected reports whether the selection means a part.
+// isSelected reports whether the user's selection contains the part with these changes.
 func (r *undoHistory) isSelected(changes []Change) (bool, error) {
 	s, first := &r.selection, &changes[0]
 	isInSpan := func(c Change) bool { return c.Key >= r.span.From && (r.span.End == "" || c.Key < r.span.End) }
@@ -279,8 +281,9 @@ func (r *undoHistory) isExcluded(key string) bool {
 	})
 }
 
-// catchUp follows transactions that have found other versions of some keys. It reads these keys, and *then* the history
-// up to now. So a reading is current unless the history has another change of its key.
+// catchUp is called after transactions of the undo have failed because some keys had other versions. It reads these
+// keys, and *then* the history up to now. So what it has read of a key is current, unless the history shows another
+// change of that key.
 func (r *undoHistory) catchUp(ctx context.Context, names []string) error {
 	readings := make(map[uint32]undoKeyRead, len(names))
 	for part := range slices.Chunk(names, undoKeysMax) {

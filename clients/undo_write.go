@@ -17,7 +17,7 @@ import (
 // and so is each older part that shares a key with a postponed one. That includes the keys that a part need not write,
 // because the plan for the older ones assumes that all of it is gone.
 
-// undoWriter is the state of that stage.
+// undoWriter sends the transactions of one pass, and remembers which have failed.
 type undoWriter struct {
 	*Undo
 	progress func(keys int) // may be nil
@@ -25,7 +25,7 @@ type undoWriter struct {
 	nextTxn  undoTxn
 	inFlight []*undoTxn // oldest first
 
-	postponedPartByKey []uint32 // by the number of a key: that of the newest postponed part that has it, or 0
+	postponedPartByKey []uint32 // for each key's number: the newest postponed part with that key, or 0
 	failedKeys         []string // of the transactions that have failed
 	hasProgressed      bool     // whether a part was written, or has turned out to be a conflict
 	err                error
@@ -43,7 +43,8 @@ type undoTxn struct {
 	err    error
 }
 
-// writeAll writes what one pass decides. It ends early if many transactions fail, as all do after a rise of the floor.
+// writeAll writes what one pass decides. It ends early if many transactions fail, as happens when the cluster has
+// raised the last version of all missing keys (see undoKeys.missingVersionFloor).
 func (w *undoWriter) writeAll(ctx context.Context) error {
 	w.postponedPartByKey = make([]uint32, len(w.record.keys.byNumber))
 	for d, err := range w.decisions() {

@@ -108,8 +108,8 @@ const (
 	watchPollDuration = 10 * time.Second
 	// watchResponseSlack is the additional time that the client waits for the response.
 	watchResponseSlack = 5 * time.Second
-	// These limit each request for changes that another replica lacks. A voter that is connected may have to serve all
-	// watches after a restart. Any other gets the time to connect.
+	// These limit how long we wait when we ask another voter for changes that our replica lacks. A connected voter gets
+	// more time, because it may be serving all watches after a restart. Any other only gets the time to connect.
 	busyVoterTimeout   = 10 * time.Second
 	absentVoterTimeout = 2 * time.Second
 )

@@ -85,7 +85,7 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 const (
 	holderResultIndex       = 0
 	ticketResultIndex       = 1 // the new ticket, or the attempt's waiterKey
-	predecessorsResultIndex = 2 // the first result for blockingQueues; those for blockers follow them
+	predecessorsResultIndex = 2 // the first result for blockingQueues; those for blockingKeys follow
 )
 
 // acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it returns the token 0, and

@@ -24,7 +24,8 @@ func newContention() takeContention {
 	return takeContention{choiceWindowJobs: 1, lastTakeDuration: takeTimeInitial}
 }
 
-// noteTake adapts to a take that has asked for some jobs, and has lost some of them.
+// noteTake shrinks the window after a take that has won all the jobs it asked for, and widens it if other takers were
+// faster for some.
 func (c *takeContention) noteTake(asked, lost int, took time.Duration) {
 	if lost == 0 {
 		c.choiceWindowJobs = max(c.choiceWindowJobs*windowFactorAfterWin, 1)
@@ -41,13 +42,15 @@ func (c *takeContention) noteTake(asked, lost int, took time.Duration) {
 // listSize returns how many jobs to list in order to choose some.
 func (c *takeContention) listSize(wanted int) int { return max(int(c.choiceWindowJobs), wanted) }
 
-// canReuse reports whether what is left of a list still offers enough choice.
+// canReuse reports whether the taker can choose from the rest of its last list: enough jobs are left, and it is not too
+// old.
 func (c *takeContention) canReuse(left, wanted int, age time.Duration) bool {
 	return left >= max(int(c.choiceWindowJobs)/2, wanted) && age < listAgeRoundTripsMax*c.lastTakeDuration
 }
 
-// choose removes up to wanted jobs from a list. They are neighbours, so that a take rarely meets more than one other.
-// They may continue at the beginning, so that the oldest job has the same chance as any other.
+// choose removes up to wanted jobs from a list, starting at a random position. They are neighbours, so that a take
+// rarely collides with more than one other take. The choice wraps around at the end of the list, so that the oldest job
+// has the same chance as any other.
 func (c *takeContention) choose(listed []clients.Pair, wanted int) (chosen, rest []clients.Pair) {
 	if len(listed) <= wanted {
 		return listed, nil
@@ -59,8 +62,8 @@ func (c *takeContention) choose(listed []clients.Pair, wanted int) (chosen, rest
 	return chosen, slices.Delete(listed, first, end)[wrapped:]
 }
 
-// pauseDuration returns for how long to let other takers go first, if fewer jobs are due than the window has. A taker
-// that wants several jobs pauses like the quickest of as many takers.
+// pauseDuration returns for how long to let other takers go first, if fewer jobs are due than the window has. The pause
+// is random, and n times shorter for a taker that wants n jobs, because it acts for n workers.
 func (c *takeContention) pauseDuration(due, wanted int) time.Duration {
 	crowded := min(int(c.choiceWindowJobs), dueJobsWithoutPauseMin)
 	if due >= crowded {

@@ -32,15 +32,17 @@ const (
 
 // How takers avoid each other, see takeContention.
 const (
-	// choiceWindowAtFirstLoss saves some losses if many takers start together.
+	// choiceWindowAtFirstLoss is the least size of the window after a taker first loses a job. The jump saves further
+	// losses if many takers start together.
 	choiceWindowAtFirstLoss = 32
 	// choiceWindowMax is the bound that docs/jobs.md promises for the order.
 	choiceWindowMax = 2048
-	// These change the window after a take. It settles where one take in 20 loses a job.
+	// The window is multiplied by one of these after each take, depending on whether another taker was faster. It settles
+	// where one take in 20 loses a job.
 	windowFactorAfterLoss = 4
 	windowFactorAfterWin  = 0.93
 
-	// dueJobsWithoutPauseMin is from how many due jobs on a taker never pauses, however large its window is.
+	// dueJobsWithoutPauseMin is the number of due jobs from which a taker never pauses, however large its window is.
 	dueJobsWithoutPauseMin = 256
 	takeTimeInitial        = 2 * time.Millisecond
 	takePauseMax           = time.Second

@@ -48,8 +48,8 @@ type jobCounter struct {
 	now    time.Time
 }
 
-// unknownDue is JobState.Due of a job that has arrived while the replicas did not agree on the time, or whose key has
-// a time before 1970.
+// unknownDue is the placeholder in JobState.Due for a job that has arrived while the replicas did not agree on the
+// time, or whose key has a time before 1970.
 var unknownDue = time.UnixMilli(1)
 
 // isRealTime reports whether a JobState.Due says since when its job waits.
@@ -70,7 +70,8 @@ func (c *jobCounter) noteWait(due time.Time) {
 	}
 }
 
-// countDue looks at each key whose time has passed, because its attempt may have been extended.
+// countDue counts the due jobs. It must look at each key whose time has passed, because a job whose attempt was
+// extended keeps its key, but is due later.
 func (c *jobCounter) countDue(ctx context.Context) error {
 	span := c.queue.span(wire.JobsWaiting)
 	span.End = c.queue.firstKeyAfter(c.now)

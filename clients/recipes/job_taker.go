@@ -35,11 +35,11 @@ type taker struct {
 
 	listedJobs       []clients.Pair // what is left of the last list
 	listedAt         time.Time
-	nextDue          time.Time // of the first job that was not due then
+	nextDue          time.Time // when the first job becomes due that was not due at the last list
 	hasTakenFromList bool      // whether that list has led to a take
 	unindexed        unindexedJobs
 	contention       takeContention
-	nextRoundAt      time.Time // of the next round
+	nextRoundAt      time.Time // when the next round may begin
 	hasPaused        bool      // whether it has let other takers go first since its last take
 
 	watch *queueWatch // only while no job is due
@@ -163,8 +163,8 @@ func (t *taker) runRound(ctx context.Context) error {
 
 // list finds the oldest jobs that are due, except for those that it is taking.
 //
-// A session read may wait for the takes of other takers. So it first tries a stale one, for as long as its lists lead
-// to takes. Only a session read can show that no job is due, because it includes those that the client has enqueued.
+// A session read may wait for the takes of other takers. So list first tries a stale read if the previous list has led
+// to a take. Only a session read can show that no job is due, because it includes those that the client has enqueued.
 func (t *taker) list(ctx context.Context, wanted int) error {
 	if t.hasTakenFromList {
 		t.hasTakenFromList = false
@@ -200,7 +200,7 @@ type jobCandidates struct {
 	now         time.Time
 	inFlight    map[string]bool
 	dueJobs     []clients.Pair
-	nextDue     time.Time // when there may be a further one
+	nextDue     time.Time // when the next job may become due
 }
 
 func (c *jobCandidates) add(listed []clients.Pair) {
@@ -212,7 +212,7 @@ func (c *jobCandidates) add(listed []clients.Pair) {
 	}
 }
 
-// noteIfLater reports whether a time is still to come.
+// noteIfLater reports whether a due time is in the future, and keeps the earliest such time in nextDue.
 func (c *jobCandidates) noteIfLater(due time.Time) bool {
 	if due.After(c.now) && due.Before(c.nextDue) {
 		c.nextDue = due
@@ -238,8 +238,8 @@ func (t *taker) letOthersGoFirst(wanted int) (pauses bool) {
 	return true
 }
 
-// handleEmptyList follows a list without a job. It ends the waits that were over before that list, and watches for the
-// others.
+// handleEmptyList is called if a list has no due job. Workers whose wait had ended before that list get ErrEmpty. For
+// the other workers, it starts a watch of the queue.
 func (t *taker) handleEmptyList(ctx context.Context) (err error) {
 	t.hasPaused = false
 	t.failWorkers(ErrEmpty, func(w *worker) bool { return !w.waitDeadline.After(t.listedAt) })

@@ -21,8 +21,8 @@ type unindexedJobs struct {
 	listsToSkip   int // before it reads the next page, unless no other job is due
 }
 
-// search adds the first of these jobs to a choice. If that has no job yet, it finds one if there is one. Otherwise, it
-// reads at most one page.
+// search adds the next unindexed jobs that are due to choice. If choice has no job yet, it reads until it finds one or
+// none is left. Otherwise, it reads at most one page.
 func (u *unindexedJobs) search(ctx context.Context, q *JobQueue, client *clients.Client, choice *jobCandidates) error {
 	if u.isDone || len(choice.dueJobs) > 0 && u.listsToSkip > 0 {
 		u.listsToSkip--
@@ -63,7 +63,7 @@ func keyTime(key string) time.Time {
 	return name.Time
 }
 
-// unindexedKeys iterates over all these jobs of a queue.
+// unindexedKeys iterates over the keys of a queue's jobs that the index lacks.
 func (q *JobQueue) unindexedKeys(ctx context.Context, client *clients.Client) iter.Seq2[clients.Pair, error] {
 	return func(yield func(clients.Pair, error) bool) {
 		for pair, err := range client.Scan(ctx, q.span(wire.JobsWaiting), clients.KeysOnly(), clients.SessionConsistent) {

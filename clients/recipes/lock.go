@@ -42,7 +42,8 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 	return l, nil
 }
 
-// watch raises the signal when the key is lost. If ctx ends first, it returns the signal to the session.
+// watch closes Lost if somebody deletes or overwrites the holder's key. If ctx ends first, it gives the unused
+// lossSignal back to the session.
 func (l *Lock) watch(ctx context.Context) {
 	a := l.acquisition
 	if !a.awaitKeyLoss(ctx) {
@@ -75,7 +76,8 @@ func (a *acquisition) awaitKeyLoss(ctx context.Context) bool {
 	return false
 }
 
-// removeOrphans deletes extraKeys unless there is a new holder. That wakes the observers of an election.
+// removeOrphans deletes the keys that belong to a lost lock, such as the value of a leader, unless there is a new
+// holder. That wakes the observers of an election.
 func (a *acquisition) removeOrphans(ctx context.Context) {
 	for _, p := range a.extraKeys {
 		t := txn{conditions: []clients.Compare{clients.Absent(a.holderKey)}, then: []clients.Op{clients.OpDelete(p.key)}}

@@ -83,14 +83,14 @@ func (s *Session) checkUsable(ctx context.Context, name string) error {
 	return cmp.Or(s.Err(), context.Cause(ctx))
 }
 
-// lossSignal ends when one lock is lost, at the latest with the session.
+// lossSignal is the context behind Lock.Lost. It ends when that lock is lost, at the latest with the session.
 type lossSignal struct {
 	context.Context
 	raise context.CancelCauseFunc
 }
 
 // takeLossSignal returns a signal for a new lock. The session has to keep the signal of a released lock, because a
-// goroutine may still wait for it. It uses these again, so that it does not grow with each lock.
+// goroutine may still wait for it. It reuses such signals, so that its memory does not grow with each lock.
 func (s *Session) takeLossSignal() (signal lossSignal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
