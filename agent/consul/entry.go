@@ -26,7 +26,8 @@ const reservedPrefix = ".consul/"
 // header.
 const headerMagic = "\xff\xffconsul"
 
-// lockedValueMin sorts before all values with a LockIndex, and after all other values with a header.
+// lockedValueMin lets one comparison tell whether a key has ever been locked. Stored values with a LockIndex above 0
+// sort at or after it, and all other values with a header before it.
 var lockedValueMin = binary.BigEndian.AppendUint64([]byte(headerMagic), 1)
 
 // header is what Consul stores besides the value. We omit it if it is zero, so that other clients of the cluster can

@@ -18,7 +18,8 @@ const (
 	agentSessionTTL = 30 * time.Second
 	renewInterval   = agentSessionTTL / 3
 	retryInterval   = time.Second
-	// sessionRenewalBytes is the memory for renewing a session. It cancels the allowance, which is for connections.
+	// sessionRenewalBytes is the memory for renewing a session. It includes UncountedBytes, so that the goroutines count
+	// in full: the free part of a reservation is meant for connections.
 	sessionRenewalBytes = memory.UncountedBytes + 2*goroutineBytes
 )
 

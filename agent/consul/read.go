@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	pairOverheadBytes = 256 // bytes that a key with its value adds to that size, besides their lengths
+	pairOverheadBytes = 256 // what a key with its value adds to an answer, besides their lengths
 	nameOverheadBytes = 16  // the same for a name in a list of keys
 )
 
@@ -100,7 +100,8 @@ func (r *reader) readBody() ([]byte, error) {
 	}
 }
 
-// readKey only reads the markers of the key if it uses a lock marker, because a range read may cost a command.
+// readKey returns the answer for a single key. It only reads the key's markers if it needs them to tell whether the
+// holder is alive, because a range read can be as expensive as a write.
 func (r *reader) readKey() ([]byte, error) {
 	result, err := r.client.Get(r.ctx, r.span.From, r.consistency())
 	r.stateAge = result.Age

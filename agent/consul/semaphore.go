@@ -13,7 +13,8 @@ const semaphoreFlags = 0xe0f69a2baa414de0
 
 func (op *kvOp) isSemaphoreStep() bool { return op.Flags == semaphoreFlags }
 
-// newTxn begins a transaction. It can only be final if the cluster has the format level for that.
+// newTxn begins a transaction. With isFinal, no undo takes it back, provided that the cluster's format level supports
+// that.
 func (r *request) newTxn(isFinal bool) *clients.Txn {
 	client := r.user.Client
 	txn := client.Txn(r.ctx)

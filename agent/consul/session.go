@@ -119,7 +119,8 @@ func sessionBytes(value []byte) int {
 // findSession reads the description of one of the user's sessions. It returns nil if the session does not exist.
 func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*storedSession, error) {
 	result, err := client.Get(r.ctx, r.sessionKey(id))
-	// Only a name with many escape sequences exceeds this and the allowance, so a user without memory keeps its locks.
+	// We only reserve what exceeds sessionBytesMax, which takes a name with many escape sequences. So a user who has run
+	// out of memory can still read an ordinary session, and keeps its locks.
 	excess := max(sessionBytes(result.Value)-sessionBytesMax, 0)
 	if err = cmp.Or(err, r.reserveMemory(bufferCopies*excess)); err != nil {
 		return nil, err

@@ -52,17 +52,17 @@ func (r *request) serveTxn(string) error {
 type transaction struct {
 	*request
 	fetchedKeys       map[string]clients.Result       // the keys that were read, not all at the same moment
-	readSet           map[string]bool                 // the keys of fetched that the outcome depends on
+	readSet           map[string]bool                 // the keys of fetchedKeys on which the outcome depends
 	treeConditions    []clients.Compare               // conditions on the trees to delete
-	lockDelays        map[clients.Span][]clients.Pair // their runningLockDelays
+	lockDelays        map[clients.Span][]clients.Pair // for each tree to delete: the delay markers that must survive
 	stagedEntries     map[string]*stagedEntry
 	deletedPrefixes   []string                 // prefixes that have been deleted
 	leasesWithNewKeys map[clients.LeaseID]bool // leases that get more keys
 	writes            []clients.Op
-	hasSemaphoreStep  bool // whether one of them is a step of a semaphore
+	hasSemaphoreStep  bool // whether a write changes the holders of a Consul semaphore
 	resultBuilders    []resultBuilder
-	stagedResultBytes int // what the results take from staged entries
-	treeResultBytes   int // what they are expected to take from trees, including their staged entries
+	stagedResultBytes int // the size of the results that come from stagedEntries
+	treeResultBytes   int // the expected size of the results that come from trees, with their staged entries
 
 	results  []txnResult
 	failures []txnFailure // if there are any, nothing was written
@@ -274,7 +274,7 @@ func (t *transaction) commit() (done bool, err error) {
 			return false, errors.New("the transaction was applied, but a tree had grown too large to read all of it")
 		}
 	}
-	// It has taken effect, so its results are sent in any case.
+	// The transaction has taken effect, so we must send its results even if the user has no room for them.
 	t.memory.Set(t.memory.Bytes() + bufferCopies*max(growth, 0))
 	for _, output := range t.resultBuilders {
 		for _, e := range output(committed.Results) {

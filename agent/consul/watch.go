@@ -38,7 +38,8 @@ type watchState struct {
 	client      *clients.Client // the client of the watch, while it is running
 	err         error           // why the watch has ended
 	publishedAt time.Time
-	// index is that of a read that began after publishedAt, or 0. A request that knows it can wait without a read.
+	// index is the X-Consul-Index of a read that began after publishedAt, or 0. A request that already has this index can
+	// wait for the next change without a read.
 	index atomic.Uint64
 }
 

@@ -136,7 +136,7 @@ func (r *request) admit(req *http.Request) (err error) {
 	case r.crossOriginGuard.Check(req) != nil: // a web page can send a POST to loopback
 		return httpgate.Errorf(http.StatusForbidden, "Permission denied: the request comes from a page of another origin")
 	case r.users.HasSecrets() && (secrets > 1 || secrets == 1 && httpgate.BearerToken(req, nil) == ""):
-		// It would get the rights of another user than it has asked for.
+		// If we ignored one of its secrets, the request could run as another user than the program has meant.
 		return httpgate.Errorf(http.StatusForbidden, `Permission denied: send one secret, as "Authorization: Bearer SECRET"`)
 	}
 	return nil

@@ -20,7 +20,8 @@ var (
 	lastEventID = headerParam("Last-Event-ID", "Like token, which it replaces.")
 
 	writeParameters = []*huma.Param{idempotencyKey}
-	// readParameters are for operations that may only read. A read is safe to repeat, so it keeps the promise of a key.
+	// readParameters are for operations that may only read. They accept an idempotency key, because a read is safe to
+	// repeat anyway.
 	readParameters = []*huma.Param{
 		queryParam("consistency", "The default is linearizable.", "linearizable", "session", "stale"),
 		queryParam("token", "The token of an earlier result, which a session read must include."),
@@ -106,7 +107,8 @@ func (r *request) clientOptions(ctx context.Context) (context.Context, clients.R
 	return ctx, option, err
 }
 
-// quotedString matches a string of a structured header (RFC 9651), as which the IETF's draft sends the key.
+// quotedString matches a string in quotes as defined by RFC 9651. The IETF's draft for the header Idempotency-Key sends
+// the key in this form.
 var (
 	quotedString = regexp.MustCompile(`^"((?:[^"\\]|\\["\\])*)"$`)
 	unescaper    = strings.NewReplacer(`\"`, `"`, `\\`, `\`)

@@ -77,7 +77,7 @@ func (all operations) add[In, Out any](name, summary string, serve func(context.
 			if err := fields.Check(name, fieldsOfIn.NonZero(&in)); err != nil {
 				return nil, invalidRequest(err)
 			}
-			for field, value := range fieldsOfIn.NonZero(&in) { // each error would copy a long one
+			for field, value := range fieldsOfIn.NonZero(&in) { // refuse a long name, which each error would copy
 				if value.Kind() == reflect.String && value.Len() > wire.KeyBytesMax {
 					return nil, invalidf("%s is too long: it has %d bytes", field, value.Len())
 				}

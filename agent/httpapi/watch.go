@@ -101,7 +101,8 @@ func (r *request) startWatch(ctx context.Context, client *clients.Client, span c
 	if err != nil {
 		return nil, invalidf("the watch cannot continue after %.40q: that is not the ID of an event", id)
 	}
-	// A watch with a token begins without asking the cluster, but programs only stop reconnecting at a status.
+	// A watch with a token begins without asking the cluster, so we first start one without it to see a refusal. That must
+	// come as an HTTP status, because programs reconnect after an error within the stream.
 	if _, err := client.Watch(ctx, span, options...); err != nil {
 		return nil, err
 	}

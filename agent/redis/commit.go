@@ -59,7 +59,8 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	}
 	if !result.Succeeded {
 		b.setSnapshot(keys, result.Results[len(result.Results)-len(keys):])
-		// Jobs that join a batch with undeclared keys would probably bring further ones, and fail its next guess.
+		// If scripts have used undeclared keys, no waiting job joins: it would probably use further such keys, and make the
+		// next attempt fail, too.
 		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil && len(b.undeclaredKeys) == 0 {
 			b.offerWaitingJobs(func(j *job) bool { return b.join(j, sentAt) })
 		}

@@ -53,7 +53,7 @@ type conn struct {
 
 	pendingInvocations     []invocation // commands that are parsed, but not executed
 	pendingBytes           int
-	pendingOperationsBytes int           // their part of workMemory, see command.operationsBytes
+	pendingOperationsBytes int           // the part of workMemory for the operations of pending commands
 	hasPartialCommand      bool          // whether a part of a command has arrived
 	commandBytesRead       int           // received bytes of that command
 	commandArgCount        int           // its complete arguments
@@ -270,7 +270,8 @@ func (c *conn) handleCommand(args []string) {
 		c.isClosing = c.isClosing || c.commandsBeforeLogin >= unauthenticatedCommandsMax
 	}
 	c.pendingInvocations = append(c.pendingInvocations, next)
-	// With the operations, each batch would end just above the keys of one transaction, and be split.
+	// The memory for operations does not count here. If it did, each batch would have slightly more keys than one
+	// transaction allows, and would have to be split.
 	if max(c.pendingBytes, c.workMemory.Bytes()-c.pendingOperationsBytes) >= pendingBytesMax || !c.reserveInput() {
 		c.executePending()
 	}

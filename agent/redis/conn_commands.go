@@ -46,7 +46,8 @@ func quit(r request) reply {
 
 func reset(r request) reply {
 	c := r.conn
-	// With a password, the connection stays in the share of its user, who may not know that of the default user.
+	// If the default user needs a password, the connection keeps counting for its present user until the next login.
+	// Otherwise, it could use up the share of the default user without knowing that password.
 	c.mustLogIn = c.errNoAuth != ""
 	if !c.mustLogIn {
 		if err := c.setUser(c.server.users.Default()); err != nil {

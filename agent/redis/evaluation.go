@@ -154,7 +154,8 @@ func (e *evaluation) hasChanged(watched map[string]watchedKey) bool {
 		}
 	}
 	for key, w := range watched {
-		// Of several last versions, the lowest one fails the commit.
+		// If several transactions watch the same missing key, keep the oldest version: the commit must fail if the key has
+		// changed since any of them.
 		if other, ok := e.missingWatchedKeys[key]; e.batch.declaredLocalKeys[key] && w.hasLastVersion &&
 			(!ok || w.lastVersion < other.lastVersion) {
 			e.missingWatchedKeys[key] = w

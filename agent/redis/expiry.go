@@ -46,7 +46,8 @@ func (x expiry) toClientOp(key string) clients.Op {
 	}
 }
 
-// replace gives a key of a view another expiry. As in the cluster, a lock stays one.
+// replace gives a key of a view another expiry. If the key was a lock (see isLock), it remains a lock, as in the
+// cluster.
 func (x *expiry) replace(next expiry) {
 	next.isLock = next.isLock || x.isLock
 	*x = next

@@ -79,7 +79,8 @@ func exec(r request) invocation {
 	if db == c.db {
 		return whole
 	}
-	// The keys of the next commands depend on whether the SELECT in this transaction takes effect.
+	// The transaction contains a SELECT, so we execute it now: the keys of the next commands depend on whether it takes
+	// effect.
 	parsed = c.workMemory.Bytes()
 	c.executePending()
 	c.workMemory.Set(parsed)

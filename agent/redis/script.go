@@ -53,8 +53,8 @@ func (c *conn) compileScript(source string) (*script, error) {
 	return compiled, err
 }
 
-// newScript is like the function, but compiles one long script of the user at a time. The parser keeps all open
-// parentheses on its stack, which can take 500 times the length of the source.
+// newScript compiles a script, but only one long script of the user at a time. The parser keeps all open parentheses on
+// its stack, which can take 500 times the length of the source.
 func (u *userState) newScript(source, digest string) (*script, error) {
 	if len(source) > shortScriptBytesMax {
 		u.longCompilationMu.Lock()

@@ -121,7 +121,8 @@ func (v *view) get(key string) *entry {
 	return e
 }
 
-// noteGuess is called when the view assumes something about a key that it has not read. An exact view fails instead.
+// noteGuess is called when the view assumes something about a key that it has not read. With forbidsGuesses, this
+// aborts the invocation.
 func (v *view) noteGuess() {
 	if v.forbidsGuesses {
 		v.err = errKeyNotRead

@@ -103,7 +103,8 @@ func (c *headerLimitedConn) countHeaders(length, lineCount int) bool {
 	return true
 }
 
-// setState must be called for each change of the state.
+// setState tells the connection whether net/http has the complete headers of a request. It must be called from
+// http.Server.ConnState.
 func (c *headerLimitedConn) setState(state http.ConnState) {
 	if state != http.StateActive { // net/http keeps complete headers while it waits for the body, even after a refusal
 		c.releaseHeaders()

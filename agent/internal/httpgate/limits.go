@@ -5,7 +5,7 @@ import "time"
 // TransferTimeout limits how long a program may take to send a request or to read a response, which hold memory.
 const TransferTimeout = 30 * time.Second
 
-// errorBytesMax leaves room for our longest messages. No user's memory counts an error.
+// errorBytesMax limits the text of an error, because its memory counts for no user. Our longest messages fit.
 const errorBytesMax = 1000
 
 // Headers and parameters are parsed before we know the user. Short lines take far more memory than their bytes suggest.

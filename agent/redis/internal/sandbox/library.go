@@ -57,7 +57,8 @@ func (vm *Interpreter) openLibraries(seed uint64) {
 	addPrecheck(vm.globals, "setmetatable", func(l *lua.LState) { vm.checkWritable(l) })
 	addPrecheck(vm.globals, "tonumber", func(l *lua.LState) { vm.charge(l, len(lua.LVAsString(l.Get(1)))) })
 	addPrecheck(vm.globals, "error", func(l *lua.LState) {
-		// For the position of a higher level, the interpreter can recurse once for each tail call.
+		// Limit the level of error(message, level). To find the position of a higher level, the interpreter can recurse once
+		// for each tail call.
 		const levelMax = 2
 		if l.OptInt(2, 1) > levelMax {
 			l.Replace(2, lua.LNumber(levelMax))

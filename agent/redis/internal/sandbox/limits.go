@@ -5,7 +5,8 @@ const (
 	sourceBytesMax = 128 << 10
 	syntaxDepthMax = 500
 	functionsMax   = 256
-	// constantSearchesMax is needed because it may search all constants for each node of the syntax tree.
+	// constantSearchesMax limits the work for constants, because the compiler can search all of them for each node of the
+	// syntax tree.
 	constantSearchesMax = 20e6
 )
 

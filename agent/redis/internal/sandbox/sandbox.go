@@ -27,7 +27,8 @@ const (
 	arrayEntryBytes      = 32                  // price of an entry in the array of a table
 	mapEntryBytes        = 128                 // price of an entry in the map of a table
 	stackBytes           = 16 * stackValuesMax // price of a stack, whose growth we cannot see
-	// unchargedPcallDepth is how many levels of pcall have stacks without a price, because many scripts need them.
+	// unchargedPcallDepth is how many nested calls of pcall get their stacks without a charge to the budget, because many
+	// scripts need that many.
 	unchargedPcallDepth   = 2
 	stringCopies          = 4        // how many copies of a string an error message can hold
 	unreservedStringBytes = 64 << 10 // the length of a string whose copies need no reservation
@@ -250,8 +251,9 @@ func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
 	}
 }
 
-// reserveCopies must precede a new string. An error message can hold several copies of any string before we see it.
-// They do not last, so only the longest string counts. If there is no room, the next charge stops the script.
+// reserveCopies must be called before a string of this length is created. It reserves memory for the copies that the
+// interpreter makes if the string ends up in an error message. Those are short-lived, so only the longest string
+// counts. If there is no room, the next charge stops the script.
 func (vm *Interpreter) reserveCopies(length int) {
 	if length > stringBytesMax {
 		vm.stop(fmt.Sprintf("a string can have at most %d MiB", stringBytesMax>>20))
