@@ -27,14 +27,15 @@ func NewAllowance(isRestricted func(user string) bool) *Allowance {
 	return &Allowance{isRestricted: isRestricted, unitsPerStep: AllowanceMax, accounts: map[string]*account{}}
 }
 
-// UnitsPerStep returns the allowance in units, and Cause why it has last fallen, or NoPressure.
+// UnitsPerStep returns the work that each restricted user may cause in a StepInterval, in units of TimePerUnit.
 func (a *Allowance) UnitsPerStep() int { return a.unitsPerStep }
 func (a *Allowance) Cause() Cause      { return a.cause }
 
 // IsIdle reports whether Step has nothing to do while there is no pressure.
 func (a *Allowance) IsIdle() bool { return a.unitsPerStep == AllowanceMax }
 
-// HasSeveralUsers reports whether several users are active. A user who is alone need not keep the turns short.
+// HasSeveralUsers reports whether several users are active. If only one is, long turns of the event loop delay nobody
+// else.
 func (a *Allowance) HasSeveralUsers() bool { return len(a.accounts) > 1 }
 
 // Charge makes a user pay for time that was measured.

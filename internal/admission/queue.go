@@ -22,7 +22,8 @@ type Ticket struct {
 	inFlightCost *int // what its cost counts towards; nil unless it has started
 }
 
-// Release frees the window of a request that has ended, or that only waits for a change. It may be called at any time.
+// Release stops counting a request towards what its user has in flight. It is for a request that has ended, or that
+// only waits for a change, and can be called at any time.
 func (t *Ticket) Release() {
 	if t.inFlightCost != nil {
 		*t.inFlightCost, t.inFlightCost = *t.inFlightCost-t.Cost, nil
@@ -63,9 +64,9 @@ func (q *Queue[T]) Push(t *Ticket, request T) {
 	q.length++
 }
 
-// Pop starts the next request whose window has room and whose user is not in debt. Lanes and users take turns. A
-// request may exceed what is left of either, or a large one would never start. One that exceeds a whole window starts
-// alone, because it already fills a slow link for long.
+// Pop starts the next request whose user is not in debt, and has room in the lane's window of InFlightCostMax. Lanes
+// and users take turns. A request may exceed what is left of either, or a large one would never start. One that exceeds
+// a whole window starts alone, because it already fills a slow link for long.
 func (q *Queue[T]) Pop() (request T, ok bool) {
 	mayStart := func(e entry[T]) bool {
 		hasRoom := *e.inFlightCost == 0 || max(*e.inFlightCost, e.ticket.Cost) < InFlightCostMax

@@ -83,7 +83,8 @@ func checkEntry(e wire.SnapshotEntry) (err error) {
 			_, err = wire.DecodeUser(e.Value)
 		}
 	case epaxos.SpaceTimers:
-		// Some builds have saved the time that is left in place of the start. Replicas would misread their values.
+		// Some builds have saved the remaining time of a TTL in place of its start, which then looks like a date before 2001.
+		// Replicas would misread such a backup.
 		const year2001 = 1e12
 		var t wire.Timer
 		if t, err = wire.DecodeTimer(e.Value); t.StartUnixMillis > 0 && t.StartUnixMillis <= min(t.TTLMillis, year2001) {

@@ -26,7 +26,7 @@ import (
 //	b62f05fd  [[cluster, members] or nil, entries, last]. Values do not have the start of their TTL, timers have the time
 //	          that is left instead, and the first user is called "client".
 
-// earlierFormat is one of the two.
+// earlierFormat is the format of c6335161, or with hasLineage that of b62f05fd.
 type earlierFormat struct{ hasLineage bool }
 
 // earlierFormatOf looks at the beginning of a backup. It returns nil unless that has an earlier format.
@@ -212,8 +212,9 @@ func (c *converter) appendOfC6335161(entries []wire.SnapshotEntry, e wire.Snapsh
 	return append(entries, e)
 }
 
-// convertOfB62f05fd gives TTLs a start. Replicas use that of the timer. It is the later one by the clocks of the client
-// and of the machine that has saved the backup, so that one wrong clock deletes no key early.
+// convertOfB62f05fd adds the start of each TTL, which that format lacks. Replicas use the start in the key's timer. We
+// compute it in two ways and take the later result: by the clocks of the client and of the machine that has saved the
+// backup, so that one wrong clock deletes no key early.
 func (c *converter) convertOfB62f05fd(e wire.SnapshotEntry) wire.SnapshotEntry {
 	switch space, key := epaxos.Space(e.Key[0]), e.Key[1:]; {
 	case space == epaxos.SpaceState && c.versionOf(e.Value)&expiryBit != 0:

@@ -21,7 +21,7 @@ type Config struct {
 	TLS     TLS     `mapstructure:"tls"`
 	Limits  Limits  `mapstructure:"limits"`
 	Watch   Watch   `mapstructure:"watch"`
-	Journal Journal `mapstructure:"journal"`
+	Journal Journal `mapstructure:"journal"` // how many past changes a voter keeps on disk
 	Timing  Timing  `mapstructure:"timing"`
 	Storage Storage `mapstructure:"storage"`
 	Admin   Admin   `mapstructure:"admin"`
@@ -61,7 +61,7 @@ type Watch struct {
 	RecentBytes Bytes `mapstructure:"journal_bytes"` // recent changes in memory
 }
 
-// Journal limits the changes on disk.
+// Journal limits the files in which a voter keeps past changes of keys, for watches, history and undo.
 type Journal struct {
 	Bytes   Bytes         `mapstructure:"bytes"` // 0 disables the journal
 	Age     time.Duration `mapstructure:"age"`

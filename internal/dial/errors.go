@@ -45,8 +45,9 @@ func errorWithCause(cause error, detail string, err error) error {
 	return plainError{cause.Error() + detail, errors.Join(cause, err)}
 }
 
-// Explain replaces the code in an error of QUIC by one of these causes, or by the reason that the replica has given.
-// Dial does this itself, but a replica only rejects the certificate of the dialer after the handshake has ended there.
+// Explain replaces the code in an error of QUIC by a cause such as ErrNoResponse or ErrUntrusted, or by the reason that
+// the replica has given. Dial does this itself, but a replica only rejects the certificate of the dialer after the
+// handshake has ended there.
 func Explain(err error) error {
 	_, idle := errors.AsType[*quic.IdleTimeoutError](err)
 	_, slow := errors.AsType[*quic.HandshakeTimeoutError](err)

@@ -130,8 +130,9 @@ func (s Survey) descriptionOf(m wire.Member) *Description {
 	return nil
 }
 
-// isPublishedAt reports whether a member responds at another address than its own, and that was only taken from its
-// packets. Behind a NAT, a replica may be unable to find itself in its join list.
+// isPublishedAt reports whether a member responds at addr, while its recorded address is another one that nobody has
+// configured: it was only taken from the source of its packets. That happens behind a NAT, where a replica can fail to
+// find itself in its join list.
 func (s Survey) isPublishedAt(addr string, m wire.Member) bool {
 	d := s[addr]
 	return addr != m.Addr && d != nil && d.Incarnation == m.Incarnation && d.Advertise == "" &&

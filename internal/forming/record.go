@@ -81,7 +81,8 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 		if p.lineage() <= d.Members.LineageID {
 			continue
 		}
-		// Only a replica of the later plan that is a member elsewhere shows that this plan is never activated.
+		// We have prepared a plan for a later lineage than d's. We only give it up if d is a replica of that plan: since d is
+		// a member elsewhere, the plan can never be activated.
 		if _, contained := findIncarnation(&p.Members.Members, d.Incarnation); !contained {
 			return r, errLaterPlan
 		}

@@ -22,7 +22,7 @@ const (
 
 var (
 	mu                sync.Mutex
-	blockListeners    []net.Listener // the garbage collector would close them
+	blockListeners    []net.Listener // kept here, or the garbage collector would close them
 	nextPort, endPort int            // the unused ports of the latest block
 )
 

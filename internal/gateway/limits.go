@@ -28,18 +28,19 @@ const (
 	requestOverheadBytes = 1 << 10
 	// frameOverheadBytes is an upper bound for the size of a response's frame without result, detail and token.
 	frameOverheadBytes = 128
-	// decodeSlotsMax limits the memory of a user for decoding, which no share counts: 100 KiB of operations can take
-	// 4 MiB. More slots would not help, because the event loop alone executes what they decode.
+	// decodeSlotsMax limits how many requests of a user are decoded at once, because no other limit counts that memory:
+	// 100 KiB of operations can take 4 MiB. More slots would not help, because the event loop alone executes what they
+	// decode.
 	decodeSlotsMax = 4
 	// openRequestsMin is the number of open requests below which checkQueueDelay never refuses, so that the service time
 	// is still measured after an overload.
 	openRequestsMin = 32
 )
 
-// A shutdown must not wait long for a distant or silent client.
+// These keep a distant or silent client from delaying a shutdown.
 const (
-	// roundTripMax limits how long Drain waits for its requests.
+	// roundTripMax limits how long Drain waits for the requests that a client has sent before it learned of the shutdown.
 	roundTripMax = 2 * time.Second
-	// lingerTimeout limits how long Close waits until it has read all responses.
+	// lingerTimeout limits how long Close waits until a client has read all responses.
 	lingerTimeout = 500 * time.Millisecond
 )

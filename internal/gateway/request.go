@@ -210,8 +210,8 @@ func (c *conn) detachRequest(r *request) {
 	r.conn.Store(nil)
 }
 
-// shrinkOpenRequests replaces a map that is mostly empty, because it keeps its memory, which no share counts. mu must
-// be held.
+// shrinkOpenRequests copies openRequests to a new map if it is mostly empty. A Go map keeps the memory of its largest
+// size, and no limit counts that. mu must be held.
 func (c *conn) shrinkOpenRequests() {
 	const peakMin = 512 // a smaller map fits into ConnMemoryBytes
 	if c.openRequestsPeak >= peakMin && len(c.openRequests) < c.openRequestsPeak/8 {

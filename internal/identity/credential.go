@@ -35,8 +35,8 @@ type keyMaterial struct {
 	pair             tls.Certificate
 	chain            []*x509.Certificate // from the certificate to a trusted authority
 	trustedCerts     []*x509.Certificate
-	roots            *x509.CertPool // contains trusted
-	trustVersion     uint64         // how often trusted has changed
+	roots            *x509.CertPool // contains trustedCerts
+	trustVersion     uint64         // how often trustedCerts has changed
 	othersCanReadKey bool           // whether other users of this machine can read the key
 }
 
@@ -208,7 +208,8 @@ func (m *keyMaterial) verifyIgnoringTime(name Name, presented []*x509.Certificat
 	if errNow == nil {
 		return chain, nil
 	}
-	// If there is a time at which a chain is valid, one of its certificates becomes valid at such a time.
+	// Try the beginning of each certificate: if a chain is valid at any time, it is valid when its youngest certificate
+	// begins.
 	for _, cert := range slices.Concat(presented, m.trustedCerts) {
 		if chain, err := m.verify(name, presented, cert.NotBefore); err == nil {
 			return chain, nil

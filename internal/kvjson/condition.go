@@ -71,7 +71,8 @@ var Relations = map[string]clients.Relation{
 
 var conditionFields = strictjson.FieldsOf[Condition]()
 
-// validate also sets the default relation.
+// validate returns an error unless the condition tests exactly one thing, with a relation that suits it. It also sets
+// the default relation.
 func (c *Condition) validate() error {
 	var tested []string
 	for name := range conditionFields.NonZero(c) {

@@ -19,7 +19,8 @@ type Txn struct {
 	Ack   Receipt     `json:"ack,omitzero" doc:"A receipt. Then also removes its job. A stale attempt writes nothing."`
 	Final bool        `json:"final,omitempty" doc:"No undo may take the transaction back."`
 
-	// jobRequiredByElse is the attempt that Else requires, if Else writes. It also runs if the condition for Ack is false.
+	// jobRequiredByElse is the job of Ack if Else writes, and otherwise nil. Else also runs if the attempt of that job is
+	// over, and must then not take effect.
 	jobRequiredByElse *recipes.Job
 }
 
@@ -78,15 +79,15 @@ func (s *Txn) Build(txn *clients.Txn) *clients.Txn {
 	return txn
 }
 
-// Commit commits what Build has returned. If an attempt that is over has kept both branches from running, that is a
-// result without operations, and no error.
+// Commit commits what Build has returned. If neither branch has run because the attempt of the job in Ack is over, it
+// returns a result without operations, and no error.
 func (s *Txn) Commit(txn *clients.Txn, options ...clients.ReadOption) (TxnResult, error) {
 	result, err := txn.Commit(options...)
 	if failure, ok := errors.AsType[*clients.Error](err); ok && errors.Is(err, recipes.ErrStaleJob) {
 		result, err = clients.TxnResult{Replica: failure.Replica}, nil
 	}
 	if !result.Succeeded {
-		result.Results = result.Results[:min(len(result.Results), len(s.Else))] // without that of the fence
+		result.Results = result.Results[:min(len(result.Results), len(s.Else))] // without the check of jobRequiredByElse
 	}
 	return NewTxnResult(s, result), err
 }

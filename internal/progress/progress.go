@@ -72,7 +72,7 @@ func (m *Meter) Add(work int) {
 	m.report(line)
 }
 
-// finishedPart returns 0 if it is unknown.
+// finishedPart returns the fraction of the task that is done, from 0 to 1, or 0 if that is unknown.
 func (m *Meter) finishedPart() float64 {
 	if in := m.input.Load(); in != nil {
 		return float64(in.readBytes.Load()) / float64(in.fileBytes)

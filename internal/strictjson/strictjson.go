@@ -50,7 +50,8 @@ type valueChecker struct {
 	lastOffset   int64 // where the last element begins; a pointer and its target are the same element
 }
 
-// check returns errors.ErrUnsupported to leave the value to the decoder.
+// check counts the next value, and refuses it if it exceeds a limit or is a forbidden null. Otherwise, it returns
+// errors.ErrUnsupported, which makes package json decode the value as usual.
 func (g *valueChecker) check(in *jsontext.Decoder, target any) error {
 	container, position := in.StackIndex(in.StackDepth())
 	isMapKey := container == '{' && position%2 == 0 // the names of a struct's fields do not come here

@@ -7,8 +7,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Cutoffs hide the changes before an instance from history and watches (rules H17 and H18 of
-// docs/internals/protocol). They are part of the applied state, in epaxos.SpaceControl.
+// A cutoff hides the changes before some command from history and watches, either because they were purged, or because
+// the user had no right to read them then (rules H17 and H18 of docs/internals/protocol). They are part of the applied
+// state, in epaxos.SpaceControl.
 
 const (
 	// PurgesKey is the key of the cutoffs that apply to all users.
@@ -18,7 +19,8 @@ const (
 
 	// PurgesMax limits the list of purges, which each purge writes again, to 40 KiB.
 	PurgesMax = 1024
-	// DatedRightsMax leaves room for all prefixes of a user, and for as many longer ones that it has had before.
+	// DatedRightsMax limits the entries of DatedRights: the prefixes that a user may read now, and former ones within
+	// them, such as "shop/orders/" within "shop/", which keep their earlier date. Former ones that do not fit are dropped.
 	DatedRightsMax = 4 * PrefixesMax
 )
 
@@ -37,7 +39,7 @@ type PurgeRecord struct {
 // PurgedKeys stands for a key or a prefix without containing it, because the name may be the secret.
 type PurgedKeys struct {
 	Length uint32
-	IsKey  bool // whether longer keys are not meant
+	IsKey  bool // whether it stands for a single key instead of a prefix
 	Hash   [16]byte
 }
 

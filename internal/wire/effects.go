@@ -11,7 +11,8 @@ import (
 // Ending is how an attempt to run a function has ended.
 type Ending uint8
 
-// The first two endings decide the call if their steps return the same on all replicas. The others have no steps.
+// EndReturned and EndFailed are final if the recorded reads and writes (the steps) return the same when the replicas
+// repeat them. The other endings have no steps.
 const (
 	EndReturned   Ending = iota + 1 // it has returned Result
 	EndFailed                       // it has failed with Refusal and Text
@@ -24,8 +25,8 @@ const (
 // Effects is the content of epaxos.Request.Effects.
 type Effects struct {
 	Ending Ending
-	// Place is not 0 if the call keeps its place after this attempt, unless that decides it (rule Y7). It identifies the
-	// call among those of its leader.
+	// Place is not 0 if the call keeps its place in the order of its keys for a further attempt, in case this one does not
+	// end it (rule Y7). It identifies the call among those of its leader.
 	Place  uint64
 	Steps  []Step
 	Digest [16]byte // of all that the steps have returned

@@ -137,7 +137,7 @@ func (c *coder) journalRequest(r *JournalRequest) {
 	c.sourceDetails(&r.Source)
 }
 
-// sourceDetails passes over the fields of a source that format level 3 lacks.
+// sourceDetails writes or reads the fields of a source that format level 3 lacks.
 func (c *coder) sourceDetails(s *Source) {
 	c.uint("time", &s.UnixMicros)
 	c.bool("is undated", &s.IsUndated)

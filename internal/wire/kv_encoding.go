@@ -53,7 +53,7 @@ func (c *coder) op(op *Op) {
 	c.marks(op)
 }
 
-// step passes over an operation of a transaction.
+// step writes or reads an operation of a transaction.
 func (c *coder) step(op *Op) {
 	defer c.end(c.begin("op"))
 	c.boundedNumber("kind", &op.Kind, OpGet, OpKindMax)
@@ -145,7 +145,7 @@ func (c *coder) compare(v *Compare) {
 	}
 }
 
-// condition passes over the fields of a comparison after its key. It rejects targets above last.
+// condition writes or reads the fields of a comparison after its key. It rejects targets above last.
 func (c *coder) condition(v *Compare, last CompareTarget) {
 	c.boundedNumber("compare target", &v.Target, CompareValue, last)
 	c.boundedNumber("compare relation", &v.Relation, Equal, GreaterOrEqual)

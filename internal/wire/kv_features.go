@@ -16,8 +16,8 @@ type Feature struct {
 	Name  string // the subject of a refusal, such as "a job queue"
 	Level uint32
 
-	// These report whether something uses the feature, and are nil if it cannot. They take copies, because a pointer
-	// would move each request to the heap.
+	// These functions report whether an operation, a step or the effects of a command use the feature. Each is nil if that
+	// kind cannot use it. They take copies, because a pointer would move each request to the heap.
 	inOp      func(op Op) bool     // with its conditions; the operations of a transaction are passed one by one
 	inStep    func(step Step) bool // a read or a write of a command
 	inEffects func(e Effects) bool // what a command sets besides its steps
@@ -63,12 +63,13 @@ func (op *Op) NewestFeature() Feature {
 	})
 }
 
-// NewestFeature is like that of Op.
+// NewestFeature returns the feature with the highest level that a step uses. Its level is 0 if there is none.
 func (s *Step) NewestFeature() Feature {
 	return newestFeature(func(f *Feature) bool { return f.inStep != nil && f.inStep(*s) })
 }
 
-// NewestFeature is like that of Op. It leaves out the steps, which are looked up before they are taken.
+// NewestFeature returns the feature with the highest level that the effects use. It leaves out the steps, which are
+// checked before they are taken.
 func (e *Effects) NewestFeature() Feature {
 	return newestFeature(func(f *Feature) bool { return f.inEffects != nil && f.inEffects(*e) })
 }

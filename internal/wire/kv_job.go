@@ -39,7 +39,7 @@ type JobState struct {
 // IsForJobs reports whether operations of this kind are only for the keys of jobs.
 func (k OpKind) IsForJobs() bool { return OpEnqueue <= k && k <= OpCheckJob }
 
-// jobFields passes over the fields of an operation on jobs after its key.
+// jobFields writes or reads the fields of an operation on jobs after its key.
 func (c *coder) jobFields(op *Op) {
 	switch op.Kind {
 	case OpEnqueue, OpTakeJob:

@@ -16,7 +16,7 @@ type Mark struct {
 	Undoes     ChangeID // the change that the operation takes back; zero unless an undo has sent it
 }
 
-// What lineage shows as the commands of the requests that an undo must recognize.
+// The history shows these names as the command of an undo and of the delete of a range. An undo must recognize both.
 const (
 	CommandUndo        = "undo"
 	CommandDeleteRange = "del-range"
@@ -50,7 +50,7 @@ func (op Op) WithoutHints() Op {
 	return op
 }
 
-// marks passes over the fields of a transaction that follow its branches.
+// marks writes or reads the fields of a transaction that follow its branches.
 func (c *coder) marks(txn *Op) {
 	if !c.hasOptional(2, txn.Final || len(txn.Marks) > 0) {
 		return
@@ -67,7 +67,7 @@ func (c *coder) mark(m *Mark) {
 	c.trailingChangeID(&m.Undoes)
 }
 
-// trailingChangeID passes over an ID at the end of a tuple. A writer omits it if it is zero.
+// trailingChangeID writes or reads an ID at the end of a tuple. A writer omits it if it is zero.
 func (c *coder) trailingChangeID(id *ChangeID) {
 	if c.hasOptional(2, !id.IsZero()) {
 		c.instance("instance", &id.Instance)
