@@ -64,7 +64,8 @@ var controlTasks = map[wire.ControlKind]string{
 	wire.ControlPurge:             "a purge of the history",
 }
 
-// taskOf says what a request does if it is no write of a client, and otherwise returns "".
+// taskOf describes a request that is no write of a client, with a text such as "a read". For such a write, it returns
+// "".
 func taskOf(request *epaxos.Request, footprint epaxos.Footprint) string {
 	if footprint.ReadsOnly() {
 		return "a read"
@@ -79,7 +80,8 @@ func taskOf(request *epaxos.Request, footprint epaxos.Footprint) string {
 	return cmp.Or(controlTasks[control.Kind], "work of the cluster itself")
 }
 
-// taskOfCommand is taskOf for a whole command. One with a control request has no others.
+// taskOfCommand is taskOf for a whole command. It only looks at the first request, because a control request is always
+// alone in its command.
 func taskOfCommand(command *epaxos.Command) string {
 	if len(command.Requests) == 0 {
 		return ""

@@ -36,7 +36,8 @@ func flowOf(message epaxos.Message) transport.Flow {
 			return transport.Flow{Class: transport.Barrier}
 		}
 	case epaxos.Commit:
-		// With a command, it is for a peer that catches up. It must neither delay new commands nor hold back their user.
+		// A Commit only includes its command for a peer that catches up. It must neither delay new commands, nor count for
+		// the user of that command.
 		if m.Value.Command != nil {
 			return transport.Flow{Class: transport.Large}
 		}

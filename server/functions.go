@@ -23,8 +23,8 @@ import (
 // until it ends. If too many of one command hang, the replica refuses that command (rule Y8 of
 // docs/internals/protocol).
 
-// functionRunner implements calls.Runner. It also runs the calls that only read, and keeps the troubles of each
-// command.
+// functionRunner implements calls.Runner. It also runs the calls that only read, and counts the failed and the hanging
+// runs of each command.
 type functionRunner struct {
 	log  *slog.Logger
 	wake func()
@@ -138,7 +138,8 @@ func (f *slowFunction) HasEnded() bool {
 	return f.hasEnded
 }
 
-// GiveUp also logs where the function is. That takes long, so it does not wait for it.
+// GiveUp counts the function as hanging, and logs its stack. Collecting stacks takes long, so another goroutine does
+// that.
 func (f *slowFunction) GiveUp() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -162,7 +163,8 @@ func (f *slowFunction) noteEnded() {
 	}
 }
 
-// read is state.Query for a call, whose function may hang. The node does not know of it, so the deadline is here.
+// read runs a call that only reads, like state.Query. Its function may hang, and the node does not know of this call,
+// so read itself gives up after calls.RunTimeMax.
 func (r *functionRunner) read(
 	saved storage.Reader, unsaved state.Unsaved, m *state.Machine, format uint32, req *request,
 ) ([]byte, error) {
@@ -227,7 +229,7 @@ func (r *functionRunner) hasTooManyHanging(command string) bool {
 	return t != nil && t.hangingCount >= calls.SlowRunsMax
 }
 
-// addStatus adds the commands that have had troubles, and a warning for each that hangs.
+// addStatus adds the commands that have failed or hung, and a warning for each that hangs.
 func (r *functionRunner) addStatus(status *Status) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

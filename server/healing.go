@@ -153,7 +153,7 @@ func (s *Server) surveyMembers(ctx context.Context) forming.Survey {
 	return survey
 }
 
-// isReady returns the value of forming.Description.Ready.
+// isReady reports whether the replica serves requests and has caught up, for forming.Description.Ready.
 func (s *Server) isReady() bool {
 	status := s.Status()
 	return status.NotReady() == "" && status.NotCaughtUp() == ""

@@ -34,7 +34,7 @@ type inbox struct {
 	lastRequestID atomic.Uint64
 
 	mu            sync.Mutex
-	notFull       *sync.Cond // signalled when bytes decreases
+	notFull       *sync.Cond // signalled when the frames in the inbox have been taken
 	waitingInputs inputs
 	closed        bool
 	ended         chan struct{} // closed with the inbox

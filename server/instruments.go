@@ -13,7 +13,8 @@ import (
 // The metrics that are updated when something happens, such as the durations of requests. Those that can be computed
 // from the status are in metrics.go.
 
-// instruments holds these metrics. It is safe for concurrent use.
+// instruments holds the counters, gauges and histograms that the replica updates as it works. It is safe for concurrent
+// use.
 type instruments struct {
 	latency         latencyHistograms
 	phases          phaseHistograms
@@ -22,8 +23,8 @@ type instruments struct {
 	callDurations   *prometheus.HistogramVec
 	throttleCount   prometheus.Counter
 	allowance       prometheus.Gauge
-	pressure        *prometheus.GaugeVec
-	pressureByCause []prometheus.Gauge // without admission.NoPressure
+	pressure        *prometheus.GaugeVec // for each cause, such as a full disk: 1 if it slows users down
+	pressureByCause []prometheus.Gauge   // the gauges of pressure, for all causes but admission.NoPressure
 }
 
 func newInstruments() instruments {

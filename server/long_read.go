@@ -177,7 +177,7 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		reply.Result = result
 		if err != nil {
 			l.logFailure(req, err)
-			// A failure may show the state, so it has a token, too.
+			// An error can reveal something about the state, so it comes with a read token, like a result.
 			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, longReadError(err, req))
 		} else {
 			req.done(reply, nil)

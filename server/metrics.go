@@ -60,7 +60,7 @@ func counter(name, help string, read func(*Status, emitFunc), labels ...string) 
 	return m
 }
 
-// perFunction returns a metric.read function that emits one value for each command that has had troubles.
+// perFunction returns a metric.read function that emits one value for each command that has failed or hung.
 func perFunction(value func(*api.FunctionStatus) float64) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) {
 		for i := range s.Functions {

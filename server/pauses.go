@@ -26,10 +26,11 @@ type pauseMeter struct {
 
 	sampledAt       time.Duration
 	usage           threadUsage   // at sampledAt
-	pauseToSubtract time.Duration // what discount may still subtract
+	pauseToSubtract time.Duration // the part of the last pause that subtractPause has not used yet
 }
 
-// begin keeps the goroutine on its thread until end, which must come before it waits for more work.
+// begin starts measuring. It locks the goroutine to its thread, so the caller must call end before it waits for more
+// work.
 func (m *pauseMeter) begin(now time.Duration) {
 	if hasThreadUsage {
 		runtime.LockOSThread()
@@ -53,7 +54,8 @@ func (m *pauseMeter) restart(now time.Duration) {
 	}
 }
 
-// note must be called at both ends of each measured time.
+// note finds out how long the goroutine was paused since the last sample, for subtractPause. It must be called at the
+// beginning and at the end of each measured time.
 func (m *pauseMeter) note(now time.Duration) {
 	m.pauseToSubtract = 0
 	if m.readUsage == nil || now-m.sampledAt < pauseMin {
@@ -66,8 +68,8 @@ func (m *pauseMeter) note(now time.Duration) {
 	}
 }
 
-// subtractPause returns a time that has ended at the last note, without its pause. The time may be passed in several
-// parts.
+// subtractPause returns a duration that has ended at the last call of note, minus the pause found there. If the
+// duration is passed in several parts, the pause is only subtracted once.
 func (m *pauseMeter) subtractPause(took time.Duration) time.Duration {
 	part := min(m.pauseToSubtract, took)
 	m.pauseToSubtract -= part

@@ -17,8 +17,8 @@ import (
 const (
 	scrubStepBytes = 512 << 10
 	scrubPauseMin  = 20 * time.Millisecond
-	// If the start has not read the keys, the first pass does not wait for hours. It pauses this many times as long as
-	// it works, so it takes a tenth of a processor, or of the disk.
+	// If the replica has started without reading all keys, the first scrub is not spread over hours. It pauses
+	// firstScrubPauseFactor times as long as it works, so it takes a tenth of a processor, or of the disk.
 	firstScrubPauseFactor = 9
 )
 

@@ -42,7 +42,8 @@ func (t *tickTimer) scheduleIdle(interval time.Duration) {
 	t.timer.Reset(interval)
 }
 
-// noteInput reports whether the turn for an input must tick.
+// noteInput records that an input has arrived, and reports whether a tick is due, so that the turn for this input must
+// also tick.
 func (t *tickTimer) noteInput(now time.Duration) bool {
 	t.hadInput = true
 	return !t.usesIdleInterval && now >= t.tickOnInputAt

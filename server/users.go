@@ -110,7 +110,7 @@ func (in *inbox) catchUpWithRights(req *request, user string) {
 	in.enqueue(req)
 }
 
-// confirmRights submits a command after catchUpWithRights.
+// confirmRights submits a command once this replica has executed all changes of rights that were acknowledged before.
 func (in *inbox) confirmRights(req *request) {
 	done := func(reply wire.ClientResponse, err error) {
 		if err != nil {

@@ -15,7 +15,8 @@ import (
 const (
 	watchWaitDefault = 10 * time.Second
 	watchWaitMax     = 30 * time.Second
-	// pollMemoryFactor is how much larger a poll can be in memory than in its request.
+	// pollMemoryFactor estimates the memory of a decoded poll, as a multiple of the size of its request. We reserve this
+	// much for its user.
 	pollMemoryFactor = 10
 )
 

@@ -42,7 +42,7 @@ func (s *Server) runWatchdog(ctx context.Context) {
 			overdue = 0
 		case age == 0:
 			overdue = 0
-		case overdue == 2: // at the first time, the whole process may just have been continued
+		case overdue == 2: // only at the second check: at the first, the process may just have been resumed
 			s.log.Error(hangWarning, "for", age.Round(time.Second), "stack", stacksWith("server.(*loop).run("),
 				"writer", stacksWith("server.(*writer).run("))
 		}

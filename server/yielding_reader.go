@@ -72,8 +72,8 @@ const (
 	// keysPerYield is the number of keys between two calls of yield, about 30 µs.
 	keysPerYield      = 64
 	bytesCountedAsKey = 1 << 10 // this many bytes of keys and values count as one more key
-	// A read continues for a part of the time that its last yield took. Otherwise, a list would wait hundreds of times
-	// behind goroutines that only stop when Go preempts them.
+	// After a yield, a read runs for 1/timeSliceDivisor of the time that the yield took, up to timeSliceMax. Otherwise, a
+	// long read would wait hundreds of times behind goroutines that only stop when Go preempts them.
 	timeSliceDivisor = 4
 	timeSliceMax     = 4 * time.Millisecond
 )

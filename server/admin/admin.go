@@ -76,7 +76,7 @@ func Handler(s *server.Server, o Options) http.Handler {
 	}
 	details := detailsHandler(s)
 	mux.Handle("GET /", httpguard.Throttle(details))
-	// These two must not queue behind a request that waits for a replica that hangs.
+	// The page and /status must not queue behind a request that waits for a replica that hangs.
 	mux.Handle("GET /{$}", Page("./"))
 	mux.Handle("GET /status", httpguard.Throttle(details))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
