@@ -176,8 +176,8 @@ type inlineInput struct {
 const inputAdvice = ", so this command has not run. " +
 	"If its value is empty, begins with # or contains commands, put it in quotes"
 
-// mayHaveInput reports whether a line is a command that can have an inlineInput. The next dot may be the end of that
-// input, so the line must not become a part of an earlier one.
+// mayHaveInput reports whether a line is a command that can have an inlineInput. Such a line must not be read as input
+// of an earlier command, because the next dot could belong to this one.
 func mayHaveInput(line string) bool {
 	words, _ := splitCommand(line)
 	return len(words) > 0 && slices.Contains([]string{"put", "append", "cas", "txn", "call"}, words[0])

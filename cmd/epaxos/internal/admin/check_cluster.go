@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
-// The findings about a running cluster. Those about writes only present the diagnosis.
+// The findings about a running cluster. Whether writes work is decided by api.Diagnose, and only presented here.
 
 // checkCluster returns findings about writes, each replica, the comparison of their data, and their versions.
 func checkCluster(replicas []cli.ReplicaStatus, d *api.Diagnosis) []finding {
@@ -35,7 +35,7 @@ func checkCluster(replicas []cli.ReplicaStatus, d *api.Diagnosis) []finding {
 	return slices.Concat(all, checkFunctions(replicas), checkJournals(replicas), checkFormat(replicas, newest))
 }
 
-// sanitizeAdvice is cli.Sanitize for a text that must stay empty.
+// sanitizeAdvice is like cli.Sanitize, but leaves an empty text empty instead of returning "-".
 func sanitizeAdvice(advice string) string { return cli.Choose(advice == "", "", cli.Sanitize(advice)) }
 
 func checkVersions(replicas []cli.ReplicaStatus) finding {

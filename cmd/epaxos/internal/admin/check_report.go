@@ -18,8 +18,9 @@ type finding struct {
 	advice  string // what to do; empty if nothing is wrong
 }
 
-// These findings warn without failing, because each step of an upgrade waits for this command. There is no way back
-// from a higher level, an upgrade is what mends a function, and a busy cluster may always have a short journal.
+// Findings with these subjects only warn, because each step of an upgrade waits for "epaxos check" to succeed. A low
+// format level must not push the operator into raising it, which cannot be undone. A failing function may be just what
+// the upgrade fixes. And a busy cluster may always have a short journal.
 const (
 	formatSubject  = "format"
 	commandSubject = "command"

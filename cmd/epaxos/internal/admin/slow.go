@@ -67,7 +67,7 @@ Only administrators can run it.` + cli.ExitHelpSuffix,
 // explain".
 type commandList struct {
 	Replica   epaxos.ReplicaID      `json:"replica"`
-	Name      string                `json:"name,omitempty"`
+	Name      string                `json:"name,omitempty"` // the name of the replica, such as "paris"
 	Reachable bool                  `json:"reachable"`
 	Error     string                `json:"error,omitempty"`
 	Commands  []clients.CommandInfo `json:"commands"`

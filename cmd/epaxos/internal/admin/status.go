@@ -129,7 +129,8 @@ func formatBuilds(all []cli.ReplicaStatus) string {
 	return strings.Join(byReplica, ", ")
 }
 
-// formatAnchor returns the end of the first line. Learners do not know the anchor.
+// formatAnchor names the anchor and its deputies for the first line of "epaxos status", or returns "". It searches all
+// statuses, because learners do not know the anchor.
 func formatAnchor(all []cli.ReplicaStatus) string {
 	epoch := cli.NewestStatus(all).Members.Epoch
 	for _, one := range all {
@@ -144,7 +145,8 @@ func formatAnchor(all []cli.ReplicaStatus) string {
 	return ""
 }
 
-// printWarnings prints the warnings of all replicas, and the state transfers to learners. The diagnosis has the others.
+// printWarnings prints the warnings of all replicas, and the state transfers to learners. The diagnosis shows the
+// transfers to voters.
 func printWarnings(env *cli.Env, all []cli.ReplicaStatus) {
 	for _, one := range all {
 		if !one.Reachable {

@@ -95,7 +95,8 @@ func usageCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// showUsage prints the sizes even if the changes cannot be read.
+// showUsage prints the size and the recent changes of each prefix. It prints the sizes even if the changes cannot be
+// read.
 func showUsage(ctx context.Context, c *cli.ClientFlags, client *clients.Client, u *usageCounter) error {
 	if err := u.countKeys(ctx, c.Env, client); err != nil {
 		return err
@@ -170,7 +171,7 @@ func (u *usageCounter) countKeys(ctx context.Context, env *cli.Env, client *clie
 	}
 }
 
-// countChanges reports whether it has seen all changes of the time.
+// countChanges adds the changes since --since to their prefixes. It reports whether the history had all of them.
 func (u *usageCounter) countChanges(ctx context.Context, client *clients.Client) (isComplete bool, err error) {
 	if u.since == 0 {
 		return false, nil

@@ -72,8 +72,8 @@ func annotateCommand(cmd *cobra.Command, annotation string) {
 	cmd.Annotations[annotation] = ""
 }
 
-// checkCommandLine returns the check of the rules. It parses the words after the name of the command once more, because
-// a flag only remembers its last value.
+// checkCommandLine returns a function that enforces the rules at the top of this file. It parses the words after the
+// name of the command once more, because a flag only remembers its last value.
 func checkCommandLine(words []string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if _, allowed := cmd.Annotations[emptyAnnotation]; len(args) > 0 && args[0] == "" && !allowed {

@@ -63,8 +63,8 @@ func PrintJSONLine(out io.Writer, value any) error { return printJSON(out, value
 // rawControlPattern matches the control characters that encoding/json does not escape. Terminals obey some of them.
 var rawControlPattern = regexp.MustCompile(`[\x{7f}-\x{9f}]`)
 
-// escapeRawControls first looks for the bytes with which they begin, because rawControlPattern alone would slow down
-// exports.
+// escapeRawControls replaces what rawControlPattern matches by \u escapes. It first looks for the bytes with which
+// these characters begin, because the pattern alone would slow down exports.
 func escapeRawControls(text []byte) []byte {
 	if bytes.IndexByte(text, 0x7f) < 0 && bytes.IndexByte(text, 0xc2) < 0 {
 		return text

@@ -37,7 +37,8 @@ func (env *Env) NewSpanProgress(ctx context.Context, client *clients.Client, spa
 	return p
 }
 
-// SkipCount is for a command that only counts itself. A second count would end no sooner.
+// SkipCount turns off the count in the background. It is for a command that itself only counts keys, and so would end
+// just as soon.
 func (p *SpanProgress) SkipCount() { p.startCountAt = time.Time{} }
 
 // SetReverse is for a command that begins with the greatest key.

@@ -38,8 +38,7 @@ type recordJSON struct {
 }
 
 // The first and the last line of an export have these values, and an empty key. They have the form of all other lines,
-// so that filters for jq accept them. They are lines of their own with the same words, so that a filter keeps both or
-// none.
+// so that filters for jq accept them. Both contain the same words, so that a filter such as grep keeps both or neither.
 const (
 	exportBeginMark = "(epaxos export ...)"
 	exportEndMark   = "(... epaxos export)"

@@ -91,7 +91,7 @@ func (e *exporter) print(ctx context.Context, read recordSource) error {
 		exported++
 		value := kvjson.NewValue(r.value)
 		if string(r.value) == exportBeginMark || string(r.value) == exportEndMark {
-			value = kvjson.Value{Bytes: r.value} // in base64, it is no mark
+			value = kvjson.Value{Bytes: r.value} // in base64, it cannot be mistaken for the first or last line
 		}
 		return cli.PrintJSONLine(out, recordJSON{kvjson.Key(r.key), value, r.expires.UTC()})
 	})

@@ -147,7 +147,8 @@ func formatChange(c *clients.Change) string {
 
 func formatMoment(t time.Time) string { return cli.Choose(t.IsZero(), "-", t.UTC().Format(timeLayout)) }
 
-// formatHistoryValue puts notes behind a quoted text, so that no value looks like them.
+// formatHistoryValue formats a value for a table. A note such as "(not kept)" follows a quoted text, so that no stored
+// value can be mistaken for one.
 func formatHistoryValue(v *clients.HistoryValue) string {
 	switch {
 	case v == nil:

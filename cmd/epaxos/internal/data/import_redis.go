@@ -118,7 +118,7 @@ func (s *redisSource) dial(ctx context.Context) (conn redis.Conn, err error) {
 }
 
 // readAll scans the database. Redis must be in sync before and after that, because a replica drops its keys when it
-// syncs again. A user who may not ask for this still gets the keys, and then the error.
+// syncs again. A user who lacks the right to INFO, which tells this, still gets the keys, and then the error.
 func (s *redisSource) readAll(conn redis.Conn, emit func(record) error) error {
 	info, _ := redis.String(conn.Do("INFO"))
 	if err := checkRedisSync(info); err != nil {

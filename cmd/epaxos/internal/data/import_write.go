@@ -211,8 +211,8 @@ func (g *recordGroup) write(ctx context.Context, client *clients.Client, o impor
 	return g.compare(ctx, client, o, existing)
 }
 
-// checkRights lets the cluster decide whether the user may write the records. It checks both branches of a transaction,
-// but one without conditions never runs its second.
+// checkRights lets the cluster decide whether the user may write the records. The puts are in the Else branch of a
+// transaction without conditions, so the cluster checks their rights, but never runs them.
 func (g *recordGroup) checkRights(ctx context.Context, client *clients.Client, o importOptions) error {
 	put := func(txn *clients.Txn, r *record) { txn.Else(clients.OpPut(r.key, nil)) }
 	return commitInParts(ctx, client.Txn, g.records, put, func([]record, []clients.Result) error { return nil })

@@ -24,9 +24,9 @@ const watchdogScript = `trap '' HUP INT QUIT TERM; read _; kill -TERM 0; sleep "
 
 // processGroup contains a command and all processes that it starts.
 type processGroup struct {
-	id            int // process ID of the guard
+	id            int // process ID of the watchdog, see watchdogScript
 	watchdog      *exec.Cmd
-	watchdogStdin io.Closer // input of the guard
+	watchdogStdin io.Closer // input of the watchdog
 }
 
 // newProcessGroup starts a group whose processes get SIGTERM when this process dies, and SIGKILL after the grace time.
@@ -46,7 +46,7 @@ func newProcessGroup(grace time.Duration) (*processGroup, error) {
 
 func (g *processGroup) signal(s syscall.Signal) { _ = syscall.Kill(-g.id, s) } // fails only if the group is empty
 
-// close ends what is left of the group: the guard, and processes that the command left behind.
+// close ends what is left of the group: the watchdog, and processes that the command left behind.
 func (g *processGroup) close(grace time.Duration) {
 	_ = g.watchdog.Process.Kill()
 	_ = g.watchdog.Wait()

@@ -31,7 +31,7 @@ Exits with 1 if no change is selected, or if there are conflicts.`
 // undoGCPercent saves a quarter of the memory of a large undo. Its tables have no pointers, so collections are cheap.
 const undoGCPercent = 40
 
-// undoFlags are the flags that history lacks.
+// undoFlags are the flags that "epaxos undo" has in addition to those of "epaxos history".
 type undoFlags struct{ yes, partial, all bool }
 
 func undoCommand(env *cli.Env) *cobra.Command {
@@ -103,7 +103,8 @@ func applyUndo(ctx context.Context, c *cli.ClientFlags, undo *clients.Undo) erro
 // E6).
 const clientClockAheadMax = 3 * time.Second
 
-// printUndoHint prints the command that takes back some requests. Its time only tells where the search begins.
+// printUndoHint prints the command that takes back some requests. --sender selects the requests, and --since only tells
+// where the search begins.
 func printUndoHint(
 	c *cli.ClientFlags, client *clients.Client, prefix string, began time.Time, requests []clients.RequestID,
 ) {

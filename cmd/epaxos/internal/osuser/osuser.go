@@ -20,8 +20,8 @@ type Set struct {
 	ids       []uint32
 }
 
-// NewSet returns the user of this process and those with the given names or numbers. Unless CanFindPeerOwner is true,
-// the set contains everybody.
+// NewSet returns the user of this process and those with the given names or numbers. Unless Supported is true, the set
+// contains everybody.
 func NewSet(names []string) (Set, error) {
 	s := Set{everybody: !Supported, ids: []uint32{uint32(os.Geteuid())}}
 	for _, name := range names {
