@@ -103,7 +103,8 @@ func keepIgnoredMembers(stored, seen, next jsontext.Value) (jsontext.Value, erro
 // object is a JSON object.
 type object map[string]json.RawMessage
 
-// find returns the name that a struct would match, which may be in another case.
+// find returns the name under which the object has a member: name itself, or else one of others that only differs in
+// case, because package json would match that to the same field.
 func (o object) find(name string, others []string) (string, bool) {
 	if _, found := o[name]; found {
 		return name, true
