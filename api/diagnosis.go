@@ -78,7 +78,8 @@ func Diagnose(statuses ...*Status) Diagnosis {
 	return d
 }
 
-// writesWithout returns whether writes would work if a further member failed. That may be nil.
+// writesWithout returns whether writes would work if the member failed went down, too. With nil, it returns whether
+// they work now.
 func (c *clusterView) writesWithout(failed *memberView) Writes {
 	best := WritesBlocked
 	for _, leader := range c.members {

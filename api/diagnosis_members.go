@@ -11,7 +11,7 @@ import (
 // MemberState says what a member can do for writes.
 type MemberState string
 
-// A member reports these states itself. Others only know StateDiskLow.
+// A member reports these states itself. Of these, other replicas can only report StateDiskLow about it.
 const (
 	StateOK         MemberState = "ok"
 	StateDiskLow    MemberState = "disk low"  // it votes, but has no room for new data
@@ -142,7 +142,7 @@ func (m *memberView) disconnectedPeer(other *memberView) *PeerStatus {
 	return &m.reportedStatus.Peers[at]
 }
 
-// areLinked reports whether neither of two members misses the other.
+// areLinked reports whether two members are connected, as far as we know: neither reports the other as disconnected.
 func areLinked(a, b *memberView) bool {
 	return a.disconnectedPeer(b) == nil && b.disconnectedPeer(a) == nil
 }

@@ -8,7 +8,7 @@ import (
 
 // The problems of a Diagnosis. They name causes, and not the replicas that only suffer from them.
 
-// problems returns those of the members, and then those of the links.
+// problems returns the problems of the members, and then those of the links between them.
 func (c *clusterView) problems(writes Writes) []Problem {
 	all := []Problem{}
 	for _, m := range c.members {

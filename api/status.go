@@ -54,7 +54,7 @@ type Status struct {
 	Groups       uint64   `json:"groups"`
 	// These describe the changes on disk, which watches, history and undo read.
 	JournalDiskBytes uint64 `json:"journal_disk_bytes"`
-	JournalAgeMS     int64  `json:"journal_age_ms"`   // of the oldest one
+	JournalAgeMS     int64  `json:"journal_age_ms"`   // age of the oldest change in the journal
 	JournalIsShort   bool   `json:"journal_is_short"` // whether the journal is full, and covers less than an hour
 	JournalGaps      uint64 `json:"journal_gaps"`     // failed writes and reads since the start
 	// These fields show which part of the log can be truncated (docs/internals/protocol, section K).
@@ -98,7 +98,8 @@ type Status struct {
 	Peers             []PeerStatus `json:"peers"`
 	// Quotas contains the users with a quota. Only an administrator sees those of other users.
 	Quotas []QuotaStatus `json:"quotas,omitempty"`
-	// Functions contains the application's commands that have failed or hung here since the start.
+	// Functions has an entry for each of the application's commands (see package commands) whose Go function has failed or
+	// hung at this replica since its start.
 	Functions []FunctionStatus `json:"functions,omitempty"`
 
 	// Waiting contains the empty replicas that have asked this one to let them join.
@@ -280,7 +281,7 @@ type WaitingReplica struct {
 	Temporary   bool   `json:"temporary,omitempty"` // whether the refusal ends by itself within seconds
 }
 
-// FunctionStatus describes the troubles of one command of the application.
+// FunctionStatus counts how often the function of an application's command has failed or hung.
 type FunctionStatus struct {
 	Command  string `json:"command"`
 	Failures uint64 `json:"failures"`            // calls that have failed for another reason than a commands.Error
