@@ -39,6 +39,16 @@ func TestExecutedIsSavedUnderLoad(t *testing.T) {
 	}
 }
 
+// Rule S6. A single voter saves its decision before it executes it, so no later record causes a save.
+func TestExecutedIsSavedInAnIdleCluster(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.runFor(time.Second)
+	c.put(0, "key", "value")
+	c.runFor(2 * c.configs[0].WriteBackDelay)
+	require.Equal(t, epaxos.Dependencies{1}, c.nodes[0].Status().Watermarks.Executed,
+		"violation of boundedness: the effects of the last command are not saved")
+}
+
 // preAcceptSlots returns the slots of the PreAccepts in these messages.
 func preAcceptSlots(messages []epaxos.Envelope) (slots []epaxos.Slot) {
 	for _, e := range messages {

@@ -56,8 +56,10 @@ func TestRestartedSourceAnnouncesTheSizeOfItsHeldState(t *testing.T) {
 	c.isolate(3)
 	c.overwrite(300, 5) // so much that the others give up its base
 	c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
-	c.putKeysAtTwoReplicas(9, "makes the newest state larger")
 	c.runFor(3 * time.Second)
+	c.put(0, "new", "value")
+	c.runFor(time.Second)
+	require.Less(t, c.stores[0].HeldBytes(), c.stores[0].StateBytes())
 	c.crash(0)
 	c.crash(1)
 	var copies []epaxos.StateChunk

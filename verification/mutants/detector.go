@@ -205,7 +205,7 @@ func (runner *testRunner) run(d detector, mutant string, cpuLimit time.Duration)
 	o.violation = parseViolation(output.String())
 	if o.violation == nil {
 		o.failure = tail(output.String(), 3)
-		if ctx.Err() != nil || strings.Contains(output.String(), "SIGXCPU") {
+		if wasKilled := command.ProcessState.ExitCode() < 0; wasKilled || strings.Contains(output.String(), "SIGXCPU") {
 			o.failure = fmt.Sprintf("not done after %v", cpuLimit)
 		}
 	}

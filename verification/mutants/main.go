@@ -26,7 +26,7 @@ func main() {
 	flag.IntVar(&o.part, "part", -1, "only the twentieth of the mutants that this number selects")
 	flag.BoolVar(&o.allDetectors, "every", false, "run all detectors of a mutant, even after one has found it")
 	flag.BoolVar(&o.verbose, "v", false, "print each violation")
-	flag.DurationVar(&o.cpuLimit, "budget", time.Minute, "the processor time that one detector may take")
+	flag.DurationVar(&o.cpuLimit, "budget", 2*time.Minute, "the processor time that one detector may take")
 	flag.Parse()
 	if err := run(o, *pattern); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)

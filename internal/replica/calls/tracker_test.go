@@ -157,7 +157,7 @@ func TestPlaceEndsWithItsLeader(t *testing.T) {
 		l.ExpirePlaces(calls.RunTimeMax, none)
 		require.True(t, l.MustWait(write.Request), name)
 		end(l)
-		require.False(t, l.MustWait(write.Request), name)
+		require.False(t, l.MustWait(write.Request), "violation of progress: a write still waits, although %s", name)
 	}
 }
 
