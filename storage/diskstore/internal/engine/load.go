@@ -77,13 +77,13 @@ func (l *Loader) Add(entries []storage.Write) error {
 
 // endTable begins to write the current table, as soon as the previous one is durable.
 func (l *Loader) endTable() error {
-	if err := l.awaitTable(); err != nil || l.builder == nil {
+	if err := <-l.lastTableResult; err != nil || l.builder == nil {
+		l.lastTableResult <- err // it stays the last result
 		return err
 	}
 	builder, path := l.builder, l.path(l.tableCount)
 	l.builder = nil
 	l.tableCount++
-	<-l.lastTableResult
 	go func() {
 		data := builder.Finish()
 		builder.Close()
