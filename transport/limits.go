@@ -93,7 +93,7 @@ const (
 	controlQueueBytesMax = 1 << 20
 	queryQueueBytes      = 1 << 20
 	barrierQueueBytes    = 64 << 10
-	bulkQueueBytes       = 20 << 20
+	bulkQueueBytes       = 12 << 20
 	// disconnectedQueueBytesMax is the limit of each class while the peer is not connected. It is never exceeded. It is
 	// enough for the bodies that are queued during a handshake, but so small that old bodies do not keep the link busy
 	// after an outage.

@@ -15,9 +15,9 @@ const (
 
 // These are in multiples of Config.ChunkBytes.
 const (
-	// unackedChunksMax is what may be unacknowledged. With half as many, a transfer at a round trip of 100 ms stayed at
-	// 45 MB/s. They must fit into the transport's queue for bulk data.
-	unackedChunksMax = 64
+	// unackedChunksMax is what may be unacknowledged. It must fit into the transport's queue for bulk data. Twice as many
+	// made a transfer at a round trip of 100 ms no faster.
+	unackedChunksMax = 32
 	// chunksPerStaging is what the receiver collects in memory before it stages it.
 	chunksPerStaging = 16
 )
