@@ -58,8 +58,8 @@ func Limit(keys int) RangeOption {
 	return opOption(func(op *wire.Op) { op.Limit = uint64(max(keys, 0)) })
 }
 
-// KeysOnly omits the values.
-func KeysOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeKeys }) }
+// KeysOnly omits the values. A range with more than one of KeysOnly, CountOnly and WithTTLs is refused.
+func KeysOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options |= wire.RangeKeys }) }
 
 // FirstKeyPerFolder is like KeysOnly, but skips all keys of a folder except for the first. Use it with Prefix(prefix)
 // to list one level of a tree. The cost depends on the number of results, and not on the size of the folders.
@@ -69,16 +69,16 @@ func KeysOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = w
 // about 1,000 folders. Page.Next is never inside a folder of the page.
 func FirstKeyPerFolder(prefix, separator string) RangeOption {
 	return opOption(func(op *wire.Op) {
-		op.Options, op.Folders = wire.RangeKeys, wire.Folders{Separator: separator, Offset: uint64(len(prefix))}
+		op.Options |= wire.RangeKeys
+		op.Folders = wire.Folders{Separator: separator, Offset: uint64(len(prefix))}
 	})
 }
 
 // CountOnly returns only the number of keys, in Page.Count.
-func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeCount }) }
+func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options |= wire.RangeCount }) }
 
-// WithTTLs also returns when each key expires, and whether it has a lease. It needs format level 4. Like KeysOnly and
-// CountOnly, it replaces an earlier one of these three.
-func WithTTLs() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeTTLs }) }
+// WithTTLs also returns when each key expires, and whether it has a lease. It needs format level 4.
+func WithTTLs() RangeOption { return opOption(func(op *wire.Op) { op.Options |= wire.RangeTTLs }) }
 
 // Reverse reads the keys in descending order. The span stays the same, with From below End. With Limit(10), a page has
 // the ten greatest keys, such as the newest entries of a feed.

@@ -80,6 +80,22 @@ func TestRange(t *testing.T) {
 	})
 }
 
+func TestRangeRefusesOptionsThatExcludeEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dialKVReplica(t)
+		for _, options := range [][]clients.RangeOption{
+			{clients.KeysOnly(), clients.CountOnly()},
+			{clients.CountOnly(), clients.WithTTLs()},
+			{clients.WithTTLs(), clients.KeysOnly()},
+			{clients.WithTTLs(), clients.FirstKeyPerFolder("", "/")},
+		} {
+			_, err := c.Range(t.Context(), clients.Span{}, options...)
+			wantError(t, err, clients.CodeInvalid, clients.NotApplied)
+			require.ErrorContains(t, err, "either only keys, or only a count, or TTLs")
+		}
+	})
+}
+
 // TestScan checks that Scan reads all pages, and that it stops if the caller stops or there is an error.
 func TestScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

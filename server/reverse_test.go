@@ -68,3 +68,21 @@ func TestReverseRangesOfSnapshotsAndTransactions(t *testing.T) {
 	}
 	require.Equal(t, []string{"feed/4", "feed/3", "feed/2", "feed/1", "feed/0"}, keys)
 }
+
+func TestRangesWithTTLs(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	client := c.Dial(ctx)
+	deadline := time.Now().Add(time.Hour)
+	lease := must(client.GrantLease(ctx, time.Minute))(t)
+	must(client.Put(ctx, "a", []byte("plain")))(t)
+	must(client.Put(ctx, "b", []byte("expiring"), clients.WithExpiry(deadline)))(t)
+	must(client.Put(ctx, "c", []byte("leased"), clients.WithLease(lease.ID())))(t)
+
+	pairs := must(client.Range(ctx, clients.Span{}, clients.WithTTLs(), clients.Reverse()))(t).Pairs
+	require.Len(t, pairs, 3)
+	require.Equal(t, clients.Pair{Key: "c", Value: []byte("leased"), Version: pairs[0].Version, Leased: true}, pairs[0])
+	require.WithinDuration(t, deadline, pairs[1].Expires, time.Minute)
+	require.False(t, pairs[1].Leased)
+	require.Equal(t, clients.Pair{Key: "a", Value: []byte("plain"), Version: pairs[2].Version}, pairs[2])
+}

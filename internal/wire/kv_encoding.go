@@ -122,8 +122,8 @@ func (c *coder) rangeFields(op *Op) {
 	c.bytesNoCopy("end", &op.End, math.MaxInt)
 	c.uint("limit", &op.Limit)
 	if op.Kind == OpRange {
-		c.boundedNumber("options", &op.Options, 0, RangeTTLs)
-		c.require(op.Options.IsValid(), "options", "more than one is set")
+		c.boundedNumber("options", &op.Options, 0, RangeKeys|RangeCount|RangeTTLs)
+		c.require(op.Options.IsValid(), "options", "a range returns either only keys, or only a count, or TTLs")
 	}
 	if c.hasOptional(2, op.Folders.Separator != "") {
 		c.blob("separator", &op.Folders.Separator, KeyBytesMax)
