@@ -123,9 +123,7 @@ func newVersionRaiser(store storage.Store, m *state.Machine, lineage epaxos.Line
 
 // beginLoad uses the faster way of a new store, if there is one. Until endLoad, the keys must ascend.
 func (r *versionRaiser) beginLoad() (err error) {
-	if store, ok := r.store.(storage.Loadable); ok {
-		r.loader, err = store.Load()
-	}
+	r.loader, err = r.store.Load()
 	return err
 }
 

@@ -11,9 +11,7 @@ import (
 // once. The log has no checksum of that state, and there are no saved summaries yet, so a start after a crash computes
 // them.
 
-var _ storage.Loadable = (*Store)(nil)
-
-// Load implements storage.Loadable.
+// Load implements storage.Store.
 func (s *Store) Load() (storage.Loader, error) {
 	isEmpty := s.LastGroup() == 0 && s.state == summary{} && s.stagedState.record.seq == 0
 	hasUndoneBatch := s.attempt != commitAttempt{} // the undo's deletions would hide the loaded keys

@@ -336,3 +336,6 @@ func (s *Store) SetFull(full bool) {
 func (s *Store) Corrupt(number uint64) { s.damagedGroups[number] = true }
 
 func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }
+
+// Load implements storage.Store. In memory, nothing is faster than Save, so there is no loader.
+func (s *Store) Load() (storage.Loader, error) { return nil, nil }
