@@ -26,6 +26,7 @@ type feature interface {
 
 var newFeatures = map[string]func(*featureBase) feature{
 	"ttls":        func(b *featureBase) feature { return &ttls{b} },
+	"feed":        func(b *featureBase) feature { return &feed{b} },
 	"index":       func(b *featureBase) feature { return &index{b} },
 	"commands":    func(b *featureBase) feature { return &transfers{b} },
 	"additions":   func(b *featureBase) feature { return &additions{b} },
@@ -56,12 +57,15 @@ func (b *featureBase) observe() state { return b.scan("") }
 
 func (b *featureBase) key(name string) string { return b.prefix + b.name + "/" + name }
 
+// nameOf is the inverse of key.
+func (b *featureBase) nameOf(key string) string { return strings.TrimPrefix(key, b.key("")) }
+
 // scan returns the keys of the feature in one of its folders.
-func (b *featureBase) scan(folder string) state {
+func (b *featureBase) scan(folder string, options ...clients.RangeOption) state {
 	found := state{}
-	for pair, err := range b.client.Scan(b.ctx, clients.Prefix(b.key(folder))) {
+	for pair, err := range b.client.Scan(b.ctx, clients.Prefix(b.key(folder)), options...) {
 		require.NoError(b, err)
-		found[strings.TrimPrefix(pair.Key, b.key(""))] = string(pair.Value)
+		found[b.nameOf(pair.Key)] = string(pair.Value)
 	}
 	return found
 }

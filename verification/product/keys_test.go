@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -38,10 +40,12 @@ func (f *ttls) step() {
 }
 
 func (f *ttls) observe() state {
-	found := f.scan("long/")
-	for name, value := range found {
-		expires := must(f.client.Get(f.ctx, f.key(name)))(f).Expires
-		found[name] = fmt.Sprint(value, " for hours: ", time.Until(expires).Round(time.Hour).Hours())
+	found := state{}
+	for pair, err := range f.client.Scan(f.ctx, clients.Prefix(f.key("long/")), clients.WithTTLs()) {
+		require.NoError(f, err)
+		require.WithinDuration(f, must(f.client.Get(f.ctx, pair.Key))(f).Expires, pair.Expires, time.Minute)
+		hours := time.Until(pair.Expires).Round(time.Hour).Hours()
+		found[f.nameOf(pair.Key)] = fmt.Sprint(string(pair.Value), " for hours: ", hours)
 	}
 	return found
 }
@@ -52,6 +56,35 @@ func (f *ttls) review() {
 		return left, len(left) == 0
 	})
 }
+
+// feed has numbered entries. One transaction adds an entry, drops the oldest, and reads the newest in reverse.
+type feed struct{ *featureBase }
+
+func (f *feed) step() {
+	const entriesMax, pageEntries = 5, 3
+	value := f.newValue()
+	name := fmt.Sprintf("%09d", f.values)
+	r := request{writes: state{name: value}, addsData: true}
+	txn := f.client.Txn(f.ctx).Then(clients.OpPut(f.key(name), []byte(value)))
+	if names := slices.Sorted(maps.Keys(f.current())); len(names) >= entriesMax {
+		txn.Then(clients.OpDelete(f.key(names[0])))
+		r.writes[names[0]] = absent
+	}
+	txn.Then(clients.OpRange(clients.Prefix(f.key("")), clients.Reverse(), clients.Limit(pageEntries)))
+	result, err := txn.Commit()
+	if !f.settle(r, err) {
+		return
+	}
+	var newest []string
+	for _, pair := range slices.Backward(result.Results[len(result.Results)-1].Page.Pairs) {
+		newest = append(newest, f.nameOf(pair.Key))
+	}
+	names := slices.Sorted(maps.Keys(f.current()))
+	require.Equal(f, names[max(0, len(names)-pageEntries):], newest, "violation of linearizability: the newest entries")
+}
+
+// observe reads the feed from its end, in several pages.
+func (f *feed) observe() state { return f.scan("", clients.Reverse(), clients.Limit(2)) }
 
 // index has users with names, and finds each user by its name. One transaction changes both.
 type index struct{ *featureBase }
