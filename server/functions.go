@@ -1,11 +1,9 @@
 package server
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"maps"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -150,7 +148,7 @@ func (f *slowFunction) GiveUp() {
 	f.runner.noteHanging(f.command, 1)
 	go func() {
 		f.runner.log.Error("the function of a command does not end, so its call fails", "command",
-			wire.CommandName(f.command), "after", calls.RunTimeMax, "stack", stacksWith("server.runFunction("))
+			wire.CommandName(f.command), "after", calls.RunTimeMax, "stack", stacksIn(runFunction))
 	}()
 }
 
@@ -187,16 +185,6 @@ func (r *functionRunner) read(
 		slow.noteEnded()
 	}()
 	return nil, state.CallFailure(req.Command, calls.OverdueText)
-}
-
-// stacksWith returns the stacks of the goroutines that have a frame with this text.
-func stacksWith(frame string) string {
-	const allBytesMax, bytesMax = 16 << 20, 16 << 10
-	all := make([]byte, allBytesMax)
-	stacks := slices.DeleteFunc(bytes.Split(all[:runtime.Stack(all, true)], []byte("\n\n")), func(stack []byte) bool {
-		return !bytes.Contains(stack, []byte(frame))
-	})
-	return fmt.Sprintf("%.*s", bytesMax, bytes.Join(stacks, []byte("\n\n")))
 }
 
 func (r *functionRunner) update(command string, change func(*functionFaults)) {

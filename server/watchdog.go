@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"time"
 )
 
@@ -43,8 +44,11 @@ func (s *Server) runWatchdog(ctx context.Context) {
 		case age == 0:
 			overdue = 0
 		case overdue == 2: // only at the second check: at the first, the process may just have been resumed
-			s.log.Error(hangWarning, "for", age.Round(time.Second), "stack", stacksWith("server.(*loop).run("),
-				"writer", stacksWith("server.(*writer).run("))
+			logHang(s.log, age)
 		}
 	}
+}
+
+func logHang(log *slog.Logger, age time.Duration) {
+	log.Error(hangWarning, "for", age.Round(time.Second), "stack", stacksIn((*loop).run), "writer", stacksIn((*diskWriter).run))
 }
