@@ -208,7 +208,7 @@ func (r *repl) rootCommand() *cobra.Command {
 	root.Long = shellHelp + cli.ExitHelpSuffix
 	root.Example = ""
 	root.AddGroup(&cobra.Group{ID: groupShell, Title: "Control this shell:"})
-	root.AddCommand(r.exitCommand(), r.setCommand(), r.unsetCommand(), r.historyCommand())
+	root.AddCommand(r.exitCommand(), r.setCommand(), r.unsetCommand(), r.linesCommand())
 	cli.InstallHelp(root)
 	for name, value := range r.settings {
 		setFlagDefault(root, name, value)
@@ -317,9 +317,9 @@ func (r *repl) unsetCommand() *cobra.Command {
 	}
 }
 
-func (r *repl) historyCommand() *cobra.Command {
+func (r *repl) linesCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "history", Short: "Show earlier lines", Args: cobra.NoArgs, GroupID: groupShell,
+		Use: "lines", Short: "Show the lines that you have typed", Args: cobra.NoArgs, GroupID: groupShell,
 		RunE: cli.RunFunc(func(context.Context, []string) error {
 			if r.history == nil {
 				return nil

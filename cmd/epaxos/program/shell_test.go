@@ -146,6 +146,17 @@ func runInteractive(t *testing.T, profile string, lines *scriptedInput) (string,
 	return out.String(), r.lastExitCode
 }
 
+func TestShellCommandsHaveDifferentNames(t *testing.T) {
+	r := &repl{env: &cli.Env{LookupEnv: func(string) (string, bool) { return "", false }}}
+	seen := map[string]bool{}
+	for _, command := range r.rootCommand().Commands() {
+		if seen[command.Name()] {
+			t.Errorf("%s is there twice, so one of them cannot be run", command.Name())
+		}
+		seen[command.Name()] = true
+	}
+}
+
 // TestShellInterrupted checks that Ctrl-C clears the current line or stops the current command, but not the shell.
 func TestShellInterrupted(t *testing.T) {
 	t.Parallel()
