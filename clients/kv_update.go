@@ -96,7 +96,7 @@ func (u *updateCall) attempt(ctx context.Context) (results []Result, done bool, 
 	return nil, true, err
 }
 
-// read completes u.current. It leaves it nil if a key has changed while the values were read in parts.
+// read completes u.currentValues. It leaves it nil if a key has changed while the values were read in parts.
 func (u *updateCall) read(ctx context.Context) error {
 	if u.currentValues == nil {
 		consistency := SessionConsistent

@@ -145,7 +145,7 @@ func (p *Policy) validate() error {
 	case p.Margin < 0 || p.Rounds < 0:
 		return fmt.Errorf("policy: margin %v, rounds %d: neither may be negative", p.Margin, p.Rounds)
 	case min(p.SuspectAfter, p.StallAfter, p.AvoidFor, p.HedgeAfter) <= 0:
-		return fmt.Errorf("policy: suspect after %v, stall after %v, hold for %v, hedge after %v: all must be positive",
+		return fmt.Errorf("policy: suspect after %v, stall after %v, avoid for %v, hedge after %v: all must be positive",
 			p.SuspectAfter, p.StallAfter, p.AvoidFor, p.HedgeAfter)
 	}
 	return nil

@@ -26,7 +26,7 @@ func (s *Server) submitHistory(req *request, r *gateway.Request) error {
 
 // enqueuePoll counts the memory of a poll, and passes it to the event loop.
 func (s *Server) enqueuePoll(req *request, r *gateway.Request) error {
-	if err := r.Reserve(pollMemoryFactor * len(r.Payload)); err != nil {
+	if err := r.Reserve(pollMemoryPerRequestByte * len(r.Payload)); err != nil {
 		return err
 	}
 	req.kind, req.ticket = kindPoll, smallTicket(r.User, admission.LaneLocal)

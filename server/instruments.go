@@ -23,7 +23,7 @@ type instruments struct {
 	callDurations   *prometheus.HistogramVec
 	throttleCount   prometheus.Counter
 	allowance       prometheus.Gauge
-	pressure        *prometheus.GaugeVec // for each cause, such as a full disk: 1 if it slows users down
+	pressureGauges  *prometheus.GaugeVec // for each cause, such as a full disk: 1 if it slows users down
 	pressureByCause []prometheus.Gauge   // the gauges of pressure, for all causes but admission.NoPressure
 }
 
@@ -50,20 +50,20 @@ func newInstruments() instruments {
 			Help: "Rate limit of each restricted user. A unit is 10 µs of work, about one small write. " +
 				"200,000 means no limit.",
 		}),
-		pressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		pressureGauges: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "epaxos_pressure",
 			Help: "Whether users are slowed down because of this cause at any voter.",
 		}, []string{"cause"}),
 	}
 	for cause := admission.NoPressure + 1; cause < admission.CauseCount; cause++ {
-		i.pressureByCause = append(i.pressureByCause, i.pressure.WithLabelValues(cause.String()))
+		i.pressureByCause = append(i.pressureByCause, i.pressureGauges.WithLabelValues(cause.String()))
 	}
 	return i
 }
 
 func (i *instruments) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		i.latency.vec, i.phases.vec, i.failures, i.throttleCount, i.allowance, i.pressure, i.callDurations,
+		i.latency.vec, i.phases.vec, i.failures, i.throttleCount, i.allowance, i.pressureGauges, i.callDurations,
 		i.users.requests, i.users.errors, i.users.conflicts,
 	}
 }

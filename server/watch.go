@@ -15,9 +15,9 @@ import (
 const (
 	watchWaitDefault = 10 * time.Second
 	watchWaitMax     = 30 * time.Second
-	// pollMemoryFactor estimates the memory of a decoded poll, as a multiple of the size of its request. We reserve this
+	// pollMemoryPerRequestByte estimates the memory of a decoded poll, as a multiple of the size of its request. We reserve this
 	// much for its user.
-	pollMemoryFactor = 10
+	pollMemoryPerRequestByte = 10
 )
 
 var (

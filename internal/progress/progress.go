@@ -21,8 +21,8 @@ type Meter struct {
 	workDone          int64
 	began, reportedAt time.Time
 
-	total atomic.Int64 // 0 while it is unknown
-	input atomic.Pointer[input]
+	total     atomic.Int64 // 0 while it is unknown
+	inputFile atomic.Pointer[inputFile]
 }
 
 // NewKeyMeter returns a meter that counts keys.
@@ -74,7 +74,7 @@ func (m *Meter) Add(work int) {
 
 // finishedPart returns the fraction of the task that is done, from 0 to 1, or 0 if that is unknown.
 func (m *Meter) finishedPart() float64 {
-	if in := m.input.Load(); in != nil {
+	if in := m.inputFile.Load(); in != nil {
 		return float64(in.readBytes.Load()) / float64(in.fileBytes)
 	}
 	if total := m.total.Load(); total > 0 {
@@ -83,14 +83,14 @@ func (m *Meter) finishedPart() float64 {
 	return 0
 }
 
-// input is a file that a task reads from its beginning to its end.
-type input struct {
+// inputFile is a file that a task reads from its beginning to its end.
+type inputFile struct {
 	io.Reader
 	fileBytes int64
 	readBytes atomic.Int64
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *inputFile) Read(p []byte) (int, error) {
 	n, err := in.Reader.Read(p)
 	in.readBytes.Add(int64(n))
 	return n, err
@@ -107,8 +107,8 @@ func (m *Meter) TrackReader(in io.Reader) io.Reader {
 	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
 		return in
 	}
-	followed := &input{Reader: in, fileBytes: info.Size()}
-	m.input.Store(followed)
+	followed := &inputFile{Reader: in, fileBytes: info.Size()}
+	m.inputFile.Store(followed)
 	return followed
 }
 

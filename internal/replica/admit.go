@@ -25,7 +25,7 @@ func (n *Node) admit(r *Request) error {
 	case createsSnapshot(request, f):
 		return n.snapshots.Admit(u)
 	}
-	full := cmp.Or(n.checkStorage(u, level, &r.Description), n.timers.Admit(&r.Description))
+	full := cmp.Or(n.checkMayAddData(u, level, &r.Description), n.timers.Admit(&r.Description))
 	if full == nil {
 		return nil
 	}

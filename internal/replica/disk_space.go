@@ -160,9 +160,9 @@ func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 	}
 }
 
-// checkStorage returns an error if a request could add data, and its user must not add any now: the user has reached
+// checkMayAddData returns an error if a request could add data, and its user must not add any now: the user has reached
 // the quota, with keys or with the lists of leases, has too many tombstones, or the disks are nearly full.
-func (n *Node) checkStorage(u *wire.User, level diskLevel, d *execution.Description) error {
+func (n *Node) checkMayAddData(u *wire.User, level diskLevel, d *execution.Description) error {
 	switch {
 	case !d.Grows || d.Footprint.ReadsOnly():
 		return nil

@@ -91,7 +91,7 @@ func (d *draft) attemptEffects(call Request, i int) []byte {
 	request := &d.command.Requests[i]
 	budget := d.config.Budgets.Of(d.command, i)
 	effects, isInForecast := d.effectsOf(call, request, budget)
-	if effects.Ending == wire.EndDeclined && !d.hasOtherLeader(call, request) {
+	if effects.Ending == wire.EndDeclined && !d.hasFallbackLeader(call, request) {
 		effects = failedEffects(effects.Text)
 	}
 	encoded := d.encode(call, effects)
@@ -105,8 +105,8 @@ func (d *draft) attemptEffects(call Request, i int) []byte {
 	return encoded
 }
 
-// hasOtherLeader reports whether another replica has forwarded a call, and would lead it if we declined (rule Y9).
-func (d *draft) hasOtherLeader(call Request, request *epaxos.Request) bool {
+// hasFallbackLeader reports whether another replica has forwarded a call, and would lead it if we declined (rule Y9).
+func (d *draft) hasFallbackLeader(call Request, request *epaxos.Request) bool {
 	return call.IsInternal && !d.core.HasForwarded(request)
 }
 

@@ -30,15 +30,15 @@ func appendRequestItem(list []byte, recordBytes int) []byte {
 	return binary.AppendUvarint(append(list, 0), uint64(recordBytes))
 }
 
-// headItem is an item in the list of a head.
-type headItem struct {
+// recordIndexItem describes one record of a block in the list that the head of the block has.
+type recordIndexItem struct {
 	isRequest   bool
 	key         []byte
 	recordBytes uint64
 }
 
-// cutHeadItem returns the first item of a list, and the rest of it.
-func (b *block) cutHeadItem(list []byte) (item headItem, rest []byte, ok bool) {
+// cutRecordIndexItem returns the first item of a list, and the rest of it.
+func (b *block) cutRecordIndexItem(list []byte) (item recordIndexItem, rest []byte, ok bool) {
 	keyBytes, n := binary.Uvarint(list)
 	if b.version > 1 {
 		item.isRequest = keyBytes == 0
@@ -58,7 +58,7 @@ func (b *block) entries(isWanted func(key []byte) bool) (found []entry, err erro
 	var request *wire.JournalRequest // of the next entries; nil until one of them is wanted
 	var requestBegin, requestEnd uint64
 	for list, end := b.Keys, uint64(0); len(list) > 0; {
-		item, rest, ok := b.cutHeadItem(list)
+		item, rest, ok := b.cutRecordIndexItem(list)
 		if !ok || item.recordBytes > uint64(b.body.length)-end {
 			return nil, errDamaged
 		}
