@@ -95,7 +95,7 @@ func (m *Monitor) WatchCertificates(
 	for _, warning := range warnings {
 		log.Warn(warning)
 	}
-	go certwatch.Run(ctx.Done(), all, warnings, func(warning string) { log.Warn(warning) })
+	go certwatch.WarnUntilDone(ctx.Done(), all, warnings, func(warning string) { log.Warn(warning) })
 }
 
 // Observe measures a request to the cluster. Pass it to Connect, with clients.WithObserver.

@@ -86,19 +86,19 @@ func (c *clusterView) writesWithout(failed *memberView) Writes {
 		if leader == failed || !leader.canPropose() {
 			continue
 		}
-		votes, votesWithSpace := c.votesFor(leader, failed)
+		votes, votesWithSpace := c.reachableVotes(leader, failed)
 		switch {
-		case votesWithSpace >= c.quorum && leader.acceptsData():
+		case votesWithSpace >= c.slowQuorum && leader.acceptsData():
 			return WritesWork
-		case votes >= c.quorum:
+		case votes >= c.slowQuorum:
 			best = WritesRefused
 		}
 	}
 	return best
 }
 
-// votesFor counts the voters that a member reaches, including itself, and those of them that have room for new data.
-func (c *clusterView) votesFor(leader, failed *memberView) (votes, votesWithSpace int) {
+// reachableVotes counts the voters that a member reaches, including itself, and those of them that have room for new data.
+func (c *clusterView) reachableVotes(leader, failed *memberView) (votes, votesWithSpace int) {
 	for _, m := range c.members {
 		if m == failed || !m.canVote() || !areLinked(leader, m) {
 			continue
@@ -115,7 +115,7 @@ func (c *clusterView) votesFor(leader, failed *memberView) (votes, votesWithSpac
 func (c *clusterView) largestVotingGroup() (most int) {
 	for _, m := range c.members {
 		if m.canVote() {
-			_, votesWithSpace := c.votesFor(m, nil)
+			_, votesWithSpace := c.reachableVotes(m, nil)
 			most = max(most, votesWithSpace)
 		}
 	}
@@ -123,11 +123,11 @@ func (c *clusterView) largestVotingGroup() (most int) {
 }
 
 func (c *clusterView) summarize(d *Diagnosis) string {
-	count := fmt.Sprintf("%d of %d voters ready, %d required", c.largestVotingGroup(), c.voterCount, c.quorum)
+	count := fmt.Sprintf("%d of %d voters ready, %d required", c.largestVotingGroup(), c.voterCount, c.slowQuorum)
 	switch {
 	case d.Writes == WritesRefused:
 		return "writes that add data are refused for lack of disk space" + c.whereSpaceIsLow() + "; reads and deletes work"
-	case d.Writes == WritesBlocked && len(c.unreachableVoters()) >= c.quorum:
+	case d.Writes == WritesBlocked && len(c.unreachableVoters()) >= c.slowQuorum:
 		return "writes are blocked, as seen from here: " + count // the others may work behind a broken network
 	case d.Writes == WritesBlocked:
 		return "writes are blocked: " + count
@@ -144,7 +144,7 @@ func (c *clusterView) advise(d *Diagnosis) string {
 		subjects = append(subjects, p.Subject)
 	}
 	catchingUp := c.namesOfVoters(func(m *memberView) bool {
-		return m.state == StateCatchingUp && !m.reportedStatus.hasLowDisk()
+		return m.state == StateCatchingUp && !m.ownStatus.hasLowDisk()
 	})
 	switch {
 	case d.Writes == WritesWork && !d.Fragile:
@@ -152,11 +152,11 @@ func (c *clusterView) advise(d *Diagnosis) string {
 	case d.Writes == WritesRefused:
 		return "free disk space" + c.whereSpaceIsLow() + ", or delete keys as an administrator: \"epaxos usage\" shows " +
 			"what fills the store. See \"A disk is full\" in docs/operations.md"
-	case d.Writes == WritesWork && c.voterCount == c.quorum:
+	case d.Writes == WritesWork && c.voterCount == c.slowQuorum:
 		return "add voters with \"epaxos member add\""
 	case len(catchingUp) > 0 && len(catchingUp) == len(subjects):
 		return "wait for " + joinNames(catchingUp) + " to catch up"
-	case len(c.unreachableVoters()) > c.voterCount-c.quorum:
+	case len(c.unreachableVoters()) > c.voterCount-c.slowQuorum:
 		return "repair " + joinNames(subjects) + ". If the quorum is lost for good, see \"Writes are blocked\" in " +
 			"docs/operations.md"
 	default:

@@ -48,14 +48,14 @@ func (s *Status) hasLowDisk() bool {
 type clusterView struct {
 	members    []*memberView // the voters first
 	voterCount int
-	quorum     int
+	slowQuorum int
 }
 
 type memberView struct {
 	Member
-	isVoter        bool
-	reportedStatus *Status // nil if it has not responded
-	state          MemberState
+	isVoter   bool
+	ownStatus *Status // nil if it has not responded
+	state     MemberState
 }
 
 // newClusterView returns nil if no status has members.
@@ -69,12 +69,12 @@ func newClusterView(statuses []*Status) *clusterView {
 	if newest == nil {
 		return nil
 	}
-	c := &clusterView{voterCount: len(newest.Members.Voters), quorum: newest.SlowQuorum}
+	c := &clusterView{voterCount: len(newest.Members.Voters), slowQuorum: newest.SlowQuorum}
 	for i, member := range slices.Concat(newest.Members.Voters, newest.Members.Learners) {
 		m := &memberView{Member: member, isVoter: i < c.voterCount}
 		if at := slices.IndexFunc(statuses, func(s *Status) bool { return s.Replica == m.Replica }); at >= 0 {
-			m.reportedStatus = statuses[at]
-			m.state = m.reportedStatus.State()
+			m.ownStatus = statuses[at]
+			m.state = m.ownStatus.State()
 		} else {
 			m.state = stateAsSeenBy(statuses, m.Replica)
 		}
@@ -107,8 +107,8 @@ func (m *memberView) name() string { return cmp.Or(m.Name, fmt.Sprint("replica "
 
 // canPropose reports whether the member leads the writes of its clients.
 func (m *memberView) canPropose() bool {
-	if m.reportedStatus != nil {
-		return m.isVoter && m.reportedStatus.Role == RoleVoter && m.reportedStatus.NotReady() == ""
+	if m.ownStatus != nil {
+		return m.isVoter && m.ownStatus.Role == RoleVoter && m.ownStatus.NotReady() == ""
 	}
 	return m.isVoter && (m.state == StateConnected || m.state == StateDiskLow)
 }
@@ -119,7 +119,7 @@ func (m *memberView) canVote() bool {
 	case StateOK, StateConnected, StateDiskLow, StateNoQuorum:
 		return m.isVoter
 	case StateCatchingUp:
-		return m.isVoter && !m.reportedStatus.IsCatchingUp() // unless it receives a state
+		return m.isVoter && !m.ownStatus.IsCatchingUp() // unless it receives a state
 	default:
 		return false
 	}
@@ -127,19 +127,19 @@ func (m *memberView) canVote() bool {
 
 // acceptsData reports whether the member, if it proposes, also proposes writes that add data.
 func (m *memberView) acceptsData() bool {
-	return m.state != StateDiskLow && (m.reportedStatus == nil || !m.reportedStatus.DiskLow)
+	return m.state != StateDiskLow && (m.ownStatus == nil || !m.ownStatus.DiskLow)
 }
 
 // disconnectedPeer returns what the member says about another one to which it is not connected, or nil.
 func (m *memberView) disconnectedPeer(other *memberView) *PeerStatus {
-	if m.reportedStatus == nil || m.reportedStatus.IsConnectedTo(other.Replica) {
+	if m.ownStatus == nil || m.ownStatus.IsConnectedTo(other.Replica) {
 		return nil
 	}
-	at := slices.IndexFunc(m.reportedStatus.Peers, func(p PeerStatus) bool { return p.Replica == other.Replica })
+	at := slices.IndexFunc(m.ownStatus.Peers, func(p PeerStatus) bool { return p.Replica == other.Replica })
 	if at < 0 {
 		return nil
 	}
-	return &m.reportedStatus.Peers[at]
+	return &m.ownStatus.Peers[at]
 }
 
 // areLinked reports whether two members are connected, as far as we know: neither reports the other as disconnected.

@@ -12,7 +12,7 @@ import (
 func (c *clusterView) problems(writes Writes) []Problem {
 	all := []Problem{}
 	for _, m := range c.members {
-		if detail, advice := m.describe(writes); detail != "" {
+		if detail, advice := m.describeProblem(writes); detail != "" {
 			all = append(all, Problem{Replica: m.Replica, Subject: m.name(), Detail: detail, Advice: advice})
 		}
 	}
@@ -31,8 +31,8 @@ func (c *clusterView) problems(writes Writes) []Problem {
 	return all
 }
 
-// describe says what is wrong with the member itself, if anything.
-func (m *memberView) describe(writes Writes) (detail, advice string) {
+// describeProblem says what is wrong with the member itself, if anything.
+func (m *memberView) describeProblem(writes Writes) (detail, advice string) {
 	switch m.state {
 	case StateUnreachable:
 		advice = "start it, or let UDP pass to it"
@@ -54,13 +54,13 @@ func (m *memberView) describe(writes Writes) (detail, advice string) {
 		}
 		return "has no room for new data" + m.describeSpace(), advice
 	case StateHangs:
-		hasHung := (time.Duration(m.reportedStatus.HangsMS) * time.Millisecond).Round(time.Second)
+		hasHung := (time.Duration(m.ownStatus.HangsMS) * time.Millisecond).Round(time.Second)
 		return fmt.Sprintf("has hung for %v", hasHung), "its log shows where; check its disk, and restart it"
 	case StateCatchingUp, StateJoining:
-		if m.reportedStatus.hasLowDisk() {
+		if m.ownStatus.hasLowDisk() {
 			return "has no room to catch up" + m.describeSpace(), "delete other files there, or enlarge the file system"
 		}
-		return cmp.Or(m.reportedStatus.NotCaughtUp(), "catches up with the others"), "wait until it has caught up"
+		return cmp.Or(m.ownStatus.NotCaughtUp(), "catches up with the others"), "wait until it has caught up"
 	case StateProbation:
 		return "waits for other voters to confirm its log", "if this lasts, start the voters that are down"
 	case StateRemoved:
@@ -73,11 +73,11 @@ func (m *memberView) describe(writes Writes) (detail, advice string) {
 // describeSpace returns a text such as ": 100 MiB are free, and it needs 520 MiB", if these are known.
 func (m *memberView) describeSpace() string {
 	const mib = 1 << 20
-	if m.reportedStatus == nil || m.reportedStatus.DiskFree >= m.reportedStatus.DiskFreeMin {
+	if m.ownStatus == nil || m.ownStatus.DiskFree >= m.ownStatus.DiskFreeMin {
 		return ""
 	}
-	freeMiB := m.reportedStatus.DiskFree / mib
-	neededMiB := (m.reportedStatus.DiskFreeMin + mib - 1) / mib
+	freeMiB := m.ownStatus.DiskFree / mib
+	neededMiB := (m.ownStatus.DiskFreeMin + mib - 1) / mib
 	return fmt.Sprintf(": %d MiB are free, and it needs %d MiB", freeMiB, neededMiB)
 }
 

@@ -30,7 +30,7 @@ type SessionInfo struct {
 // Sessions iterates over the sessions of the cluster, like Client.Leases.
 func (a Admin) Sessions(ctx context.Context) iter.Seq2[SessionInfo, error] {
 	return func(yield func(SessionInfo, error) bool) {
-		for s, err := range a.client.listSessions(ctx, false) {
+		for s, err := range a.client.listSessionsOrLeases(ctx, false) {
 			if !yield(SessionInfo{ID: SessionID(s.ID), Holder: s.Holder, TTL: s.TTL, Idle: s.Idle}, err) {
 				return
 			}

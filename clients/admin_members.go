@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// toWire converts members to their encoding.
-func toWire(m *Members) (wire.Members, error) {
+// membershipToWire converts members to their encoding.
+func membershipToWire(m *Members) (wire.Members, error) {
 	r := wire.Members{
 		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, LineageID: m.LineageID,
 	}
@@ -26,13 +26,13 @@ func toWire(m *Members) (wire.Members, error) {
 		r.Revocations = append(r.Revocations, wire.Revocation{Name: one.Name, NotBefore: uint64(one.NotBefore.Unix())})
 	}
 	var err error
-	if r.Voters, err = membersToWire(m.Voters); err == nil {
-		r.Learners, err = membersToWire(m.Learners)
+	if r.Voters, err = memberListToWire(m.Voters); err == nil {
+		r.Learners, err = memberListToWire(m.Learners)
 	}
 	return r, err
 }
 
-func membersToWire(all []Member) ([]wire.Member, error) {
+func memberListToWire(all []Member) ([]wire.Member, error) {
 	var members []wire.Member
 	for _, one := range all {
 		m := wire.Member{Replica: one.Replica, Addr: one.Addr, Name: one.Name}
@@ -121,8 +121,8 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch = current.Epoch + 1
-	from, invalid := toWire(&current)
-	to, err := toWire(&next)
+	from, invalid := membershipToWire(&current)
+	to, err := membershipToWire(&next)
 	to.PruneLocalReads()
 	if err = cmp.Or(invalid, err, checkLocalReads(&current, &next), to.Validate()); err != nil {
 		return Members{}, changeRefusedError(err.Error())
@@ -175,7 +175,7 @@ func (a Admin) proposeChange(ctx context.Context, next *wire.Members) (r changeR
 	defer cancel()
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: next})
 	f := &Future{
-		client: a.client, ctx: requestCtx, request: Request{Payload: payload}, kind: wire.RequestControl, endsEpoch: true,
+		client: a.client, ctx: requestCtx, request: Request{Payload: payload}, kind: wire.RequestControl, isMembershipChange: true,
 	}
 	f.start()
 	reply, err := f.Wait()
@@ -184,7 +184,7 @@ func (a Admin) proposeChange(ctx context.Context, next *wire.Members) (r changeR
 		return a.awaitChangeOutcome(ctx, next.Epoch, err)
 	case err != nil:
 		return r, err
-	case f.maybeApplied.Load():
+	case f.earlierCopyMayApply.Load():
 		r.lostResponseErr = &Error{
 			Code:    CodeUnavailable,
 			Outcome: Unknown,
@@ -268,7 +268,7 @@ func (a Admin) awaitChangeOutcome(ctx context.Context, epoch epaxos.Epoch, lost 
 		if err != nil || members.Epoch < uint64(epoch) {
 			continue
 		}
-		if now, err := toWire(&members); err == nil {
+		if now, err := membershipToWire(&members); err == nil {
 			refusal := wire.ControlResult{RefusalReason: "the members have already been changed", Members: now}
 			return changeResult{refusal, lost}, nil
 		}

@@ -74,7 +74,7 @@ func (a Admin) purge(ctx context.Context, purge wire.Purge) error {
 // confirmPurge waits until a voter has saved all writes that the token through covers. For this, it sends a request
 // that waits for them: to delete the journal if deletesFiles is set, and otherwise for an empty page of history.
 func (a Admin) confirmPurge(ctx context.Context, voter ReplicaID, through wire.ReadToken, deletesFiles bool) error {
-	ctx, cancel := context.WithTimeout(ctx, busyVoterTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connectedVoterTimeout)
 	defer cancel()
 	kind := wire.RequestHistory
 	if deletesFiles {

@@ -19,14 +19,14 @@ var ErrQuota = errors.New("storage quota exceeded")
 
 // Users returns all users and their rights. Only administrators can call it.
 func (a Admin) Users(ctx context.Context) ([]User, error) {
-	return a.changeUsers(ctx, wire.Control{Kind: wire.ControlUser})
+	return a.sendUsersControl(ctx, wire.Control{Kind: wire.ControlUser})
 }
 
 // ConfirmUsers gives the users of a restored backup their access, and returns all users. A backup lacks the removals
 // that came after it, so repeat these with SetUser first. This also confirms older certificates of the user who has
 // restored the cluster.
 func (a Admin) ConfirmUsers(ctx context.Context) ([]User, error) {
-	return a.changeUsers(ctx, wire.Control{Kind: wire.ControlConfirmUsers})
+	return a.sendUsersControl(ctx, wire.Control{Kind: wire.ControlConfirmUsers})
 }
 
 // SetUser sets the rights of a user. A user without any rights is removed. When SetUser has returned, the new rights
@@ -41,13 +41,13 @@ func (a Admin) SetUser(ctx context.Context, u User) error {
 		return invalidError(err)
 	}
 	user := wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
-	_, err := a.changeUsers(ctx, wire.Control{Kind: wire.ControlUser, User: &user})
+	_, err := a.sendUsersControl(ctx, wire.Control{Kind: wire.ControlUser, User: &user})
 	return err
 }
 
 func checkUser(u *User) error {
-	if n := max(len(u.Read), len(u.Write)); n > wire.PrefixesMax {
-		return &wire.LimitError{What: "the user", Size: n, Limit: wire.PrefixesMax, Unit: "prefixes with the same right"}
+	if n := max(len(u.Read), len(u.Write)); n > wire.UserPrefixesMax {
+		return &wire.LimitError{What: "the user", Size: n, Limit: wire.UserPrefixesMax, Unit: "prefixes with the same right"}
 	}
 	err := wire.CheckBytes("the name of the user", len(u.Name), wire.NameBytesMax)
 	for _, prefix := range slices.Concat(u.Read, u.Write) {
@@ -56,7 +56,7 @@ func checkUser(u *User) error {
 	return err
 }
 
-func (a Admin) changeUsers(ctx context.Context, control wire.Control) ([]User, error) {
+func (a Admin) sendUsersControl(ctx context.Context, control wire.Control) ([]User, error) {
 	payload := wire.AppendControl(nil, &control)
 	reply, err := a.client.startOperation(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
 	if err != nil {

@@ -38,8 +38,8 @@ type joinApproval struct {
 	isReplacement bool
 	progress      func(string)
 
-	approvedAt   time.Time // when the last step has seen the replica wait
-	refusedSince time.Time // zero unless the last step has seen a refusal that is not temporary
+	lastSeenWaitingAt time.Time // when the last step has seen the replica wait
+	refusedSince      time.Time // zero unless the last step has seen a refusal that is not temporary
 }
 
 func (p *joinApproval) run(ctx context.Context) (Member, error) {
@@ -76,7 +76,7 @@ func (p *joinApproval) step(ctx context.Context) (member Member, missing string,
 	}
 	waiting := members.WaitingReplicas(p.admin.fetchStatuses(ctx, members.Voters, len(members.Voters)-members.F))
 	if i := slices.IndexFunc(waiting, func(w WaitingReplica) bool { return w.Name == p.name }); i >= 0 {
-		p.approvedAt = time.Now()
+		p.lastSeenWaitingAt = time.Now()
 		missing, err = p.approve(ctx, members, &waiting[i])
 		return member, missing, err
 	}
@@ -93,7 +93,7 @@ func (p *joinApproval) step(ctx context.Context) (member Member, missing string,
 	switch {
 	case missing == reasonNotUp && role == RoleVoter:
 		missing = "does not respond, and " + reasonNotWaiting
-	case missing == reasonNotUp && time.Since(p.approvedAt) < refusalReportDelay:
+	case missing == reasonNotUp && time.Since(p.lastSeenWaitingAt) < refusalReportDelay:
 		missing = "is starting"
 	case missing == reasonNotUp:
 		missing = "does not respond at " + member.Addr + wrongAddrAdvice

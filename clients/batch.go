@@ -42,7 +42,7 @@ func (b *Batch) Add(ops ...Op) *Batch {
 func (b *Batch) Do() ([]BatchResult, error) {
 	results := make([]BatchResult, len(b.ops))
 	for requests := b.groupIntoRequests(); len(requests) > 0; {
-		requests = b.execute(requests, results)
+		requests = b.sendAndCollectResults(requests, results)
 	}
 	for i := range results {
 		if results[i].Err != nil {
@@ -82,9 +82,9 @@ func (b *Batch) groupIntoRequests() (requests []*batchRequest) {
 	return requests
 }
 
-// execute sends requests and sets the results of their operations. If a transaction is refused for what it contains,
+// sendAndCollectResults sends requests and sets the results of their operations. If a transaction is refused for what it contains,
 // such as a forbidden key, execute returns a request for each of its puts, so that only the cause fails.
-func (b *Batch) execute(requests []*batchRequest, results []BatchResult) (again []*batchRequest) {
+func (b *Batch) sendAndCollectResults(requests []*batchRequest, results []BatchResult) (again []*batchRequest) {
 	for _, r := range requests {
 		op := b.opOf(r)
 		r.future = &Future{
@@ -115,7 +115,7 @@ func (b *Batch) opOf(r *batchRequest) *wire.Op {
 		return &b.ops[r.opIndexes[0]].op
 	}
 	txn := &wire.Op{Kind: wire.OpTxn, Then: make([]wire.Op, len(r.opIndexes))}
-	txn.Marks = make([]wire.Mark, len(r.opIndexes))
+	txn.Marks = make([]wire.UndoMark, len(r.opIndexes))
 	for n, i := range r.opIndexes {
 		txn.Then[n] = b.ops[i].op
 		txn.Marks[n].BeginsPart = true

@@ -86,7 +86,7 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		c.wg.Add(1)
 		go c.session.maintainLoop()
 	}
-	if err := c.pool.awaitReplicas(ctx); err != nil {
+	if err := c.pool.awaitInitialConns(ctx); err != nil {
 		c.Close()
 		return nil, err
 	}

@@ -22,9 +22,9 @@ func clockError(agreedMillis uint64, sentAt, receivedAt time.Time) time.Duration
 	return receivedAt.Sub(agreed)
 }
 
-// noteAgreedTime updates Client.ClockError from a response that has just arrived. agreedMillis is the cluster's time in
+// updateClockError updates Client.ClockError from a response that has just arrived. agreedMillis is the cluster's time in
 // that response, or 0 if it has none, and sentAt is when we sent the request.
-func (p *connPool) noteAgreedTime(agreedMillis uint64, sentAt time.Time) {
+func (p *connPool) updateClockError(agreedMillis uint64, sentAt time.Time) {
 	if agreedMillis != 0 {
 		p.clockError.Store(int64(clockError(agreedMillis, sentAt, time.Now())))
 	}

@@ -38,8 +38,8 @@ type conn struct {
 	stream      *quic.Stream
 	frameReader *wire.FrameReader
 	endpoint    string // the endpoint that we have dialled
-	certificate certificate
-	hello       wire.ServerHello // the first hello
+	certificate certificateID
+	firstHello  wire.ServerHello // the first hello
 	helloRTT    time.Duration    // round trip of the hello
 	health      connHealth
 	formatLevel uint32 // of the cluster, by the last hello; pool.mu guards it
@@ -47,18 +47,18 @@ type conn struct {
 	wake chan struct{} // wakes the writer
 	done chan struct{} // closed when the connection is closed
 
-	mu               sync.Mutex
-	closed           bool
-	queue            []*Future
-	inFlight         map[uint64]attempt
-	hedgedAttempts   map[uint64]attempt // operations that were sent here, and then copied to another connection
-	lastProgressAt   time.Time          // time of the last result that needed a quorum
-	watchPollCount   int                // number of watches in inFlight; they normally stay open for long
-	lastID           uint64
-	probe            probe
-	earliestDeadline time.Time // no operation of this connection has an earlier deadline; zero if there is none
-	answeredCount    uint64    // number of responses that failedCount does not count
-	failedCount      uint64    // number of operations that timed out or that the replica could not serve
+	mu                 sync.Mutex
+	closed             bool
+	queue              []*Future
+	inFlight           map[uint64]attempt
+	hedgedAttempts     map[uint64]attempt // operations that were sent here, and then copied to another connection
+	lastQuorumResultAt time.Time          // time of the last result that needed a quorum
+	watchPollCount     int                // number of watches in inFlight; they normally stay open for long
+	lastMessageID      uint64
+	probe              probe
+	earliestDeadline   time.Time // no operation of this connection has an earlier deadline; zero if there is none
+	answeredCount      uint64    // number of responses that failedCount does not count
+	failedCount        uint64    // number of operations that timed out or that the replica could not serve
 }
 
 // attempt is a copy of an operation that has no response yet.
@@ -134,7 +134,7 @@ func (cn *conn) writeLoop() {
 		case <-cn.done:
 			return
 		}
-		if cn.expectsMoreRequests() {
+		if cn.shouldYieldBeforeWrite() {
 			runtime.Gosched()
 		}
 		for {
@@ -143,7 +143,7 @@ func (cn *conn) writeLoop() {
 			if len(batch) == 0 {
 				break
 			}
-			buf = appendRequests(buf[:0], batch, cn.hello.LineageID)
+			buf = appendRequests(buf[:0], batch, cn.firstHello.LineageID)
 			clear(batch)
 			_, err := cn.stream.Write(buf)
 			if err != nil {
@@ -157,10 +157,10 @@ func (cn *conn) writeLoop() {
 	}
 }
 
-// expectsMoreRequests reports whether the writer should let other goroutines run before it writes. On a busy
+// shouldYieldBeforeWrite reports whether the writer should let other goroutines run before it writes. On a busy
 // connection, one packet of responses wakes many callers, and the first one wakes the writer. Their next requests can
 // share a packet.
-func (cn *conn) expectsMoreRequests() bool {
+func (cn *conn) shouldYieldBeforeWrite() bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	isBusy := len(cn.inFlight)-cn.watchPollCount+len(cn.queue) >= clientproto.BusyConnRequestsMin
@@ -183,9 +183,9 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 		return batch, false
 	}
 	if cn.probe.state == probeDue {
-		cn.lastID++
-		cn.probe = probe{state: probeSent, id: cn.lastID, startedAt: time.Now()}
-		batch = append(batch, outgoingRequest{id: cn.lastID})
+		cn.lastMessageID++
+		cn.probe = probe{state: probeSent, id: cn.lastMessageID, startedAt: time.Now()}
+		batch = append(batch, outgoingRequest{id: cn.lastMessageID})
 	}
 	bytes := 0
 	taken := 0
@@ -195,17 +195,17 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 			break
 		}
 		taken++
-		f.lastReplica.Store(uint32(cn.hello.Replica))
+		f.lastReplica.Store(uint32(cn.firstHello.Replica))
 		if !f.state.CompareAndSwap(stateQueued, stateSent) {
 			continue
 		}
 		f.copiesSent.Add(1)
-		cn.lastID++
-		cn.inFlight[cn.lastID] = attempt{f, now}
+		cn.lastMessageID++
+		cn.inFlight[cn.lastMessageID] = attempt{f, now}
 		if f.isWatchPoll() {
 			cn.watchPollCount++
 		}
-		batch = append(batch, outgoingRequest{id: cn.lastID, future: f})
+		batch = append(batch, outgoingRequest{id: cn.lastMessageID, future: f})
 		bytes += len(f.request.Payload) + frameOverheadBytes
 	}
 	rest := copy(cn.queue, cn.queue[taken:])
@@ -214,14 +214,14 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	return batch, rest > 0
 }
 
-var padding [probePaddingBytes]byte
+var probePadding [probePaddingBytes]byte
 
 // appendRequests appends the frames of a batch. The remaining time is sent instead of the deadline, because the
 // replica's clock may be different.
 func appendRequests(buf []byte, batch []outgoingRequest, lineage epaxos.LineageID) []byte {
 	now := time.Now()
 	for _, b := range batch {
-		request := wire.ClientRequest{ID: b.id, Kind: wire.RequestPing, Payload: padding[:]}
+		request := wire.ClientRequest{ID: b.id, Kind: wire.RequestPing, Payload: probePadding[:]}
 		if b.future != nil {
 			left := max(b.future.deadline.Sub(now), time.Microsecond)
 			request.Kind = b.future.kind
@@ -296,10 +296,10 @@ func (cn *conn) handleMessage(kind wire.MessageType, body []byte) error {
 		if err != nil {
 			return err
 		}
-		if hello.Cluster != cn.hello.Cluster || hello.Replica != cn.hello.Replica {
-			return fmt.Errorf("%w: replica %d became replica %d", wire.ErrMalformed, cn.hello.Replica, hello.Replica)
+		if hello.Cluster != cn.firstHello.Cluster || hello.Replica != cn.firstHello.Replica {
+			return fmt.Errorf("%w: replica %d became replica %d", wire.ErrMalformed, cn.firstHello.Replica, hello.Replica)
 		}
-		cn.pool.handleHello(cn, &hello)
+		cn.pool.handleLaterHello(cn, &hello)
 		return nil
 	default:
 		return fmt.Errorf("%w: message of type %d from a replica", wire.ErrMalformed, kind)
@@ -312,7 +312,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	cn.mu.Lock()
 	if cn.probe.state == probeSent && cn.probe.id == response.ID {
 		rtt := time.Since(cn.probe.startedAt)
-		cn.pool.noteAgreedTime(response.UnixMillis, cn.probe.startedAt)
+		cn.pool.updateClockError(response.UnixMillis, cn.probe.startedAt)
 		cn.probe = probe{}
 		cn.mu.Unlock()
 		cn.pool.recordRTT(cn, rtt)
@@ -327,7 +327,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	}
 	now, succeeded := time.Now(), f.Future != nil && response.Code == wire.CodeOK
 	if succeeded && f.provesQuorum(response) {
-		cn.lastProgressAt = now
+		cn.lastQuorumResultAt = now
 	}
 	switch response.Code {
 	case wire.CodeTimeout, wire.CodeUnavailable, wire.CodeInternal:
@@ -446,7 +446,7 @@ func (cn *conn) takeReroutable() []*Future {
 // rerouteOperations sends the operations in flight to another replica, provided that this is safe.
 func (cn *conn) rerouteOperations() {
 	for _, f := range cn.takeReroutable() {
-		f.reroute(cn.hello.Replica)
+		f.reroute(cn.firstHello.Replica)
 	}
 }
 
@@ -483,11 +483,11 @@ func (cn *conn) closeAndUnlock(reason error) {
 	clientproto.Close(cn.quicConn, closeCode(reason), reason.Error())
 
 	for _, f := range queue {
-		f.reroute(cn.hello.Replica)
+		f.reroute(cn.firstHello.Replica)
 	}
 	for _, f := range open {
 		if f.requeue() {
-			f.reroute(cn.hello.Replica)
+			f.reroute(cn.firstHello.Replica)
 			continue
 		}
 		f.fail(CodeUnavailable, "the connection was lost before a response arrived: "+reason.Error(), reason)

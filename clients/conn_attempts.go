@@ -27,8 +27,8 @@ const (
 	waitAfterFirstConn = time.Second
 )
 
-// awaitReplicas waits until the client can be used.
-func (p *connPool) awaitReplicas(ctx context.Context) error {
+// awaitInitialConns waits until the client can be used.
+func (p *connPool) awaitInitialConns(ctx context.Context) error {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(dialTimeout)
@@ -38,7 +38,7 @@ func (p *connPool) awaitReplicas(ctx context.Context) error {
 	var minorityWait, majorityWait <-chan time.Time
 	for waited := false; ; {
 		switch now := p.summarizeDials(); {
-		case now.connected && (now.allAnswered || waited):
+		case now.connected && (now.allSeedsHaveResults || waited):
 			return nil
 		case !now.connected && now.allRefused:
 			return fmt.Errorf("dial: every replica rejected the client: %w", p.dialErrors())
@@ -55,7 +55,7 @@ func (p *connPool) awaitReplicas(ctx context.Context) error {
 			waited = true
 		case <-ctx.Done():
 			what := "no replica answered"
-			if p.summarizeDials().anyReplied {
+			if p.summarizeDials().anyErrorFromReplica {
 				what = "no replica that answered can serve this client"
 			}
 			return fmt.Errorf("dial: %s: %w", what, errors.Join(ctx.Err(), p.dialErrors()))
@@ -65,28 +65,28 @@ func (p *connPool) awaitReplicas(ctx context.Context) error {
 
 // dialSummary describes how far the dialers have come.
 type dialSummary struct {
-	connected   bool
-	hasMajority bool // whether there are connections to as many members as a majority of the endpoints of Dial
-	allAnswered bool // whether each address of these endpoints has a result
-	allRefused  bool
-	anyReplied  bool // whether an attempt has failed although a replica has answered it
+	connected           bool
+	hasMajority         bool // whether there are connections to as many members as a majority of the endpoints of Dial
+	allSeedsHaveResults bool // whether each address of these endpoints has a result
+	allRefused          bool
+	anyErrorFromReplica bool // whether an attempt has failed although a replica has answered it
 }
 
 func (p *connPool) summarizeDials() dialSummary {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := dialSummary{connected: p.hasConnected, allAnswered: true, allRefused: true}
+	now := dialSummary{connected: p.hasConnected, allSeedsHaveResults: true, allRefused: true}
 	seeds, addrsMax := 0, 0
 	for _, d := range p.dialers {
 		now.allRefused = now.allRefused && d.isRefused()
 		for _, err := range d.lastErrByAddr {
-			now.anyReplied = now.anyReplied || isErrorFromReplica(err)
+			now.anyErrorFromReplica = now.anyErrorFromReplica || isErrorFromReplica(err)
 		}
 		if !d.isSeed {
 			continue
 		}
 		hasAllResults := d.addrs != nil && len(d.lastErrByAddr) == len(d.addrs)
-		now.allAnswered = now.allAnswered && (d.lookupErr != nil || hasAllResults)
+		now.allSeedsHaveResults = now.allSeedsHaveResults && (d.lookupErr != nil || hasAllResults)
 		families := dial.ByFamily(d.addrs) // one name may stand for all replicas
 		seeds, addrsMax = seeds+1, max(addrsMax, len(families[0]), len(families[1]))
 	}
@@ -98,7 +98,7 @@ func (p *connPool) summarizeDials() dialSummary {
 func isErrorFromReplica(err error) bool {
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
 	isClosedByReplica := ok && closed.Remote
-	isRefused := isPermanent(err) || errors.Is(err, dial.ErrBusy) || errors.Is(err, errRevoked)
+	isRefused := isPermanentDialError(err) || errors.Is(err, dial.ErrBusy) || errors.Is(err, errRevoked)
 	return isClosedByReplica || isRefused
 }
 
@@ -109,23 +109,23 @@ func (p *connPool) dialErrors() error {
 	var errs []error
 	for _, d := range p.dialers {
 		if d.lookupErr != nil {
-			errs = append(errs, d.describe(d.lookupErr))
+			errs = append(errs, d.errorWithEndpoint(d.lookupErr))
 		} else if d.addrs == nil {
-			errs = append(errs, d.describe(errors.New("the lookup of its name has not ended")))
+			errs = append(errs, d.errorWithEndpoint(errors.New("the lookup of its name has not ended")))
 		}
 		for _, addr := range d.addrs {
 			if err, ended := d.lastErrByAddr[addr.String()]; !ended {
-				errs = append(errs, d.describe(fmt.Errorf("%s: %w", addr, dial.ErrNoResponse)))
+				errs = append(errs, d.errorWithEndpoint(fmt.Errorf("%s: %w", addr, dial.ErrNoResponse)))
 			} else if err != nil {
-				errs = append(errs, d.describe(err))
+				errs = append(errs, d.errorWithEndpoint(err))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// describe adds the endpoint to an error, unless that begins with it.
-func (d *dialer) describe(err error) error {
+// errorWithEndpoint adds the endpoint to an error, unless that begins with it.
+func (d *dialer) errorWithEndpoint(err error) error {
 	if strings.HasPrefix(err.Error(), d.endpoint+": ") {
 		return fmt.Errorf("connect to %w", err)
 	}
@@ -137,8 +137,8 @@ func (d *dialer) describe(err error) error {
 func (d *dialer) isRefused() bool {
 	refused := false
 	for _, err := range d.lastErrByAddr {
-		refused = refused || isPermanent(err)
-		if !isPermanent(err) && !errors.Is(err, dial.ErrNoResponse) {
+		refused = refused || isPermanentDialError(err)
+		if !isPermanentDialError(err) && !errors.Is(err, dial.ErrNoResponse) {
 			return false
 		}
 	}
@@ -157,7 +157,7 @@ func (p *connPool) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
 		return
 	}
 	if err != nil {
-		p.log.Debug("cannot connect", "error", d.describe(err))
+		p.log.Debug("cannot connect", "error", d.errorWithEndpoint(err))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,12 +168,12 @@ func (p *connPool) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
 	p.signalDialProgress()
 }
 
-// recordAttempt records why an address of an endpoint cannot be used, or nil if it is connected.
-func (p *connPool) recordAttempt(d *dialer, addr *net.UDPAddr, err error) {
-	if isPermanent(err) || errors.Is(err, errRevoked) { // an operator has to act, for example replace a certificate
-		p.log.Warn("cannot connect", "error", d.describe(err))
+// recordDialResult records why an address of an endpoint cannot be used, or nil if it is connected.
+func (p *connPool) recordDialResult(d *dialer, addr *net.UDPAddr, err error) {
+	if isPermanentDialError(err) || errors.Is(err, errRevoked) { // an operator has to act, for example replace a certificate
+		p.log.Warn("cannot connect", "error", d.errorWithEndpoint(err))
 	} else if err != nil {
-		p.log.Debug("cannot connect", "error", d.describe(err))
+		p.log.Debug("cannot connect", "error", d.errorWithEndpoint(err))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

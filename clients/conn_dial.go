@@ -38,7 +38,7 @@ type dialer struct {
 	addrs         []*net.UDPAddr   // the result of the last lookup
 	lookupErr     error            // why the last lookup has failed
 	lastErrByAddr map[string]error // for each of addrs, the result of its last attempt; missing until the first has ended
-	replica       ReplicaID        // last connected replica, or 0
+	lastReplica   ReplicaID        // last connected replica, or 0
 }
 
 // wake makes a waiting dialer check dialStateOf again.
@@ -64,7 +64,7 @@ func (d *dialer) dialLoop() {
 			}
 			continue
 		}
-		if d.dialAll() {
+		if d.dialAndServeAll() {
 			pause = redialDelayMin
 		} else if d.pool.isRefusedBy(d) {
 			pause = redialDelayRefused
@@ -76,9 +76,9 @@ func (d *dialer) dialLoop() {
 	}
 }
 
-// dialAll connects to each address of the endpoint, and serves the connections until all have ended. It reports whether
+// dialAndServeAll connects to each address of the endpoint, and serves the connections until all have ended. It reports whether
 // any of them could be used.
-func (d *dialer) dialAll() bool {
+func (d *dialer) dialAndServeAll() bool {
 	p := d.pool
 	addrs, err := dial.Lookup(p.ctx, d.endpoint)
 	p.recordLookup(d, addrs, err)
@@ -91,7 +91,7 @@ func (d *dialer) dialAll() bool {
 				err = d.serve(addr, cn)
 			}
 			if err != nil {
-				p.recordAttempt(d, addr, err)
+				p.recordDialResult(d, addr, err)
 			} else {
 				served.Store(true)
 			}
@@ -140,7 +140,7 @@ func (d *dialer) serve(addr *net.UDPAddr, cn *conn) error {
 		closeUnused(cn.quicConn, err)
 		return fmt.Errorf("%s: %w", addr, err)
 	}
-	p.recordAttempt(d, addr, nil)
+	p.recordDialResult(d, addr, nil)
 	if other != nil {
 		cn.close(errors.New("connected to this replica twice"))
 		select {
@@ -149,10 +149,10 @@ func (d *dialer) serve(addr *net.UDPAddr, cn *conn) error {
 		}
 		return nil
 	}
-	p.log.Info("connected", "endpoint", d.endpoint, "replica", cn.hello.Replica)
+	p.log.Info("connected", "endpoint", d.endpoint, "replica", cn.firstHello.Replica)
 	p.wg.Add(1)
 	go cn.writeLoop()
-	err = dial.InPlainWords(cn.readLoop())
+	err = dial.WithRemoteCloseReason(cn.readLoop())
 	if p.ctx.Err() != nil {
 		err = ErrClosed
 	}
@@ -162,8 +162,8 @@ func (d *dialer) serve(addr *net.UDPAddr, cn *conn) error {
 	return nil
 }
 
-// newDialer returns what opens the connections of a client.
-func (p *connPool) newDialer() (dial.Dialer, error) {
+// newQUICDialer returns what opens the connections of a client.
+func (p *connPool) newQUICDialer() (dial.Dialer, error) {
 	d := dial.Dialer{TLS: p.tls, Timeout: 2 * helloTimeout, QUIC: &quic.Config{
 		InitialPacketSize:     wire.InitialPacketBytes,
 		HandshakeIdleTimeout:  helloTimeout,
@@ -244,13 +244,13 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 	if err := p.checkHello(&hello); err != nil {
 		return nil, err
 	}
-	p.noteAgreedTime(hello.UnixMillis, start)
+	p.updateClockError(hello.UnixMillis, start)
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for responses: %w", err)
 	}
 	return &conn{
-		pool: p, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
-		certificate: certificateOf(quicConn.ConnectionState().TLS.PeerCertificates[0]),
+		pool: p, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, firstHello: hello, helloRTT: rtt,
+		certificate: certificateIDOf(quicConn.ConnectionState().TLS.PeerCertificates[0]),
 		wake:        make(chan struct{}, 1), done: make(chan struct{}),
 		inFlight: make(map[uint64]attempt), hedgedAttempts: make(map[uint64]attempt),
 		health: connHealth{stalledSince: time.Now()},
@@ -274,9 +274,9 @@ func explainHelloError(err error) error {
 	return dial.Explain(err)
 }
 
-// isPermanent reports whether the next attempt is going to fail for the same reason.
-func isPermanent(err error) bool {
-	for _, cause := range []error{errWrongCluster, errOldLineage, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrClock} {
+// isPermanentDialError reports whether the next attempt is going to fail for the same reason.
+func isPermanentDialError(err error) bool {
+	for _, cause := range []error{errWrongCluster, errOldLineage, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrCertificateTime} {
 		if errors.Is(err, cause) {
 			return true
 		}

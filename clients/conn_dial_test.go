@@ -11,6 +11,6 @@ import (
 
 func TestAbortedHandshakeIsRetried(t *testing.T) {
 	err := explainHelloError(&quic.TransportError{Remote: true, ErrorCode: clientproto.HandshakeAborted})
-	require.False(t, isPermanent(err))
+	require.False(t, isPermanentDialError(err))
 	require.NotContains(t, err.Error(), "certificate")
 }

@@ -41,32 +41,32 @@ func (p *connPool) checkHello(hello *wire.ServerHello) error {
 // is returned if the replica cannot be used.
 func (p *connPool) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	now := time.Now()
-	replica := cn.hello.Replica
+	replica := cn.firstHello.Replica
 	p.mu.Lock()
-	d.replica = replica
+	d.lastReplica = replica
 	if p.isClosed() {
 		p.mu.Unlock()
 		return nil, ErrClosed
 	}
-	removed := p.updateMembers(cn, &cn.hello)
+	removed := p.updateMembers(cn, &cn.firstHello)
 	other, err = p.connTo(replica), p.checkMember(cn)
 	if other == nil && err == nil {
 		p.conns = append(p.conns, cn)
 		p.hasConnected = true
 		p.forbiddenErr = nil
 		p.selector.add(replica)
-		p.selector.setVoter(replica, p.isVoter(replica))
+		p.selector.setVoter(replica, p.mayBeVoter(replica))
 		p.selector.recordRTT(replica, cn.helloRTT)
-		p.selector.setDraining(replica, cn.hello.Draining)
-		p.selector.setIsolated(replica, cn.hello.Isolated)
-		p.selector.setCatchingUp(replica, cn.hello.CatchingUp)
-		p.selector.setSlowness(replica, cn.hello.Slowness)
-		cn.formatLevel = cn.hello.ClusterFormat
+		p.selector.setDraining(replica, cn.firstHello.Draining)
+		p.selector.setIsolated(replica, cn.firstHello.Isolated)
+		p.selector.setCatchingUp(replica, cn.firstHello.CatchingUp)
+		p.selector.setSlowness(replica, cn.firstHello.Slowness)
+		cn.formatLevel = cn.firstHello.ClusterFormat
 		p.updateFormatLevel()
 	}
 	p.reselect(now)
 	p.mu.Unlock()
-	p.rerouteAll(removed)
+	p.rerouteFromRemoved(removed)
 	if other != nil || err != nil {
 		return other, err
 	}
@@ -77,10 +77,10 @@ func (p *connPool) addConn(d *dialer, cn *conn) (other *conn, err error) {
 func (p *connPool) removeConn(cn *conn) {
 	is := func(other *conn) bool { return other == cn }
 	p.mu.Lock()
-	p.drainingConns = slices.DeleteFunc(p.drainingConns, is)
+	p.formerMemberConns = slices.DeleteFunc(p.formerMemberConns, is)
 	if i := slices.IndexFunc(p.conns, is); i >= 0 {
 		p.conns = slices.Delete(p.conns, i, i+1)
-		p.selector.remove(cn.hello.Replica)
+		p.selector.remove(cn.firstHello.Replica)
 		p.reselect(time.Now())
 		p.updateFormatLevel()
 	}
@@ -93,10 +93,10 @@ func (p *connPool) removeConn(cn *conn) {
 	p.onChange()
 }
 
-// handleHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
+// handleLaterHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
 // found its quorum, that it is catching up or has caught up, or that its slowness or the members have changed.
-func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
-	now, replica := time.Now(), cn.hello.Replica
+func (p *connPool) handleLaterHello(cn *conn, hello *wire.ServerHello) {
+	now, replica := time.Now(), cn.firstHello.Replica
 	reroute := false
 	p.mu.Lock()
 	var removed []*conn
@@ -111,7 +111,7 @@ func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
 	}
 	p.reselect(now)
 	p.mu.Unlock()
-	p.rerouteAll(removed)
+	p.rerouteFromRemoved(removed)
 	if reroute && !cn.hasLargeRequest() {
 		cn.rerouteOperations()
 	}
@@ -120,7 +120,7 @@ func (p *connPool) handleHello(cn *conn, hello *wire.ServerHello) {
 // updateMembers records the hello of a replica, and follows the newest lineage and members that any replica has
 // announced whose certificate is not revoked. It connects to new members, forgets the endpoints of removed ones and
 // returns the connections that get no new operations. mu must be held. After unlocking it, the caller must pass the
-// result to rerouteAll.
+// result to rerouteFromRemoved.
 func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed []*conn) {
 	p.reports = p.reports.withReport(clusterReport{from.certificate, hello})
 	newest := p.reports.newest()
@@ -144,20 +144,20 @@ func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed [
 	for _, d := range p.dialers {
 		d.wake() // the dialer then checks whether it is still needed
 	}
-	return p.drainConns(func(cn *conn) bool { return p.checkMember(cn) != nil })
+	return p.stopUsingConns(func(cn *conn) bool { return p.checkMember(cn) != nil })
 }
 
 // checkMember returns an error unless the replica of a connection may be a member, as far as we know. mu must be held.
 func (p *connPool) checkMember(cn *conn) error {
-	id, name := cn.hello.Replica, cn.certificate.name
+	id, name := cn.firstHello.Replica, cn.certificate.name
 	i := slices.IndexFunc(p.members, func(m wire.MemberInfo) bool { return m.Replica == id })
-	switch revoker := p.reports.revoker(cn.certificate); {
+	switch revoker := p.reports.credibleRevoker(cn.certificate); {
 	case revoker != "":
 		return fmt.Errorf("%w: %s says so of %s: delete the removed replica from the endpoints", errRevoked, revoker, name)
-	case cn.hello.LineageID != p.lineageID:
+	case cn.firstHello.LineageID != p.lineageID:
 		return fmt.Errorf("%w: stop replica %d, which is in lineage %v, and the cluster in %v", errOldLineage, id,
-			cn.hello.LineageID, p.lineageID)
-	case !p.isMember(id):
+			cn.firstHello.LineageID, p.lineageID)
+	case !p.mayBeMember(id):
 		return errNotMember
 	case name != "" && i >= 0 && p.members[i].Name != name:
 		return fmt.Errorf("%w hello: it names replica %d, which is %s, but the certificate belongs to %s",
@@ -166,25 +166,25 @@ func (p *connPool) checkMember(cn *conn) error {
 	return nil
 }
 
-// drainConns stops using the connections that meet a condition and returns them. mu must be held.
-func (p *connPool) drainConns(match func(*conn) bool) (removed []*conn) {
+// stopUsingConns stops using the connections that meet a condition and returns them. mu must be held.
+func (p *connPool) stopUsingConns(match func(*conn) bool) (removed []*conn) {
 	for _, cn := range slices.Clone(p.conns) {
 		if !match(cn) {
 			continue
 		}
 		removed = append(removed, cn)
 		p.conns = slices.DeleteFunc(p.conns, func(other *conn) bool { return other == cn })
-		p.drainingConns = append(p.drainingConns, cn)
-		p.selector.remove(cn.hello.Replica)
+		p.formerMemberConns = append(p.formerMemberConns, cn)
+		p.selector.remove(cn.firstHello.Replica)
 		p.hasConnected = len(p.conns) > 0
-		p.log.Info("replica left the cluster", "replica", cn.hello.Replica, "epoch", p.epoch)
+		p.log.Info("replica left the cluster", "replica", cn.firstHello.Replica, "epoch", p.epoch)
 	}
 	return removed
 }
 
-// rerouteAll moves operations from removed members to other replicas if this is safe. The removed members still respond
+// rerouteFromRemoved moves operations from removed members to other replicas if this is safe. The removed members still respond
 // to the rest. The timer loop closes their connections when nothing is in flight.
-func (p *connPool) rerouteAll(removed []*conn) {
+func (p *connPool) rerouteFromRemoved(removed []*conn) {
 	for _, cn := range removed {
 		cn.rerouteOperations()
 	}
@@ -193,14 +193,14 @@ func (p *connPool) rerouteAll(removed []*conn) {
 	}
 }
 
-// isMember reports whether a replica may be a member, as far as we know. A list of members without an epoch could be
+// mayBeMember reports whether a replica may be a member, as far as we know. A list of members without an epoch could be
 // outdated, so every replica then counts as a member. mu must be held.
-func (p *connPool) isMember(replica ReplicaID) bool {
+func (p *connPool) mayBeMember(replica ReplicaID) bool {
 	return p.epoch == 0 || slices.ContainsFunc(p.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
 }
 
-// isVoter reports whether a replica may be a voter, as far as we know. mu must be held.
-func (p *connPool) isVoter(replica ReplicaID) bool {
+// mayBeVoter reports whether a replica may be a voter, as far as we know. mu must be held.
+func (p *connPool) mayBeVoter(replica ReplicaID) bool {
 	return !slices.ContainsFunc(p.members, func(m wire.MemberInfo) bool {
 		return m.Replica == replica && m.Role != wire.RoleVoter
 	})
@@ -226,7 +226,7 @@ func (p *connPool) dialStateOf(d *dialer) dialState {
 		return dialNeeded
 	case !d.isSeed:
 		return dialObsolete
-	case d.replica != 0 && !p.isMember(d.replica) && len(p.conns) > 0:
+	case d.lastReplica != 0 && !p.mayBeMember(d.lastReplica) && len(p.conns) > 0:
 		return dialPaused
 	default:
 		return dialNeeded
@@ -257,11 +257,11 @@ func (p *connPool) removeDialer(d *dialer) {
 	p.mu.Unlock()
 }
 
-// closeDrainedConns expires the overdue operations on the connections of removed members, and closes the connections
+// closeFormerMemberConns expires the overdue operations on the connections of removed members, and closes the connections
 // that are idle.
-func (p *connPool) closeDrainedConns(now time.Time, full bool) {
+func (p *connPool) closeFormerMemberConns(now time.Time, full bool) {
 	p.mu.Lock()
-	draining := slices.Clone(p.drainingConns)
+	draining := slices.Clone(p.formerMemberConns)
 	p.mu.Unlock()
 	for _, cn := range draining {
 		cn.expireOverdue(now, full)
@@ -279,8 +279,8 @@ func (p *connPool) voters() (voters []ReplicaID) {
 		}
 	}
 	for _, cn := range p.conns {
-		if p.isVoter(cn.hello.Replica) && !slices.Contains(voters, cn.hello.Replica) {
-			voters = append(voters, cn.hello.Replica) // needed if the cluster does not announce its members
+		if p.mayBeVoter(cn.firstHello.Replica) && !slices.Contains(voters, cn.firstHello.Replica) {
+			voters = append(voters, cn.firstHello.Replica) // needed if the cluster does not announce its members
 		}
 	}
 	return voters

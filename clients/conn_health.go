@@ -52,7 +52,7 @@ func (p *connPool) tick(now time.Time, full bool, hedger *hedger) time.Duration 
 			pause = min(pause, p.probeInterval/4)
 		}
 	}
-	p.closeDrainedConns(now, full)
+	p.closeFormerMemberConns(now, full)
 	p.mu.Lock()
 	p.reselect(now)
 	p.mu.Unlock()
@@ -66,7 +66,7 @@ func (p *connPool) isStandby(cn *conn) bool {
 	cn.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r, current := p.selector.lookup(cn.hello.Replica), p.selector.lookup(p.selector.current)
+	r, current := p.selector.lookup(cn.firstHello.Replica), p.selector.lookup(p.selector.current)
 	isAnotherReplica := r != nil && current != nil && r != current
 	return !used && isAnotherReplica && current.effectiveRTT()-min(r.rtt, r.lastRTT) < p.policy.Margin
 }
@@ -104,7 +104,7 @@ func (p *connPool) checkHealth(cn *conn, stats connStats, now time.Time) {
 		stats.probeAge = min(stats.probeAge, now.Sub(health.lastPacketAt))
 	}
 	silent := stats.probeAge >= p.policy.SuspectAfter
-	replica := cn.hello.Replica
+	replica := cn.firstHello.Replica
 	p.mu.Lock()
 	p.selector.setProbeAge(replica, stats.probeAge)
 	if answered {
@@ -131,8 +131,8 @@ func (p *connPool) checkHealth(cn *conn, stats connStats, now time.Time) {
 // recordRTT passes the round trip of a probe to the selector, and chooses the replica again.
 func (p *connPool) recordRTT(cn *conn, rtt time.Duration) {
 	p.mu.Lock()
-	if p.connTo(cn.hello.Replica) == cn {
-		p.selector.recordRTT(cn.hello.Replica, rtt)
+	if p.connTo(cn.firstHello.Replica) == cn {
+		p.selector.recordRTT(cn.firstHello.Replica, rtt)
 		p.reselect(time.Now())
 	}
 	p.mu.Unlock()

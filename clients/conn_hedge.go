@@ -56,8 +56,8 @@ func (h *hedger) recordResponse(f *Future, response *wire.ClientResponse, took t
 	}
 }
 
-// delay returns the time after which an operation is late.
-func (h *hedger) delay(minimum time.Duration) time.Duration {
+// lateAfter returns the time after which an operation is late.
+func (h *hedger) lateAfter(minimum time.Duration) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.typicalLatency == 0 {
@@ -101,7 +101,7 @@ func (f *Future) provesQuorum(response *wire.ClientResponse) bool {
 func (cn *conn) waitWithoutProgress(now time.Time, minimum time.Duration) time.Duration {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	sinceProgress := now.Sub(cn.lastProgressAt)
+	sinceProgress := now.Sub(cn.lastQuorumResultAt)
 	if sinceProgress < minimum {
 		return 0
 	}
@@ -157,7 +157,7 @@ func (cn *conn) takeHedgeable(hedger *hedger) []*Future {
 // the fallback replica.
 func (p *connPool) hedgeIfLate(cn *conn, hedger *hedger, now time.Time) {
 	health := &cn.health
-	timeout := hedger.delay(p.policy.HedgeAfter)
+	timeout := hedger.lateAfter(p.policy.HedgeAfter)
 	lateness := cn.waitWithoutProgress(now, timeout/2)
 	almostLate, late := lateness >= timeout/2, lateness >= timeout
 	if !almostLate && !health.hasProbedBeforeHedge {
@@ -171,7 +171,7 @@ func (p *connPool) hedgeIfLate(cn *conn, hedger *hedger, now time.Time) {
 		}
 	}
 	health.hasProbedBeforeHedge = almostLate
-	p.selector.setLate(cn.hello.Replica, late)
+	p.selector.setLate(cn.firstHello.Replica, late)
 	p.reselect(now)
 	other := p.connTo(p.selector.bestResponsiveVoter(now))
 	p.mu.Unlock()
@@ -180,7 +180,7 @@ func (p *connPool) hedgeIfLate(cn *conn, hedger *hedger, now time.Time) {
 	}
 	for _, f := range cn.takeHedgeable(hedger) {
 		if !other.enqueue(f) {
-			f.reroute(cn.hello.Replica)
+			f.reroute(cn.firstHello.Replica)
 		}
 	}
 }

@@ -26,25 +26,25 @@ type connPool struct {
 	wg           sync.WaitGroup
 	closeOnce    sync.Once
 	quicDialer   dial.Dialer
-	dialProgress chan struct{}        // signals to awaitReplicas that a lookup or an attempt has a result
+	dialProgress chan struct{}        // signals to awaitInitialConns that a lookup or an attempt has a result
 	currentConn  atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
 	formatLevel  atomic.Uint32        // the lowest format level that a connected replica reports for the cluster
 	clockError   atomic.Int64         // by the last hello or probe; see Client.ClockError
 
 	// mu must be locked before the mu of a conn. Neither of them is held while an operation is being finished.
-	mu            sync.Mutex
-	cluster       [16]byte // all zero until known
-	dialers       []*dialer
-	conns         []*conn        // at most one per replica, only with members
-	hasConnected  bool           // whether there has been such a connection, and not all have become drainingConns
-	drainingConns []*conn        // connections with former members, until their last response
-	reports       clusterReports // what the replicas have announced; the next three fields follow from it
-	members       []wire.MemberInfo
-	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
-	lineageID     epaxos.LineageID // the newest known lineage; we do not use replicas of earlier ones
-	selector      replicaSelector
-	quorum        quorumTracker
-	forbiddenErr  *Error // why a replica has rejected the user; nil once any replica has accepted the user
+	mu                sync.Mutex
+	cluster           [16]byte // all zero until known
+	dialers           []*dialer
+	conns             []*conn        // at most one per replica, only with members
+	hasConnected      bool           // whether there has been such a connection, and not all have become formerMemberConns
+	formerMemberConns []*conn        // connections with former members, until their last response
+	reports           clusterReports // what the replicas have announced; the next three fields follow from it
+	members           []wire.MemberInfo
+	epoch             epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
+	lineageID         epaxos.LineageID // the newest known lineage; we do not use replicas of earlier ones
+	selector          replicaSelector
+	quorum            quorumTracker
+	forbiddenErr      *Error // why a replica has rejected the user; nil once any replica has accepted the user
 }
 
 func newConnPool(ctx context.Context, o *options, onChange func()) *connPool {
@@ -62,7 +62,7 @@ func newConnPool(ctx context.Context, o *options, onChange func()) *connPool {
 
 // start begins to connect to the endpoints.
 func (p *connPool) start(endpoints []string) (err error) {
-	if p.quicDialer, err = p.newDialer(); err != nil {
+	if p.quicDialer, err = p.newQUICDialer(); err != nil {
 		return err
 	}
 	p.mu.Lock()
@@ -80,7 +80,7 @@ func (p *connPool) close() (err error) {
 	p.closeOnce.Do(func() {
 		p.mu.Lock()
 		p.currentConn.Store(nil)
-		conns := slices.Concat(p.conns, p.drainingConns)
+		conns := slices.Concat(p.conns, p.formerMemberConns)
 		p.mu.Unlock()
 		for _, cn := range conns {
 			cn.close(ErrClosed)
@@ -127,7 +127,7 @@ func (p *connPool) pickConn(f *Future, now time.Time) *conn {
 	case f.request.Replica != 0:
 		return p.connTo(f.request.Replica)
 	case !f.request.Snapshot.IsZero():
-		return p.connTo(p.selector.bestUntried(f.replicasLackingSnapshot, f.avoidReplica, now))
+		return p.connTo(p.selector.bestUntriedVoter(f.replicasLackingSnapshot, f.avoidReplica, now))
 	case f.request.Consistency == Stale:
 		if nearest := p.selector.nearestHealthy(f.avoidReplica, now); nearest != 0 {
 			return p.connTo(nearest)
@@ -142,7 +142,7 @@ func (p *connPool) pickConn(f *Future, now time.Time) *conn {
 
 func (p *connPool) connTo(replica ReplicaID) *conn {
 	for _, cn := range p.conns {
-		if cn.hello.Replica == replica {
+		if cn.firstHello.Replica == replica {
 			return cn
 		}
 	}
@@ -153,7 +153,7 @@ func (p *connPool) connTo(replica ReplicaID) *conn {
 func (p *connPool) reselect(now time.Time) {
 	previous := p.selector.current
 	choice := p.selector.choose(now)
-	p.quorum.update(p.selector.reachesQuorum(now), now)
+	p.quorum.update(p.selector.anyVoterHasQuorum(now), now)
 	cn := p.connTo(p.selector.fallbackIfLate(choice, now))
 	if p.isClosed() || cn == p.currentConn.Load() {
 		return
@@ -186,7 +186,7 @@ func (p *connPool) hasUntriedVoters(tried []ReplicaID) (connected, exist bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	isUntried := func(m wire.MemberInfo) bool { return m.Role == wire.RoleVoter && !slices.Contains(tried, m.Replica) }
-	return p.selector.bestUntried(tried, 0, time.Now()) != 0, p.epoch == 0 || slices.ContainsFunc(p.members, isUntried)
+	return p.selector.bestUntriedVoter(tried, 0, time.Now()) != 0, p.epoch == 0 || slices.ContainsFunc(p.members, isUntried)
 }
 
 // lineage returns the newest known lineage of the cluster.
@@ -199,7 +199,7 @@ func (p *connPool) lineage() LineageID {
 // currentHasLineage reports whether there is a current replica, and it belongs to a lineage. It does not lock mu.
 func (p *connPool) currentHasLineage(lineage LineageID) bool {
 	cn := p.currentConn.Load()
-	return cn != nil && cn.hello.LineageID == lineage
+	return cn != nil && cn.firstHello.LineageID == lineage
 }
 
 // replicas returns the connected replicas in the order of their IDs.

@@ -9,24 +9,24 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// certificate identifies the certificate of a replica. It is zero if the caller's TLS configuration has accepted one
+// certificateID identifies the certificate of a replica. It is zero if the caller's TLS configuration has accepted one
 // without a name.
-type certificate struct {
+type certificateID struct {
 	name     string
 	issuedAt uint64 // in seconds since 1970
 }
 
-func certificateOf(cert *x509.Certificate) certificate {
+func certificateIDOf(cert *x509.Certificate) certificateID {
 	name, err := identity.NameOf(cert)
 	if err != nil {
-		return certificate{}
+		return certificateID{}
 	}
-	return certificate{name.Replica, identity.IssuedAt(cert)}
+	return certificateID{name.Replica, identity.IssuedAt(cert)}
 }
 
 // clusterReport is what a replica has said about the cluster.
 type clusterReport struct {
-	from  certificate
+	from  certificateID
 	hello *wire.ServerHello
 }
 
@@ -55,17 +55,17 @@ func (rs clusterReports) withReport(next clusterReport) clusterReports {
 func (rs clusterReports) newest() *wire.ServerHello {
 	newest := clusterReport{hello: &wire.ServerHello{}}
 	for _, r := range rs {
-		if r.compareAge(newest) >= 0 && rs.revoker(r.from) == "" {
+		if r.compareAge(newest) >= 0 && rs.credibleRevoker(r.from) == "" {
 			newest = r
 		}
 	}
 	return newest.hello
 }
 
-// revoker returns the name of a replica that revokes a certificate, or "". A removed replica could falsely report that
+// credibleRevoker returns the name of a replica that revokes a certificate, or "". A removed replica could falsely report that
 // the members are revoked, so a report does not count if more names revoke its author than its target. In a tie, both
 // count.
-func (rs clusterReports) revoker(target certificate) string {
+func (rs clusterReports) credibleRevoker(target certificateID) string {
 	authors := rs.revokersOf(target)
 	for _, author := range authors {
 		if len(rs.revokersOf(author)) <= len(authors) {
@@ -76,11 +76,11 @@ func (rs clusterReports) revoker(target certificate) string {
 }
 
 // revokersOf returns the replicas that report that a certificate is revoked, one for each name.
-func (rs clusterReports) revokersOf(target certificate) (authors []certificate) {
+func (rs clusterReports) revokersOf(target certificateID) (authors []certificateID) {
 	for _, r := range rs {
 		reported := wire.Members{Revocations: r.hello.Revocations}
 		revokes := r.from != target && target.issuedAt < reported.NotBefore(target.name)
-		if revokes && !slices.ContainsFunc(authors, func(a certificate) bool { return a.name == r.from.name }) {
+		if revokes && !slices.ContainsFunc(authors, func(a certificateID) bool { return a.name == r.from.name }) {
 			authors = append(authors, r.from)
 		}
 	}

@@ -195,13 +195,13 @@ func (s *replicaSelector) recordRTT(replica ReplicaID, rtt time.Duration) {
 		r.rtt += (rtt - r.rtt) / 4
 	}
 	r.lastRTT, r.probeAge = rtt, 0
-	s.updateStreaks(r)
+	s.updateNearerProbeCounts(r)
 }
 
-// updateStreaks counts, for each replica, its streak: the probes in a row at which it was clearly nearer than the
+// updateNearerProbeCounts counts, for each replica, its streak: the probes in a row at which it was clearly nearer than the
 // current one. A probe of another replica extends or ends that replica's streak. A probe of the current replica can
 // only end streaks, so that a fast probe of another replica is not counted twice.
-func (s *replicaSelector) updateStreaks(probed *replicaHealth) {
+func (s *replicaSelector) updateNearerProbeCounts(probed *replicaHealth) {
 	current := s.lookup(s.current)
 	if current == nil {
 		return
@@ -280,8 +280,8 @@ func (s *replicaSelector) bestHealthyExcept(avoid ReplicaID, now time.Time) Repl
 	return best.replica
 }
 
-// reachesQuorum reports whether any voter responds and reports that it has a quorum.
-func (s *replicaSelector) reachesQuorum(now time.Time) bool {
+// anyVoterHasQuorum reports whether any voter responds and reports that it has a quorum.
+func (s *replicaSelector) anyVoterHasQuorum(now time.Time) bool {
 	for i := range s.replicas {
 		if r := &s.replicas[i]; !r.learner && s.faultRank(r, now) <= rankCatchingUp {
 			return true
@@ -343,8 +343,8 @@ func (s *replicaSelector) nearestHealthy(avoid ReplicaID, now time.Time) Replica
 	return best.replica
 }
 
-// bestUntried returns the best voter that is not in tried, or 0. avoid is only returned if there is no other.
-func (s *replicaSelector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time) ReplicaID {
+// bestUntriedVoter returns the best voter that is not in tried, or 0. avoid is only returned if there is no other.
+func (s *replicaSelector) bestUntriedVoter(tried []ReplicaID, avoid ReplicaID, now time.Time) ReplicaID {
 	var best *replicaHealth
 	for i := range s.replicas {
 		r := &s.replicas[i]

@@ -18,11 +18,11 @@ func (p *connPool) updateFormatLevel() {
 	p.formatLevel.Store(lowest)
 }
 
-// encode returns the payload of an operation. If the cluster's format level is too low for the marks that help an undo
+// encodeOp returns the payload of an operation. If the cluster's format level is too low for the marks that help an undo
 // (see undo_marks.go), it leaves them out.
-func (c *Client) encode(op *wire.Op) []byte {
+func (c *Client) encodeOp(op *wire.Op) []byte {
 	if c.FormatLevel() < wire.FormatOfUndo {
-		op = new(op.WithoutHints())
+		op = new(op.WithoutUndoHints())
 	}
 	return wire.AppendOp(nil, op)
 }

@@ -75,13 +75,13 @@ type Future struct {
 	request          Request
 	kind             wire.RequestKind
 	maintainsSession bool // whether it is a keep-alive or a checkpoint
-	// endsEpoch is set for a membership change. Since a change names its epoch, at most one copy takes effect (rule M1).
-	endsEpoch bool
-	deadline  time.Time
-	id        atomic.Pointer[RequestID] // the request ID; nil if there is none
+	// isMembershipChange is set for a membership change. Since a change names its epoch, at most one copy takes effect (rule M1).
+	isMembershipChange bool
+	deadline           time.Time
+	id                 atomic.Pointer[RequestID] // the request ID; nil if there is none
 
-	// maybeApplied is set if an earlier copy was sent that may have taken effect.
-	maybeApplied atomic.Bool
+	// earlierCopyMayApply is set if an earlier copy was sent that may have taken effect.
+	earlierCopyMayApply atomic.Bool
 
 	state       atomic.Uint32
 	lastReplica atomic.Uint32 // the replica that it was last sent to
@@ -89,12 +89,12 @@ type Future struct {
 	reply       Reply
 	err         *Error // why the operation failed, or nil; set when it finishes
 
-	batch          *Batch // the batch it belongs to, or nil
-	notifyObserver func() // notifies the observer of the end; may be nil
-	copiesSent     atomic.Int32
+	batch               *Batch // the batch it belongs to, or nil
+	reportEndToObserver func() // notifies the observer of the end; may be nil
+	copiesSent          atomic.Int32
 
 	// These fields are used for retries, and only by the goroutine that moved the operation to stateQueued.
-	attemptCount            int
+	retryCount              int
 	avoidReplica            ReplicaID
 	retryAt                 time.Time
 	replicasLackingSnapshot []ReplicaID           // replicas that do not have the snapshot that it reads
@@ -140,14 +140,14 @@ func (f *Future) useCallerRequestID() *Error {
 			return invalidError(given.err)
 		}
 		if given.used.Swap(true) {
-			f.maybeApplied.Store(true) // this may be a retry of the write that has used the context
+			f.earlierCopyMayApply.Store(true) // this may be a retry of the write that has used the context
 			return f.newError(stateQueued, CodeInvalid, contextUsedDetail, nil)
 		}
 		f.request.ID = given.id
 	}
 	if !f.request.ID.IsZero() {
 		f.id.Store(&f.request.ID)
-		f.maybeApplied.Store(true) // another process may have sent it before
+		f.earlierCopyMayApply.Store(true) // another process may have sent it before
 	}
 	return nil
 }
@@ -170,7 +170,9 @@ func (f *Future) isThrottleable() bool {
 }
 
 // isIdempotent reports whether several copies of the operation can be sent.
-func (f *Future) isIdempotent() bool { return f.request.ReadOnly || f.id.Load() != nil || f.endsEpoch }
+func (f *Future) isIdempotent() bool {
+	return f.request.ReadOnly || f.id.Load() != nil || f.isMembershipChange
+}
 
 // start admits the operation and sends it to a replica.
 func (f *Future) start() {
@@ -181,13 +183,13 @@ func (f *Future) start() {
 	if f.kind == wire.RequestCommand && f.request.ReadOnly {
 		f.kind = wire.RequestRead
 	}
-	f.startObserver()
+	f.reportStartToObserver()
 	if err := f.useCallerRequestID(); err != nil {
-		f.reject(err)
+		f.finishUnadmitted(err)
 		return
 	}
 	if err := f.admit(); err != nil {
-		f.reject(err)
+		f.finishUnadmitted(err)
 		return
 	}
 	if c.timerIdle.Load() && c.timerIdle.CompareAndSwap(true, false) {
@@ -213,7 +215,7 @@ func (f *Future) admit() *Error {
 	c := f.client
 	payloadErr := wire.CheckBytes("the request", len(f.request.Payload), PayloadMax)
 	if err := cmp.Or(f.request.tooLargeErr, payloadErr); err != nil {
-		f.maybeApplied.Store(false) // no other process can have sent it either
+		f.earlierCopyMayApply.Store(false) // no other process can have sent it either
 		return f.newError(stateQueued, CodeInvalid, err.Error(), []error{err})
 	}
 	now := time.Now()
@@ -267,16 +269,16 @@ func (f *Future) unsentError(cause error) *Error {
 	return f.newError(stateQueued, code, detail+" before the request was sent", []error{cause})
 }
 
-// reject finishes an operation that was not admitted and does not hold a slot.
-func (f *Future) reject(err *Error) {
+// finishUnadmitted finishes an operation that was not admitted and does not hold a slot.
+func (f *Future) finishUnadmitted(err *Error) {
 	f.state.Store(stateFinished)
 	f.err = err
 	f.deliver()
 }
 
 func (f *Future) deliver() {
-	if f.notifyObserver != nil {
-		f.notifyObserver()
+	if f.reportEndToObserver != nil {
+		f.reportEndToObserver()
 	}
 	switch {
 	case f.request.Done == nil:
@@ -333,7 +335,7 @@ func (f *Future) fail(code Code, detail string, causes ...error) {
 
 func (f *Future) newError(state uint32, code Code, detail string, causes []error) *Error {
 	err := &Error{
-		Code: code, Outcome: f.outcome(state), Replica: ReplicaID(f.lastReplica.Load()),
+		Code: code, Outcome: f.outcomeIfFailedIn(state), Replica: ReplicaID(f.lastReplica.Load()),
 		Request: f.RequestID(), Detail: detail, causes: causes,
 	}
 	if f.usesClientSession() && err.Request.IsZero() {
@@ -356,8 +358,8 @@ func (f *Future) newError(state uint32, code Code, detail string, causes []error
 	return err
 }
 
-func (f *Future) outcome(state uint32) Outcome {
-	if f.request.ReadOnly || state == stateQueued && !f.maybeApplied.Load() {
+func (f *Future) outcomeIfFailedIn(state uint32) Outcome {
+	if f.request.ReadOnly || state == stateQueued && !f.earlierCopyMayApply.Load() {
 		return NotApplied
 	}
 	return Unknown
@@ -400,7 +402,7 @@ func (f *Future) requeue() bool {
 		return false
 	}
 	if !f.request.ReadOnly {
-		f.maybeApplied.Store(true) // before the state changes, because another goroutine may then finish the operation
+		f.earlierCopyMayApply.Store(true) // before the state changes, because another goroutine may then finish the operation
 	}
 	return f.state.CompareAndSwap(stateSent, stateQueued)
 }

@@ -27,7 +27,7 @@ func newFuzzedConn(stream []byte) (*conn, []*Future) {
 		p.dialers = append(p.dialers, &dialer{pool: p, wakeup: make(chan struct{}, 1)})
 	}
 	cn := &conn{
-		pool: p, frameReader: newFrameReader(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
+		pool: p, frameReader: newFrameReader(bytes.NewReader(stream)), firstHello: wire.ServerHello{Replica: 1, Format: 1},
 		wake: make(chan struct{}, 1), done: make(chan struct{}), inFlight: map[uint64]attempt{},
 		probe: probe{state: probeSent, id: 9, startedAt: time.Now()},
 	}

@@ -49,7 +49,7 @@ type changeDetails struct {
 	wire.Part
 	cause               wire.Cause
 	sender, number      uint64
-	isReadOnly          bool          // whether this client's user may not write the key
+	lacksWriteRight     bool          // whether this client's user may not write the key
 	beforeAdd, afterAdd *HistoryValue // for EventAdd: the values around it at one replica; nil if unknown
 }
 
@@ -95,7 +95,7 @@ func (c *Client) HistoryPage(ctx context.Context, span Span, since time.Time, to
 		}
 		h.request.Token, h.request.Through = position.Token, position.Through
 	}
-	changes, more, err := h.next(ctx)
+	changes, more, err := h.nextPage(ctx)
 	if err != nil {
 		return HistoryPage{}, err
 	}
@@ -131,7 +131,7 @@ func (c *Client) newHistoryReader(span Span, since time.Time) *historyReader {
 func (h *historyReader) changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		for more := true; more; {
-			page, hasMore, err := h.next(ctx)
+			page, hasMore, err := h.nextPage(ctx)
 			if err != nil {
 				yield(Change{}, err)
 				return
@@ -146,20 +146,20 @@ func (h *historyReader) changes(ctx context.Context) iter.Seq2[Change, error] {
 	}
 }
 
-// next returns the next page. Before it accepts a gap, it asks the other voters.
-func (h *historyReader) next(ctx context.Context) (changes []Change, more bool, err error) {
+// nextPage returns the next page. Before it accepts a gap, it asks the other voters.
+func (h *historyReader) nextPage(ctx context.Context) (changes []Change, more bool, err error) {
 	if h.request.Through.Epoch == 0 {
 		if h.request.Through, err = h.client.tokenAfterWrites(ctx, h.span); err != nil {
 			return nil, false, err
 		}
 	}
-	result, reply, err := h.send(ctx, 0)
+	result, reply, err := h.fetchPage(ctx, 0)
 	if err != nil {
 		return nil, false, err
 	}
 	if hasFillableGap(&result) {
 		h.client.askOtherVoters(ctx, reply.Replica, func(ctx context.Context, voter ReplicaID) (done bool) {
-			other, otherReply, err := h.send(ctx, voter)
+			other, otherReply, err := h.fetchPage(ctx, voter)
 			if err == nil && (!hasFillableGap(&other) || other.Gap.ToMillis < result.Gap.ToMillis) {
 				result, reply = other, otherReply
 			}
@@ -174,13 +174,13 @@ func (h *historyReader) next(ctx context.Context) (changes []Change, more bool, 
 	if !result.More {
 		h.request.Through = wire.ReadToken{}
 	}
-	return h.convert(&result, &reply, token.LineageID), result.More, nil
+	return h.changesOfPage(&result, &reply, token.LineageID), result.More, nil
 }
 
 // hasFillableGap reports whether a page has a gap that another voter may be able to fill.
 func hasFillableGap(page *wire.HistoryResult) bool { return page.Gap != nil && !page.Gap.IsHidden }
 
-func (h *historyReader) send(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
+func (h *historyReader) fetchPage(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
 	request := Request{
 		Payload: wire.AppendHistoryRequest(nil, &h.request), ReadOnly: true,
 		Replica: at, Operation: "history", Key: h.span.From,
@@ -194,7 +194,7 @@ func (h *historyReader) send(ctx context.Context, at ReplicaID) (result wire.His
 	return result, reply, err
 }
 
-func (h *historyReader) convert(result *wire.HistoryResult, reply *Reply, id LineageID) (changes []Change) {
+func (h *historyReader) changesOfPage(result *wire.HistoryResult, reply *Reply, id LineageID) (changes []Change) {
 	if g := result.Gap; g != nil {
 		gap := Change{Type: EventGap, Time: timeOf(g.FromMillis), Until: timeOf(g.ToMillis), isHidden: g.IsHidden}
 		changes = append(changes, gap)
@@ -216,11 +216,11 @@ func newChange(e *wire.HistoryChange, reply *Reply, id LineageID) Change {
 	c := Change{
 		Type: EventType(e.Kind), Key: string(e.Key), ID: ChangeID{id, e.Instance, e.Index},
 		Time: time.UnixMicro(int64(e.UnixMicros)), Undated: e.IsUndated,
-		User: e.User, Request: fmt.Sprintf("%v.%d", e.Instance, e.Request), Command: e.Command,
+		User: e.User, Request: fmt.Sprintf("%v.%d", e.Instance, e.RequestIndex), Command: e.Command,
 		Sender: formatSender(e.Sender, e.Number, e.Number), Version: e.Version, Delta: e.Delta,
 		Old: newHistoryValue(e.Old, reply),
 		details: &changeDetails{
-			Part: e.Part, cause: changeCause(e), sender: e.Sender, number: e.Number, isReadOnly: e.IsReadOnly,
+			Part: e.Part, cause: changeCause(e), sender: e.Sender, number: e.Number, lacksWriteRight: e.IsReadOnly,
 			beforeAdd: newHistoryValue(e.BeforeAdd, reply), afterAdd: newHistoryValue(e.AfterAdd, reply),
 		},
 	}

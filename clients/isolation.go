@@ -38,7 +38,7 @@ func (c *Client) HasQuorum() bool { return c.pool.hasQuorum() }
 func (p *connPool) hasQuorum() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.isClosed() && p.selector.reachesQuorum(time.Now())
+	return !p.isClosed() && p.selector.anyVoterHasQuorum(time.Now())
 }
 
 // isFinalRefusal reports whether an operation must end because a replica without a quorum has refused it. The operation
@@ -46,7 +46,7 @@ func (p *connPool) hasQuorum() bool {
 // replica, it also continues until the client has been cut off for Policy.SuspectAfter, because the client may just be
 // connecting to a replica that has a quorum.
 func (c *Client) isFinalRefusal(f *Future, refusal *Error) bool {
-	if refusal.Code != CodeIsolated || f.outcome(stateQueued) != NotApplied {
+	if refusal.Code != CodeIsolated || f.outcomeIfFailedIn(stateQueued) != NotApplied {
 		return false
 	}
 	return f.request.Replica != 0 || c.pool.isCutOffFor(c.policy.SuspectAfter)
@@ -58,8 +58,8 @@ func (p *connPool) isCutOffFor(d time.Duration) bool {
 	return !p.quorum.lostAt.IsZero() && time.Since(p.quorum.lostAt) >= d
 }
 
-// quorumLost returns a channel that is closed when the client has been cut off for watchIsolationTimeout.
-func (p *connPool) quorumLost() <-chan struct{} {
+// longQuorumLoss returns a channel that is closed when the client has been cut off for watchIsolationTimeout.
+func (p *connPool) longQuorumLoss() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.quorum.longLossLatch.opened

@@ -80,7 +80,7 @@ func (c *Client) PutIfAbsent(ctx context.Context, key string, value []byte, opti
 
 type withCurrentValue struct{}
 
-func (withCurrentValue) applyPut(op *wire.Op) { op.NoValue = false }
+func (withCurrentValue) applyPut(op *wire.Op) { op.OmitValueIfCompareFails = false }
 
 // WithCurrentValue makes PutIfAbsent and compare-and-set return the value of the key if their condition is false. This
 // is not the default, because every replica stores the result of a write until the client has confirmed it.
@@ -177,7 +177,7 @@ func (c *Client) execute(
 func (c *Client) requestFor(op *wire.Op, readOnly bool) Request {
 	request := Request{ReadOnly: readOnly, tooLargeErr: op.CheckLimits()}
 	if request.tooLargeErr == nil {
-		request.Payload = c.encode(op)
+		request.Payload = c.encodeOp(op)
 	}
 	if c.observer != nil {
 		request.Operation, request.Key = operationNames[op.Kind], string(firstKey(op))

@@ -14,12 +14,12 @@ import "github.com/epaxos/epaxos/internal/wire"
 // may have crashed, and others should release it (Result.Claim). A claim keeps the version of the key, and watches do
 // not report it. It has no effect on a key that does not exist, or beyond the limit that OpAppend describes.
 func OpClaim(key string, rank uint64) Op {
-	return Op{wire.Op{Kind: wire.OpClaim, Key: []byte(key), Rank: rank}}
+	return Op{wire.Op{Kind: wire.OpClaim, Key: []byte(key), ClaimRank: rank}}
 }
 
 // OpRelease removes the claim on a key if it has the given rank.
 func OpRelease(key string, rank uint64) Op {
-	return Op{wire.Op{Kind: wire.OpRelease, Key: []byte(key), Rank: rank}}
+	return Op{wire.Op{Kind: wire.OpRelease, Key: []byte(key), ClaimRank: rank}}
 }
 
 // Unclaimed is true unless the key has a claim with a lower rank than the given one.

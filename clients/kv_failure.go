@@ -69,11 +69,11 @@ func failureError(op *wire.Op, result *wire.Result, reply *Reply) *Error {
 	return e
 }
 
-// partialError returns an error if a recorded result from below format level 3 shows a transaction applied in part.
-func partialError(txn *wire.Op, result *wire.Result, reply *Reply) error {
+// partlyAppliedError returns an error if a recorded result from below format level 3 shows a transaction applied in part.
+func partlyAppliedError(txn *wire.Op, result *wire.Result, reply *Reply) error {
 	branch := txn.Branch(result.Succeeded)
 	for i := range branch {
-		if status := branch[i].Failure(&result.Results[i]); status != wire.OpOK {
+		if status := branch[i].FailureInTxn(&result.Results[i]); status != wire.OpOK {
 			e := invalidError(newOpError(txn, result.Succeeded, i, status))
 			e.Outcome, e.Replica = Applied, reply.Replica
 			e.Detail += "; the other operations took effect, because the cluster executed the request below format level 3"

@@ -169,7 +169,7 @@ func (t *Txn) If(compares ...Compare) *Txn {
 // Then adds operations to be executed if all conditions are true.
 func (t *Txn) Then(ops ...Op) *Txn {
 	for _, op := range ops {
-		t.thenMarked(op, wire.Mark{})
+		t.thenMarked(op, wire.UndoMark{})
 	}
 	return t
 }
@@ -217,7 +217,7 @@ func (t *Txn) Commit(options ...ReadOption) (TxnResult, error) {
 			txn.Results[i].Succeeded = false // a compare-and-set only returns a value if its condition was false
 		}
 	}
-	return txn, partialError(&t.op, &result, &reply)
+	return txn, partlyAppliedError(&t.op, &result, &reply)
 }
 
 // checkResultCount returns an error unless a transaction has a result for each operation, because callers index them.

@@ -48,7 +48,7 @@ func (c *Client) Update(
 		if results, done, err := u.attempt(ctx); done || err != nil {
 			return results, err
 		}
-		u.claims.Pause(ctx)
+		u.claims.WaitBeforeRetry(ctx)
 		if time.Now().After(deadline) {
 			return nil, &Error{
 				Code: CodeTimeout, Outcome: NotApplied, Retryable: true, Detail: "other clients kept changing the keys",
@@ -75,7 +75,7 @@ type updateCall struct {
 
 // attempt calls change and commits its operations. If it returns neither true nor an error, it must be called again.
 func (u *updateCall) attempt(ctx context.Context) (results []Result, done bool, err error) {
-	if err = u.read(ctx); err == nil && u.currentValues == nil {
+	if err = u.readCurrentValues(ctx); err == nil && u.currentValues == nil {
 		return nil, false, nil
 	}
 	var ops []Op
@@ -96,8 +96,8 @@ func (u *updateCall) attempt(ctx context.Context) (results []Result, done bool, 
 	return nil, true, err
 }
 
-// read completes u.currentValues. It leaves it nil if a key has changed while the values were read in parts.
-func (u *updateCall) read(ctx context.Context) error {
+// readCurrentValues completes u.currentValues. It leaves it nil if a key has changed while the values were read in parts.
+func (u *updateCall) readCurrentValues(ctx context.Context) error {
 	if u.currentValues == nil {
 		consistency := SessionConsistent
 		if u.readsLinearizably {

@@ -88,7 +88,7 @@ func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, err
 
 func (c *Client) requestLease(ctx context.Context, ttl time.Duration) (wire.SessionResult, error) {
 	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds())}
-	return c.createSession(ctx, &op)
+	return c.createSessionOrLease(ctx, &op)
 }
 
 // ResumeLease keeps an existing lease alive, for example that of a process that has ended.
@@ -129,11 +129,11 @@ type LeaseInfo struct {
 // Leases iterates over the leases of the cluster in the order of their IDs. It reads the current state of the nearest
 // replica, which may be slightly behind. The iteration ends after an error.
 func (c *Client) Leases(ctx context.Context) iter.Seq2[LeaseInfo, error] {
-	return c.listSessions(ctx, true)
+	return c.listSessionsOrLeases(ctx, true)
 }
 
-// listSessions lists leases or other sessions. On the replicas, a lease is a session that can have keys.
-func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, error] {
+// listSessionsOrLeases lists leases or other sessions. On the replicas, a lease is a session that can have keys.
+func (c *Client) listSessionsOrLeases(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, error] {
 	return func(yield func(LeaseInfo, error) bool) {
 		next := wire.SessionsRequest{ListLeases: leases}
 		for {
@@ -344,7 +344,7 @@ func (l withLease) applyPut(op *wire.Op) { op.Lease = SessionID(l) }
 func WithLease(id LeaseID) PutOption { return withLease(id) }
 
 func putOp(op wire.Op, options []PutOption) wire.Op {
-	op.NoValue = op.Kind == wire.OpCompareAndSet
+	op.OmitValueIfCompareFails = op.Kind == wire.OpCompareAndSet
 	for _, option := range options {
 		option.applyPut(&op)
 	}

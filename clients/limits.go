@@ -58,10 +58,10 @@ const (
 	batchBytesMax = 24 << 10
 	// updateKeysMax leaves room in a transaction for two conditions and two operations on each key of an Update.
 	updateKeysMax = wire.OpsMax / 2
-	// undoKeysMax and undoBytesMax limit the requests that an undo takes back in one transaction. undoKeysMax is below the
+	// undoTxnKeysMax and undoTxnBytesMax limit the requests that an undo takes back in one transaction. undoTxnKeysMax is below the
 	// lowest value of the setting limits.request_keys, so that every cluster accepts it.
-	undoKeysMax  = 200
-	undoBytesMax = 1 << 20
+	undoTxnKeysMax  = 200
+	undoTxnBytesMax = 1 << 20
 	// A request above those two limits is taken back in a transaction of its own. undoPartChangesMax and undoPartBytesMax
 	// limit that transaction, because no cluster would accept a larger one.
 	undoPartChangesMax = wire.OpsMax
@@ -71,7 +71,7 @@ const (
 	undoInFlightMax = 16
 	// undoFailedKeysMax is how many keys the failed transactions of an undo can have before it stops writing, and reads
 	// the history again to find out what has changed.
-	undoFailedKeysMax = undoInFlightMax * undoKeysMax
+	undoFailedKeysMax = undoInFlightMax * undoTxnKeysMax
 	// undoStalledRoundsMax is how often an undo plans again without any progress. It then reports the remaining requests
 	// as conflicts.
 	undoStalledRoundsMax = 8

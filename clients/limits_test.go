@@ -63,7 +63,7 @@ func TestErrorsNameTheLimit(t *testing.T) {
 		{errOf(c.CreateSnapshot(ctx, 2*clients.SnapshotTTLMax)), "snapshot with a TTL", clients.SnapshotTTLMax},
 		{setUser(name, "a"), "the name of the user", wire.NameBytesMax},
 		{setUser("u", key), "a prefix of the user", wire.KeyBytesMax},
-		{setUser("u", make([]string, wire.PrefixesMax+1)...), "prefixes", wire.PrefixesMax},
+		{setUser("u", make([]string, wire.UserPrefixesMax+1)...), "prefixes", wire.UserPrefixesMax},
 		{errOf(c.Admin().AddMember(ctx, name, nil)), "the name of the replica", wire.NameBytesMax},
 		// Only the replica sees what these contain.
 		{errOf(c.Raw().Do(ctx, txn(clients.OpDelete(key)).Payload())), `the key "kkk`, wire.KeyBytesMax},

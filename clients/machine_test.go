@@ -48,7 +48,7 @@ func (m *machine) execute(request *gateway.Request) wire.ClientResponse {
 			binary.BigEndian.PutUint64(random[:], uint64(m.slot+1))
 			r.Session = epaxos.NewSessionID(m.lineageID, random)
 		}
-		footprint, err = m.state.OperationFootprint(&r)
+		footprint, err = m.state.SessionOpFootprint(&r)
 	} else if footprint, err = (kv.Machine{}).Footprint(r.Payload); err == nil && !r.Session.IsZero() {
 		footprint = state.SessionFootprint(&r, footprint)
 	}

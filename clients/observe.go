@@ -107,8 +107,8 @@ func firstKey(op *wire.Op) []byte {
 	}
 }
 
-// startObserver notifies the observer that the operation starts.
-func (f *Future) startObserver() {
+// reportStartToObserver notifies the observer that the operation starts.
+func (f *Future) reportStartToObserver() {
 	if f.client.observer == nil {
 		return
 	}
@@ -123,7 +123,7 @@ func (f *Future) startObserver() {
 	if ended == nil {
 		return
 	}
-	f.notifyObserver = func() {
+	f.reportEndToObserver = func() {
 		report := started
 		report.Copies, report.Took = int(f.copiesSent.Load()), time.Since(began)
 		report.Request, report.Reply = f.RequestID(), f.reply

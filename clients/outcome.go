@@ -109,8 +109,8 @@ func (c *Client) doSessionOp(
 	return f, result, nil
 }
 
-// createSession executes an operation that creates a session or a lease.
-func (c *Client) createSession(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
+// createSessionOrLease executes an operation that creates a session or a lease.
+func (c *Client) createSessionOrLease(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
 	f, result, err := c.doSessionOp(ctx, SessionID{}, op)
 	if err == nil && result.NotFound { // the random ID was already taken
 		err = protocolError(ReplicaID(f.lastReplica.Load()), errors.New("the replica has not created a session"))

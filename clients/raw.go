@@ -50,7 +50,7 @@ func (r Raw) OpenSession(ctx context.Context, ttl time.Duration) (SessionID, err
 		return SessionID{}, err
 	}
 	op := wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: uint64(ttl.Milliseconds())}
-	result, err := r.client.createSession(ctx, &op)
+	result, err := r.client.createSessionOrLease(ctx, &op)
 	return result.ID, err
 }
 

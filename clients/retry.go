@@ -87,7 +87,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 	switch {
 	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
 		if err.Outcome == Unknown {
-			f.maybeApplied.Store(true) // the result of a repeated checkpoint is incomplete, see session.execute
+			f.earlierCopyMayApply.Store(true) // the result of a repeated checkpoint is incomplete, see session.execute
 		}
 		if err.Code == CodeTooManyRecords && err.Request.Session == c.SessionID() {
 			c.session.forceCheckpoint() // the request that we settle may be what keeps the records
@@ -95,7 +95,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 		err.Outcome = NotApplied
 		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeLineage && err.Code != CodeForbidden
 	case f.isIdempotent():
-		c.classifyError(f, err)
+		c.decideOutcomeAndRetry(f, err)
 	}
 	if !err.Retryable || err.Outcome != NotApplied && !f.isIdempotent() {
 		err.Retryable = err.Retryable && err.Outcome != Unknown
@@ -115,9 +115,9 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 	c.retry(f, err)
 }
 
-// classifyError determines the outcome of the request from the outcome of one copy, and decides whether to send another
+// decideOutcomeAndRetry determines the outcome of the request from the outcome of one copy, and decides whether to send another
 // copy.
-func (c *Client) classifyError(f *Future, err *Error) {
+func (c *Client) decideOutcomeAndRetry(f *Future, err *Error) {
 	isNeverApplied := err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget
 	if isNeverApplied || err.Outcome == Applied {
 		return
@@ -137,9 +137,9 @@ func (c *Client) classifyError(f *Future, err *Error) {
 	}
 	switch {
 	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Is(ErrOverloaded)):
-		f.maybeApplied.Store(true)
+		f.earlierCopyMayApply.Store(true)
 		err.Retryable = true // another replica may accept it
-	case err.Outcome == NotApplied && f.maybeApplied.Load():
+	case err.Outcome == NotApplied && f.earlierCopyMayApply.Load():
 		err.Outcome = Unknown // another copy may have taken effect
 		err.Retryable = err.Retryable && !gone
 	case gone && f.usesClientSession():
@@ -165,12 +165,12 @@ func (c *Client) retry(f *Future, refusal *Error) {
 		f.fail(CodeOverloaded, throttledDetail)
 		return
 	}
-	f.attemptCount++
+	f.retryCount++
 	f.avoidReplica = 0
-	if refusal.Code != CodeOverloaded || f.attemptCount > 1 {
+	if refusal.Code != CodeOverloaded || f.retryCount > 1 {
 		f.avoidReplica = refusal.Replica
 	}
-	pause := min(retryDelayMin<<min(f.attemptCount-1, 16), retryDelayMax)
+	pause := min(retryDelayMin<<min(f.retryCount-1, 16), retryDelayMax)
 	f.retryAt = time.Now().Add(pause/2 + rand.N(pause/2))
 	if f.deadline.Sub(f.retryAt) < pause/8 { // a retry this late would time out with an unknown outcome, so skip it
 		f.retryAt = f.deadline.Add(pause)

@@ -188,7 +188,7 @@ func (s *Snapshot) Extend(ctx context.Context, ttl time.Duration) error {
 	if err := checkTTL("snapshot", ttl, SnapshotTTLMax); err != nil {
 		return err
 	}
-	if extended, err := s.extend(ctx, ttl); extended == 0 {
+	if extended, err := s.setTTLAtVoters(ctx, ttl); extended == 0 {
 		return err
 	}
 	return nil
@@ -197,16 +197,16 @@ func (s *Snapshot) Extend(ctx context.Context, ttl time.Duration) error {
 // Release drops the snapshot at all replicas. It waits for at most 2 s. If some replicas did not respond, they are
 // listed in the error, and drop the snapshot when its TTL has passed.
 func (s *Snapshot) Release(ctx context.Context) error {
-	_, err := s.extend(ctx, 0)
+	_, err := s.setTTLAtVoters(ctx, 0)
 	return err
 }
 
 // extendTimeout limits how long to wait for a replica to extend or drop a snapshot.
 const extendTimeout = 2 * time.Second
 
-// extend requests that all voters keep the snapshot for ttl, or drop it if ttl is 0. It returns the number of voters
+// setTTLAtVoters requests that all voters keep the snapshot for ttl, or drop it if ttl is 0. It returns the number of voters
 // that have done so, and the joined errors of the other voters.
-func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int, failed error) {
+func (s *Snapshot) setTTLAtVoters(ctx context.Context, ttl time.Duration) (extended int, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()
 	x := wire.SnapshotExtension{Snapshot: s.id.id, TTLMillis: uint64(ttl.Milliseconds())}

@@ -5,8 +5,8 @@ import "time"
 const (
 	// busyTickInterval is the resolution of deadlines, retries and suspicion while operations are in flight.
 	busyTickInterval = 10 * time.Millisecond
-	// sweepInterval is how often contexts are checked if there is no goroutine waiting for the operation.
-	sweepInterval = 100 * time.Millisecond
+	// contextCheckInterval is how often contexts are checked if there is no goroutine waiting for the operation.
+	contextCheckInterval = 100 * time.Millisecond
 )
 
 // timerLoop runs all timers of the client: deadlines, retries, and those of the connections.
@@ -23,7 +23,7 @@ func (c *Client) timerLoop() {
 		case <-timer.C:
 		}
 		now := time.Now()
-		full := now.Sub(swept) >= sweepInterval
+		full := now.Sub(swept) >= contextCheckInterval
 		if full {
 			swept = now
 		}

@@ -56,10 +56,10 @@ type UndoStep struct {
 
 // Undo takes back whole requests. It is not safe for concurrent use.
 type Undo struct {
-	client *Client
-	record *undoHistory
+	client  *Client
+	history *undoHistory
 
-	isApplied     bool
+	hasBegunApply bool
 	hasGivenUp    bool           // whether Apply has left the parts whose keys keep changing
 	isPartUndone  []bool         // by the number of a part: whether Apply has taken it back
 	refusalByPart map[int]string // by the number of a part: why the cluster does not accept its transaction
@@ -79,26 +79,26 @@ func (c *Client) PlanUndo(ctx context.Context, span Span, selection Selection) (
 	}
 	return &Undo{
 		client:        c,
-		record:        record,
+		history:       record,
 		isPartUndone:  make([]bool, record.partCount),
 		refusalByPart: map[int]string{},
 	}, nil
 }
 
 // Close frees the temporary file of a large undo.
-func (u *Undo) Close() { u.record.spool.close() }
+func (u *Undo) Close() { u.history.spool.close() }
 
 // All iterates over the plan: the prefixes without a history, and then the selected changes, the newest first. After
 // Apply, it tells what is left.
 func (u *Undo) All() iter.Seq2[UndoStep, error] {
 	return func(yield func(UndoStep, error) bool) {
-		if until := u.record.hiddenUntil; !until.IsZero() {
+		if until := u.history.hiddenUntil; !until.IsZero() {
 			reason := "some changes before " + until.UTC().Format(time.RFC3339Nano) + " are purged, or older than your right"
-			if !yield(UndoStep{Key: u.record.span.From, Action: UndoConflict, Reason: reason, Type: EventGap}, nil) {
+			if !yield(UndoStep{Key: u.history.span.From, Action: UndoConflict, Reason: reason, Type: EventGap}, nil) {
 				return
 			}
 		}
-		for _, prefix := range u.record.excludedInSpan() {
+		for _, prefix := range u.history.excludedInSpan() {
 			reason := "keys with this prefix have changed, but have no history"
 			if !yield(UndoStep{Key: prefix, Action: UndoConflict, Reason: reason, Type: EventExcluded}, nil) {
 				return
@@ -155,16 +155,16 @@ func (u *Undo) Steps() (steps []UndoStep) {
 // progress may be nil, or gets the number of writes of each transaction. After an error, some requests may have been
 // taken back. It is safe to plan and apply the undo again. Apply needs format level 4.
 func (u *Undo) Apply(ctx context.Context, progress func(keys int)) error {
-	if u.isApplied { // after an error, keys may have versions that the history has not confirmed
+	if u.hasBegunApply { // after an error, keys may have versions that the history has not confirmed
 		return invalidError(errors.New("an undo can only be applied once: plan it again"))
 	}
-	u.isApplied = true
+	u.hasBegunApply = true
 	for idleRounds := 0; idleRounds < undoStalledRoundsMax; {
 		w := &undoWriter{Undo: u, progress: progress}
 		if err := w.writeAll(ctx); err != nil || len(w.failedKeys) == 0 {
 			return err
 		}
-		if err := u.record.catchUp(ctx, w.failedKeys); err != nil {
+		if err := u.history.catchUp(ctx, w.failedKeys); err != nil {
 			return err
 		}
 		if !w.hasProgressed {
@@ -175,5 +175,7 @@ func (u *Undo) Apply(ctx context.Context, progress func(keys int)) error {
 	return nil
 }
 
-// wireID returns the ID of a change within its history.
-func wireID(id ChangeID) wire.ChangeID { return wire.ChangeID{Instance: id.Instance, Index: id.Index} }
+// wireChangeID returns the ID of a change within its history.
+func wireChangeID(id ChangeID) wire.ChangeID {
+	return wire.ChangeID{Instance: id.Instance, Index: id.Index}
+}

@@ -17,8 +17,8 @@ type undoKeys struct {
 	// missingVersionFloor is a lower bound for the last version of any missing key. The cluster raises that version when
 	// it collects the records of deleted keys (rule X8).
 	missingVersionFloor uint64
-	// earlyReads has the keys that were read before the history, and that have had no change in it since.
-	earlyReads map[uint32]undoKeyRead
+	// readsBeforeCatchUp has the keys that were read before the history, and that have had no change in it since.
+	readsBeforeCatchUp map[uint32]undoKeyRead
 }
 
 // keyHash is a hash of 64 bits that stands for a key, in two halves so that a map needs no padding. If two keys had the
@@ -76,18 +76,18 @@ func (keys *undoKeys) noteChange(c *Change, values *undoChange, isSelected bool)
 	if k.endsWithAdd && values.New != nil {
 		k.version = values.New.Version
 	}
-	if _, wasRead := keys.earlyReads[number]; wasRead {
-		delete(keys.earlyReads, number)
+	if _, wasRead := keys.readsBeforeCatchUp[number]; wasRead {
+		delete(keys.readsBeforeCatchUp, number)
 		k.changedDuringUndo = true
 	}
 	return number, true
 }
 
-// adoptReadVersions takes versions from earlyReads in the two cases in which the history does not tell them. The last
+// adoptReadVersions takes versions from readsBeforeCatchUp in the two cases in which the history does not tell them. The last
 // version of a missing key rises without any change, see missingVersionFloor. And replicas execute adds in different
 // orders, so the last add in a history from several replicas need not have the last version.
 func (keys *undoKeys) adoptReadVersions() {
-	for number, reading := range keys.earlyReads {
+	for number, reading := range keys.readsBeforeCatchUp {
 		switch k := &keys.byNumber[number]; {
 		case k.endsWithAdd:
 			k.version, keys.counterValues[number] = reading.version, reading.number
@@ -95,11 +95,11 @@ func (keys *undoKeys) adoptReadVersions() {
 			keys.missingVersionFloor = max(keys.missingVersionFloor, reading.version)
 		}
 	}
-	keys.earlyReads = nil
+	keys.readsBeforeCatchUp = nil
 }
 
-// isUnchanged returns the condition that a key has had no change that the undo does not know.
-func (keys *undoKeys) isUnchanged(c *undoChange) Compare {
+// unchangedCondition returns the condition that a key has had no change that the undo does not know.
+func (keys *undoKeys) unchangedCondition(c *undoChange) Compare {
 	k := &keys.byNumber[c.KeyNumber]
 	if k.exists {
 		return CompareLastVersion(c.Key, Equal, k.version)

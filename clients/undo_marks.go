@@ -16,19 +16,19 @@ func (t *Txn) Final() *Txn {
 // back, together with those that Then adds afterwards, and leave the others.
 func (t *Txn) ThenSeparately(ops ...Op) *Txn {
 	for i, op := range ops {
-		t.thenMarked(op, wire.Mark{BeginsPart: i == 0})
+		t.thenMarked(op, wire.UndoMark{BeginsPart: i == 0})
 	}
 	return t
 }
 
 // thenMarked adds an operation with a mark. Once a transaction has marks, it has one for each operation of Then.
-func (t *Txn) thenMarked(op Op, mark wire.Mark) {
+func (t *Txn) thenMarked(op Op, mark wire.UndoMark) {
 	t.op.Then = append(t.op.Then, op.op)
-	if mark == (wire.Mark{}) && len(t.op.Marks) == 0 {
+	if mark == (wire.UndoMark{}) && len(t.op.Marks) == 0 {
 		return
 	}
 	for len(t.op.Marks) < len(t.op.Then)-1 {
-		t.op.Marks = append(t.op.Marks, wire.Mark{})
+		t.op.Marks = append(t.op.Marks, wire.UndoMark{})
 	}
 	t.op.Marks = append(t.op.Marks, mark)
 }

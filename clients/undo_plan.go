@@ -41,7 +41,7 @@ type undoPass struct {
 	now            time.Time
 	laterChanges   []laterKeyChanges // by the number of a key
 	counterValues  map[uint32]int64  // the value of each counter after the writes that are planned so far
-	undoneAdds     map[keyChange]bool
+	undoneAdds     map[undoneAddID]bool
 	blockerTexts   []string // texts such as "ann changed it again at ...", see blockerOf
 	blockerNumbers map[string]uint32
 }
@@ -57,9 +57,9 @@ type laterKeyChanges struct {
 	hasExpired      bool   // whether the value at this position is gone by itself: it has expired, or would have
 }
 
-// keyChange names an add whose opposite an undo has written. It includes the key, so that a user who may write one key
+// undoneAddID names an add whose opposite an undo has written. It includes the key, so that a user who may write one key
 // cannot speak for another.
-type keyChange struct {
+type undoneAddID struct {
 	key uint32
 	id  wire.ChangeID
 }
@@ -70,12 +70,12 @@ func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
 		p := &undoPass{
 			Undo:           u,
 			now:            time.Now(),
-			laterChanges:   make([]laterKeyChanges, len(u.record.keys.byNumber)),
-			counterValues:  maps.Clone(u.record.keys.counterValues),
-			undoneAdds:     map[keyChange]bool{},
+			laterChanges:   make([]laterKeyChanges, len(u.history.keys.byNumber)),
+			counterValues:  maps.Clone(u.history.keys.counterValues),
+			undoneAdds:     map[undoneAddID]bool{},
 			blockerNumbers: map[string]uint32{},
 		}
-		for part, err := range u.record.spool.backward() {
+		for part, err := range u.history.spool.backward() {
 			switch {
 			case err != nil:
 				yield(nil, err)
@@ -135,7 +135,7 @@ func (p *undoPass) planPartUndo(part *undoPart) (d *undoDecision, after map[uint
 			isPartlyUndone = true
 		case part.Obstacle != "":
 			return &undoDecision{keepReason: part.Obstacle}, nil
-		case !p.isAlive(c.Old) && (k.hasExpired || c.Type == EventDelete): // the old value would be gone by now anyway
+		case !p.existsUnexpired(c.Old) && (k.hasExpired || c.Type == EventDelete): // the old value would be gone by now anyway
 			k.hasExpired = true
 		default:
 			op, reason := p.planChangeUndo(c, &k)
@@ -178,7 +178,7 @@ func (p *undoPass) whyNotWritten(part *undoPart, isPartlyUndone bool) string {
 // cannot be taken back, it returns the reason.
 func (p *undoPass) planChangeUndo(c *undoChange, k *plannedKey) (op Op, reason string) {
 	switch {
-	case p.record.isExcluded(c.Key):
+	case p.history.isExcluded(c.Key):
 		return op, "some voters keep no history of it"
 	case k.isOverwritten:
 		return op, p.blockerTexts[k.blockerNumber]
@@ -190,7 +190,7 @@ func (p *undoPass) planChangeUndo(c *undoChange, k *plannedKey) (op Op, reason s
 	case c.Type == EventAdd && !k.hasExpired && !isLastAdd(c, k):
 		return op, "it has set the TTL of a counter, at the same time as other additions"
 	}
-	k.counterValue, k.hasExpired = numberIn(c.Old), !p.isAlive(c.Old)
+	k.counterValue, k.hasExpired = numberIn(c.Old), !p.existsUnexpired(c.Old)
 	switch old := c.Old; {
 	case k.hasExpired:
 		return OpDelete(c.Key), ""
@@ -222,7 +222,7 @@ func needsOppositeAdd(c *undoChange, k *plannedKey) bool {
 // earlier in the history, but was executed later at the replica that has recorded this one.
 func isLastAdd(c *undoChange, k *plannedKey) bool { return k.counterValue == numberIn(c.New) }
 
-func (p *undoPass) isAlive(v *HistoryValue) bool {
+func (p *undoPass) existsUnexpired(v *HistoryValue) bool {
 	return v != nil && (v.Expires.IsZero() || v.Expires.After(p.now))
 }
 
@@ -233,7 +233,7 @@ func (p *undoPass) skipIfUndone(c *undoChange, k *plannedKey) bool {
 	case k.undoneUntilHash == p.hashOf(c.ID):
 		k.undoneUntilHash = 0
 	case k.undoneUntilHash != 0:
-	case p.undoneAdds[keyChange{c.KeyNumber, c.ID}]:
+	case p.undoneAdds[undoneAddID{c.KeyNumber, c.ID}]:
 		k.keptAddCount--
 	default:
 		return false
@@ -243,7 +243,7 @@ func (p *undoPass) skipIfUndone(c *undoChange, k *plannedKey) bool {
 
 // hashOf returns a hash of a change. It is never 0, which undoneUntilHash uses for none.
 func (p *undoPass) hashOf(id wire.ChangeID) uint64 {
-	return maphash.Comparable(p.record.keys.seed, id) | 1
+	return maphash.Comparable(p.history.keys.seed, id) | 1
 }
 
 // noteUndonePart records the state that the keys of a part have once it is taken back.
@@ -268,7 +268,7 @@ func (p *undoPass) noteKeptPart(part *undoPart) {
 			k.hasExpired = k.hasExpired || c.Type == EventDelete
 		case c.Type == EventAdd:
 			if isUndo {
-				p.undoneAdds[keyChange{c.KeyNumber, c.Undoes}] = true
+				p.undoneAdds[undoneAddID{c.KeyNumber, c.Undoes}] = true
 			}
 			if !isUndo || k.keptAddCount == 0 && !k.isOverwritten {
 				k.blockerNumber = p.blockerOf(part)
@@ -287,7 +287,7 @@ func (p *undoPass) storeKeyState(c *undoChange, k plannedKey) {
 	p.laterChanges[c.KeyNumber] = k.laterKeyChanges
 	if _, isCounter := p.counterValues[c.KeyNumber]; isCounter {
 		p.counterValues[c.KeyNumber] = k.counterValue
-		delete(p.undoneAdds, keyChange{c.KeyNumber, c.ID})
+		delete(p.undoneAdds, undoneAddID{c.KeyNumber, c.ID})
 	}
 }
 
@@ -313,6 +313,6 @@ func (p *undoPass) blockerOf(part *undoPart) uint32 {
 
 // isRestoredByHand reports whether somebody has given each key of a part its earlier value by hand.
 func (p *undoPass) isRestoredByHand(part *undoPart) bool {
-	isWrong := func(c undoChange) bool { return !p.record.keys.byNumber[c.KeyNumber].isRestoredByHand }
+	isWrong := func(c undoChange) bool { return !p.history.keys.byNumber[c.KeyNumber].isRestoredByHand }
 	return part.Obstacle == "" && !slices.ContainsFunc(part.Changes, isWrong)
 }

@@ -59,7 +59,7 @@ type undoHistory struct {
 	selection Selection
 	senders   []senderRange // of selection
 	scope     undoScope
-	history   *historyReader
+	reader    *historyReader
 	// hiddenUntil is the end of the changes that a purge or a new right hides, or zero. The changes that are hidden are
 	// the oldest of their keys, so none of them follows a change that the undo takes back.
 	hiddenUntil time.Time
@@ -77,10 +77,10 @@ func (c *Client) readUndoHistory(ctx context.Context, span Span, selection Selec
 	}
 	for scope := scopeSpan; ; {
 		r := &undoHistory{span: span, selection: selection, senders: senders, scope: scope, keys: newUndoKeys()}
-		r.history = c.newHistoryReader(span, selection.Since)
-		r.history.request.AllReadable = scope == scopeReadable
+		r.reader = c.newHistoryReader(span, selection.Since)
+		r.reader.request.AllReadable = scope == scopeReadable
 		if scope == scopeAll {
-			r.history = c.newHistoryReader(Span{}, selection.Since)
+			r.reader = c.newHistoryReader(Span{}, selection.Since)
 		}
 		err := r.read(ctx, true)
 		if err == nil {
@@ -101,7 +101,7 @@ func (c *Client) readUndoHistory(ctx context.Context, span Span, selection Selec
 // read adds the changes up to now. Only those of the first call are selected.
 func (r *undoHistory) read(ctx context.Context, selects bool) error {
 	var part []Change // the changes of a request are consecutive (rule H3)
-	for c, err := range r.history.changes(ctx) {
+	for c, err := range r.reader.changes(ctx) {
 		switch {
 		case err != nil:
 			return err
@@ -115,7 +115,7 @@ func (r *undoHistory) read(ctx context.Context, selects bool) error {
 		case c.Type == EventExcluded:
 			continue
 		case len(part) > 0 && !inSamePart(&part[0], &c):
-			if err := r.add(part, selects); err != nil {
+			if err := r.addPart(part, selects); err != nil {
 				return err
 			}
 			part = part[:0]
@@ -125,7 +125,7 @@ func (r *undoHistory) read(ctx context.Context, selects bool) error {
 	if len(part) == 0 {
 		return nil
 	}
-	return r.add(part, selects)
+	return r.addPart(part, selects)
 }
 
 func gapError(gap *Change) error {
@@ -137,8 +137,8 @@ func inSamePart(a, b *Change) bool {
 	return a.Request == b.Request && (beginsAlike || a.details.Size == 0)
 }
 
-// add adds the changes of one part.
-func (r *undoHistory) add(changes []Change, selects bool) (err error) {
+// addPart adds the changes of one part.
+func (r *undoHistory) addPart(changes []Change, selects bool) (err error) {
 	first := &changes[0]
 	part := undoPart{
 		Number: r.partCount, Request: first.Request, User: first.User, Command: first.Command,
@@ -173,7 +173,7 @@ func (r *undoHistory) add(changes []Change, selects bool) (err error) {
 
 func newUndoChange(c *Change) undoChange {
 	change := undoChange{
-		Key: c.Key, Type: c.Type, ID: wireID(c.ID), Undoes: c.details.Undoes, Delta: c.Delta, Old: c.Old, New: c.New,
+		Key: c.Key, Type: c.Type, ID: wireChangeID(c.ID), Undoes: c.details.Undoes, Delta: c.Delta, Old: c.Old, New: c.New,
 	}
 	if c.Type == EventAdd {
 		change.Old, change.New = c.details.beforeAdd, c.details.afterAdd
@@ -226,7 +226,7 @@ func (r *undoHistory) findObstacle(changes []Change) (string, error) {
 	switch size := int(changes[0].details.Size); {
 	case size == 0 && r.scope < scopeAll:
 		return "", narrowScopeError{scopeAll}
-	case size == 0 && (len(r.history.reportedExclusions) > 0 || !r.hiddenUntil.IsZero()):
+	case size == 0 && (len(r.reader.reportedExclusions) > 0 || !r.hiddenUntil.IsZero()):
 		return "its request is from before the upgrade, and may have changed keys that have no history", nil
 	case size > len(changes) && r.scope < scopeReadable:
 		return "", narrowScopeError{scopeReadable}
@@ -236,9 +236,9 @@ func (r *undoHistory) findObstacle(changes []Change) (string, error) {
 	bytes := 0
 	for i := range changes {
 		c := newUndoChange(&changes[i])
-		bytes += c.writeBytes()
+		bytes += c.undoWriteBytes()
 		switch {
-		case changes[i].details.isReadOnly:
+		case changes[i].details.lacksWriteRight:
 			return fmt.Sprintf("you may not write %q", c.Key), nil
 		case c.Old != nil && c.Old.NotKept:
 			return fmt.Sprintf("the earlier value of %q is no longer kept", c.Key), nil
@@ -252,8 +252,8 @@ func (r *undoHistory) findObstacle(changes []Change) (string, error) {
 	return "", nil
 }
 
-// writeBytes returns about what it adds to a transaction to take a change back.
-func (c *undoChange) writeBytes() int {
+// undoWriteBytes returns about what it adds to a transaction to take a change back.
+func (c *undoChange) undoWriteBytes() int {
 	const keyCopies = 3 // in the condition, the write and the footprint
 	if c.Old == nil {
 		return keyCopies * len(c.Key)
@@ -266,7 +266,7 @@ func hasUnknownExpiry(v *HistoryValue) bool { return !v.Expires.IsZero() && v.Ex
 
 // excludedInSpan returns the prefixes without a history that the span may have changes of.
 func (r *undoHistory) excludedInSpan() []string {
-	return slices.DeleteFunc(slices.Clone(r.history.reportedExclusions), func(prefix string) bool {
+	return slices.DeleteFunc(slices.Clone(r.reader.reportedExclusions), func(prefix string) bool {
 		end := wire.PrefixEnd(prefix)
 		isBeforeSpan := end != "" && end <= r.span.From
 		isAfterSpan := r.span.End != "" && r.span.End <= prefix
@@ -276,7 +276,7 @@ func (r *undoHistory) excludedInSpan() []string {
 
 // isExcluded reports whether some voter keeps no history of a key, so that later changes may be missing.
 func (r *undoHistory) isExcluded(key string) bool {
-	return slices.ContainsFunc(r.history.reportedExclusions, func(prefix string) bool {
+	return slices.ContainsFunc(r.reader.reportedExclusions, func(prefix string) bool {
 		return strings.HasPrefix(key, prefix)
 	})
 }
@@ -286,12 +286,12 @@ func (r *undoHistory) isExcluded(key string) bool {
 // change of that key.
 func (r *undoHistory) catchUp(ctx context.Context, names []string) error {
 	readings := make(map[uint32]undoKeyRead, len(names))
-	for part := range slices.Chunk(names, undoKeysMax) {
+	for part := range slices.Chunk(names, undoTxnKeysMax) {
 		if err := r.readKeys(ctx, part, readings); err != nil {
 			return err
 		}
 	}
-	r.keys.earlyReads = readings
+	r.keys.readsBeforeCatchUp = readings
 	if err := r.read(ctx, false); err != nil {
 		return err
 	}
@@ -309,7 +309,7 @@ func (r *undoHistory) checkNotHidden(ctx context.Context, names []string) error 
 		return nil
 	}
 	for _, name := range names {
-		for c, err := range r.history.client.History(ctx, SingleKey(name), r.selection.Since) {
+		for c, err := range r.reader.client.History(ctx, SingleKey(name), r.selection.Since) {
 			if err != nil {
 				return err
 			}
@@ -323,7 +323,7 @@ func (r *undoHistory) checkNotHidden(ctx context.Context, names []string) error 
 
 // readKeys adds the versions of some keys to readings, and the numbers of those that are counters.
 func (r *undoHistory) readKeys(ctx context.Context, names []string, readings map[uint32]undoKeyRead) error {
-	txn := r.history.client.Txn(ctx)
+	txn := r.reader.client.Txn(ctx)
 	for _, name := range names {
 		if r.keys.byNumber[r.keys.numberOf(name)].endsWithAdd {
 			txn.Then(OpGet(name))

@@ -25,7 +25,7 @@ func (s *spool) add(part undoPart) error {
 	s.newestParts = append(s.newestParts, part)
 	for i := range part.Changes {
 		c := &part.Changes[i]
-		s.newestBytes += undoChangeOverheadBytes + c.writeBytes()
+		s.newestBytes += undoChangeOverheadBytes + c.undoWriteBytes()
 		if c.New != nil {
 			s.newestBytes += len(c.New.Value)
 		}

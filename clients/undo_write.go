@@ -33,10 +33,10 @@ type undoWriter struct {
 
 // undoTxn is a transaction that takes back some parts.
 type undoTxn struct {
-	decisions          []*undoDecision
-	changeCount, bytes int
-	hasBusyKeys        bool              // whether its parts have busy keys, which must not keep others back
-	keys               map[uint32]string // the names, by number
+	decisions               []*undoDecision
+	changeCount, bytes      int
+	hasKeysChangedMeanwhile bool              // whether its parts have busy keys, which must not keep others back
+	keys                    map[uint32]string // the names, by number
 
 	done   chan struct{} // is closed when the following are set
 	result TxnResult
@@ -46,7 +46,7 @@ type undoTxn struct {
 // writeAll writes what one pass decides. It ends early if many transactions fail, as happens when the cluster has
 // raised the last version of all missing keys (see undoKeys.missingVersionFloor).
 func (w *undoWriter) writeAll(ctx context.Context) error {
-	w.postponedPartByKey = make([]uint32, len(w.record.keys.byNumber))
+	w.postponedPartByKey = make([]uint32, len(w.history.keys.byNumber))
 	for d, err := range w.decisions() {
 		w.err = cmp.Or(w.err, err)
 		if w.err != nil || len(w.failedKeys) >= undoFailedKeysMax {
@@ -85,14 +85,14 @@ func (w *undoWriter) add(ctx context.Context, d *undoDecision) {
 	bytes, isBusy := 0, false
 	for i := range d.part.Changes {
 		c := &d.part.Changes[i]
-		bytes += c.writeBytes()
-		isBusy = isBusy || w.record.keys.byNumber[c.KeyNumber].changedDuringUndo
+		bytes += c.undoWriteBytes()
+		isBusy = isBusy || w.history.keys.byNumber[c.KeyNumber].changedDuringUndo
 	}
 	t := &w.nextTxn
-	if t.changeCount+len(d.part.Changes) > undoKeysMax || t.bytes+bytes > undoBytesMax || t.hasBusyKeys != isBusy {
+	if t.changeCount+len(d.part.Changes) > undoTxnKeysMax || t.bytes+bytes > undoTxnBytesMax || t.hasKeysChangedMeanwhile != isBusy {
 		w.send(ctx)
 	}
-	t.decisions, t.hasBusyKeys = append(t.decisions, d), isBusy
+	t.decisions, t.hasKeysChangedMeanwhile = append(t.decisions, d), isBusy
 	t.changeCount += len(d.part.Changes)
 	t.bytes += bytes
 }
@@ -131,11 +131,11 @@ func (w *undoWriter) build(ctx context.Context, t *undoTxn) *Txn {
 		for i := range d.part.Changes {
 			if c := &d.part.Changes[i]; t.keys[c.KeyNumber] == "" {
 				t.keys[c.KeyNumber] = c.Key
-				txn.If(w.record.keys.isUnchanged(c))
+				txn.If(w.history.keys.unchangedCondition(c))
 			}
 		}
 		for i, write := range d.writes {
-			txn.thenMarked(write.op, wire.Mark{BeginsPart: i == 0, Undoes: write.change.ID})
+			txn.thenMarked(write.op, wire.UndoMark{BeginsPart: i == 0, Undoes: write.change.ID})
 		}
 	}
 	return txn
@@ -146,7 +146,7 @@ func (w *undoWriter) awaitOldest() {
 	t := w.inFlight[0]
 	w.inFlight = slices.Delete(w.inFlight, 0, 1)
 	<-t.done
-	isOversized := t.changeCount > undoKeysMax || t.bytes > undoBytesMax // it then has a single part
+	isOversized := t.changeCount > undoTxnKeysMax || t.bytes > undoTxnBytesMax // it then has a single part
 	switch {
 	case t.err == nil && t.result.Succeeded:
 		w.noteWritten(t)
@@ -171,7 +171,7 @@ func (w *undoWriter) noteWritten(t *undoTxn) {
 	for _, d := range t.decisions {
 		w.isPartUndone[d.part.Number] = true
 		for _, write := range d.writes {
-			k := &w.record.keys.byNumber[write.change.KeyNumber]
+			k := &w.history.keys.byNumber[write.change.KeyNumber]
 			k.version = max(results[0].Version, k.version+1) // an add returns none
 			k.exists = write.op.op.Kind != wire.OpDelete
 			results = results[1:]

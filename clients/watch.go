@@ -110,8 +110,8 @@ const (
 	watchResponseSlack = 5 * time.Second
 	// These limit how long we wait when we ask another voter for changes that our replica lacks. A connected voter gets
 	// more time, because it may be serving all watches after a restart. Any other only gets the time to connect.
-	busyVoterTimeout   = 10 * time.Second
-	absentVoterTimeout = 2 * time.Second
+	connectedVoterTimeout = 10 * time.Second
+	absentVoterTimeout    = 2 * time.Second
 )
 
 // Watch returns the changes of a span of keys. Each change is returned once. It is not safe for concurrent use.
@@ -138,10 +138,10 @@ type Watch struct {
 	hasToken            bool           // whether token is valid
 	values              *watchedValues // nil unless WithValues is used
 
-	token             WatchToken // covers the events that Next has returned
-	pendingEvents     []wire.WatchEvent
-	pendingMarker     EventType  // EventCurrent or EventResync, to return after pendingEvents; 0 for none
-	tokenAfterPending WatchToken // the token after pendingEvents and pendingMarker
+	token               WatchToken // covers the events that Next has returned
+	pendingEvents       []wire.WatchEvent
+	pendingKeylessEvent EventType  // EventCurrent or EventResync, to return after pendingEvents; 0 for none
+	tokenAfterPending   WatchToken // the token after pendingEvents and pendingKeylessEvent
 }
 
 // Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch. The
@@ -212,7 +212,7 @@ func (w *Watch) Events(ctx context.Context) iter.Seq2[Event, error] {
 func (w *Watch) Token() WatchToken { return w.token.clone() }
 
 // Close ends the watch. It is optional, since there is nothing to be released outside of the Watch.
-func (w *Watch) Close() { w.pendingEvents, w.pendingMarker = nil, 0 }
+func (w *Watch) Close() { w.pendingEvents, w.pendingKeylessEvent = nil, 0 }
 
 // popEvent returns the next event that has already been received.
 func (w *Watch) popEvent() (Event, bool) {
@@ -230,9 +230,9 @@ func (w *Watch) popEvent() (Event, bool) {
 			Change: ChangeID{LineageID: w.tokenAfterPending.token.LineageID, Instance: e.Instance, Index: e.Index},
 			More:   rest != nil && rest.Replica == e.Instance.Replica && rest.Slot == e.Instance.Slot,
 		}, true
-	case w.pendingMarker != 0:
-		event := Event{Type: w.pendingMarker}
-		w.pendingMarker, w.token = 0, w.tokenAfterPending
+	case w.pendingKeylessEvent != 0:
+		event := Event{Type: w.pendingKeylessEvent}
+		w.pendingKeylessEvent, w.token = 0, w.tokenAfterPending
 		return event, true
 	default:
 		return Event{}, false
@@ -241,7 +241,7 @@ func (w *Watch) popEvent() (Event, bool) {
 
 // advanceToken moves the token past an event.
 func (w *Watch) advanceToken(e *wire.WatchEvent) {
-	if len(w.pendingEvents) == 0 && w.pendingMarker == 0 {
+	if len(w.pendingEvents) == 0 && w.pendingKeylessEvent == 0 {
 		w.token = w.tokenAfterPending
 		return
 	}
@@ -331,7 +331,7 @@ func (w *Watch) pollOtherReplicas(
 	var failure error
 	w.client.askOtherVoters(ctx, replica, func(ctx context.Context, voter ReplicaID) (done bool) {
 		var result wire.WatchResult
-		result, _, failure = w.sendPoll(ctx, voter, time.Millisecond, busyVoterTimeout)
+		result, _, failure = w.sendPoll(ctx, voter, time.Millisecond, connectedVoterTimeout)
 		if failure == nil && !result.Resync {
 			resync = result
 		}
@@ -358,7 +358,7 @@ func (c *Client) askOtherVoters(
 		case voter == except:
 		case c.pool.isUnavailable(voter):
 			absent = append(absent, voter)
-		case askWithin(busyVoterTimeout, voter):
+		case askWithin(connectedVoterTimeout, voter):
 			return
 		}
 	}
@@ -377,18 +377,18 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	}
 	w.pendingEvents = result.Events
 	w.tokenAfterPending = WatchToken{token}
-	w.pendingMarker = 0
+	w.pendingKeylessEvent = 0
 	if w.values != nil {
 		w.pendingEvents = withoutEarlierAdds(w.pendingEvents)
 	}
 	switch {
 	case result.Resync:
-		w.pendingMarker = EventResync
+		w.pendingKeylessEvent = EventResync
 	case result.StateComplete:
-		w.pendingMarker = EventCurrent
+		w.pendingKeylessEvent = EventCurrent
 	}
 	switch {
-	case len(result.Events) == 0 && w.pendingMarker == 0:
+	case len(result.Events) == 0 && w.pendingKeylessEvent == 0:
 		w.token = w.tokenAfterPending
 	case !w.hasToken: // the watch begins with the state, of which no event has been returned yet
 		w.token = WatchToken{wire.WatchToken{
@@ -402,7 +402,7 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 // Buffered returns the number of events that the watch has received, and that Next has not returned yet. Unless
 // WithValues is used, Next returns them without waiting.
 func (w *Watch) Buffered() int {
-	if w.pendingMarker != 0 {
+	if w.pendingKeylessEvent != 0 {
 		return len(w.pendingEvents) + 1
 	}
 	return len(w.pendingEvents)

@@ -54,7 +54,7 @@ func (c *Client) pollAlone(ctx context.Context, request Request, timeout time.Du
 	select {
 	case <-f.Done():
 	case <-ctx.Done():
-	case <-c.pool.quorumLost(): // there may be no replica that could refuse the poll
+	case <-c.pool.longQuorumLoss(): // there may be no replica that could refuse the poll
 		f.fail(CodeIsolated, "the client reaches no replica that has a quorum")
 	}
 	reply, err := f.Wait()

@@ -140,7 +140,7 @@ func (wr *watchReplica) poll(request gateway.Request, done func(wire.ClientRespo
 }
 
 func (wr *watchReplica) servePolls() {
-	answers, err := wr.watches.Serve(wr, share.Budget{})
+	answers, err := wr.watches.Serve(wr, share.TurnBudget{})
 	if err != nil {
 		panic(err)
 	}

@@ -20,6 +20,6 @@ func (tx *Tx) checkJobIsFree(key string, payload []byte) {
 		return
 	}
 	if waiting, found := tx.Get(key); found && !bytes.Equal(waiting, payload) {
-		tx.check(fmt.Errorf("job %.200q of queue %.200q: %w", name.ID, name.Queue, ErrJobExists))
+		tx.abortIfError(fmt.Errorf("job %.200q of queue %.200q: %w", name.ID, name.Queue, ErrJobExists))
 	}
 }

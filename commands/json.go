@@ -34,7 +34,7 @@ func (tx *Tx) GetJSON[T any](key string) (value T, found bool) {
 		return value, found
 	}
 	var partial T
-	tx.checkKey(key, jsonv2.Unmarshal(stored, &partial, jsonOptions))
+	tx.abortIfKeyError(key, jsonv2.Unmarshal(stored, &partial, jsonOptions))
 	if tx.effects == nil {
 		return partial, true
 	}
@@ -55,7 +55,7 @@ func (tx *Tx) PutJSON(key string, value any, ttl ...time.Duration) {
 	if read := tx.partialReadOf(key); err == nil && read.storedJSON != nil {
 		encoded, err = keepIgnoredMembers(read.storedJSON, read.returnedJSON, encoded)
 	}
-	tx.checkKey(key, err)
+	tx.abortIfKeyError(key, err)
 	tx.put(key, encoded, ttl)
 }
 
@@ -100,12 +100,12 @@ func keepIgnoredMembers(stored, seen, next jsontext.Value) (jsontext.Value, erro
 	}
 }
 
-// object is a JSON object.
-type object map[string]json.RawMessage
+// jsonObject is a JSON object.
+type jsonObject map[string]json.RawMessage
 
 // find returns the name under which the object has a member: name itself, or else one of others that only differs in
 // case, because package json would match that to the same field.
-func (o object) find(name string, others []string) (string, bool) {
+func (o jsonObject) find(name string, others []string) (string, bool) {
 	if _, found := o[name]; found {
 		return name, true
 	}
@@ -117,7 +117,7 @@ func (o object) find(name string, others []string) (string, bool) {
 }
 
 // namesNotIn returns the names that another object lacks.
-func (o object) namesNotIn(other object) (names []string) {
+func (o jsonObject) namesNotIn(other jsonObject) (names []string) {
 	for name := range o {
 		if _, found := other[name]; !found {
 			names = append(names, name)
@@ -127,7 +127,7 @@ func (o object) namesNotIn(other object) (names []string) {
 }
 
 func keepIgnoredInObject(stored, seen, next jsontext.Value) (jsontext.Value, error) {
-	var all, known, out object
+	var all, known, out jsonObject
 	err := errors.Join(json.Unmarshal(stored, &all), json.Unmarshal(seen, &known), json.Unmarshal(next, &out))
 	if err != nil {
 		return nil, err

@@ -75,12 +75,12 @@ func (k Keys) WriteFrom(prefix, first string) Keys {
 
 // ReadBefore is ReadPrefix for the keys before end. An empty end means all keys.
 func (k Keys) ReadBefore(prefix, end string) Keys {
-	return k.with(declaredBefore(epaxos.Read, prefix, end))
+	return k.with(nonEmptyRangeBefore(epaxos.Read, prefix, end))
 }
 
 // WriteBefore is WritePrefix for the keys before end. An empty end means all keys.
 func (k Keys) WriteBefore(prefix, end string) Keys {
-	return k.with(declaredBefore(epaxos.Write, prefix, end))
+	return k.with(nonEmptyRangeBefore(epaxos.Write, prefix, end))
 }
 
 // WithTime allows Tx.Now and TTLs. Such a call waits briefly while the replicas do not agree on the time, and is
@@ -114,9 +114,9 @@ func rangeBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
 	return keys
 }
 
-// declaredBefore is rangeBefore for a declaration, which must not be empty. A page can end at a key that equals its
+// nonEmptyRangeBefore is rangeBefore for a declaration, which must not be empty. A page can end at a key that equals its
 // prefix, and the call for the next page then finds no keys.
-func declaredBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
+func nonEmptyRangeBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
 	if end == prefix && end != "" {
 		end += "\x00"
 	}

@@ -20,7 +20,7 @@ type rangeSlots struct {
 // intervalChunk contains neighbouring intervals.
 type intervalChunk struct {
 	intervals []interval
-	lowest    epaxos.Slot // lower slots in intervals count as this one, so a broad range need not visit them
+	slotFloor epaxos.Slot // lower slots in intervals count as this one, so a broad range need not visit them
 	highest   epaxos.Slot // of all intervals, including lowest
 }
 
@@ -46,7 +46,7 @@ func (m *rangeSlots) insert(access *epaxos.Access, slot epaxos.Slot) {
 	m.visit(access, func(c *intervalChunk, part []interval) {
 		c.highest = max(c.highest, slot)
 		if len(part) == len(c.intervals) {
-			c.lowest = max(c.lowest, slot)
+			c.slotFloor = max(c.slotFloor, slot)
 			return
 		}
 		for i := range part {
@@ -65,7 +65,7 @@ func (m *rangeSlots) raise(access *epaxos.Access, slot epaxos.Slot) epaxos.Slot 
 		if len(part) == len(c.intervals) {
 			slot = max(slot, c.highest)
 		} else {
-			slot = max(slot, c.lowest, highestSlot(part))
+			slot = max(slot, c.slotFloor, highestSlot(part))
 		}
 	})
 	return slot
@@ -134,7 +134,7 @@ func (m *rangeSlots) joinAt(key string, floor epaxos.Slot) {
 		m.chunks = slices.Delete(m.chunks, chunk, chunk+1)
 		return
 	}
-	c.highest = max(c.lowest, highestSlot(c.intervals))
+	c.highest = max(c.slotFloor, highestSlot(c.intervals))
 	m.mergeIfSmall(chunk)
 	m.mergeIfSmall(chunk - 1)
 }
@@ -153,7 +153,7 @@ func newIntervalChunk(intervals []interval) *intervalChunk {
 	return &intervalChunk{intervals: intervals, highest: highestSlot(intervals)}
 }
 
-func (c *intervalChunk) slotAt(i int) epaxos.Slot { return max(c.lowest, c.intervals[i].slot) }
+func (c *intervalChunk) slotAt(i int) epaxos.Slot { return max(c.slotFloor, c.intervals[i].slot) }
 
 // appendIntervals appends the intervals of the chunk with their effective slots.
 func (c *intervalChunk) appendIntervals(to []interval) []interval {

@@ -20,7 +20,7 @@ func TestSmallChunksAreMerged(t *testing.T) {
 	for i := range keys {
 		entries = append(entries, &entry{key: fmt.Sprintf("%06d", i)})
 	}
-	s := sortedEntries{columnCount: 1, pointsOnly: true}
+	s := sortedEntries{columnCount: 1, hasOnlySingleKeys: true}
 	s.build(entries)
 	for i, e := range entries {
 		if i%step != 0 {
@@ -164,7 +164,7 @@ func TestFirstRangeSortsFewKeys(t *testing.T) {
 	require.Equal(t, epaxos.Dependencies{keys}, got)
 	require.True(t, index.Truncate(got, 2*keys))
 	require.False(t, index.spaces[0].hasSortedEntries, "later keys must not pay for the sorting")
-	require.Zero(t, index.spaces[0].keysWeight)
+	require.Zero(t, index.spaces[0].keysSortWeight)
 }
 
 // Each range visits the intervals within it.

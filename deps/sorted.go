@@ -14,9 +14,9 @@ const (
 
 // sortedEntries is a sorted list of entries, divided into chunks of neighbouring entries.
 type sortedEntries struct {
-	chunks      []*chunk
-	columnCount int
-	pointsOnly  bool // whether all entries are single keys, so that each key belongs to exactly one chunk
+	chunks            []*chunk
+	columnCount       int
+	hasOnlySingleKeys bool // whether all entries are single keys, so that each key belongs to exactly one chunk
 }
 
 // chunk contains neighbouring entries.
@@ -136,7 +136,7 @@ func (s *sortedEntries) appendAbove(
 // firstChunk returns the index of the first chunk that may overlap the access. If there are ranges, this is always 0,
 // because a range can begin in any earlier chunk.
 func (s *sortedEntries) firstChunk(access *epaxos.Access) int {
-	if !s.pointsOnly {
+	if !s.hasOnlySingleKeys {
 		return 0
 	}
 	at, _ := slices.BinarySearchFunc(s.chunks, access.Key, func(c *chunk, key string) int {

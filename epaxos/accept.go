@@ -10,12 +10,12 @@ func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dep
 		stage: accepting, ballot: ballot, sentAt: r.now, startedAt: r.now,
 		votes: columnSet(0).with(r.column), lastVoter: r.id, value: value, deps: deps,
 	}
-	r.accept(in, ballot, value, deps)
-	r.countGrants(in.round, r.runningGrants(in))
+	r.recordOwnAcceptVote(in, ballot, value, deps)
+	r.noteGrantsOfVote(in.round, r.runningGrants(in))
 	for to := range r.peers {
 		m := Accept{ID: in.id, Ballot: ballot, Value: value, Deps: deps}
 		if previous.sharedCommandWith(to) {
-			m.Value = value.abbreviated()
+			m.Value = value.withoutLargeCommand()
 		}
 		if to != r.column {
 			r.send(to, m)
@@ -27,15 +27,15 @@ func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dep
 // sharedCommandWith reports whether this round has sent the command to a voter, or has received the command from that
 // voter.
 func (o *round) sharedCommandWith(column int) bool {
-	if o.stage == preAccepting || o.quorum.has(column) {
+	if o.stage == preAccepting || o.validationQuorum.has(column) {
 		return true
 	}
 	reply := o.replies[column]
 	return reply != nil && reply.Value.Kind == Full
 }
 
-// accept records the vote of this replica.
-func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependencies) {
+// recordOwnAcceptVote records the vote of this replica.
+func (r *Replica) recordOwnAcceptVote(in *instance, ballot Ballot, value Value, deps Dependencies) {
 	if value.Command != nil {
 		r.learnCommand(in, value.Command)
 	}
@@ -53,10 +53,10 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
-	value, complete := in.expand(m.Value)
+	value, complete := in.valueWithCommand(m.Value)
 	switch {
 	case in.phase == Committed:
-		r.sendDecision(from, in, in.value().abbreviated())
+		r.sendDecision(from, in, in.value().withoutLargeCommand())
 	case m.Ballot.Less(in.promised):
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.phase == Accepted && in.accepted == m.Ballot:
@@ -67,7 +67,7 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 		r.scheduleTimeout(in)
 	default:
 		r.abandonRoundBelow(in, m.Ballot)
-		r.accept(in, m.Ballot, value, m.Deps)
+		r.recordOwnAcceptVote(in, m.Ballot, value, m.Deps)
 		in.progressAt = r.now
 		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot, Grants: r.runningGrants(in)})
 		r.scheduleTimeout(in)
@@ -88,7 +88,7 @@ func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
 	if round.value.Kind == Full {
 		in.knownBy = in.knownBy.with(from)
 	}
-	r.countGrants(round, m.Grants)
+	r.noteGrantsOfVote(round, m.Grants)
 	round.votes = round.votes.with(from)
 	round.lastVoter = r.members.Voters[from]
 	r.concludeAccept(in)
@@ -98,7 +98,7 @@ func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
 func (r *Replica) concludeAccept(in *instance) {
 	round := in.round
 	if round.votes.count() >= r.members.SlowQuorum() && !r.awaitsReaders(in) {
-		r.decide(in, round.ballot, round.value, round.deps)
+		r.commitAndBroadcast(in, round.ballot, round.value, round.deps)
 	}
 }
 

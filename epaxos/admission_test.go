@@ -64,7 +64,7 @@ func (b *admissionFixture) processReady() {
 func (b *admissionFixture) execute() {
 	id := b.inFlight[0]
 	b.inFlight = b.inFlight[1:]
-	b.replica.Executed(0, []epaxos.InstanceID{id})
+	b.replica.NoteExecuted(0, []epaxos.InstanceID{id})
 	b.processReady()
 }
 

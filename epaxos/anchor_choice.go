@@ -37,8 +37,8 @@ func (r *Replica) DueAnchoring() *Anchoring {
 	return c.wantedAnchoring
 }
 
-// reviewAnchoring updates the change that this replica wants.
-func (r *Replica) reviewAnchoring() {
+// updateWantedAnchoring updates the change that this replica wants.
+func (r *Replica) updateWantedAnchoring() {
 	c, m := &r.anchorChooser, &r.members
 	if !m.CanHaveAnchor() || r.admission.limits.Homes == 0 {
 		return
@@ -77,7 +77,7 @@ func (r *Replica) hasFarVoter(probesMin int) bool {
 // the anchor and its deputies have failed (rule P9).
 func (r *Replica) anchoringBlocksFastPath() bool {
 	working := r.connectedVoters() &^ r.slowVoters()
-	return !r.members.lacksAtMostOne(working) && r.healthyVoters().count() >= r.members.FastQuorum()
+	return !r.members.lacksAtMostOneAnchorOrDeputy(working) && r.healthyVoters().count() >= r.members.FastQuorum()
 }
 
 // betterAnchoring returns the best choice if it is worth a change, and this replica is the one to propose it.

@@ -31,7 +31,7 @@ func (r *Replica) IsContended(f Footprint) bool {
 			return false
 		}
 	}
-	return r.indexHasRecentCommand(f) || r.recentWrites.hasAny(f, r.now) && r.isCheapToForward(f)
+	return r.indexHasRecentCommand(f) || r.recentPeerWrites.hasAny(f, r.now) && r.isCheapToForward(f)
 }
 
 // isCheapToForward reports whether a forwarded write still takes one round trip. For that, the home must be the anchor,
@@ -69,22 +69,22 @@ func (r *Replica) timeOfRoundTrips(count time.Duration) time.Duration {
 	return count * (r.distances.longestFrom(r.column) + r.sureQuorum.saveTime)
 }
 
-// noteRecentWrites remembers the keys that the proposal of another leader writes, except for this replica's own
+// noteRecentPeerWrites remembers the keys that the proposal of another leader writes, except for this replica's own
 // requests. Otherwise, a replica that is the only writer of a key would keep forwarding it because of its own forwarded
 // writes.
-func (r *Replica) noteRecentWrites(command *Command) {
+func (r *Replica) noteRecentPeerWrites(command *Command) {
 	forwardsToAnchor := r.members.Anchor != 0 && !r.members.isAnchor(r.column) && r.admission.limits.Homes > 0
 	if !forwardsToAnchor {
 		return
 	}
-	if r.recentWrites == nil {
-		r.recentWrites = new(recentWrites)
+	if r.recentPeerWrites == nil {
+		r.recentPeerWrites = new(recentPeerWrites)
 	}
-	own := r.forwards.keysIn(command)
+	own := r.forwards.ownForwardedKeysIn(command)
 	until := r.now + r.timeOfRoundTrips(recentWriteRoundTrips)
 	for _, access := range command.Footprint {
 		if access.writesOneKey() && !own[access.Key] {
-			r.recentWrites.add(access.Key, until)
+			r.recentPeerWrites.add(access.Key, until)
 		}
 	}
 }
@@ -92,22 +92,22 @@ func (r *Replica) noteRecentWrites(command *Command) {
 // writesOneKey reports whether an access writes a single key of the state machine.
 func (a *Access) writesOneKey() bool { return a.Space == SpaceState && a.Mode == Write && !a.Range }
 
-// recentWrites contains the keys that other replicas have written, by their hashes. A key replaces any other in its
+// recentPeerWrites contains the keys that other replicas have written, by their hashes. A key replaces any other in its
 // place. A nil table is empty.
-type recentWrites [recentWritesMax]recentWrite
+type recentPeerWrites [recentWritesMax]recentWrite
 
 type recentWrite struct {
 	hash      uint64
 	expiresAt time.Duration
 }
 
-func (w *recentWrites) add(key string, until time.Duration) {
+func (w *recentPeerWrites) add(key string, until time.Duration) {
 	place, hash := w.entryOf(key)
 	*place = recentWrite{hash: hash, expiresAt: until}
 }
 
 // hasAny reports whether a footprint writes one of the keys.
-func (w *recentWrites) hasAny(f Footprint, now time.Duration) bool {
+func (w *recentPeerWrites) hasAny(f Footprint, now time.Duration) bool {
 	if w == nil {
 		return false
 	}
@@ -123,7 +123,7 @@ func (w *recentWrites) hasAny(f Footprint, now time.Duration) bool {
 }
 
 // entryOf uses a hash without a random seed, because a run must be repeatable.
-func (w *recentWrites) entryOf(key string) (place *recentWrite, hash uint64) {
+func (w *recentPeerWrites) entryOf(key string) (place *recentWrite, hash uint64) {
 	h := fnv.New64a()
 	h.Write([]byte(key))
 	hash = h.Sum64()

@@ -118,7 +118,7 @@ func TestM5ReconfigurePausesProposals(t *testing.T) {
 		"it is executed and was refused": {func(l *singleReplica) {
 			l.deliver(2, decided)
 			l.commit(ownInstance(1))
-			l.Executed(0, []epaxos.InstanceID{ownInstance(1), reconfigureID})
+			l.NoteExecuted(0, []epaxos.InstanceID{ownInstance(1), reconfigureID})
 			l.turn()
 		}, []epaxos.Slot{1, 2}}, // y and z share slot 2, because no interfering command is in progress
 	} {
@@ -146,7 +146,7 @@ func TestM5OwnReconfigure(t *testing.T) {
 		t.Fatalf("what went before it was not decided: %v", l.led)
 	}
 	l.commit(ownInstance(2))
-	l.Executed(0, []epaxos.InstanceID{ownInstance(1), ownInstance(2)})
+	l.NoteExecuted(0, []epaxos.InstanceID{ownInstance(1), ownInstance(2)})
 	l.turn()
 	l.wantSlots("after a Reconfigure without effect", 1, 2, 3)
 }
@@ -209,7 +209,7 @@ func TestM6UnfinishedAreProposedOnce(t *testing.T) {
 	for s := epaxos.Slot(1); s <= 5; s++ {
 		id := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: s}
 		next.commit(id)
-		next.Executed(0, []epaxos.InstanceID{id})
+		next.NoteExecuted(0, []epaxos.InstanceID{id})
 		next.turn()
 	}
 	var reported []epaxos.ProposalID

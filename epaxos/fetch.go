@@ -79,7 +79,7 @@ func (r *Replica) onTryRecover(from int, m TryRecover) bool {
 			return false
 		}
 		if in.phase == Committed {
-			r.sendDecision(from, in, in.value().abbreviated())
+			r.sendDecision(from, in, in.value().withoutLargeCommand())
 			continue
 		}
 		r.scheduleTimeout(in)

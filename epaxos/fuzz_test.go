@@ -97,7 +97,7 @@ func (g *fuzzedReplica) processReady() {
 			executed = append(executed, d.ID)
 		}
 	}
-	g.replica.Executed(g.now, executed)
+	g.replica.NoteExecuted(g.now, executed)
 }
 
 func (g *fuzzedReplica) failOn(failure string) {

@@ -98,8 +98,8 @@ type peerGrants struct {
 	lateSince     time.Duration
 
 	// The grant that the peer has given to this replica.
-	validUntil   time.Duration
-	reportedDeps Dependencies // the instances that the grant has reported
+	receivedValidUntil time.Duration
+	reportedDeps       Dependencies // the instances that the grant has reported
 }
 
 // readerWait describes the local readers that a round may have to wait for.
@@ -163,8 +163,8 @@ func (r *Replica) onGrant(from int, m Grant) bool {
 	}
 	r.learnSlots(m.Deps) // so that we fetch or recover instances that reads wait for
 	p := &r.peers[from].grants
-	if until := m.RequestedAt + r.timing.ReadGrant*100/(100+clockDriftPercent); until > p.validUntil {
-		p.validUntil, p.reportedDeps = until, m.Deps
+	if until := m.RequestedAt + r.timing.ReadGrant*100/(100+clockDriftPercent); until > p.receivedValidUntil {
+		p.receivedValidUntil, p.reportedDeps = until, m.Deps
 	}
 	return true
 }
@@ -178,8 +178,8 @@ func (r *Replica) onLateReader(m LateReader) bool {
 	return true
 }
 
-// assumeGrants makes a restarted replica behave as if it had just given a grant to every local reader (rule B7).
-func (r *Replica) assumeGrants() {
+// assumeGrantsWereGiven makes a restarted replica behave as if it had just given a grant to every local reader (rule B7).
+func (r *Replica) assumeGrantsWereGiven() {
 	for column := range r.peers {
 		r.peers[column].grants.givenUntil = r.now + r.timing.ReadGrant
 	}
@@ -189,7 +189,7 @@ func (r *Replica) assumeGrants() {
 func (r *Replica) HasGrants(now time.Duration) bool {
 	valid := 0
 	for column := range r.peers {
-		if now < r.peers[column].grants.validUntil {
+		if now < r.peers[column].grants.receivedValidUntil {
 			valid++
 		}
 	}
@@ -210,7 +210,7 @@ func (r *Replica) localReadPoint(footprint Footprint) Dependencies {
 	}
 	deps := r.Conflicts(footprint)
 	for column := range r.peers {
-		if p := &r.peers[column].grants; r.now < p.validUntil {
+		if p := &r.peers[column].grants; r.now < p.receivedValidUntil {
 			deps.Raise(p.reportedDeps)
 		}
 	}
@@ -239,8 +239,8 @@ func (r *Replica) validGrants(running []RunningGrant) bool {
 	})
 }
 
-// countGrants adds the grants that a vote names to its round.
-func (r *Replica) countGrants(o *round, running []RunningGrant) {
+// noteGrantsOfVote adds the grants that a vote names to its round.
+func (r *Replica) noteGrantsOfVote(o *round, running []RunningGrant) {
 	w := &o.readerWait
 	if w.hasStarted {
 		return // the first quorum is enough, and a later vote may name a grant that has been renewed since
@@ -315,9 +315,9 @@ func (r *Replica) expireReaderWaits() {
 	})
 }
 
-// noteDrained lets a local reader that has delayed writes get grants again. Its timely reply to an ordered probe shows
+// noteLateReaderCaughtUp lets a local reader that has delayed writes get grants again. Its timely reply to an ordered probe shows
 // that it has worked off its queue (rule B9).
-func (r *Replica) noteDrained(column int, sentAt time.Duration) {
+func (r *Replica) noteLateReaderCaughtUp(column int, sentAt time.Duration) {
 	if p := &r.peers[column].grants; sentAt >= p.lateSince && r.now-sentAt < r.timing.ReadGrant/2 {
 		p.isLateReader = false
 	}

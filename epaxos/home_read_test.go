@@ -119,7 +119,7 @@ func TestN6ListFromBeforeRestartAnswersNoNewList(t *testing.T) {
 	g.forwardList()
 	for _, e := range old {
 		command := e.Message.(epaxos.Forward).Command
-		taken := g.replicas[0].TakeForwarded(epaxos.InstanceID{}, command, func(int) bool { return false })
+		taken := g.replicas[0].FinishOwnForwards(epaxos.InstanceID{}, command, func(int) bool { return false })
 		require.Empty(t, taken, "violation of linearizability: an old list counts as the new one")
 	}
 }
@@ -158,14 +158,14 @@ func (w *orderedWAN) executeInOrder(i int, ready epaxos.Ready) {
 	}
 	for v := order.Pop(); v != nil; v = order.Pop() {
 		w.componentMax = max(w.componentMax, v.ComponentSize)
-		for _, f := range r.TakeForwarded(v.ID, v.Command, func(int) bool { return false }) {
+		for _, f := range r.FinishOwnForwards(v.ID, v.Command, func(int) bool { return false }) {
 			w.answer(f.Proposal)
 		}
 		if int(v.ID.Replica) == i+1 {
 			w.answer(w.led[v.ID]...)
 		}
 	}
-	r.Executed(w.now, order.TakeExecuted())
+	r.NoteExecuted(w.now, order.TakeExecuted())
 }
 
 func (w *orderedWAN) answer(proposals ...epaxos.ProposalID) {

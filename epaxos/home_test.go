@@ -104,11 +104,11 @@ func (w *wanCluster) executeAtCommit(i int, ready epaxos.Ready) {
 	}
 	for _, d := range ready.Committed {
 		if d.Command != nil {
-			for _, a := range r.TakeForwarded(d.ID, d.Command, func(int) bool { return false }) {
+			for _, a := range r.FinishOwnForwards(d.ID, d.Command, func(int) bool { return false }) {
 				w.answerCounts[a.Proposal]++
 			}
 		}
-		r.Executed(w.clock(i), []epaxos.InstanceID{d.ID})
+		r.NoteExecuted(w.clock(i), []epaxos.InstanceID{d.ID})
 	}
 }
 
@@ -283,7 +283,7 @@ func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
 		{Session: name.Session, Number: name.Number, Payload: []byte("other")},
 		{Session: name.Session, Number: name.Number, User: "other"},
 	} {
-		if a := w.replicas[0].TakeForwarded(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}},
+		if a := w.replicas[0].FinishOwnForwards(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}},
 			func(int) bool { return false }); len(a) > 0 {
 			t.Errorf("violation of once: %+v counts as the request of proposal %d", other, a[0].Proposal)
 		}

@@ -58,16 +58,16 @@ func (in *instance) value() Value {
 	}
 }
 
-// abbreviated returns a value for a receiver that has been sent its command before.
-func (v Value) abbreviated() Value {
+// withoutLargeCommand returns a value for a receiver that has been sent its command before.
+func (v Value) withoutLargeCommand() Value {
 	if v.Kind == Full && v.Command.Size() > inlineCommandBytesMax {
 		return Value{Kind: Known}
 	}
 	return v
 }
 
-// expand returns a value with its command. It returns false if this replica does not have the command yet.
-func (in *instance) expand(v Value) (Value, bool) {
+// valueWithCommand returns a value with its command. It returns false if this replica does not have the command yet.
+func (in *instance) valueWithCommand(v Value) (Value, bool) {
 	if v.Kind == Known {
 		return Value{Kind: Full, Command: in.command}, in.command != nil
 	}
@@ -113,7 +113,7 @@ type round struct {
 	value Value        // accepting, validating, awaiting: the proposal
 	deps  Dependencies // the dependencies of value
 
-	replies   []*RecoverReply // recovering and later: the replies by column
-	quorum    columnSet       // validating, awaiting: the replicas that must respond (Q in Figure 3)
-	conflicts []Conflict      // validating, awaiting: sorted, without duplicates (I in Figure 3)
+	replies          []*RecoverReply // recovering and later: the replies by column
+	validationQuorum columnSet       // validating, awaiting: the replicas that must respond (Q in Figure 3)
+	conflicts        []Conflict      // validating, awaiting: sorted, without duplicates (I in Figure 3)
 }

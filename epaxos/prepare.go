@@ -36,7 +36,7 @@ func (r *Replica) prepareCommand(g *commandGroup, command *Command, proposals []
 // OpenCommands returns the known commands that interfere with a footprint and are not executed, with their current
 // dependencies. Unless within is nil, it only returns those that these dependencies cover.
 func (r *Replica) OpenCommands(f Footprint, within Dependencies) (open []Decision) {
-	if r.isUncontended(f) {
+	if r.conflictsAreExecuted(f) {
 		return nil
 	}
 	for _, at := range r.index.Above(f, r.appliedPrefix) {

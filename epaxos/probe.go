@@ -36,14 +36,14 @@ type probeState struct {
 	hasTimedOut bool          // whether the peer is suspected because silenceTime has exceeded the timeout
 	repliedAt   time.Duration // when the last reply to an unordered probe arrived
 
-	nextOrderedProbeAt time.Duration // when to send the next ordered probe
-	drainedUpTo        time.Duration // requests from before this time, and their replies, have arrived or are lost
+	nextOrderedProbeAt  time.Duration // when to send the next ordered probe
+	arrivedOrLostBefore time.Duration // requests from before this time, and their replies, have arrived or are lost
 }
 
-// isDrained reports whether nothing from sentAt or earlier is still in transit to a peer. It also covers the other
+// hasArrivedOrIsLost reports whether nothing from sentAt or earlier is still in transit to a peer. It also covers the other
 // direction: everything that the peer had sent by the time our messages reached it has arrived here, or is lost.
-func (r *Replica) isDrained(column int, sentAt time.Duration) bool {
-	return r.peers[column].probes.drainedUpTo > sentAt
+func (r *Replica) hasArrivedOrIsLost(column int, sentAt time.Duration) bool {
+	return r.peers[column].probes.arrivedOrLostBefore > sentAt
 }
 
 // isResponsive reports whether a peer has recently returned a probe. Unlike the absence of a suspicion, this shows that
@@ -56,7 +56,7 @@ func (r *Replica) isResponsive(column int) bool {
 
 // isInTransit reports whether a peer works, but messages from this time may still be in a queue to or from it.
 func (r *Replica) isInTransit(column int, sentAt time.Duration) bool {
-	return r.isResponsive(column) && !r.isDrained(column, sentAt)
+	return r.isResponsive(column) && !r.hasArrivedOrIsLost(column, sentAt)
 }
 
 // probePeers sends the probes that are due, and suspects peers that we have been waiting for in vain.
@@ -99,7 +99,7 @@ func (r *Replica) probePeers() {
 // neededPeers returns the columns that this replica is waiting for: the leaders of undecided instances, the homes of
 // forwarded requests, and all columns if it needs a quorum itself.
 func (r *Replica) neededPeers() columnSet {
-	quorum := r.highestSlots[r.column] > r.decidedPrefix[r.column] || len(r.reads.pendingBatches) > 0
+	quorum := r.highestSlots[r.column] > r.decidedPrefix[r.column] || len(r.reads.sentBatches) > 0
 	var needed columnSet
 	for column := range r.peers {
 		if quorum || r.highestSlots[column] > r.decidedPrefix[column] {
@@ -138,8 +138,8 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 		r.send(from, m)
 	case m.SentAt > r.now: // ignore the reply to a probe that we sent before a restart
 	case m.Ordered:
-		p.drainedUpTo = max(p.drainedUpTo, m.SentAt)
-		r.noteDrained(from, m.SentAt)
+		p.arrivedOrLostBefore = max(p.arrivedOrLostBefore, m.SentAt)
+		r.noteLateReaderCaughtUp(from, m.SentAt)
 	default:
 		p.repliedAt = r.now
 		p.roundTrips.add(min(max(r.now-m.SentAt, time.Microsecond), r.timing.Recover))

@@ -37,8 +37,8 @@ func (r *Replica) Progress(id InstanceID) (Progress, bool) {
 	return p, true
 }
 
-// Unexecuted returns the known instances that interfere with a footprint and that this replica has not executed.
-func (r *Replica) Unexecuted(f Footprint) []InstanceID {
+// UnexecutedConflicts returns the known instances that interfere with a footprint and that this replica has not executed.
+func (r *Replica) UnexecutedConflicts(f Footprint) []InstanceID {
 	var all []InstanceID
 	for _, p := range r.index.Above(f, r.appliedPrefix) {
 		if in := r.instances.at(p.Column, p.Slot); in != nil && !in.executed {

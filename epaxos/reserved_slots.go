@@ -18,8 +18,8 @@ func (r *Replica) skipReservedSlots() {
 	r.skippedSlot = r.nextSlot - 1
 }
 
-// mayBeLost reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
-func (r *Replica) mayBeLost(id InstanceID) bool {
+// mayBeOwnForgottenInstance reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
+func (r *Replica) mayBeOwnForgottenInstance(id InstanceID) bool {
 	column, possible := r.columnOf(id)
 	isOwnOldSlot := possible && column == r.column && id.Slot <= r.skippedSlot
 	return isOwnOldSlot && r.lookup(id) == nil
@@ -38,27 +38,27 @@ func (r *Replica) NoteConnected(id ReplicaID) {
 	if !votes {
 		return
 	}
-	for in := range r.oldInstances() {
+	for in := range r.ownInstancesBeforeRestart() {
 		if in.round != nil && in.round.stage == recovering && !in.round.votes.has(column) {
 			r.send(column, Recover{ID: in.id, Ballot: in.round.ballot})
 		}
 	}
 }
 
-// recoverOldSlots recovers the slots that this replica may have forgotten, and the undecided ones before them. Commands
+// recoverSlotsBeforeRestart recovers the slots that this replica may have forgotten, and the undecided ones before them. Commands
 // that depend on the skipped slots may have to wait for each of them.
-func (r *Replica) recoverOldSlots() {
+func (r *Replica) recoverSlotsBeforeRestart() {
 	lastSaved := r.skippedSlot - min(r.skippedSlot, ReservedSlots)
 	for slot := max(lastSaved, r.decidedPrefix[r.column]) + 1; slot <= r.skippedSlot; slot++ {
-		r.trackInstance(r.members.ID(r.column, slot))
+		r.scheduleFetchOrRecovery(r.members.ID(r.column, slot))
 	}
-	for in := range r.oldInstances() {
+	for in := range r.ownInstancesBeforeRestart() {
 		r.considerRecovery(in)
 	}
 }
 
-// oldInstances yields this replica's instances from the first undecided one to the skipped slot.
-func (r *Replica) oldInstances() iter.Seq[*instance] {
+// ownInstancesBeforeRestart yields this replica's instances from the first undecided one to the skipped slot.
+func (r *Replica) ownInstancesBeforeRestart() iter.Seq[*instance] {
 	return r.instances.between(r.column, r.decidedPrefix[r.column]+1, r.skippedSlot)
 }
 

@@ -78,7 +78,7 @@ func (r *Replica) Restored(now time.Duration) error {
 		r.scheduleTimeout(in)
 	}
 	r.restoredInstances = nil
-	r.assumeGrants()
+	r.assumeGrantsWereGiven()
 	if r.nextSlot > 1 && r.members.N() > 1 {
 		r.skipReservedSlots()
 	}

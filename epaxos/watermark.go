@@ -160,11 +160,11 @@ func (r *Replica) onTruncated(from int, m Truncated) bool {
 	if r.executedDurably.Covers(column, m.ID.Slot) {
 		return true
 	}
-	known := r.truncatedBy.has(from)
-	r.truncatedBy = r.truncatedBy.with(from)
-	if r.unsuspectedVoters()&^r.truncatedBy.with(r.column) != 0 {
+	known := r.dataLossReportedBy.has(from)
+	r.dataLossReportedBy = r.dataLossReportedBy.with(from)
+	if r.unsuspectedVoters()&^r.dataLossReportedBy.with(r.column) != 0 {
 		if !known {
-			r.broadcast(r.truncatedBy, Fetch{IDs: []InstanceID{m.ID}})
+			r.broadcast(r.dataLossReportedBy, Fetch{IDs: []InstanceID{m.ID}})
 		}
 		return true
 	}

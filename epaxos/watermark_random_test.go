@@ -27,7 +27,7 @@ type savedState struct {
 // executed twice (rule K8).
 func (c *cluster) restore(s *host) {
 	for _, id := range s.durable.executedMarks {
-		s.graph.Restore(id)
+		s.graph.RestoreExecuted(id)
 	}
 	s.executionOrder, s.durable.unsavedMarks = slices.Clone(s.durable.order), nil
 	for _, id := range s.executionOrder {

@@ -89,7 +89,7 @@ func (c *instantCluster) processReady(i int) {
 		c.reads = append(c.reads, ready.Reads...)
 		for g.Pop() != nil { // nothing is applied
 		}
-		r.Executed(c.now, g.TakeExecuted())
+		r.NoteExecuted(c.now, g.TakeExecuted())
 		r.NoteExecutedDurably(g.Executed())
 		for _, e := range messages {
 			c.sent = append(c.sent, e)

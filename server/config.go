@@ -79,7 +79,7 @@ type Config struct {
 func init() {
 	hooks.ServerConfig = fromSettings
 	hooks.NodeSettings = (*Config).nodeSettings
-	hooks.AdaptReplica = func(c *Config, adapt func(*replica.Config)) { c.adaptNodeConfig = adapt }
+	hooks.SetNodeConfigAdapter = func(c *Config, adapt func(*replica.Config)) { c.adaptNodeConfig = adapt }
 }
 
 // Timing contains the periods of a replica. They affect performance, but never safety.
@@ -150,8 +150,8 @@ func (c *Config) nodeSettings() replica.Config {
 	return replica.Config{
 		WriteBackDelay: c.Timing.WriteBack, Trace: c.Trace, FormatMax: c.formatMax(), ComparePeriod: c.ComparePeriod,
 		Transfer:     replica.TransferConfig{BytesPerSecond: c.TransferRate},
-		Expiry:       ttl.Config{MemoryBytes: memory.timerBytes},
-		Watches:      replica.WatchConfig{RecentBytes: memory.recentBytes, PollsMax: c.Watches},
+		Expiry:       ttl.Config{MemoryBytes: memory.ttlTimerBytes},
+		Watches:      replica.WatchConfig{RecentBytes: memory.recentChangeBytes, PollsMax: c.Watches},
 		RetainBytes:  memory.retainedCommandBytes,
 		Snapshots:    snapshots.Config{VersionBytesMax: memory.oldKeyVersionBytes, HashKey: newSecretHash()},
 		SessionsMax:  memory.sessionBytes / sessions.BytesPerSession,

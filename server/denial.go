@@ -11,9 +11,9 @@ import (
 // Execution only says "permission denied", which is of little help for a transaction with fifty keys. So the replica
 // that responds looks for the key that its user may not access, and names it.
 
-// explainDenial adds to state.Forbidden the first key of the request that its user may not access. It returns other
+// addDeniedKey adds to state.Forbidden the first key of the request that its user may not access. It returns other
 // errors as they are.
-func (l *loop) explainDenial(req *request, err error) error {
+func (l *loop) addDeniedKey(req *request, err error) error {
 	if !errors.Is(err, state.Forbidden) {
 		return err
 	}

@@ -64,9 +64,9 @@ var controlTasks = map[wire.ControlKind]string{
 	wire.ControlPurge:             "a purge of the history",
 }
 
-// taskOf describes a request that is no write of a client, with a text such as "a read". For such a write, it returns
+// nonWriteTaskOf describes a request that is no write of a client, with a text such as "a read". For such a write, it returns
 // "".
-func taskOf(request *epaxos.Request, footprint epaxos.Footprint) string {
+func nonWriteTaskOf(request *epaxos.Request, footprint epaxos.Footprint) string {
 	if footprint.ReadsOnly() {
 		return "a read"
 	}
@@ -80,13 +80,13 @@ func taskOf(request *epaxos.Request, footprint epaxos.Footprint) string {
 	return cmp.Or(controlTasks[control.Kind], "work of the cluster itself")
 }
 
-// taskOfCommand is taskOf for a whole command. It only looks at the first request, because a control request is always
+// nonWriteTaskOfCommand is nonWriteTaskOf for a whole command. It only looks at the first request, because a control request is always
 // alone in its command.
-func taskOfCommand(command *epaxos.Command) string {
+func nonWriteTaskOfCommand(command *epaxos.Command) string {
 	if len(command.Requests) == 0 {
 		return ""
 	}
-	return taskOf(&command.Requests[0], command.Footprint)
+	return nonWriteTaskOf(&command.Requests[0], command.Footprint)
 }
 
 // shortenKey returns the beginning of a key as valid UTF-8.
@@ -138,7 +138,7 @@ func (l *loop) addLeaderDetails(one *api.CommandInfo, req *request, v *viewingUs
 	if v.isAdmin {
 		one.User, one.Client = req.User, req.client
 	}
-	one.Task = taskOf(&req.Request.Request, req.Footprint)
+	one.Task = nonWriteTaskOf(&req.Request.Request, req.Footprint)
 	one.Call = wire.CommandName(req.Command)
 	if req.Number != 0 && (v.isAdmin || v.user == req.User) {
 		one.Request = fmt.Sprintf("%v/%d", req.Session, req.Number)
@@ -167,7 +167,7 @@ func (l *loop) describeInstance(now time.Duration, p *replica.Progress, v *viewi
 	if p.Command != nil {
 		one.Keys, one.MoreKeys = v.visibleKeys(p.Command.Footprint)
 		one.Requests = len(p.Command.Requests)
-		one.Task = taskOfCommand(p.Command)
+		one.Task = nonWriteTaskOfCommand(p.Command)
 	}
 	if p.CommittedAt > 0 {
 		one.Phase = api.PhaseExecution
@@ -210,7 +210,7 @@ func (l *loop) addDependencyWaits(one *api.CommandInfo, d *graph.Delay, v *viewi
 			w.RecoveredBy = p.RecoveredBy
 			if p.Command != nil {
 				w.Keys, w.MoreKeys = v.visibleKeys(p.Command.Footprint)
-				w.Task = taskOfCommand(p.Command)
+				w.Task = nonWriteTaskOfCommand(p.Command)
 			}
 		}
 		one.WaitedFor = append(one.WaitedFor, w)

@@ -13,7 +13,7 @@ func TestWorkOfTheClusterIsNotDescribedAsAWrite(t *testing.T) {
 	describe := func(user string, control wire.Control) (string, []string) {
 		request := epaxos.Request{User: user, Payload: wire.AppendControl(nil, &control)}
 		keys, _ := (&viewingUser{isAdmin: true}).visibleKeys(control.Footprint())
-		return taskOf(&request, control.Footprint()), keys
+		return nonWriteTaskOf(&request, control.Footprint()), keys
 	}
 	snapshot := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}
 	task, keys := describe("", snapshot)
@@ -24,5 +24,5 @@ func TestWorkOfTheClusterIsNotDescribedAsAWrite(t *testing.T) {
 	task, keys = describe("", wire.Control{Kind: wire.ControlExpire, Timers: []wire.Timer{{Key: "k", Stamp: 1, TTLMillis: 1}}})
 	require.Equal(t, "the expiry of keys", task)
 	require.Equal(t, []string{"k"}, keys)
-	require.Empty(t, taskOf(&epaxos.Request{}, epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}))
+	require.Empty(t, nonWriteTaskOf(&epaxos.Request{}, epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}))
 }

@@ -15,7 +15,7 @@ import (
 // dispatchRequests queues new requests, and passes requests to the node until none may start or the turn gets long.
 func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {
 	for _, req := range arrived {
-		if req.closesSession { // the node puts the keys of a lease into the footprint, and deletes the records of a session
+		if req.costDependsOnSessionSize { // the node puts the keys of a lease into the footprint, and deletes the records of a session
 			keys, bytes := l.node.LeaseSize(req.Session)
 			req.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&req.Request.Request), KeyBytes: bytes}.Cost()
 		}
@@ -32,7 +32,7 @@ func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {
 			return
 		}
 		user := req.ticket.User
-		l.start(now, req)
+		l.startRequest(now, req)
 		ended := l.stopwatch()
 		l.charge(user, ended-began)
 		began = ended
@@ -43,8 +43,8 @@ func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {
 var errRaisingFormat = wire.RefuseForNow(wire.CodeUnavailable,
 	"the cluster has an old format level, and raises it as soon as a quorum runs this version")
 
-// start passes a request to the node, or answers it.
-func (l *loop) start(now time.Duration, req *request) {
+// startRequest passes a request to the node, or answers it.
+func (l *loop) startRequest(now time.Duration, req *request) {
 	var err error
 	switch {
 	case req.kind == kindRead:
@@ -59,16 +59,16 @@ func (l *loop) start(now time.Duration, req *request) {
 		}
 	case l.publishedMembers.members.Format < wire.FormatMin:
 		err = errRaisingFormat
-	case req.ticket.Lane == admission.LaneQuorum && l.node.Contended(&req.Request):
+	case req.ticket.Lane == admission.LaneQuorum && l.node.WouldWaitForKeys(&req.Request):
 		req.ticket.Release()
 		req.ticket.Lane = admission.LaneContended
 		l.queue.Push(&req.ticket, req)
 	case !l.node.Forbids(&req.Request.Request, req.Footprint):
 		err = l.node.Propose(now, req.Request)
-	case req.rightsConfirmed:
-		err = l.explainDenial(req, state.Forbidden)
+	case req.hasCaughtUpWithRights:
+		err = l.addDeniedKey(req, state.Forbidden)
 	default:
-		l.inbox.confirmRights(l.requests.remove(req.Proposal))
+		l.inbox.enqueueAfterRightsCatchUp(l.requests.remove(req.Proposal))
 	}
 	if err != nil {
 		l.requests.refuse(req.Proposal, err)

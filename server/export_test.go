@@ -20,7 +20,7 @@ func (s *Server) ThrottleCount() float64 {
 }
 
 // SavedBytesOfLongReads returns the counter with which long reads notice that they pin too much.
-func (s *Server) SavedBytesOfLongReads() uint64 { return s.longReads.savedBytes.Load() }
+func (s *Server) SavedBytesOfLongReads() uint64 { return s.longReads.nodeSavedBytes.Load() }
 
 // SetReserve changes the free space that Force leaves.
 func (s *Survivor) SetReserve(bytes uint64) { s.reserveBytes = bytes }

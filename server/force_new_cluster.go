@@ -128,7 +128,7 @@ func (s *Survivor) CheckOthers(ctx context.Context) (silent []string, err error)
 // lost. It writes every key again, and must be repeated if it is interrupted. The other members stop with ErrSuperseded
 // when they reach this one. Until then, a quorum of them continues the old lineage. Call CheckOthers first.
 func (s *Survivor) Force() (api.Members, error) {
-	if last := time.Unix(0, int64(s.node.LastTime)); time.Until(last) > forming.ClockTolerance {
+	if last := time.Unix(0, int64(s.node.LastAgreedTime)); time.Until(last) > forming.ClockTolerance {
 		return api.Members{}, fmt.Errorf("nothing was changed: the clock of this machine is behind %s, at which the "+
 			"cluster was running, so versions could repeat: correct the clock", last.Format(time.RFC3339))
 	}

@@ -102,7 +102,7 @@ func (r *functionRunner) Run(command string, function func()) calls.Running {
 		return nil
 	case <-r.waitTimer.C:
 	}
-	r.stop()
+	r.releaseWorker()
 	slow := &slowFunction{runner: r, command: command}
 	go func() {
 		<-w.ended
@@ -112,8 +112,8 @@ func (r *functionRunner) Run(command string, function func()) calls.Running {
 	return slow
 }
 
-// stop ends the worker of the event loop after its function.
-func (r *functionRunner) stop() {
+// releaseWorker ends the worker of the event loop after its function.
+func (r *functionRunner) releaseWorker() {
 	if r.worker != nil {
 		close(r.worker.functions)
 		r.worker = nil
@@ -161,9 +161,9 @@ func (f *slowFunction) noteEnded() {
 	}
 }
 
-// read runs a call that only reads, like state.Query. Its function may hang, and the node does not know of this call,
+// runReadOnlyCall runs a call that only reads, like state.Query. Its function may hang, and the node does not know of this call,
 // so read itself gives up after calls.RunTimeMax.
-func (r *functionRunner) read(
+func (r *functionRunner) runReadOnlyCall(
 	saved storage.Reader, unsaved state.Unsaved, m *state.Machine, format uint32, req *request,
 ) ([]byte, error) {
 	query := state.ForecastOf(saved, unsaved, m, req.Footprint, format, r.NewMutex())
@@ -187,7 +187,7 @@ func (r *functionRunner) read(
 	return nil, state.CallFailure(req.Command, calls.OverdueText)
 }
 
-func (r *functionRunner) update(command string, change func(*functionFaults)) {
+func (r *functionRunner) updateFaults(command string, change func(*functionFaults)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.faultsByCommand[command] == nil {
@@ -198,12 +198,12 @@ func (r *functionRunner) update(command string, change func(*functionFaults)) {
 
 func (r *functionRunner) noteHanging(command string, change int) {
 	r.hasEverHung.Store(true)
-	r.update(command, func(t *functionFaults) { t.hangingCount += change })
+	r.updateFaults(command, func(t *functionFaults) { t.hangingCount += change })
 }
 
 // noteFailure counts a call that has failed for another reason than a commands.Error.
 func (r *functionRunner) noteFailure(command string) {
-	r.update(command, func(t *functionFaults) { t.failureCount, t.failedAt = t.failureCount+1, time.Now() })
+	r.updateFaults(command, func(t *functionFaults) { t.failureCount, t.failedAt = t.failureCount+1, time.Now() })
 }
 
 // hasTooManyHanging reports whether so many functions of a command hang that this replica refuses its calls.

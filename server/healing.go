@@ -27,7 +27,7 @@ import (
 // handleRPC implements transport.RPCHandler.
 func (s *Server) handleRPC(rpc *transport.IncomingRPC) []byte {
 	<-s.hostCreated
-	response := forming.Response{Description: s.config.describe(s.dir.Identity.Incarnation)}
+	response := forming.Response{Description: s.config.baseDescription(s.dir.Identity.Incarnation)}
 	response.Description.SetRecord(s.dir.Record)
 	if err := s.serveRPC(rpc, &response.Description); err != nil {
 		response.Refusal = err.Error()
@@ -63,7 +63,7 @@ func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) er
 	}
 	switch {
 	case request.Kind == forming.KindPrepare:
-		return forming.ErrFormed
+		return forming.ErrAlreadyMember
 	case request.Kind == forming.KindAnnounce && rpc.Caller.IsReplica() && d.Members != nil:
 		return s.noteCandidate(rpc, *request.Candidate)
 	}
@@ -74,11 +74,11 @@ func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) er
 func (s *Server) noteCandidate(rpc *transport.IncomingRPC, c forming.Candidate) error {
 	c.Name, c.IssuedAt = rpc.Caller.Replica, identity.IssuedAt(rpc.Certificate)
 	c.Addr = cmp.Or(c.Addr, rpc.Addr.String())
-	if len(c.Addr) > wire.EndpointBytesMax || config.CheckReachable(c.Addr) != nil {
+	if len(c.Addr) > wire.EndpointBytesMax || config.CheckDialableSyntax(c.Addr) != nil {
 		return fmt.Errorf("%.80q is not an address at which others can reach it: correct --advertise", c.Addr)
 	}
 	s.candidates.Add(time.Now(), c, c.TTL(s.config.Timing.Suspect))
-	if err := s.healer().Check(&c); !errors.Is(err, forming.ErrTooEarly) {
+	if err := s.healer().CheckCandidate(&c); !errors.Is(err, forming.ErrTooEarly) {
 		return err
 	}
 	return nil
@@ -105,12 +105,12 @@ func (s *Server) healer() *forming.Healer {
 	}
 }
 
-// waitingStatuses returns the candidates for Status.Waiting.
-func (s *Server) waitingStatuses() (all []api.WaitingReplica) {
+// candidateStatuses returns the candidates for Status.Waiting.
+func (s *Server) candidateStatuses() (all []api.WaitingReplica) {
 	h := s.healer()
 	for _, c := range h.Candidates {
 		w := api.WaitingReplica{Name: c.Name, Addr: c.Addr, Incarnation: strconv.FormatUint(c.Incarnation, 16)}
-		if err := h.Check(&c); err != nil {
+		if err := h.CheckCandidate(&c); err != nil {
 			w.Refusal, w.Temporary = err.Error(), errors.Is(err, forming.ErrTooEarly)
 		}
 		all = append(all, w)
@@ -118,17 +118,17 @@ func (s *Server) waitingStatuses() (all []api.WaitingReplica) {
 	return all
 }
 
-// heal proposes the changes that replace silent members, until ctx ends. All voters do this, and all but one of their
+// replaceSilentMembers proposes the changes that replace silent members, until ctx ends. All voters do this, and all but one of their
 // changes for an epoch have no effect (rule M1).
-func (s *Server) heal(ctx context.Context) {
+func (s *Server) replaceSilentMembers(ctx context.Context) {
 	for sleepAbout(ctx, s.config.Timing.Suspect, nil) {
 		h := s.healer()
 		if s.published.members.Load().role != replica.Voter || !h.HasWork() {
 			continue
 		}
 		survey := s.surveyMembers(ctx)
-		if change := s.healer().Next(survey); change != nil { // an epoch may have begun in the meantime
-			s.proposeChange(ctx, change)
+		if change := s.healer().NextChange(survey); change != nil { // an epoch may have begun in the meantime
+			s.proposeMemberChange(ctx, change)
 		}
 	}
 }
@@ -159,8 +159,8 @@ func (s *Server) isReady() bool {
 	return status.NotReady() == "" && status.NotCaughtUp() == ""
 }
 
-// proposeChange proposes a change and waits for its result. If it fails, the next round of heal decides again.
-func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
+// proposeMemberChange proposes a change and waits for its result. If it fails, the next round of heal decides again.
+func (s *Server) proposeMemberChange(ctx context.Context, change *forming.Change) {
 	const timeout = 10 * time.Second
 	done := make(chan struct{})
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: &change.Members})

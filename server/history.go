@@ -20,7 +20,7 @@ func (s *Server) submitHistory(req *request, r *gateway.Request) error {
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	req.history = &replica.HistoryRequest{Request: request, User: r.User, Purges: r.Kind == wire.RequestPurgeHistory}
+	req.history = &replica.HistoryRequest{Request: request, User: r.User, DeletesJournal: r.Kind == wire.RequestPurgeHistory}
 	return s.enqueuePoll(req, r)
 }
 
@@ -29,13 +29,13 @@ func (s *Server) enqueuePoll(req *request, r *gateway.Request) error {
 	if err := r.Reserve(pollMemoryPerRequestByte * len(r.Payload)); err != nil {
 		return err
 	}
-	req.kind, req.ticket = kindPoll, smallTicket(r.User, admission.LaneLocal)
+	req.kind, req.ticket = kindPoll, cheapestTicket(r.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
 	return nil
 }
 
-// startFileRead runs replica.Answer.Read as a long read, and then responds.
-func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wire.ClientResponse) {
+// startJournalRead runs replica.Answer.Read as a long read, and then responds.
+func (l *loop) startJournalRead(req *request, read func() ([]byte, error), reply wire.ClientResponse) {
 	one := &longRead{req: req, isAdmin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(state.Unsaved) time.Duration {
 		began, err := time.Now(), errClientNotReading
@@ -57,10 +57,10 @@ func (l *loop) startFileRead(req *request, read func() ([]byte, error), reply wi
 // journalSpanMin is the time that a full journal should cover, or else a mistake may be gone before anybody notices it.
 const journalSpanMin = time.Hour
 
-// addJournal adds the journal's files to a status.
-func (l *loop) addJournal(status *Status) {
+// addJournalStatus adds the journal's files to a status.
+func (l *loop) addJournalStatus(status *Status) {
 	u := l.store.JournalUsage()
-	status.JournalDiskBytes, status.JournalGaps = uint64(u.Bytes), u.Failures+l.published.damagedJournalReads.Load()
+	status.JournalDiskBytes, status.JournalGaps = uint64(u.Bytes), u.LostAppends+l.published.damagedJournalReads.Load()
 	if !u.Oldest.IsZero() {
 		status.JournalAgeMS = max(time.Since(u.Oldest).Milliseconds(), 0)
 	}

@@ -12,8 +12,8 @@ import (
 // of peers, requests of clients, and functions to run. Each turn takes everything that has arrived, so batches grow
 // with the load by themselves.
 
-// frame is a decoded frame from another replica.
-type frame struct {
+// peerFrame is a decoded frame from another replica.
+type peerFrame struct {
 	from     epaxos.ReplicaID
 	header   wire.FrameHeader
 	messages []epaxos.Message
@@ -22,7 +22,7 @@ type frame struct {
 
 // inputs contains what one turn processes.
 type inputs struct {
-	frames   []frame
+	frames   []peerFrame
 	requests []*request
 	funcs    []func(*loop)
 	bytes    int
@@ -55,7 +55,7 @@ func (in *inbox) wake() {
 }
 
 // addFrame adds a frame. It blocks while the inbox is full. If the replica has stopped, the frame is dropped.
-func (in *inbox) addFrame(f frame) {
+func (in *inbox) addFrame(f peerFrame) {
 	in.mu.Lock()
 	for in.waitingInputs.bytes >= inboxBytesMax && !in.closed {
 		in.notFull.Wait()

@@ -19,7 +19,7 @@ func TestFullInbox(t *testing.T) {
 			go func() {
 				defer waiting.Add(-1)
 				for range frames {
-					b.addFrame(frame{bytes: inboxBytesMax/2 + 1})
+					b.addFrame(peerFrame{bytes: inboxBytesMax/2 + 1})
 				}
 			}()
 		}

@@ -68,7 +68,7 @@ func (i *instruments) all() []prometheus.Collector {
 	}
 }
 
-func (s *Server) countFailure(code wire.Code) {
+func (s *Server) countFailedRequest(code wire.Code) {
 	s.instruments.failures.WithLabelValues(clientproto.CodeText(code)).Inc()
 }
 

@@ -61,7 +61,7 @@ func Join(ctx context.Context, config Config, report func(reason string)) error 
 	if err != nil {
 		return err
 	}
-	w.poll(ctx, port.SendRPC, port.PeerDialed())
+	w.announceUntilMember(ctx, port.SendRPC, port.PeerDialed())
 	err = port.Close() // it waits for the handlers, so nothing changes any more
 	if err = errors.Join(err, w.saveErr); err != nil || dir.Record.Replica != 0 {
 		return err
@@ -92,7 +92,7 @@ func (c *Config) openOrCreateDirectory(credential *identity.Credential) (*formin
 func (c *Config) openDirectory(credential *identity.Credential) (*forming.Directory, error) {
 	dir, err := forming.OpenDirectory(c.Dir, credential.Name.ClusterID())
 	if err != nil {
-		return nil, c.retireIfDamaged(err)
+		return nil, c.markDirIfUnusable(err)
 	}
 	if r := dir.Record; r.Replica != 0 && r.Name != credential.Name.Replica {
 		return nil, errors.Join(fmt.Errorf("open %s: %w: it belongs to %s, but the certificate in %s to %s", c.Dir,
@@ -101,8 +101,8 @@ func (c *Config) openDirectory(credential *identity.Credential) (*forming.Direct
 	return dir, nil
 }
 
-// describe returns the part of a replica's description that does not depend on whether it is a member.
-func (c *Config) describe(incarnation uint64) forming.Description {
+// baseDescription returns the part of a replica's description that does not depend on whether it is a member.
+func (c *Config) baseDescription(incarnation uint64) forming.Description {
 	return forming.Description{
 		Incarnation: incarnation, Advertise: c.Advertise, Join: c.Join, FormatMax: c.formatMax(), Time: time.Now(),
 	}
@@ -122,9 +122,9 @@ type waitingReplica struct {
 	saveErr error // after an error, nothing more is saved
 }
 
-// poll announces the replica and looks for members that include it, until ctx ends. It looks at once if a member has
+// announceUntilMember announces the replica and looks for members that include it, until ctx ends. It looks at once if a member has
 // dialed it.
-func (w *waitingReplica) poll(ctx context.Context, sender forming.RPCSender, peerDialed <-chan struct{}) {
+func (w *waitingReplica) announceUntilMember(ctx context.Context, sender forming.RPCSender, peerDialed <-chan struct{}) {
 	self := forming.Candidate{
 		Name: w.credential.Name.Replica, Incarnation: w.incarnation, Addr: w.config.Advertise,
 		AutoReplace: w.config.AutoReplace, FormatMax: w.config.formatMax(),
@@ -144,8 +144,8 @@ func (w *waitingReplica) poll(ctx context.Context, sender forming.RPCSender, pee
 	for {
 		survey, reason := sender.Announce(ctx, w.config.Join, self)
 		for _, d := range survey {
-			adopt := func(r forming.Record) (forming.Record, error) { return r.Adopt(w.incarnation, d) }
-			if err := w.update(adopt); err != nil {
+			adopt := func(r forming.Record) (forming.Record, error) { return r.JoinIfListed(w.incarnation, d) }
+			if err := w.updateRecord(adopt); err != nil {
 				reason = err.Error()
 			}
 		}
@@ -169,8 +169,8 @@ func sleepAbout(ctx context.Context, average time.Duration, wake <-chan struct{}
 	}
 }
 
-// update changes the record and saves it. It ends the waiting if the replica has become a member, or if the disk fails.
-func (w *waitingReplica) update(change func(forming.Record) (forming.Record, error)) error {
+// updateRecord changes the record and saves it. It ends the waiting if the replica has become a member, or if the disk fails.
+func (w *waitingReplica) updateRecord(change func(forming.Record) (forming.Record, error)) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.saveErr != nil {
@@ -196,7 +196,7 @@ func (w *waitingReplica) handleRPC(rpc *transport.IncomingRPC) []byte {
 	if err := w.serveRPC(rpc); err != nil {
 		response.Refusal = err.Error()
 	}
-	response.Description = w.config.describe(w.incarnation)
+	response.Description = w.config.baseDescription(w.incarnation)
 	response.Description.SetRecord(w.record())
 	return response.Encode()
 }
@@ -222,7 +222,7 @@ func (w *waitingReplica) serveRPC(rpc *transport.IncomingRPC) error {
 	case request.Plan != nil && request.Plan.Admin != admin:
 		return errors.New("the plan of the cluster does not name its administrator: run this version of epaxos")
 	case request.Kind == forming.KindActivate:
-		return w.update(func(r forming.Record) (forming.Record, error) { return r.Activate(w.incarnation, request.Plan) })
+		return w.updateRecord(func(r forming.Record) (forming.Record, error) { return r.Activate(w.incarnation, request.Plan) })
 	case request.Kind != forming.KindPrepare:
 		return nil
 	}
@@ -234,5 +234,5 @@ func (w *waitingReplica) serveRPC(rpc *transport.IncomingRPC) error {
 			return err
 		}
 	}
-	return w.update(func(r forming.Record) (forming.Record, error) { return r.Prepare(w.incarnation, request.Plan) })
+	return w.updateRecord(func(r forming.Record) (forming.Record, error) { return r.Prepare(w.incarnation, request.Plan) })
 }

@@ -48,7 +48,7 @@ func TestWatchesAndHistorySurviveCrashesAndLostFiles(t *testing.T) {
 	ctx, span := testContext(t), clients.Prefix("a/")
 	c := newCluster(t, 3)
 	c.Configure = func(config *server.Config) { // so that history has to wait for a save
-		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
+		hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
 			c.WriteBackDelay = 300 * time.Millisecond
 		})
 	}
@@ -110,7 +110,7 @@ func TestHistoryIsWholeAfterAStartWithAWrongClock(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(c.Config(1).Dir, "journal"))) // so that the other voter must answer
 	c.Start(1)
 	c.Configure = func(config *server.Config) {
-		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
+		hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
 			right := c.Expiry.WallClock
 			c.Expiry.WallClock = func(at time.Duration) time.Duration { return right(at) - time.Hour }
 		})

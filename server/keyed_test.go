@@ -28,7 +28,7 @@ func TestIdempotencyKeysAreLimitedAndForgotten(t *testing.T) {
 	t.Parallel()
 	ctx, cluster, lifetime := testContext(t), servertest.NewCluster(t, 1), time.Hour
 	cluster.Configure = func(c *server.Config) {
-		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(c, func(c *replica.Config) {
+		hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))(c, func(c *replica.Config) {
 			c.RecordedResultBytesMax, c.KeyLifetime = 900, lifetime
 		})
 	}

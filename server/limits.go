@@ -64,22 +64,22 @@ type memoryLimits struct {
 	retainedCommandBytes int // commands that some voter has not executed (rule M16)
 	requestBytes         int // once each for open requests and for watches
 	responseBytes        int // once each for unread responses and for the states of long reads
-	timerBytes           int // keys with a TTL
+	ttlTimerBytes        int // keys with a TTL
 	sessionBytes         int // once each for sessions and for leases
-	recentBytes          int // recent changes, which watches read
+	recentChangeBytes    int // recent changes, which watches read
 	oldKeyVersionBytes   int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
 	connectionBytes      int // connections of clients
-	windowBytes          int // the growth of their receive windows
+	receiveWindowBytes   int // the growth of their receive windows
 	handshakeBytes       int // only huge certificates get near it
 }
 
-// heapLimit returns the live heap above which restricted users are slowed down: two thirds of the memory. The parts of
+// heapPressureThreshold returns the live heap above which restricted users are slowed down: two thirds of the memory. The parts of
 // memoryLimits add up to less. The last third is for Badger, the queues to the peers, and garbage.
-func heapLimit(memoryBytes int64) int64 { return memoryBytes / 3 * 2 }
+func heapPressureThreshold(memoryBytes int64) int64 { return memoryBytes / 3 * 2 }
 
 func (m memoryLimits) sum() int {
-	return m.retainedCommandBytes + 2*m.requestBytes + 2*m.responseBytes + m.timerBytes + 2*m.sessionBytes +
-		m.recentBytes + m.oldKeyVersionBytes + m.connectionBytes + m.windowBytes + m.handshakeBytes
+	return m.retainedCommandBytes + 2*m.requestBytes + 2*m.responseBytes + m.ttlTimerBytes + 2*m.sessionBytes +
+		m.recentChangeBytes + m.oldKeyVersionBytes + m.connectionBytes + m.receiveWindowBytes + m.handshakeBytes
 }
 
 // memoryLimits returns parts that add up to 39/64 of the memory from 256 MiB on, and to less when they reach their
@@ -99,12 +99,12 @@ func (c *Config) memoryLimits() memoryLimits {
 		retainedCommandBytes: part(8, 8*PayloadBytesMax, replica.RetainBytes), // the floor is above the commands in flight
 		requestBytes:         part(16, 2*PayloadBytesMax, 128<<20),
 		responseBytes:        part(32, 2*PayloadBytesMax, 128<<20),
-		timerBytes:           part(16, 0, cmp.Or(c.ExpiryBytes, ttl.DefaultMemoryBytes)),
+		ttlTimerBytes:        part(16, 0, cmp.Or(c.ExpiryBytes, ttl.DefaultMemoryBytes)),
 		sessionBytes:         part(64, 0, sessions.DefaultCountMax*sessions.BytesPerSession),
-		recentBytes:          part(32, 0, cmp.Or(c.RecentBytes, replica.RecentBytes)),
+		recentChangeBytes:    part(32, 0, cmp.Or(c.RecentBytes, replica.RecentBytes)),
 		oldKeyVersionBytes:   part(32, 0, versionBytesMax),
 		connectionBytes:      part(16, 0, gateway.DefaultConnsMax*gateway.ConnMemoryBytes),
-		windowBytes:          part(64, 0, 256<<20),
+		receiveWindowBytes:   part(64, 0, 256<<20),
 		handshakeBytes:       part(16, 16<<20, transport.DefaultHandshakesMax*transport.HandshakeBytes),
 	}
 }

@@ -14,7 +14,7 @@ func TestMemoryLimitsAddUp(t *testing.T) {
 	for memory := int64(256 << 20); memory <= 1<<40; memory += memory / 7 {
 		for _, c := range []Config{{}, {ExpiryBytes: math.MaxInt, RecentBytes: math.MaxInt}} {
 			c.MemoryBytes = memory
-			require.Less(t, int64(c.memoryLimits().sum()), heapLimit(memory), "with %d MiB", memory>>20)
+			require.Less(t, int64(c.memoryLimits().sum()), heapPressureThreshold(memory), "with %d MiB", memory>>20)
 		}
 	}
 }

@@ -33,7 +33,7 @@ var (
 // use.
 type longReadPool struct {
 	pinnedStateBytes int           // memory that we count for a pinned state, without its unsaved writes
-	savedBytes       atomic.Uint64 // replica.Node.SavedBytes after the last turn
+	nodeSavedBytes   atomic.Uint64 // replica.Node.SavedBytes after the last turn
 
 	mu              sync.Mutex
 	waiting         share.Queue[*longRead]
@@ -77,7 +77,7 @@ func (q *longReadPool) add(one *longRead, unsaved state.Unsaved) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
-	isSame := func(w *pinnedUnsavedWrites) bool { return w.unsaved.Same(unsaved) }
+	isSame := func(w *pinnedUnsavedWrites) bool { return w.unsaved.SharesMemoryWith(unsaved) }
 	if i := slices.IndexFunc(q.pinnedByUser[user], isSame); i >= 0 {
 		writes = q.pinnedByUser[user][i]
 	} else if q.memory.Used(user) > 0 { // a user's first read must fit, however large the writes are
@@ -156,15 +156,15 @@ func (q *longReadPool) takeTimeSpent() map[string]time.Duration {
 // refuses the request if the user has no room in the pool.
 func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientResponse) {
 	began := l.stopwatch()
-	snapshot, savedBefore := a.Snapshot, l.longReads.savedBytes.Load()
-	findsPauses := l.findsPauses() && req.Command == "" // the function of a command reads in another goroutine
+	snapshot, savedBefore := a.Snapshot, l.longReads.nodeSavedBytes.Load()
+	findsPauses := l.shouldMeasurePauses() && req.Command == "" // the function of a command reads in another goroutine
 	one := &longRead{req: req, isAdmin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
 		reader := newYieldingReader(snapshot, func() error {
 			switch {
 			case req.isAbandoned():
 				return errClientNotReading
-			case l.longReads.savedBytes.Load()-savedBefore > pinnedDiskBytesMax:
+			case l.longReads.nodeSavedBytes.Load()-savedBefore > pinnedDiskBytesMax:
 				return errReadTooSlow
 			}
 			return nil
@@ -172,11 +172,11 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		if findsPauses {
 			reader.measurePauses()
 		}
-		result, err := l.readFrom(reader, unsaved, req)
+		result, err := l.executeLongRead(reader, unsaved, req)
 		snapshot.Close()
 		reply.Result = result
 		if err != nil {
-			l.logFailure(req, err)
+			l.logMachineFailure(req, err)
 			// An error can reveal something about the state, so it comes with a read token, like a result.
 			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, longReadError(err, req))
 		} else {
@@ -191,13 +191,13 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 	l.charge(req.ticket.User, l.stopwatch()-began)
 }
 
-func (l *loop) readFrom(saved storage.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
+func (l *loop) executeLongRead(saved storage.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
 	if req.isSnapshotPart {
 		return l.readSnapshotPart(saved, req.Payload)
 	}
 	format := l.published.status.Load().Members.Format
 	if req.Command != "" {
-		return l.functions.read(saved, unsaved, l.machine, format, req)
+		return l.functions.runReadOnlyCall(saved, unsaved, l.machine, format, req)
 	}
 	return state.Query(saved, unsaved, l.machine, req.Footprint, format, req.Payload)
 }

@@ -24,8 +24,8 @@ type publishedMembers struct {
 	peers        []peer // the replicas that this one talks to, in ascending order
 	peersVersion int    // the result of replica.Node.PeersVersion for peers
 
-	unneededSince time.Duration // since when the others can do without this replica; 0 if they cannot
-	removalErr    error         // the last message from a member which knows that this replica was removed
+	mayRetireSince time.Duration // since when the others can do without this replica; 0 if they cannot
+	removalErr     error         // the last message from a member which knows that this replica was removed
 }
 
 // peer is another replica that this one talks to.
@@ -52,7 +52,7 @@ func (l *loop) publishMembers(now time.Duration) {
 	}
 	l.updatePublishedMembers(now, members, role)
 	if l.outbox.host != nil {
-		l.announceMembers()
+		l.updateNetworkMembers()
 	}
 	l.publishStatus()
 }
@@ -74,7 +74,7 @@ func (l *loop) updatePublishedMembers(now time.Duration, members wire.Members, r
 		if i := slices.IndexFunc(before, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
 			p = before[i]
 		}
-		p.notBefore = certRevocationTime(&m, &members, p.notBefore)
+		p.notBefore = peerCertNotBefore(&m, &members, p.notBefore)
 		current.peers = append(current.peers, p)
 	}
 	shared := *current
@@ -88,20 +88,20 @@ func (l *loop) setFallbackAddr(id epaxos.ReplicaID, addr string) {
 	if i := slices.IndexFunc(peers, func(p peer) bool { return p.id == id }); i >= 0 && peers[i].discoveredAddr != addr {
 		l.log.Warn("a peer has moved: run \"epaxos member update\"", "peer", id, "addr", addr)
 		peers[i].discoveredAddr = addr
-		l.announceMembers()
+		l.updateNetworkMembers()
 	}
 }
 
-// certRevocationTime returns the time before which the certificates of a peer are revoked. A removed replica keeps the
+// peerCertNotBefore returns the time before which the certificates of a peer are revoked. A removed replica keeps the
 // time that it had before, because it may still finish its last epoch (rules M12 and M18).
-func certRevocationTime(peer *wire.Member, members *wire.Members, before uint64) uint64 {
+func peerCertNotBefore(peer *wire.Member, members *wire.Members, before uint64) uint64 {
 	if _, _, isMember := members.Find(peer.Replica); !isMember && peer.Replica < members.NextReplica {
 		return before
 	}
 	return members.NotBefore(peer.Name)
 }
 
-func (l *loop) announceMembers() {
+func (l *loop) updateNetworkMembers() {
 	identities, err := l.peerIdentities()
 	if err == nil {
 		err = l.outbox.host.SetMembers(identities)
@@ -122,8 +122,8 @@ func (l *loop) redirectsClients() bool {
 	return role == replica.Joining || role == replica.Removed || l.published.draining.Load()
 }
 
-// publishHealth notifies the clients whether this replica is catching up, is cut off from a quorum, or is slow.
-func (l *loop) publishHealth() {
+// announceHealthToClients notifies the clients whether this replica is catching up, is cut off from a quorum, or is slow.
+func (l *loop) announceHealthToClients() {
 	current := &l.publishedMembers
 	if l.outbox.host == nil {
 		return
@@ -173,7 +173,7 @@ func (l *loop) peerIdentities() (*identity.Members, error) {
 	if err != nil || current.role == replica.Joining {
 		return members, err // a joining replica does not know the epoch
 	}
-	return members.InEpoch(current.members.Epoch, current.members.NextReplica), nil
+	return members.WithEpoch(current.members.Epoch, current.members.NextReplica), nil
 }
 
 // checkShutdownAfterRemoval returns an error if the replica was removed and the other replicas have not needed it for a
@@ -182,10 +182,10 @@ func (l *loop) checkShutdownAfterRemoval(now time.Duration) error {
 	current := &l.publishedMembers
 	switch {
 	case !l.node.MayRetire():
-		current.unneededSince = 0
-	case current.unneededSince == 0:
-		current.unneededSince = max(now, 1)
-	case now-current.unneededSince < removedGracePeriod:
+		current.mayRetireSince = 0
+	case current.mayRetireSince == 0:
+		current.mayRetireSince = max(now, 1)
+	case now-current.mayRetireSince < removedGracePeriod:
 	case current.role == replica.Removed:
 		return fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, current.members.Epoch)
 	default:
@@ -194,9 +194,9 @@ func (l *loop) checkShutdownAfterRemoval(now time.Duration) error {
 	return nil
 }
 
-// handleNotMember implements transport.Config.OnNotMember. If a member says that this replica was removed, it informs
+// handleRejectedAsNonMember implements transport.Config.OnRejectedAsNonMember. If a member says that this replica was removed, it informs
 // the node. It ignores members that merely do not know this replica yet.
-func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) {
+func (s *Server) handleRejectedAsNonMember(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
 		s.inbox.runOnLoop(func(l *loop) {
 			l.node.NoteRemovalReportedBy(l.now(), by)

@@ -35,8 +35,8 @@ func (o *openRequests) remove(id epaxos.ProposalID) *request {
 // refuse fails a request that was never proposed.
 func (o *openRequests) refuse(id epaxos.ProposalID, err error) { o.remove(id).refuse(err) }
 
-// isAwaited reports whether the client of a request is still waiting.
-func (o *openRequests) isAwaited(id epaxos.ProposalID) bool {
+// hasWaitingClient reports whether the client of a request is still waiting.
+func (o *openRequests) hasWaitingClient(id epaxos.ProposalID) bool {
 	req := o.byID[id]
 	return req != nil && !req.isAbandoned()
 }
@@ -65,7 +65,7 @@ func (l *loop) respond(answers []replica.Answer) {
 		}
 		l.requests.remove(req.Proposal)
 		outcome, err := req.outcome(a)
-		l.logFailure(req, err)
+		l.logMachineFailure(req, err)
 		reply := wire.ClientResponse{Result: a.Result, FastPath: a.Led.Fast, Outcome: outcome, Local: a.Local}
 		if a.Local && err == nil {
 			l.localReadCount++
@@ -80,17 +80,17 @@ func (l *loop) respond(answers []replica.Answer) {
 			reply.Token = token
 		}
 		if req.kind == kindRead && req.Consistency == wire.Stale {
-			reply.AgeMicros = l.ageOf(a)
+			reply.AgeMicros = l.staleReadAgeMicros(a)
 		}
 		if a.Snapshot != nil {
 			l.startLongRead(req, a, reply)
 			continue
 		}
 		if a.Read != nil {
-			l.startFileRead(req, a.Read, reply)
+			l.startJournalRead(req, a.Read, reply)
 			continue
 		}
-		req.done(reply, l.explainDenial(req, err))
+		req.done(reply, l.addDeniedKey(req, err))
 		if req.Proposal == a.Proposal { // otherwise, done has submitted it again
 			l.recordWriteMetrics(req, a, executed)
 		}
@@ -132,7 +132,7 @@ func (l *loop) expireRequests(now time.Time) {
 		case req.kind == kindPoll && l.now() >= until:
 			l.requests.hasOverduePolls = true
 		case req.kind == kindPoll:
-			l.endWatch(req)
+			l.endExpiredPoll(req)
 		case req.kind == kindRead && l.node.CancelRead(req.Proposal), req.kind == kindCommand && l.node.Cancel(req.Proposal):
 			refuse(req)
 		}

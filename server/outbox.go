@@ -32,13 +32,13 @@ func (o *outbox) init(l *loop) {
 // send sends the messages of a turn, at the latest after commitDelayMax.
 func (o *outbox) send(messages []epaxos.Envelope) {
 	if len(messages) > 0 {
-		o.write(o.takeDue(o.loop.now(), messages))
+		o.passToTransport(o.takeDue(o.loop.now(), messages))
 	}
 }
 
 // sendDelayed sends the Commits that takeDue has held back.
 func (o *outbox) sendDelayed() {
-	o.write(o.delayedCommits)
+	o.passToTransport(o.delayedCommits)
 	o.delayedCommits = nil
 }
 
@@ -63,8 +63,8 @@ func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos
 	return messages
 }
 
-// write passes messages to the transport. It may drop them, which the protocol tolerates.
-func (o *outbox) write(messages []epaxos.Envelope) {
+// passToTransport passes messages to the transport. It may drop them, which the protocol tolerates.
+func (o *outbox) passToTransport(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
 	}
@@ -75,8 +75,8 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	o.framer.flush()
 }
 
-// hasChunksFor reports whether the transport still has parts of a state for a peer.
-func (o *outbox) hasChunksFor(to epaxos.ReplicaID) bool {
+// hasStateChunksFor reports whether the transport still has parts of a state for a peer.
+func (o *outbox) hasStateChunksFor(to epaxos.ReplicaID) bool {
 	return o.host != nil && o.host.QueuedBytes(to, transport.Flow{Class: transport.Bulk}) > 0
 }
 

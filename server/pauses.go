@@ -54,9 +54,9 @@ func (m *pauseMeter) restart(now time.Duration) {
 	}
 }
 
-// note finds out how long the goroutine was paused since the last sample, for subtractPause. It must be called at the
+// sample finds out how long the goroutine was paused since the last sample, for subtractPause. It must be called at the
 // beginning and at the end of each measured time.
-func (m *pauseMeter) note(now time.Duration) {
+func (m *pauseMeter) sample(now time.Duration) {
 	m.pauseToSubtract = 0
 	if m.readUsage == nil || now-m.sampledAt < pauseMin {
 		return
@@ -76,14 +76,14 @@ func (m *pauseMeter) subtractPause(took time.Duration) time.Duration {
 	return took - part
 }
 
-// findsPauses reports whether pauses should be measured now. That is needless while no user is limited. And an
+// shouldMeasurePauses reports whether pauses should be measured now. That is needless while no user is limited. And an
 // application's state machine may sleep or wait, which looks like a pause, although its caller must pay for it.
-func (l *loop) findsPauses() bool { return !l.allowance.IsIdle() && l.machine.IsBuiltin() }
+func (l *loop) shouldMeasurePauses() bool { return !l.allowance.IsUnlimited() && l.machine.IsBuiltin() }
 
 // stopwatch returns the time for measuring the work of a user on the event loop.
 func (l *loop) stopwatch() time.Duration {
 	now := l.now()
-	l.pauses.note(now)
+	l.pauses.sample(now)
 	return now
 }
 

@@ -12,7 +12,7 @@ import (
 
 // updateAllowance adapts the allowance of restricted users to the pressure of the voters.
 func (l *loop) updateAllowance(now time.Duration) {
-	if !l.allowance.Step(now, l.publishedMembers.members.F, l.pressures) {
+	if !l.allowance.AdaptAndGrantIfDue(now, l.publishedMembers.members.F, l.collectVoterPressures) {
 		return
 	}
 	l.instruments.allowance.Set(float64(l.allowance.UnitsPerStep()) / admission.StepInterval.Seconds())
@@ -20,20 +20,20 @@ func (l *loop) updateAllowance(now time.Duration) {
 		gauge.Set(oneIf(admission.Cause(cause+1) == l.allowance.Cause()))
 	}
 	for _, user := range l.allowance.Debtors() {
-		if last, known := l.throttledAt[user]; !known || now-last >= throttleLogInterval {
-			l.throttledAt[user] = now
+		if last, known := l.throttleLoggedAt[user]; !known || now-last >= throttleLogInterval {
+			l.throttleLoggedAt[user] = now
 			l.instruments.throttleCount.Inc()
 			l.log.Warn("a user is throttled", "user", user, "pressure", l.allowance.Cause())
 		}
 	}
 }
 
-// pressures returns the pressure of the voters. It also charges the long reads since the last call.
-func (l *loop) pressures() []admission.Report {
+// collectVoterPressures returns the pressure of the voters. It also charges the long reads since the last call.
+func (l *loop) collectVoterPressures() []admission.PressureReport {
 	for user, took := range l.longReads.takeTimeSpent() {
 		l.allowance.Charge(user, took)
 	}
-	l.node.SetPressure(l.ownPressure())
+	l.node.SetPressure(l.heapOrTurnPressure())
 	l.longestTurn = 0
 	reports := l.node.Pressures()
 	for i := range reports {
@@ -44,10 +44,10 @@ func (l *loop) pressures() []admission.Report {
 	return reports
 }
 
-// ownPressure returns the causes that the node cannot see.
-func (l *loop) ownPressure() admission.Cause {
+// heapOrTurnPressure returns the causes that the node cannot see.
+func (l *loop) heapOrTurnPressure() admission.Cause {
 	switch c := l.config; {
-	case c.LiveHeapBytes != nil && c.MemoryBytes > 0 && c.LiveHeapBytes() > heapLimit(c.MemoryBytes):
+	case c.LiveHeapBytes != nil && c.MemoryBytes > 0 && c.LiveHeapBytes() > heapPressureThreshold(c.MemoryBytes):
 		return admission.LowMemory
 	case l.longestTurn > longTurnMin && l.allowance.HasSeveralUsers():
 		return admission.LongTurns

@@ -45,13 +45,13 @@ type request struct {
 	ticket   admission.Ticket
 	progress writeProgress
 
-	isSnapshotPart  bool // whether it reads the part of a snapshot after the key in Payload
-	closesSession   bool // whether its cost depends on the size of its session or lease
-	rightsConfirmed bool // whether confirmRights has run for it
+	isSnapshotPart           bool // whether it reads the part of a snapshot after the key in Payload
+	costDependsOnSessionSize bool // whether its cost depends on the size of its session or lease
+	hasCaughtUpWithRights    bool // whether enqueueAfterRightsCatchUp has run for it
 }
 
-// smallTicket returns the ticket for a request of the service that costs the least.
-func smallTicket(user string, lane admission.Lane) admission.Ticket {
+// cheapestTicket returns the ticket for a request of the service that costs the least.
+func cheapestTicket(user string, lane admission.Lane) admission.Ticket {
 	return admission.Ticket{User: user, Lane: lane, Cost: 1}
 }
 
@@ -67,7 +67,7 @@ func (in *inbox) enqueue(req *request) {
 func (s *Server) submitInspection(req *request, inspect inspection) {
 	req.kind = kindInspection
 	req.inspect = inspect
-	req.ticket = smallTicket(req.User, admission.LaneLocal)
+	req.ticket = cheapestTicket(req.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
 }
 

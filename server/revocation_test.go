@@ -34,7 +34,7 @@ func TestMayBeNewcomer(t *testing.T) {
 	} {
 		hello := wire.Hello{Replica: 7, Members: &wire.Members{Voters: []wire.Member{test.stated}}}
 		own := wire.Members{Revocations: []wire.Revocation{{Name: "paris", NotBefore: test.notBefore}}}
-		require.Equal(t, test.want, mayBeNewcomer(&hello, paris.Certificate(), &own, test.peers), name)
+		require.Equal(t, test.want, mayBeMemberOfLaterEpoch(&hello, paris.Certificate(), &own, test.peers), name)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestRevocationAppliesToLaterMembersOfTheName(t *testing.T) {
 	members := wire.Members{
 		NextReplica: 5, Voters: []wire.Member{later}, Revocations: []wire.Revocation{{Name: "paris", NotBefore: 200}},
 	}
-	require.EqualValues(t, 200, certRevocationTime(&later, &members, 0))
-	require.EqualValues(t, 200, certRevocationTime(&wire.Member{Replica: 5, Name: "paris"}, &members, 0))
-	require.EqualValues(t, 100, certRevocationTime(&removed, &members, 100))
+	require.EqualValues(t, 200, peerCertNotBefore(&later, &members, 0))
+	require.EqualValues(t, 200, peerCertNotBefore(&wire.Member{Replica: 5, Name: "paris"}, &members, 0))
+	require.EqualValues(t, 100, peerCertNotBefore(&removed, &members, 100))
 }

@@ -44,7 +44,7 @@ func (s *Server) submitSession(req *request, request *gateway.Request) error {
 		return wrapInvalid(err)
 	}
 	req.Session = request.Session
-	req.ticket = smallTicket(req.User, admission.LaneKeepAlive)
+	req.ticket = cheapestTicket(req.User, admission.LaneKeepAlive)
 	req.clientNotReading = nil
 	op.Holder = "" // the client must not choose the size of the payload
 	switch op.Kind {
@@ -54,7 +54,7 @@ func (s *Server) submitSession(req *request, request *gateway.Request) error {
 	case wire.SessionClose, wire.SessionInspect:
 		req.done = s.retryIfKeysAttached(req, req.done)
 		req.ticket.Lane = admission.LaneQuorum
-		req.closesSession = true
+		req.costDependsOnSessionSize = true
 	default:
 	}
 	req.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size

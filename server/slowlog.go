@@ -73,13 +73,13 @@ func (s *Server) SlowWrites() (all []api.CommandInfo) {
 
 // InFlight returns the commands on a key that this replica has not executed, slowest first.
 func (s *Server) InFlight(key string) (all []api.CommandInfo) {
-	s.inbox.runOnLoop(func(l *loop) { all = l.inFlight(&viewingUser{node: l.node, isAdmin: true}, key) })
+	s.inbox.runOnLoop(func(l *loop) { all = l.unexecutedCommandsOnKey(&viewingUser{node: l.node, isAdmin: true}, key) })
 	return all
 }
 
-// listCommands responds to a client with the result of SlowWrites or InFlight as JSON, after checking the user's
+// listSlowOrInFlight responds to a client with the result of SlowWrites or InFlight as JSON, after checking the user's
 // rights.
-func (s *Server) listCommands(req *request, kind wire.RequestKind) {
+func (s *Server) listSlowOrInFlight(req *request, kind wire.RequestKind) {
 	list := func(l *loop) (all []api.CommandInfo, err error) {
 		err = l.node.CheckAdmin(req.User)
 		if kind == wire.RequestSlowLog {
@@ -92,7 +92,7 @@ func (s *Server) listCommands(req *request, kind wire.RequestKind) {
 		if !v.isAdmin && !l.node.MayRead(req.User, &epaxos.Access{Key: key}) {
 			return nil, err
 		}
-		return l.inFlight(v, key), nil
+		return l.unexecutedCommandsOnKey(v, key), nil
 	}
 	s.submitInspection(req, func(l *loop) ([]byte, error) {
 		all, err := list(l)
@@ -126,8 +126,8 @@ func (l *loop) slowWrites() []api.CommandInfo {
 	return all[:min(len(all), slowLogMax)]
 }
 
-// inFlight returns the commands on a key that this replica has not executed, slowest first.
-func (l *loop) inFlight(v *viewingUser, key string) []api.CommandInfo {
+// unexecutedCommandsOnKey returns the commands on a key that this replica has not executed, slowest first.
+func (l *loop) unexecutedCommandsOnKey(v *viewingUser, key string) []api.CommandInfo {
 	access := epaxos.Footprint{{Mode: epaxos.Write, Key: key}} // interferes with everything on this key
 	leads := map[epaxos.InstanceID]*request{}
 	var queued *request // the oldest one
@@ -151,7 +151,7 @@ func (l *loop) inFlight(v *viewingUser, key string) []api.CommandInfo {
 		one.Requests = behind
 		all = append(all, one)
 	}
-	for _, id := range l.node.Unexecuted(access) {
+	for _, id := range l.node.UnexecutedConflicts(access) {
 		if req := leads[id]; req != nil {
 			all = append(all, l.describeRequest(now, req, v))
 		} else if p, known := l.node.Progress(id); known {

@@ -62,7 +62,7 @@ func (s *Server) submitSnapshotPart(req *request, r *gateway.Request) (err error
 	req.kind = kindRead
 	req.Consistency = wire.SnapshotConsistency
 	req.isSnapshotPart = true
-	req.ticket = smallTicket(r.User, admission.LaneLocal)
+	req.ticket = cheapestTicket(r.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
 	return nil
 }

@@ -13,9 +13,9 @@ type stallMeter struct {
 	longStallCount int           // stalls that have confirmed that the replica is slow
 }
 
-// reportStall tells the node how long a turn took until its sync ended, or how late a tick was if that is longer, and
+// reportStallToNode tells the node how long a turn took until its sync ended, or how late a tick was if that is longer, and
 // updates longStallCount. It skips turns that saved nothing.
-func (l *loop) reportStall(began, saved time.Duration) {
+func (l *loop) reportStallToNode(began, saved time.Duration) {
 	meter, group := &l.stallMeter, l.store.LastGroup()
 	if group == meter.lastLogGroup {
 		return
@@ -31,9 +31,9 @@ func (l *loop) reportStall(began, saved time.Duration) {
 	}
 }
 
-// reportedSlowness returns the slowness for the status, or 0 until ten long stalls have confirmed it. Clients learn of
+// confirmedSlowness returns the slowness for the status, or 0 until ten long stalls have confirmed it. Clients learn of
 // the slowness at once, but the status must be more careful, because it triggers alerts.
-func (l *loop) reportedSlowness() time.Duration {
+func (l *loop) confirmedSlowness() time.Duration {
 	const evidence = 10
 	if l.stallMeter.longStallCount < evidence {
 		return 0
@@ -49,8 +49,8 @@ type stall struct{ from, to time.Duration }
 // stallMin is the shortest stall that we report.
 const stallMin = time.Second
 
-// noteStall sets lastStall if the time between from and to exceeds usual by at least stallMin.
-func (l *loop) noteStall(from, to, usual time.Duration) {
+// updateLastStall sets lastStall if the time between from and to exceeds usual by at least stallMin.
+func (l *loop) updateLastStall(from, to, usual time.Duration) {
 	if to-from >= usual+stallMin {
 		l.lastStall = stall{from, to}
 	}

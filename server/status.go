@@ -43,7 +43,7 @@ func (s *Server) Status() Status {
 			LastError: p.LastError,
 		})
 	}
-	status.Waiting = s.waitingStatuses()
+	status.Waiting = s.candidateStatuses()
 	status.Diagnosis = api.Diagnose(&status)
 	return status
 }
@@ -72,7 +72,7 @@ func (s *Server) statusJSON(user string) []byte {
 	return body
 }
 
-func (l *loop) refreshStatus(now time.Duration) {
+func (l *loop) publishStatusIfDue(now time.Duration) {
 	last := l.published.status.Load()
 	isOld := now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds()
 	readinessHasChanged := l.node.ProbationOver() != last.Admitted || l.node.CatchingUp() != last.Rejoining
@@ -129,7 +129,7 @@ func (l *loop) publishStatus() {
 	l.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
 	l.addDiagnosisInputs(status, &n, usage)
-	l.addJournal(status)
+	l.addJournalStatus(status)
 	l.addWarnings(status, &n)
 	if before := l.published.status.Swap(status); before != nil {
 		l.logWarnings(before.Warnings, status.Warnings)

@@ -98,7 +98,7 @@ func (l *loop) endLoop(fault error, mode stopMode) error {
 	if err := l.store.Close(); err != nil && mode == stopClean {
 		fault = errors.Join(fault, fmt.Errorf("close the store: %w", err))
 	}
-	fault = l.config.retireIfDamaged(fault)
+	fault = l.config.markDirIfUnusable(fault)
 	stopped := ErrStopped
 	if fault != nil {
 		stopped = fmt.Errorf("%w: %w", ErrStopped, fault)
@@ -113,9 +113,9 @@ func (l *loop) endLoop(fault error, mode stopMode) error {
 	return fault
 }
 
-// retireIfDamaged retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be
+// markDirIfUnusable retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be
 // used again. It also marks a superseded one. It returns fault, joined with any error of the retirement.
-func (c *Config) retireIfDamaged(fault error) error {
+func (c *Config) markDirIfUnusable(fault error) error {
 	if errors.Is(fault, ErrSuperseded) {
 		return errors.Join(fault, markSuperseded(c.Dir, fault))
 	}

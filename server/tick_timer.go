@@ -49,8 +49,8 @@ func (t *tickTimer) noteInput(now time.Duration) bool {
 	return !t.usesIdleInterval && now >= t.tickOnInputAt
 }
 
-// delay returns by how much the next tick is late.
-func (t *tickTimer) delay(now time.Duration) time.Duration {
+// tickLateness returns by how much the next tick is late.
+func (t *tickTimer) tickLateness(now time.Duration) time.Duration {
 	if t.usesIdleInterval {
 		return 0
 	}

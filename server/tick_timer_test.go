@@ -30,12 +30,12 @@ func TestInputsBringTicks(t *testing.T) {
 		ticks.schedule(35 * ms)
 		require.False(t, ticks.noteInput(44*ms))
 		require.True(t, ticks.noteInput(45*ms))
-		require.Zero(t, ticks.delay(50*ms), "waiting for an input is no stall")
-		require.Equal(t, 30*ms, ticks.delay(80*ms))
+		require.Zero(t, ticks.tickLateness(50*ms), "waiting for an input is no stall")
+		require.Equal(t, 30*ms, ticks.tickLateness(80*ms))
 
 		ticks.scheduleIdle(500 * ms)
 		require.False(t, ticks.noteInput(100*ms), "a heartbeat does not make an idle replica tick")
-		require.Zero(t, ticks.delay(100*ms))
+		require.Zero(t, ticks.tickLateness(100*ms))
 		require.Equal(t, 535*ms, awaitTimer())
 	})
 }

@@ -37,7 +37,7 @@ func (t userTable) checkCertificate(user string, issued uint64) error {
 	switch u := t[user]; {
 	case u == nil:
 		return errNoUser
-	case !u.Refuses(issued):
+	case !u.RefusesCertificate(issued):
 		return nil
 	case issued < u.NotBefore:
 		return errRevoked
@@ -67,7 +67,7 @@ func (l *loop) publishUsers() error {
 	}
 	l.published.users.Store(&table)
 	if l.outbox.host != nil { // otherwise there is no gateway yet
-		l.gateway.Disconnect(table.checkCertificate)
+		l.gateway.DisconnectUnauthorized(table.checkCertificate)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 	}
 	read := make(chan error, 1)
 	done := func(_ wire.ClientResponse, err error) { read <- err }
-	s.inbox.catchUpWithRights(&request{deadline: deadline, done: done}, "")
+	s.inbox.enqueueRightsRead(&request{deadline: deadline, done: done}, "")
 	// We wait even if the client leaves, so that the limit for connections also limits these reads.
 	if err := <-read; err != nil {
 		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)
@@ -100,27 +100,27 @@ func (p *publishedState) isRestricted(user string) bool {
 	return u != nil && !u.Admin
 }
 
-// catchUpWithRights makes req a read that ends when this replica has executed all changes of rights that were
+// enqueueRightsRead makes req a read that ends when this replica has executed all changes of rights that were
 // acknowledged before (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
-func (in *inbox) catchUpWithRights(req *request, user string) {
-	req.kind, req.ticket = kindRead, smallTicket(user, admission.LaneQuorum)
+func (in *inbox) enqueueRightsRead(req *request, user string) {
+	req.kind, req.ticket = kindRead, cheapestTicket(user, admission.LaneQuorum)
 	req.Request = replica.Request{
 		CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
 	}
 	in.enqueue(req)
 }
 
-// confirmRights submits a command once this replica has executed all changes of rights that were acknowledged before.
-func (in *inbox) confirmRights(req *request) {
+// enqueueAfterRightsCatchUp submits a command once this replica has executed all changes of rights that were acknowledged before.
+func (in *inbox) enqueueAfterRightsCatchUp(req *request) {
 	done := func(reply wire.ClientResponse, err error) {
 		if err != nil {
 			req.done(reply, err)
 			return
 		}
-		req.rightsConfirmed = true
+		req.hasCaughtUpWithRights = true
 		in.enqueueCommand(req)
 	}
-	in.catchUpWithRights(&request{deadline: req.deadline, clientNotReading: req.clientNotReading, done: done}, req.User)
+	in.enqueueRightsRead(&request{deadline: req.deadline, clientNotReading: req.clientNotReading, done: done}, req.User)
 }
 
 // quotas returns how much of each quota is used, sorted by user.

@@ -17,11 +17,11 @@ import (
 
 // addWarnings adds the warnings to a status, and the fields that they are about.
 func (l *loop) addWarnings(status *Status, n *replica.Status) {
-	status.SlownessMS = l.reportedSlowness().Milliseconds()
+	status.SlownessMS = l.confirmedSlowness().Milliseconds()
 	if status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
-	if awaited := l.node.AwaitedVoters(); len(awaited) > 0 && l.now() > l.config.Timing.Suspect {
+	if awaited := l.node.VotersYetToConfirmCopy(); len(awaited) > 0 && l.now() > l.config.Timing.Suspect {
 		status.Warnings = append(status.Warnings, l.copiedFilesWarning(awaited)) // voters that are up have connected by now
 	}
 	if n.ClocksDisagree {

@@ -39,8 +39,8 @@ func (s *Server) submitWatch(req *request, r *gateway.Request) error {
 	return s.enqueuePoll(req, r)
 }
 
-// waitOf returns how long a poll waits for a change.
-func waitOf(r *wire.WatchRequest) time.Duration {
+// pollWaitOf returns how long a poll waits for a change.
+func pollWaitOf(r *wire.WatchRequest) time.Duration {
 	if r.WaitMillis == 0 {
 		return watchWaitDefault
 	}
@@ -57,17 +57,17 @@ func (l *loop) startPoll(now time.Duration, req *request) error {
 		req.history.Proposal = req.Proposal
 		return l.node.History(now, *req.history)
 	}
-	if end := time.Now().Add(waitOf(&req.poll.Request)); end.Before(req.deadline) {
+	if end := time.Now().Add(pollWaitOf(&req.poll.Request)); end.Before(req.deadline) {
 		req.deadline = end
 	}
 	req.poll.Proposal = req.Proposal
 	return l.node.Watch(now, *req.poll)
 }
 
-// endWatch responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
+// endExpiredPoll responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
 // whether there were changes.
-func (l *loop) endWatch(req *request) {
-	result := l.node.EndWatch(req.Proposal)
+func (l *loop) endExpiredPoll(req *request) {
+	result := l.node.ExpirePoll(req.Proposal)
 	if result == nil {
 		l.requests.refuse(req.Proposal, replica.ErrBehind)
 		return

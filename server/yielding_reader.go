@@ -14,7 +14,7 @@ import (
 // yieldingReader reads a state for a long read. It regularly lets other goroutines run, and checks whether it must end.
 type yieldingReader struct {
 	storage.Snapshot
-	check          func() error  // fails if the read must end
+	checkCancelled func() error  // fails if the read must end
 	gosched        func()        // runtime.Gosched, except in tests
 	keysLeft       int           // until the next call of yield
 	resumedAt      time.Time     // the end of the last yield
@@ -26,7 +26,7 @@ type yieldingReader struct {
 }
 
 func newYieldingReader(snapshot storage.Snapshot, check func() error) *yieldingReader {
-	return &yieldingReader{Snapshot: snapshot, check: check, gosched: runtime.Gosched, resumedAt: time.Now()}
+	return &yieldingReader{Snapshot: snapshot, checkCancelled: check, gosched: runtime.Gosched, resumedAt: time.Now()}
 }
 
 // measurePauses makes the time of the read exclude its pauses. The same goroutine must read, and call finish.
@@ -50,14 +50,14 @@ func (r *yieldingReader) resume() {
 
 func (r *yieldingReader) suspend() {
 	ran := time.Since(r.resumedAt)
-	r.pauses.note(ran)
+	r.pauses.sample(ran)
 	r.earlierRunTime += r.pauses.subtractPause(ran)
 	r.pauses.end()
 }
 
 // yield lets other goroutines run if the time slice has ended. It fails if the read must end.
 func (r *yieldingReader) yield() error {
-	if err := r.check(); err != nil || time.Since(r.resumedAt) < r.timeSlice {
+	if err := r.checkCancelled(); err != nil || time.Since(r.resumedAt) < r.timeSlice {
 		return err
 	}
 	r.suspend()

@@ -75,9 +75,9 @@ func (b Batch) Clone() Batch {
 	return c
 }
 
-// HeldAfter returns the group whose state is held after a batch with this action, or 0. held is the group that was held
+// HeldGroupAfter returns the group whose state is held after a batch with this action, or 0. held is the group that was held
 // before, number is the group of the batch, and adopt is Batch.Adopt.
-func (a HoldAction) HeldAfter(held, number uint64, adopt bool) uint64 {
+func (a HoldAction) HeldGroupAfter(held, number uint64, adopt bool) uint64 {
 	switch {
 	case a == HoldThis:
 		return number
@@ -87,8 +87,8 @@ func (a HoldAction) HeldAfter(held, number uint64, adopt bool) uint64 {
 	return held
 }
 
-// KeptAfter returns the oldest group whose state is kept after this batch, given the one before.
-func (b *Batch) KeptAfter(kept uint64) uint64 {
+// KeptGroupAfter returns the oldest group whose state is kept after this batch, given the one before.
+func (b *Batch) KeptGroupAfter(kept uint64) uint64 {
 	if b.KeepFrom > 0 || b.Adopt {
 		return b.KeepFrom
 	}

@@ -20,21 +20,21 @@ import (
 var errTooManyHandshakes = fmt.Errorf("too many handshakes at the same time: %w",
 	tls.AlertError(clientproto.HandshakeAborted&0xff))
 
-// admission limits the connections that no other limit counts yet. It prevents strangers from using up our memory, and
+// handshakeAdmission limits the connections that no other limit counts yet. It prevents strangers from using up our memory, and
 // a single address from using up the limit for all.
-type admission struct {
+type handshakeAdmission struct {
 	mu                   sync.Mutex
 	verifiedHandshakes   handshakeCounter
 	unverifiedHandshakes handshakeCounter
 	largeHandshakes      handshakeCounter // each of these also counts as verified or unverified
 	refusedCount         uint64
 
-	startSemaphore chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
-	nextTurnAt     time.Time
-	yield          func() // runtime.Gosched, except in tests
+	startSemaphore    chan struct{} // a semaphore for the handshake that starts next; it guards nextKeyExchangeAt
+	nextKeyExchangeAt time.Time
+	yield             func() // runtime.Gosched, except in tests
 
 	// These are semaphores for the handshakes whose certificates are being verified, with and without intermediates.
-	verifyingChain, verifyingLeaf chan struct{}
+	chainVerifySemaphore, leafVerifySemaphore chan struct{}
 }
 
 // handshakeCounter counts the handshakes in progress.
@@ -48,7 +48,7 @@ type sourceHandshakes struct {
 	count int
 	// A handshake takes one of these semaphores before that of the same name in admission. So only one handshake of each
 	// source waits there.
-	startSemaphore, verifyingChain, verifyingLeaf chan struct{}
+	startSemaphore, chainVerifySemaphore, leafVerifySemaphore chan struct{}
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -67,26 +67,26 @@ type handshakeSlot struct {
 
 type slotKey struct{}
 
-// newAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones must verify
+// newHandshakeAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones must verify
 // it first, which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
-func newAdmission(handshakesMax int) *admission {
+func newHandshakeAdmission(handshakesMax int) *handshakeAdmission {
 	unverified := handshakesMax / 5
-	return &admission{
+	return &handshakeAdmission{
 		verifiedHandshakes: handshakeCounter{
 			limit: handshakesMax - unverified, bySource: make(map[netip.Addr]sourceHandshakes),
 		},
 		unverifiedHandshakes: handshakeCounter{limit: unverified, bySource: make(map[netip.Addr]sourceHandshakes)},
 		largeHandshakes:      handshakeCounter{limit: largeHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
 		startSemaphore:       make(chan struct{}, 1),
-		verifyingChain:       make(chan struct{}, 1),
-		verifyingLeaf:        make(chan struct{}, 1),
+		chainVerifySemaphore: make(chan struct{}, 1),
+		leafVerifySemaphore:  make(chan struct{}, 1),
 		yield:                runtime.Gosched,
 	}
 }
 
 // admit takes a handshake slot for a new connection, or fails if its source has no room. The returned context contains
 // the slot and the guard of the connection.
-func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
+func (a *handshakeAdmission) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	source, kind := sourceOf(info.RemoteAddr), &a.unverifiedHandshakes
 	if info.AddrVerified {
 		kind = &a.verifiedHandshakes
@@ -109,7 +109,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 }
 
 // take counts a handshake if its source has room, and returns the entry of the source.
-func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceHandshakes, ok bool) {
+func (a *handshakeAdmission) take(kind *handshakeCounter, source netip.Addr) (own sourceHandshakes, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !kind.hasRoom(source) {
@@ -121,13 +121,13 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	own.count++
 	if own.count == 1 {
 		own.startSemaphore = make(chan struct{}, 1)
-		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
+		own.chainVerifySemaphore, own.leafVerifySemaphore = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own
 	return own, true
 }
 
-func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
+func (a *handshakeAdmission) release(kind *handshakeCounter, source netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	kind.total--
@@ -140,7 +140,7 @@ func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
 }
 
 // mustVerifySource reports whether a caller must verify its address first.
-func (a *admission) mustVerifySource(addr net.Addr) bool {
+func (a *handshakeAdmission) mustVerifySource(addr net.Addr) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return !a.unverifiedHandshakes.hasRoom(sourceOf(addr))

@@ -16,9 +16,9 @@ const (
 	// queueDelayMin is the smallest rise of the round trip that we blame on a full link. The scheduler or the garbage
 	// collector may cause a smaller one. On long paths, a quarter of the round trip applies instead.
 	queueDelayMin = 10 * time.Millisecond
-	// lossMemoryPackets is for how many sent packets we remember a loss that came without a rise in delay. During that
+	// randomLossMemoryPackets is for how many sent packets we remember a loss that came without a rise in delay. During that
 	// time, we assume that random loss keeps the congestion window small, so that more lanes help.
-	lossMemoryPackets = 10_000
+	randomLossMemoryPackets = 10_000
 	// overflowPacketsMin is the number of lost packets in one interval from which we consider the link full, provided that
 	// the round trip was raised at each of these losses.
 	overflowPacketsMin = 8
@@ -26,9 +26,9 @@ const (
 	// link that drops packets instead of queueing them can be full without a rise in delay.
 	addLaneLossRatioMax = 0.05
 	lossRatioMax        = 0.1
-	// If the peer sends reverseLoadFactor times as much as we do, we blame a rise of the round trip on its direction.
+	// If the peer sends incomingLoadFactor times as much as we do, we blame a rise of the round trip on its direction.
 	// Otherwise, the side that fills a lossy link first would keep the other one at a single lane.
-	reverseLoadFactor = 1.5
+	incomingLoadFactor = 1.5
 	// lossDecay is the weight that earlier packets keep in the loss ratio after each interval.
 	lossDecay = 0.8
 	// quietIntervalsMax is the number of intervals without a backlog after which half of the lanes are given up.
@@ -57,11 +57,11 @@ func (s pathSample) hasQueueOverflow(raised time.Duration) bool {
 
 // laneControl is the state from which a sender decides how many lanes it uses.
 type laneControl struct {
-	lanes int // how many lanes take pieces
+	wantedLanes int // how many lanes take pieces
 
 	recentPacketsSent, recentPacketsLost float64 // numbers of packets, in which earlier ones count less; see lossDecay
 	recentBytesOut, recentBytesIn        float64 // the same for pathSample.bytesOut and bytesIn
-	lossMemoryPacketsLeft                uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
+	randomLossPacketsLeft                uint64  // counts down from randomLossMemoryPackets after a loss without a rise in delay
 	quietIntervals                       int
 
 	previousBytesOut       uint64 // of the last sample
@@ -92,37 +92,37 @@ func (c laneControl) next(s pathSample) laneControl {
 	base := c.baseRTT()
 	raised := base + max(queueDelayMin, base/4)
 	c = c.countWindowLimited(s, s.rttMean > raised || s.hasQueueOverflow(raised))
-	if c.recentBytesIn > reverseLoadFactor*c.recentBytesOut {
+	if c.recentBytesIn > incomingLoadFactor*c.recentBytesOut {
 		raised = math.MaxInt64
 	}
 	delayed := s.rttMean > raised
 	full := s.rttMin > raised || s.hasQueueOverflow(raised)
 	switch {
 	case full:
-		c.lossMemoryPacketsLeft = 0
+		c.randomLossPacketsLeft = 0
 	case s.lost > 0 && s.rttAtLoss <= raised:
-		c.lossMemoryPacketsLeft = lossMemoryPackets
+		c.randomLossPacketsLeft = randomLossMemoryPackets
 	default:
-		c.lossMemoryPacketsLeft -= min(c.lossMemoryPacketsLeft, s.sent)
+		c.randomLossPacketsLeft -= min(c.randomLossPacketsLeft, s.sent)
 	}
 	backlogged := s.queueBusyTime > controlInterval/10
 	c.quietIntervals++
 	if backlogged {
 		c.quietIntervals = 0
 	}
-	tooSlow := c.lossMemoryPacketsLeft > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
-	settled := 4*s.connectedLanes >= 3*c.lanes // otherwise, we have not seen the effect of the last increase
+	tooSlow := c.randomLossPacketsLeft > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
+	settled := 4*s.connectedLanes >= 3*c.wantedLanes // otherwise, we have not seen the effect of the last increase
 	needsMore := backlogged && settled && tooSlow
 	wouldGain := !delayed && base >= singleLaneRTTMax && c.lossRatio() < addLaneLossRatioMax
 	switch {
 	case full || c.lossRatio() > lossRatioMax:
-		c.lanes = max(1, c.lanes*3/4)
+		c.wantedLanes = max(1, c.wantedLanes*3/4)
 	case c.quietIntervals >= quietIntervalsMax:
-		c.lanes = max(1, c.lanes/2)
+		c.wantedLanes = max(1, c.wantedLanes/2)
 		c.quietIntervals = 0
 		c.pathCapacityBytes = 0
 	case needsMore && wouldGain:
-		c.lanes = min(2*c.lanes, LanesMax)
+		c.wantedLanes = min(2*c.wantedLanes, LanesMax)
 		c.pathCapacityBytes = s.bytesOut
 		c.isCapacityFromDelay = false
 		c.windowLimitedIntervals = 0

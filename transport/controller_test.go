@@ -19,7 +19,7 @@ func TestNumberOfLanes(t *testing.T) {
 	clean, lossy, queued := busy(0, 60*ms, 62*ms), busy(10, 60*ms, 62*ms), busy(10, 80*ms, 100*ms)
 	idle, connecting := lossy, lossy
 	idle.queueBusyTime, connecting.connectedLanes = controlInterval/20, 2
-	lossless := pathSample{sent: lossMemoryPackets, bytesOut: lossMemoryPackets * packetBytes, rttMin: 60 * ms}
+	lossless := pathSample{sent: randomLossMemoryPackets, bytesOut: randomLossMemoryPackets * packetBytes, rttMin: 60 * ms}
 	overflow := busy(50, 60*ms, 70*ms)
 	overflow.rttAtLoss = 110 * ms
 	reverse, both := queued, queued
@@ -57,16 +57,16 @@ func TestNumberOfLanes(t *testing.T) {
 		"the end of the load":          {{lossy, 4, 16}, {idle, quietIntervalsMax - 1, 16}, {idle, 1, 8}, {idle, 3 * quietIntervalsMax, 1}},
 		"a longer route":               {{clean, 1, 1}, {busy(10, 90*ms, 92*ms), baseRTTIntervals, 1}, {busy(10, 90*ms, 92*ms), baseRTTIntervals + 4, 16}},
 	} {
-		c := laneControl{lanes: 1}
+		c := laneControl{wantedLanes: 1}
 		for i, step := range steps {
 			for range step.times {
 				sample := step.sample
 				if sample.connectedLanes == 0 {
-					sample.connectedLanes = c.lanes
+					sample.connectedLanes = c.wantedLanes
 				}
 				c = c.next(sample)
 			}
-			require.Equal(t, step.want, c.lanes, "%s, step %d", name, i)
+			require.Equal(t, step.want, c.wantedLanes, "%s, step %d", name, i)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	datagramsMax        = 8 // datagrams for one system call, as in quic-go
+	datagramsPerReadMax = 8 // datagrams for one system call, as in quic-go
 	datagramBytes       = 64 << 10
 	controlMessageBytes = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
 
@@ -41,7 +41,7 @@ func splitDatagrams(conn net.PacketConn) net.PacketConn {
 	}
 	enableReceiveOffload(socket)
 	s := &datagramSplitter{
-		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
+		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsPerReadMax),
 		createdAt: time.Now(), limiter: packetLimiter{seed: maphash.MakeSeed()},
 	}
 	for i := range s.buffers {

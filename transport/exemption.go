@@ -20,7 +20,7 @@ func (h *Host) exemptExpectedPeers(limited *quic.Config) *quic.Config {
 	config.GetConfigForClient = func(info *quic.ClientInfo) (*quic.Config, error) {
 		from := addrPortOf(info.RemoteAddr)
 		for _, p := range h.peerTable.Load().peers {
-			if addr := p.expectedAddr.Load(); addr != nil && *addr == from && p.expectedAddr.CompareAndSwap(addr, nil) {
+			if addr := p.guardExemptAddr.Load(); addr != nil && *addr == from && p.guardExemptAddr.CompareAndSwap(addr, nil) {
 				return exempt, nil
 			}
 		}
@@ -29,22 +29,22 @@ func (h *Host) exemptExpectedPeers(limited *quic.Config) *quic.Config {
 	return config
 }
 
-// expectConnFrom exempts the next connection from an address, instead of the address of the previous call.
-func (p *peer) expectConnFrom(addr net.Addr) {
+// exemptNextConnFrom exempts the next connection from an address, instead of the address of the previous call.
+func (p *peer) exemptNextConnFrom(addr net.Addr) {
 	if from := addrPortOf(addr); from.IsValid() {
-		p.expectedAddr.Store(&from)
+		p.guardExemptAddr.Store(&from)
 	}
 }
 
-// isExempt reports whether an accepted connection has no guard, because exemptExpectedPeers has expected a member at
+// isExemptFromGuard reports whether an accepted connection has no guard, because exemptExpectedPeers has expected a member at
 // its address.
-func isExempt(conn *quic.Conn) bool { return conn.QlogTrace() == nil }
+func isExemptFromGuard(conn *quic.Conn) bool { return conn.QlogTrace() == nil }
 
 // confirmExemption reports whether an exempt connection comes from a member, and then expects another one.
 func (h *Host) confirmExemption(conn *quic.Conn) bool {
 	p := h.peerWithCertificateOf(conn)
 	if p != nil {
-		p.expectConnFrom(conn.RemoteAddr())
+		p.exemptNextConnFrom(conn.RemoteAddr())
 	}
 	return p != nil
 }

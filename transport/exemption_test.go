@@ -15,21 +15,21 @@ func startExpectingPeer(t *testing.T) (*testCluster, *replica, *peer) {
 	cluster := newTestCluster(t, 2)
 	one := cluster.startReplica(1, nil)
 	p := one.peerTable.Load().peers[2]
-	require.Eventually(t, func() bool { return p.expectedAddr.Load() != nil }, time.Minute, time.Millisecond)
-	require.Equal(t, p.member.Addr, p.expectedAddr.Load().String())
+	require.Eventually(t, func() bool { return p.guardExemptAddr.Load() != nil }, time.Minute, time.Millisecond)
+	require.Equal(t, p.member.Addr, p.guardExemptAddr.Load().String())
 	return cluster, one, p
 }
 
 func TestConnectionsOfMembersAreExempt(t *testing.T) {
 	cluster, one, p := startExpectingPeer(t)
 	caller := newRawDialer(t)
-	p.expectConnFrom(caller.quic.Conn.LocalAddr())
+	p.exemptNextConnFrom(caller.quic.Conn.LocalAddr())
 	for count := 1; count <= 3; count++ {
 		caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
 		require.Eventually(t, func() bool {
 			exempt := 0
-			for conn := range one.trustVersions.Range {
-				if isExempt(conn.(*quic.Conn)) {
+			for conn := range one.checkedTrustVersions.Range {
+				if isExemptFromGuard(conn.(*quic.Conn)) {
 					exempt++
 				}
 			}
@@ -50,23 +50,23 @@ func TestOthersAtTheAddressOfAMemberAreLimited(t *testing.T) {
 		if protocol == identity.ClientProtocol {
 			credential = alice
 		}
-		p.expectConnFrom(caller.quic.Conn.LocalAddr())
+		p.exemptNextConnFrom(caller.quic.Conn.LocalAddr())
 		require.ErrorContains(t, caller.awaitClose(caller.dial(cluster, 1, credential, protocol)), "a member was expected",
 			"violation of boundedness: a caller keeps a connection without limits")
-		require.Nil(t, p.expectedAddr.Load(), "violation of boundedness: an address exempts several connections")
+		require.Nil(t, p.guardExemptAddr.Load(), "violation of boundedness: an address exempts several connections")
 	}
 	caller.dial(cluster, 1, alice, identity.ClientProtocol)
 	conn, err := one.AcceptClient(t.Context())
 	require.NoError(t, err)
-	require.False(t, isExempt(conn))
+	require.False(t, isExemptFromGuard(conn))
 }
 
 func TestFurtherDialsExemptNobody(t *testing.T) {
 	_, _, p := startExpectingPeer(t)
 	p.cancel(nil)
 	<-p.lanesEnded
-	p.expectedAddr.Store(nil)
+	p.guardExemptAddr.Store(nil)
 	_, err := p.dialer.dial()
 	require.Error(t, err)
-	require.Nil(t, p.expectedAddr.Load(), "violation of boundedness: each dial adds an unguarded handshake")
+	require.Nil(t, p.guardExemptAddr.Load(), "violation of boundedness: each dial adds an unguarded handshake")
 }

@@ -109,7 +109,7 @@ func (g *connGuard) checkPacket(e *qlog.PacketReceived) error {
 		return errHandshakeTooLarge
 	case e.Header.PacketNumber > packetNumberMax:
 		return errPacketNumber
-	case g.metrics.BytesInFlight > 0 && time.Since(g.progressAt) > packetAgeMax:
+	case g.metrics.BytesInFlight > 0 && time.Since(g.progressAt) > unackedPacketAgeMax:
 		return errAckTooLate
 	case hasLargeCertificates && g.admitLargeHandshake != nil:
 		admit := g.admitLargeHandshake

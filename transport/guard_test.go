@@ -80,7 +80,7 @@ func TestRoundTripIsLimited(t *testing.T) {
 			g := &connGuard{}
 			for step := range 16 {
 				g.RecordEvent(c.metrics(step))
-				time.Sleep(packetAgeMax / 4)
+				time.Sleep(unackedPacketAgeMax / 4)
 				g.RecordEvent(packetOf(qlog.PacketType1RTT))
 			}
 			require.Equal(t, c.want, g.violation, "violation of boundedness: %s", name)
@@ -116,7 +116,7 @@ func TestGuardKeepsAnHonestConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 1)
 		far := dialAsClient(t, cluster, network, cluster.startFake(network, 1, nil))
-		time.Sleep(3 * packetAgeMax)
+		time.Sleep(3 * unackedPacketAgeMax)
 		require.NoError(t, context.Cause(far.Context()), "violation of progress")
 	})
 }

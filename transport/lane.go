@@ -33,8 +33,8 @@ type lane struct {
 	conn   *quic.Conn
 	stream *quic.Stream
 	frames *frameReader
-	// stopClosing cancels the closing of conn at the end of the group.
-	stopClosing func() bool
+	// cancelCloseAtGroupEnd cancels the closing of conn at the end of the group.
+	cancelCloseAtGroupEnd func() bool
 
 	pieces      []piece
 	batch       []byte
@@ -45,10 +45,10 @@ type lane struct {
 
 // openLane exchanges hellos on a new connection, and returns the peer's hello. If it fails, it closes the connection.
 func (s *sender) openLane(conn *quic.Conn, number int) (*lane, []byte, error) {
-	l := &lane{sender: s, number: number, conn: conn, stopClosing: closeWhenDone(s.ctx, conn)}
+	l := &lane{sender: s, number: number, conn: conn, cancelCloseAtGroupEnd: closeWhenDone(s.ctx, conn)}
 	hello, err := l.exchangeHellos()
 	if err != nil {
-		l.stopClosing()
+		l.cancelCloseAtGroupEnd()
 		closeConnFor(conn, err)
 		return nil, nil, closeCause(conn, err)
 	}
@@ -93,7 +93,7 @@ func (l *lane) exchangeHellos() (answer []byte, err error) {
 
 // run sends until the lane is no longer needed or fails. A failure ends the group.
 func (l *lane) run() {
-	defer l.stopClosing()
+	defer l.cancelCloseAtGroupEnd()
 	echoes := make(chan error, 1)
 	go func() {
 		err := l.readEchoes()

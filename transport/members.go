@@ -27,7 +27,7 @@ func (h *Host) Members() *identity.Members { return h.peerTable.Load().members }
 // member may still be running.
 //
 // An error is returned if the members belong to another cluster or to an older epoch. This replica doesn't have to be
-// one of them. Its connections are then rejected, which Config.OnNotMember reports, until the members have learned that
+// one of them. Its connections are then rejected, which Config.OnRejectedAsNonMember reports, until the members have learned that
 // it was added.
 func (h *Host) SetMembers(members *identity.Members) error {
 	if members == nil {
@@ -73,7 +73,7 @@ func (h *Host) nextPeerTable(before *peerTable, members *identity.Members) *peer
 		after.removedIn = make(map[epaxos.ReplicaID]epaxos.Epoch)
 	}
 	for id := range before.peers {
-		if members.MayBeFormer(id) { // otherwise it is a member or is added later
+		if members.MayBeFormerMember(id) { // otherwise it is a member or is added later
 			after.removedIn[id] = members.Epoch()
 		}
 	}

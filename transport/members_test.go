@@ -29,14 +29,14 @@ func (tc *testCluster) membersOfEpoch(epoch epaxos.Epoch, ids ...epaxos.ReplicaI
 	}
 	members, err := identity.NewMembers(tc.identities.ID, list)
 	require.NoError(tc.t, err)
-	return members.InEpoch(epoch, 0)
+	return members.WithEpoch(epoch, 0)
 }
 
-// withMembers returns a change that starts a replica with the given members and records the calls of OnNotMember.
+// withMembers returns a change that starts a replica with the given members and records the calls of OnRejectedAsNonMember.
 func withMembers(members *identity.Members, notMemberErrs chan<- string) func(*Config) {
 	return func(c *Config) {
 		c.Members = members
-		c.OnNotMember = func(by epaxos.ReplicaID, why *PeerError) {
+		c.OnRejectedAsNonMember = func(by epaxos.ReplicaID, why *PeerError) {
 			select {
 			case notMemberErrs <- fmt.Sprintf("%d: %d: %s", by, why.Code, why.Reason):
 			default:
@@ -147,7 +147,7 @@ func TestRemovedMembersAreNotified(t *testing.T) {
 		for len(notMemberErrs) > 0 {
 			<-notMemberErrs
 		}
-		again := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(7, 1).InEpoch(7, 3), nil))
+		again := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(7, 1).WithEpoch(7, 3), nil))
 		time.Sleep(2 * time.Minute)
 		want = fmt.Sprintf("1: %d: replica 2 was removed: it is no longer a member in epoch 7", CloseRemoved)
 		if got := <-notMemberErrs; got != want {
@@ -237,7 +237,7 @@ func TestNewAddressKeepsTheLastContact(t *testing.T) {
 		moved[1].Addr = "192.0.2.1:7400"
 		members, err := identity.NewMembers(cluster.identities.ID, moved)
 		require.NoError(t, err)
-		one.setMembers(t, members.InEpoch(2, 0))
+		one.setMembers(t, members.WithEpoch(2, 0))
 		require.NotZero(t, one.LastHeard(2))
 	})
 }
@@ -270,15 +270,15 @@ func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 	}
 }
 
-// TestHelloOfAnUnknownReplica checks that OnUnknownReplica is called for a replica that was never a member, since its hello
+// TestHelloOfAnUnknownReplica checks that OnUnknownCaller is called for a replica that was never a member, since its hello
 // may contain a newer membership. It must not be called for a removed replica.
 func TestHelloOfAnUnknownReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 3)
 		heard := make(chan epaxos.ReplicaID, 100)
 		one := cluster.startFake(network, 1, func(c *Config) {
-			c.Members = cluster.membersOfEpoch(3, 1).InEpoch(3, 3)
-			c.OnUnknownReplica = func(from epaxos.ReplicaID, _ *x509.Certificate, _ []byte) { heard <- from }
+			c.Members = cluster.membersOfEpoch(3, 1).WithEpoch(3, 3)
+			c.OnUnknownCaller = func(from epaxos.ReplicaID, _ *x509.Certificate, _ []byte) { heard <- from }
 		})
 		all := cluster.membersOfEpoch(4, 1, 2, 3)
 		cluster.startFake(network, 2, withMembers(all, nil))
@@ -292,7 +292,7 @@ func TestHelloOfAnUnknownReplica(t *testing.T) {
 				t.Errorf("the hello of replica %d was checked", from)
 			}
 		}
-		one.setMembers(t, cluster.membersOfEpoch(3, 1, 3).InEpoch(3, 3))
+		one.setMembers(t, cluster.membersOfEpoch(3, 1, 3).WithEpoch(3, 3))
 		if got := <-one.peerUps; got != "3:hello of 3" {
 			t.Errorf("up: %q", got)
 		}
@@ -324,7 +324,7 @@ func TestTwoMembersWithOneNameAndAddress(t *testing.T) {
 func TestAnotherLineageReportsNoRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
-		old := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(5, 1).InEpoch(5, 3), nil))
+		old := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(5, 1).WithEpoch(5, 3), nil))
 		cluster.identities.Members[0].Incarnation++
 		notMemberErrs := make(chan string, 100)
 		restored := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(1, 1, 2), notMemberErrs))

@@ -115,15 +115,15 @@ type queue struct {
 
 	classBytes [classCount]atomic.Int64 // only changed under mu
 
-	mu          sync.Mutex
-	flows       []fifo // the flows with entries, in the order of their turns
-	connected   bool
-	closed      bool
-	entryCount  int
-	pushCount   uint64
-	splitCount  uint64
-	splitBytes  splitUsage
-	takenFrames laneCounts
+	mu               sync.Mutex
+	flows            []fifo // the flows with entries, in the order of their turns
+	connected        bool
+	closed           bool
+	entryCount       int
+	pushCount        uint64
+	splitCount       uint64
+	partlyTakenBytes splitUsage
+	takenFrames      laneCounts
 
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
 	busyTime  time.Duration // time with entries since the last call of takeBusyTime
@@ -252,7 +252,7 @@ func (q *queue) endTurn(at int) {
 	//lint:retained all flows are appended again
 	moved, kept := buffer[:0], q.flows[:0]
 	for _, f := range q.flows {
-		if ended.sharesTurnsWith(f) && q.splitBytes.hasRoom(&f) {
+		if ended.sharesTurnsWith(f) && q.partlyTakenBytes.hasRoom(&f) {
 			moved = append(moved, f)
 		} else {
 			kept = append(kept, f)
@@ -282,7 +282,7 @@ func (q *queue) nextFlow() int {
 			barrier = i
 		case f.Class.takesTurns():
 			oldest = min(oldest, f.head.number)
-			if inTurn < 0 && q.splitBytes.hasRoom(f) {
+			if inTurn < 0 && q.partlyTakenBytes.hasRoom(f) {
 				inTurn = i
 			}
 		}
@@ -308,14 +308,14 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		if e.splitID == 0 {
 			q.splitCount++
 			e.splitID = q.splitCount
-			q.splitBytes.add(f, 1)
+			q.partlyTakenBytes.add(f, 1)
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
 	e.takenBytes += len(p.data)
 	if e.takenBytes == len(e.body) {
 		if e.splitID != 0 {
-			q.splitBytes.add(f, -1)
+			q.partlyTakenBytes.add(f, -1)
 		}
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
 		q.classBytes[f.Class].Add(-e.bytes())
@@ -356,7 +356,7 @@ func (q *queue) disconnect() (dropped int) {
 	}
 	dropped = q.entryCount
 	q.flows = nil
-	q.splitBytes = splitUsage{}
+	q.partlyTakenBytes = splitUsage{}
 	q.connected = false
 	q.entryCount = 0
 	return dropped

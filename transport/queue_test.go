@@ -117,7 +117,7 @@ func TestBodiesOfManyUsersFitIntoTheReceiver(t *testing.T) {
 		}
 	}
 	require.Zero(t, missing)
-	require.Zero(t, q.splitBytes)
+	require.Zero(t, q.partlyTakenBytes)
 }
 
 func TestShortBodiesDoNotWaitForLongOnes(t *testing.T) {

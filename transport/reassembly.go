@@ -16,10 +16,10 @@ const (
 // that has arrived. If a lane is far behind the others, or if the peer never sends the rest, it drops the oldest
 // bodies. It is not safe for concurrent use.
 type reassembler struct {
-	bodyBytesMax int
-	bodies       map[uint64]*splitBody
-	usedBytes    int
-	droppedID    uint64 // ID of the last dropped body; pieces up to this ID are ignored unless their body is in bodies
+	bodyBytesMax  int
+	bodies        map[uint64]*splitBody
+	usedBytes     int
+	lastDroppedID uint64 // ID of the last dropped body; pieces up to this ID are ignored unless their body is in bodies
 }
 
 // splitBody contains the pieces of a body that have arrived.
@@ -44,7 +44,7 @@ func (r *reassembler) add(h pieceHeader, data []byte) (complete *splitBody, err 
 	switch {
 	case h.bodyBytes > r.bodyBytesMax:
 		return nil, protocolError{fmt.Sprintf("body of %d bytes: the limit is %d", h.bodyBytes, r.bodyBytesMax)}
-	case b == nil && h.id <= r.droppedID:
+	case b == nil && h.id <= r.lastDroppedID:
 		return nil, nil
 	case b == nil:
 		if r.bodies == nil {
@@ -74,7 +74,7 @@ func (r *reassembler) dropOldest() {
 		oldest = min(oldest, id)
 	}
 	r.remove(oldest)
-	r.droppedID = oldest
+	r.lastDroppedID = oldest
 }
 
 func (r *reassembler) remove(id uint64) {

@@ -47,7 +47,7 @@ func TestIncompleteBodiesAreDropped(t *testing.T) {
 			return complete
 		}
 		last := uint64(0)
-		for r.droppedID < 3 {
+		for r.lastDroppedID < 3 {
 			last++
 			add(last, 0)
 		}

@@ -28,14 +28,14 @@ type receiver struct {
 	reassembler   reassembler
 }
 
-// receive answers the hello of a lane, and receives its frames. It returns the reason for closing the connection.
-func (p *peer) receive(conn *quic.Conn, g incomingHello) error {
+// serveIncomingLane answers the hello of a lane, and receives its frames. It returns the reason for closing the connection.
+func (p *peer) serveIncomingLane(conn *quic.Conn, g incomingHello) error {
 	var r *receiver
 	var err error
 	if g.lane == 0 {
-		r, err = p.beginGroup(conn, g.hello)
+		r, err = p.beginIncomingLaneGroup(conn, g.hello)
 	} else {
-		r, err = p.joinGroup(g.hello)
+		r, err = p.joinIncomingLaneGroup(g.hello)
 	}
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func (p *peer) receive(conn *quic.Conn, g incomingHello) error {
 	defer r.endLane(g.lane)
 	defer closeWhenDone(r.ctx, conn)()
 	if g.lane > 0 {
-		defer p.host.limitWindow(conn)()
+		defer p.host.limitExtraLaneWindow(conn)()
 	}
 	if err = r.answerHello(g); err == nil {
 		err = r.serveFrames(conn, g)
@@ -56,12 +56,12 @@ func (p *peer) receive(conn *quic.Conn, g incomingHello) error {
 	return err
 }
 
-// beginGroup ends the previous lane group of the peer. Either the peer was restarted, or it has noticed before us that
+// beginIncomingLaneGroup ends the previous lane group of the peer. Either the peer was restarted, or it has noticed before us that
 // the previous group is broken.
 //
 // It waits until the previous group delivers no more frames. Barriers rely on this, and so does rule S8: our hello
 // must cover all frames from the previous process of the peer.
-func (p *peer) beginGroup(conn *quic.Conn, h hello) (*receiver, error) {
+func (p *peer) beginIncomingLaneGroup(conn *quic.Conn, h hello) (*receiver, error) {
 	config := &p.host.config
 	if err := config.CheckHello(p.member.Replica, h.body); err != nil {
 		return nil, helloError{err}
@@ -81,8 +81,8 @@ func (p *peer) beginGroup(conn *quic.Conn, h hello) (*receiver, error) {
 	return r, nil
 }
 
-// joinGroup adds a further lane to the current group.
-func (p *peer) joinGroup(h hello) (*receiver, error) {
+// joinIncomingLaneGroup adds a further lane to the current group.
+func (p *peer) joinIncomingLaneGroup(h hello) (*receiver, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.receiver
@@ -242,7 +242,7 @@ func (r *receiver) awaitBarrier(ctx context.Context, frame []byte) error {
 	if err != nil {
 		return err
 	}
-	for progress := r.progressTowards(&after); progress != nil; progress = r.progressTowards(&after) {
+	for progress := r.barrierWaitChannel(&after); progress != nil; progress = r.barrierWaitChannel(&after) {
 		select {
 		case <-progress:
 		case <-ctx.Done():
@@ -252,8 +252,8 @@ func (r *receiver) awaitBarrier(ctx context.Context, frame []byte) error {
 	return nil
 }
 
-// progressTowards returns nil if all lanes have reached their counts, and otherwise a channel to wait for.
-func (r *receiver) progressTowards(counts *laneCounts) <-chan struct{} {
+// barrierWaitChannel returns nil if all lanes have reached their counts, and otherwise a channel to wait for.
+func (r *receiver) barrierWaitChannel(counts *laneCounts) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for lane, count := range counts {

@@ -79,7 +79,7 @@ func TestRPCNamesTheClockThatRejectsACertificate(t *testing.T) {
 		require.NoError(t, err)
 		defer port.Close()
 		_, err = SendRPC(t.Context(), caller.ClientConfig(), conn.LocalAddr().String(), strings.NewReader(""))
-		require.ErrorIs(t, err, dial.ErrClock)
+		require.ErrorIs(t, err, dial.ErrCertificateTime)
 		require.NotErrorIs(t, err, dial.ErrUntrusted)
 		require.ErrorContains(t, err, want)
 	}

@@ -58,7 +58,7 @@ func (s *sender) run(first *lane) error {
 	lanes.Go(first.run)
 	ticker := time.NewTicker(controlInterval)
 	defer ticker.Stop()
-	control := laneControl{lanes: 1}
+	control := laneControl{wantedLanes: 1}
 	for {
 		select {
 		case <-s.ctx.Done():
@@ -67,8 +67,8 @@ func (s *sender) run(first *lane) error {
 		}
 		control = control.next(s.takeSample())
 		s.peer.lossRatio.Store(math.Float64bits(control.lossRatio()))
-		before := int(s.usedLanes.Swap(int32(control.lanes)))
-		for number := 1; number < control.lanes; number++ {
+		before := int(s.usedLanes.Swap(int32(control.wantedLanes)))
+		for number := 1; number < control.wantedLanes; number++ {
 			if slot := &s.slots[number]; slot.occupied.CompareAndSwap(false, true) {
 				lanes.Go(func() { s.runExtraLane(number) })
 			} else if number >= before {
@@ -90,8 +90,8 @@ func (s *sender) runExtraLane(number int) {
 		}
 		return
 	}
-	s.peer.lanesUp.Add(1)
-	defer s.peer.lanesUp.Add(-1)
+	s.peer.dialedLanesUp.Add(1)
+	defer s.peer.dialedLanesUp.Add(-1)
 	l.run()
 }
 
@@ -136,7 +136,7 @@ func (s *sender) takeSample() pathSample {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sample := s.sample
-	sample.queueBusyTime, sample.connectedLanes = backlog, int(s.peer.lanesUp.Load())
+	sample.queueBusyTime, sample.connectedLanes = backlog, int(s.peer.dialedLanesUp.Load())
 	sample.bytesIn = s.peer.sampleBytesIn.Swap(0)
 	sample.rttMean = s.rttSum / time.Duration(max(s.rttCount, 1))
 	s.sample = pathSample{}

@@ -11,17 +11,17 @@ import (
 // reloadInterval is how often the host reads the files of its credential.
 const reloadInterval = time.Second
 
-// trackConn makes reloadLoop check the certificate of a connection until it ends.
-func (h *Host) trackConn(conn *quic.Conn) {
+// watchConnTrust makes reloadCredentialLoop check the certificate of a connection until it ends.
+func (h *Host) watchConnTrust(conn *quic.Conn) {
 	// Version 0 causes one more check if the authorities have ever changed, because this may have happened just after the
 	// handshake.
-	h.trustVersions.Store(conn, new(uint64))
-	context.AfterFunc(conn.Context(), func() { h.trustVersions.Delete(conn) })
+	h.checkedTrustVersions.Store(conn, new(uint64))
+	context.AfterFunc(conn.Context(), func() { h.checkedTrustVersions.Delete(conn) })
 }
 
-// reloadLoop reloads the credential, and closes the connections of peers and clients whose authority is no longer
+// reloadCredentialLoop reloads the credential, and closes the connections of peers and clients whose authority is no longer
 // trusted. If the other side has a new certificate by now, it connects again at once.
-func (h *Host) reloadLoop() {
+func (h *Host) reloadCredentialLoop() {
 	ticker := time.NewTicker(reloadInterval)
 	defer ticker.Stop()
 	credential := h.config.Credential
@@ -33,7 +33,7 @@ func (h *Host) reloadLoop() {
 		}
 		credential.Reload()
 		version := credential.TrustVersion()
-		for key, value := range h.trustVersions.Range {
+		for key, value := range h.checkedTrustVersions.Range {
 			conn, checked := key.(*quic.Conn), value.(*uint64)
 			if *checked == version {
 				continue

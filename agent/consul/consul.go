@@ -126,7 +126,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		err = errorf(http.StatusForbidden, "ACL not found") // some clients match Consul's texts
 	}
 	if err == nil {
-		r.memory = h.memoryPool.Reserve(r.user.Name)
+		r.memory = h.memoryPool.NewReservation(r.user.Name)
 		defer r.memory.Set(0)
 		r.body, err = httpgate.ReadBody(w, req, r.query, r.memory, valueBytesMax, bufferCopies)
 		err = cmp.Or(err, r.checkScope(req.Header))
@@ -155,7 +155,7 @@ func requestToken(req *http.Request, query url.Values) string {
 
 // reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.
 func (r *request) reserveMemory(bytes int) error {
-	if !r.memory.Take(bytes) {
+	if !r.memory.TryGrow(bytes) {
 		return errOutOfMemory
 	}
 	return nil
@@ -169,7 +169,7 @@ var routes = []struct {
 	params       string // the names of its query parameters, besides commonParams
 	serve        func(r *request, rest string) error
 }{
-	{http.MethodGet, "/v1/kv/", getParams, (*request).getKV},
+	{http.MethodGet, "/v1/kv/", kvGetParams, (*request).getKV},
 	{http.MethodPut, "/v1/kv/", "cas acquire release flags", (*request).putKV},
 	{http.MethodDelete, "/v1/kv/", "cas recurse", (*request).deleteKV},
 	{http.MethodPut, "/v1/txn", "", (*request).serveTxn},

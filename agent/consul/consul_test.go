@@ -312,7 +312,7 @@ func TestTransactionsCountWhatTheyWriteAndRead(t *testing.T) {
 	require.Less(t, len(response), 2000, "the error repeats the verb")
 
 	session := a.createSession(`{"TTL": "1h"}`)
-	a.handler.MemoryPool().Reserve("admin").Set(memory.CapacityBytes)
+	a.handler.MemoryPool().NewReservation("admin").Set(memory.CapacityBytes)
 	a.wantResponse(txnRequest(`lock k ,"Session":"`+session+`"`, "get-tree k"), "200 ")
 }
 
@@ -320,7 +320,7 @@ func TestTransactionsCountWhatTheyWriteAndRead(t *testing.T) {
 func TestRepliesCountWithTheirJSON(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	id := a.createSession(`{"TTL": "1h", "Name": "` + strings.Repeat("x", 4000) + `"}`)
-	full := a.handler.MemoryPool().Reserve("admin")
+	full := a.handler.MemoryPool().NewReservation("admin")
 	full.Set(memory.CapacityBytes)
 	a.wantResponse("PUT session/renew/"+id, "200 ", id)
 	full.Set(0)
@@ -516,7 +516,7 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?near=" + large, txnRequest("get big"), txnRequest("get-tree b"),
 		"GET kv/small?index=99", "PUT session/create",
 	}
-	full := a.handler.MemoryPool().Reserve("admin")
+	full := a.handler.MemoryPool().NewReservation("admin")
 	full.Set(memory.CapacityBytes)
 	session := a.createSession(`{"TTL": "1h"}`)
 	a.wantResponse("PUT kv/small?acquire="+session, "200 true")
@@ -526,7 +526,7 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 	}
 	b.wantResponse("GET kv/a", "404 ")
 	full.Set(0)
-	a.handler.MemoryPool().Reserve("another").Set(memory.CapacityBytes)
+	a.handler.MemoryPool().NewReservation("another").Set(memory.CapacityBytes)
 	for _, request := range requests {
 		a.wantResponse(request, "200 ")
 	}

@@ -11,8 +11,8 @@ import (
 // A lock delay continues if its key is deleted. So the deletion of a tree must leave out the delay markers of sessions
 // that have ended. It does delete those of current holders, whose locks end without a delay.
 
-// runningLockDelays returns those of the pairs that are delay markers of keys without a holder.
-func (r *request) runningLockDelays(pairs []clients.Pair) (running []clients.Pair, err error) {
+// runningDelayMarkers returns those of the pairs that are delay markers of keys without a holder.
+func (r *request) runningDelayMarkers(pairs []clients.Pair) (running []clients.Pair, err error) {
 	markers := slices.DeleteFunc(slices.Clone(pairs), func(p clients.Pair) bool {
 		return !strings.HasSuffix(p.Key, delayMarker) || p.Key == delayMarker
 	})
@@ -69,7 +69,7 @@ func (r *request) deleteTree(prefix string) error {
 // deleteSpan deletes the keys of a span, and moves its beginning past them.
 func (r *request) deleteSpan(span *clients.Span) error {
 	reserved := r.memory.Bytes()
-	markers, err := r.scanLockDelays(*span)
+	markers, err := r.scanRunningDelayMarkers(*span)
 	for err == nil {
 		markers = slices.DeleteFunc(markers, func(p clients.Pair) bool { return p.Key < span.From })
 		part := *span
@@ -86,7 +86,7 @@ func (r *request) deleteSpan(span *clients.Span) error {
 		}
 		if !result.Succeeded {
 			r.memory.Set(reserved)
-			markers, err = r.scanLockDelays(*span)
+			markers, err = r.scanRunningDelayMarkers(*span)
 			continue
 		}
 		if i := slices.IndexFunc(result.Results, func(r clients.Result) bool { return r.Page.More() }); i >= 0 {
@@ -102,14 +102,14 @@ func (r *request) deleteSpan(span *clients.Span) error {
 	return err
 }
 
-// scanLockDelays is like runningLockDelays, for all keys of a span.
-func (r *request) scanLockDelays(span clients.Span) (all []clients.Pair, err error) {
+// scanRunningDelayMarkers is like runningDelayMarkers, for all keys of a span.
+func (r *request) scanRunningDelayMarkers(span clients.Span) (all []clients.Pair, err error) {
 	for more := true; more; {
 		page, err := r.user.Client.Range(r.ctx, span, clients.KeysOnly())
 		if err != nil {
 			return nil, err
 		}
-		running, err := r.runningLockDelays(page.Pairs)
+		running, err := r.runningDelayMarkers(page.Pairs)
 		if err != nil {
 			return nil, err
 		}

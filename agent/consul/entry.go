@@ -26,14 +26,14 @@ const reservedPrefix = ".consul/"
 // header.
 const headerMagic = "\xff\xffconsul"
 
-// lockedValueMin lets one comparison tell whether a key has ever been locked. Stored values with a LockIndex above 0
+// everLockedValueMin lets one comparison tell whether a key has ever been locked. Stored values with a LockIndex above 0
 // sort at or after it, and all other values with a header before it.
-var lockedValueMin = binary.BigEndian.AppendUint64([]byte(headerMagic), 1)
+var everLockedValueMin = binary.BigEndian.AppendUint64([]byte(headerMagic), 1)
 
 // header is what Consul stores besides the value. We omit it if it is zero, so that other clients of the cluster can
 // share ordinary keys.
 type header struct {
-	LockIndex uint64 // must be the first field, see lockedValueMin
+	LockIndex uint64 // must be the first field, see everLockedValueMin
 	Flags     uint64
 	Holder    clients.LeaseID
 	Ephemeral bool // whether the key is attached to the lease of Holder
@@ -42,16 +42,16 @@ type header struct {
 // entry is a key as Consul's clients see it.
 type entry struct {
 	header
-	key   string
-	value []byte
-	index uint64 // ModifyIndex; 0 if the key does not exist
+	key         string
+	value       []byte
+	modifyIndex uint64 // ModifyIndex; 0 if the key does not exist
 	// holderExpired is set if the holder has ended since the key was written. This counts as a change, so index is one
 	// more than the version. The next write must skip that version.
 	holderExpired bool
 }
 
 func parseEntry(key string, stored []byte, version uint64) entry {
-	e := entry{key: key, value: stored, index: version}
+	e := entry{key: key, value: stored, modifyIndex: version}
 	if rest, ok := bytes.CutPrefix(stored, []byte(headerMagic)); ok {
 		if n, err := binary.Decode(rest, binary.BigEndian, &e.header); err == nil {
 			e.value = rest[n:]
@@ -76,7 +76,7 @@ func (e *entry) usesLockMarker() bool { return !e.Holder.IsZero() && !e.Ephemera
 func (e *entry) applyLockMarker(marker []byte) {
 	if e.usesLockMarker() && !bytes.Equal(marker, e.Holder[:]) {
 		e.Holder, e.holderExpired = clients.LeaseID{}, true
-		e.index++
+		e.modifyIndex++
 	}
 }
 
@@ -111,7 +111,7 @@ type kvPair struct {
 }
 
 func (e *entry) toKVPair() kvPair {
-	p := kvPair{LockIndex: e.LockIndex, Key: e.key, Flags: e.Flags, CreateIndex: 1, ModifyIndex: e.index}
+	p := kvPair{LockIndex: e.LockIndex, Key: e.key, Flags: e.Flags, CreateIndex: 1, ModifyIndex: e.modifyIndex}
 	if len(e.value) > 0 {
 		p.Value = e.value
 	}

@@ -10,7 +10,7 @@ func (h *Handler) WaitingQueries() (n int) {
 	defer h.watches.mu.Unlock()
 	for _, watch := range h.watches.byQuery {
 		if state := watch.state.Load(); state.client != nil && state.index.Load() != 0 {
-			n += watch.queryCount
+			n += watch.requestCount
 		}
 	}
 	return n

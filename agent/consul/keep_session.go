@@ -14,10 +14,10 @@ import (
 // session. It cannot leave this to a clients.Lease, which gives up after an outage that the session may have survived.
 
 const (
-	// agentSessionTTL is how long a session without a TTL survives its agent.
-	agentSessionTTL = 30 * time.Second
-	renewInterval   = agentSessionTTL / 3
-	retryInterval   = time.Second
+	// nodeSessionLeaseTTL is how long a session without a TTL survives its agent.
+	nodeSessionLeaseTTL = 30 * time.Second
+	renewInterval       = nodeSessionLeaseTTL / 3
+	retryInterval       = time.Second
 	// sessionRenewalBytes is the memory for renewing a session. It includes UncountedBytes, so that the goroutines count
 	// in full: the free part of a reservation is meant for connections.
 	sessionRenewalBytes = memory.UncountedBytes + 2*goroutineBytes
@@ -27,7 +27,7 @@ const (
 // restart of the agent. It returns at once, and works until the users are closed. It must be called once.
 func (h *Handler) ResumeSessions() {
 	for _, user := range h.users.All() {
-		span := clients.Prefix((&request{user: user}).sessionsByNode(h.options.Node))
+		span := clients.Prefix((&request{user: user}).sessionNodePrefix(h.options.Node))
 		go retry(user.PriorityClient.Done(), func() error { return h.resumeSessions(user, &span) })
 	}
 }
@@ -41,7 +41,7 @@ func (h *Handler) resumeSessions(user *agent.User, span *clients.Span) error {
 		}
 		for _, pair := range page.Pairs {
 			s := storedSessionOf(pair.Value, pair.Version)
-			if s != nil && len(s.NodeChecks) > 0 && !h.keepSession(user, parseSessionID(s.ID), s.DelayLease, 0) {
+			if s != nil && len(s.NodeChecks) > 0 && !h.startRenewingSession(user, parseSessionID(s.ID), s.DelayLease, 0) {
 				span.From = pair.Key
 				return errOutOfMemory
 			}
@@ -51,11 +51,11 @@ func (h *Handler) resumeSessions(user *agent.User, span *clients.Span) error {
 	return nil
 }
 
-// keepSession begins to renew the leases of a session after a delay, until the session ends or the user is closed. It
+// startRenewingSession begins to renew the leases of a session after a delay, until the session ends or the user is closed. It
 // returns false if the user has no memory for this.
-func (h *Handler) keepSession(user *agent.User, id, delayLease clients.LeaseID, after time.Duration) bool {
-	reserved, client := h.memoryPool.Reserve(user.Name), user.PriorityClient
-	if !reserved.Take(sessionRenewalBytes) {
+func (h *Handler) startRenewingSession(user *agent.User, id, delayLease clients.LeaseID, after time.Duration) bool {
+	reserved, client := h.memoryPool.NewReservation(user.Name), user.PriorityClient
+	if !reserved.TryGrow(sessionRenewalBytes) {
 		return false
 	}
 	go func() {

@@ -15,7 +15,7 @@ func TestRenewalsOnlyEndWithTheSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, renewals := time.Now(), 0
 		keepRenewing(nil, 0, func() error {
-			if time.Since(began) < 10*agentSessionTTL {
+			if time.Since(began) < 10*nodeSessionLeaseTTL {
 				return clients.ErrIsolated
 			}
 			renewals++

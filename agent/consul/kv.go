@@ -91,11 +91,11 @@ func (r *request) tryBlindWrite(op *kvOp) (done bool, err error) {
 	}
 	switch op.Verb {
 	case "set", "delete": // the write is in Else, because the opposite comparison would be false for a missing key
-		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, lockedValueMin)).Else(write).Commit()
+		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, everLockedValueMin)).Else(write).Commit()
 		return !result.Succeeded, err
 	case "cas", "delete-cas":
 		if op.Index > 0 {
-			txn.If(clients.CompareValue(op.Key, clients.Less, lockedValueMin))
+			txn.If(clients.CompareValue(op.Key, clients.Less, everLockedValueMin))
 		}
 		result, err := txn.If(clients.CompareVersion(op.Key, clients.Equal, op.Index)).Then(write).Commit()
 		return result.Succeeded, err

@@ -18,7 +18,7 @@ const (
 	commonParams = "token pretty dc datacenter ns partition peer sameness-group filter " +
 		"stale max_stale consistent leader cached wait " +
 		"near relay-factor local-only connect global merge-central-config" // these only concern services and gossip
-	getParams = "index recurse keys raw separator " + oldSeparatorParam
+	kvGetParams = "index recurse keys raw separator " + oldSeparatorParam
 )
 
 const oldSeparatorParam = "seperator" //nolint:misspell // Consul still accepts its first spelling

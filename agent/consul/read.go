@@ -65,7 +65,7 @@ func (h *Handler) createSnapshot(
 ) (snapshot *clients.Snapshot, release func(), err error) {
 	value, _ := h.snapshotSlots.LoadOrStore(user, make(chan struct{}, snapshotsPerUserMax))
 	slots := value.(chan struct{})
-	waiting, cancel := context.WithTimeout(ctx, retryTimeout)
+	waiting, cancel := context.WithTimeout(ctx, contentionTimeout)
 	defer cancel()
 	select {
 	case slots <- struct{}{}:
@@ -118,7 +118,7 @@ func (r *reader) readKey() ([]byte, error) {
 	} else if err := r.reserve(len(result.Value)); err != nil {
 		return nil, err
 	}
-	r.singleKeyIndex = e.index
+	r.singleKeyIndex = e.modifyIndex
 	if r.kind == queryRawValue {
 		return append([]byte{}, e.value...), nil
 	}
@@ -133,7 +133,7 @@ func (r *reader) readTree() ([]byte, error) {
 	pairs := make([]kvPair, len(entries))
 	for i, e := range entries {
 		pairs[i] = e.toKVPair()
-		addToHash(r.contentHash, e.key, e.index)
+		addToHash(r.contentHash, e.key, e.modifyIndex)
 	}
 	return marshal(pairs, r.indentsJSON)
 }
@@ -258,7 +258,7 @@ func (r *reader) reserve(bytes int) error {
 	case r.memory.Bytes()/bufferCopies+bytes > readBytesMax:
 		return errorf(http.StatusRequestEntityTooLarge,
 			"Result too large, max size: %d bytes: use a longer prefix", readBytesMax)
-	case !r.memory.Take(bufferCopies * bytes):
+	case !r.memory.TryGrow(bufferCopies * bytes):
 		return errOutOfMemory
 	}
 	return nil

@@ -14,10 +14,10 @@ import (
 type scope struct{ Namespace, Partition string }
 
 func (s scope) check() error {
-	return cmp.Or(checkDefault("Namespace", s.Namespace), checkDefault("Partition", s.Partition))
+	return cmp.Or(checkIsDefaultScope("Namespace", s.Namespace), checkIsDefaultScope("Partition", s.Partition))
 }
 
-func checkDefault(field string, values ...string) error {
+func checkIsDefaultScope(field string, values ...string) error {
 	for _, value := range values {
 		if value != "" && value != "default" {
 			return errorf(http.StatusBadRequest, "Invalid %s %.128q: only \"default\" exists", field, value)
@@ -40,6 +40,6 @@ func (r *request) checkScope(header http.Header) error {
 		}
 	}
 	return cmp.Or(
-		checkDefault("namespace", slices.Concat(r.query["ns"], header.Values("X-Consul-Namespace"))...),
-		checkDefault("partition", slices.Concat(r.query["partition"], header.Values("X-Consul-Partition"))...))
+		checkIsDefaultScope("namespace", slices.Concat(r.query["ns"], header.Values("X-Consul-Namespace"))...),
+		checkIsDefaultScope("partition", slices.Concat(r.query["partition"], header.Values("X-Consul-Partition"))...))
 }

@@ -83,13 +83,13 @@ func (r *request) sessionPrefix() string { return reservedPrefix + r.user.Name +
 
 // The description of a session is stored twice, so that the list for a node does not read the sessions of others. Both
 // keys end with the ID.
-func (r *request) sessionsByID() string { return r.sessionPrefix() + "id/" }
+func (r *request) sessionIDPrefix() string { return r.sessionPrefix() + "id/" }
 
-func (r *request) sessionsByNode(node string) string {
+func (r *request) sessionNodePrefix(node string) string {
 	return r.sessionPrefix() + "node/" + url.PathEscape(node) + "/"
 }
 
-func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionsByID() + id.String() }
+func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionIDPrefix() + id.String() }
 
 // explainMissingRights adds which rights are missing if an access to the description of a session was denied.
 func (r *request) explainMissingRights(err error) error {
@@ -180,14 +180,14 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		return err
 	}
 	s, delay := storedSession{session: wanted}, time.Duration(wanted.LockDelay)
-	leaseTTL := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentSessionTTL) // Consul also doubles the TTL
+	leaseTTL := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), nodeSessionLeaseTTL) // Consul also doubles the TTL
 	var leases []*clients.Lease
 	defer func() {
 		for _, l := range leases {
 			if err != nil {
 				_ = l.Revoke(r.ctx) // if this fails, the lease expires
 			} else {
-				l.Close() // the program or keepSession renews it from now on
+				l.Close() // the program or startRenewingSession renews it from now on
 			}
 		}
 	}()
@@ -206,7 +206,7 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 	if err := r.storeSession(client, lease.ID(), &s); err != nil {
 		return err
 	}
-	if ttl == 0 && !r.keepSession(r.user, lease.ID(), s.DelayLease, renewInterval) {
+	if ttl == 0 && !r.startRenewingSession(r.user, lease.ID(), s.DelayLease, renewInterval) {
 		return errOutOfMemory
 	}
 	return r.reply(struct{ ID string }{s.ID})
@@ -219,7 +219,7 @@ func (r *request) storeSession(client *clients.Client, id clients.LeaseID, s *st
 	}
 	_, err = client.Txn(r.ctx).Then(
 		clients.OpPut(r.sessionKey(id), value, clients.WithLease(id)),
-		clients.OpPut(r.sessionsByNode(s.Node)+id.String(), value, clients.WithLease(id)),
+		clients.OpPut(r.sessionNodePrefix(s.Node)+id.String(), value, clients.WithLease(id)),
 	).Commit()
 	return err
 }
@@ -312,14 +312,14 @@ func (r *request) sessionInfo(text string) error {
 }
 
 func (r *request) listSessions(string) error {
-	return r.serveSessions(clients.Prefix(r.sessionsByID()))
+	return r.serveSessions(clients.Prefix(r.sessionIDPrefix()))
 }
 
 func (r *request) listNodeSessions(node string) error {
 	if node == "" {
 		return errorf(http.StatusBadRequest, "Missing node name")
 	}
-	return r.serveSessions(clients.Prefix(r.sessionsByNode(node)))
+	return r.serveSessions(clients.Prefix(r.sessionNodePrefix(node)))
 }
 
 func (r *request) serveSessions(span clients.Span) error {

@@ -116,7 +116,7 @@ func (reg *readRegistry) findOrStart(key readKey, after time.Time) *sharedRead {
 
 // run executes a read, and holds its memory until ctx ends because the last request has left.
 func (reg *readRegistry) run(ctx context.Context, key readKey, group *readGroup, read *sharedRead) {
-	reserved := reg.memoryPool.Reserve(key.user.Name)
+	reserved := reg.memoryPool.NewReservation(key.user.Name)
 	select {
 	case group.inFlightSlots <- struct{}{}:
 		reg.mu.Lock()

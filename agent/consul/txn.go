@@ -20,8 +20,8 @@ import (
 // everything that we have used still has the same version. Otherwise, we start again.
 
 const (
-	// retryTimeout is how long we repeat a transaction that loses against other writes.
-	retryTimeout = 10 * time.Second
+	// contentionTimeout is how long we repeat a transaction that loses against other writes.
+	contentionTimeout = 10 * time.Second
 )
 
 type txnResult struct{ KV kvPair }
@@ -48,17 +48,17 @@ func (r *request) serveTxn(string) error {
 	return r.replyWithStatus(code, map[string]any{"Results": t.results, "Errors": t.failures})
 }
 
-// transaction is one attempt to execute some operations.
-type transaction struct {
+// txnAttempt is one attempt to execute some operations.
+type txnAttempt struct {
 	*request
 	fetchedKeys       map[string]clients.Result       // the keys that were read, not all at the same moment
 	readSet           map[string]bool                 // the keys of fetchedKeys on which the outcome depends
 	treeConditions    []clients.Compare               // conditions on the trees to delete
-	lockDelays        map[clients.Span][]clients.Pair // for each tree to delete: the delay markers that must survive
+	keptDelayMarkers  map[clients.Span][]clients.Pair // for each tree to delete: the delay markers that must survive
 	stagedEntries     map[string]*stagedEntry
 	deletedPrefixes   []string                 // prefixes that have been deleted
 	leasesWithNewKeys map[clients.LeaseID]bool // leases that get more keys
-	writes            []clients.Op
+	clusterOps        []clients.Op
 	hasSemaphoreStep  bool // whether a write changes the holders of a Consul semaphore
 	resultBuilders    []resultBuilder
 	stagedResultBytes int // the size of the results that come from stagedEntries
@@ -72,21 +72,21 @@ type transaction struct {
 type resultBuilder func([]clients.Result) []entry
 
 // transact executes operations atomically. After a conflict with another write, it starts again, for up to
-// retryTimeout.
-func (r *request) transact(ops []kvOp) (*transaction, error) {
+// contentionTimeout.
+func (r *request) transact(ops []kvOp) (*txnAttempt, error) {
 	pruned, before := false, r.memory.Bytes()
-	for first := time.Now(); time.Since(first) < retryTimeout; {
+	for first := time.Now(); time.Since(first) < contentionTimeout; {
 		r.memory.Set(before)
-		t := &transaction{
+		t := &txnAttempt{
 			request:           r,
 			fetchedKeys:       map[string]clients.Result{},
 			readSet:           map[string]bool{},
 			stagedEntries:     map[string]*stagedEntry{},
 			leasesWithNewKeys: map[clients.LeaseID]bool{},
-			lockDelays:        map[clients.Span][]clients.Pair{},
+			keptDelayMarkers:  map[clients.Span][]clients.Pair{},
 		}
 		began := time.Now()
-		if err := t.prepare(ops); err != nil {
+		if err := t.readAndStage(ops); err != nil {
 			return nil, err
 		}
 		done, err := t.commit()
@@ -119,8 +119,8 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 	return nil, errors.New("nothing was written, because other programs kept changing the same keys: try again")
 }
 
-// prepare reads what the operations need, and executes them on staged entries.
-func (t *transaction) prepare(ops []kvOp) error {
+// readAndStage reads what the operations need, and executes them on staged entries.
+func (t *txnAttempt) readAndStage(ops []kvOp) error {
 	var keys []string
 	for _, op := range ops {
 		if !op.isTreeOp() {
@@ -143,7 +143,7 @@ func (t *transaction) prepare(ops []kvOp) error {
 		}
 	}
 	if len(t.failures) > 0 {
-		t.writes, t.resultBuilders = nil, nil
+		t.clusterOps, t.resultBuilders = nil, nil
 		return nil
 	}
 	resultBytes := t.stagedResultBytes + t.treeResultBytes
@@ -155,7 +155,7 @@ func (t *transaction) prepare(ops []kvOp) error {
 
 // readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve memory for the
 // first one.
-func (t *transaction) readKeys(keys []string) error {
+func (t *txnAttempt) readKeys(keys []string) error {
 	const keysOfOneOp = 4 // not charged, so that a single lock works when the user's memory is exhausted
 	if err := t.reserveMemory(max(len(keys)-keysOfOneOp, 0) * goroutineBytes); err != nil {
 		return err
@@ -179,8 +179,8 @@ func (t *transaction) readKeys(keys []string) error {
 }
 
 // prepareTrees reads the trees of the operations, and returns an error if they have more keys than one command can
-// delete. It sets treeResultBytes and lockDelays, and adds a condition to treeConditions for each tree to delete.
-func (t *transaction) prepareTrees(ops []kvOp) error {
+// delete. It sets treeResultBytes and keptDelayMarkers, and adds a condition to treeConditions for each tree to delete.
+func (t *txnAttempt) prepareTrees(ops []kvOp) error {
 	deletable := treeDeleteBytesMax
 	trees, err := t.readTrees(ops)
 	if err != nil {
@@ -190,7 +190,7 @@ func (t *transaction) prepareTrees(ops []kvOp) error {
 		if tree.More() {
 			return errTxnTooLarge
 		}
-		if !tree.isDeleted {
+		if !tree.isToBeDeleted {
 			t.treeResultBytes += pageBytes(tree.Page)
 			continue
 		}
@@ -201,7 +201,7 @@ func (t *transaction) prepareTrees(ops []kvOp) error {
 			return errTxnTooLarge
 		}
 		t.treeConditions = append(t.treeConditions, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
-		if t.lockDelays[tree.span], err = t.runningLockDelays(tree.Pairs); err != nil {
+		if t.keptDelayMarkers[tree.span], err = t.runningDelayMarkers(tree.Pairs); err != nil {
 			return err
 		}
 	}
@@ -218,20 +218,20 @@ func pageBytes(page clients.Page) (bytes int) {
 // treePage is the first page of a span that a transaction reads or deletes.
 type treePage struct {
 	clients.Page
-	span      clients.Span
-	isDeleted bool
+	span          clients.Span
+	isToBeDeleted bool
 }
 
 // readTrees reads the trees of all operations in one request. Of those to delete, it only reads the keys.
-func (t *transaction) readTrees(ops []kvOp) (trees []treePage, err error) {
+func (t *txnAttempt) readTrees(ops []kvOp) (trees []treePage, err error) {
 	txn := t.user.Client.Txn(t.ctx)
 	for _, op := range ops {
 		if !op.isTreeOp() {
 			continue
 		}
 		for _, span := range treeSpans(op.Key) {
-			tree, read := treePage{span: span, isDeleted: op.Verb == "delete-tree"}, clients.OpRange(span)
-			if tree.isDeleted {
+			tree, read := treePage{span: span, isToBeDeleted: op.Verb == "delete-tree"}, clients.OpRange(span)
+			if tree.isToBeDeleted {
 				read = clients.OpRange(span, clients.KeysOnly())
 			}
 			trees = append(trees, tree)
@@ -255,14 +255,14 @@ var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
 // commit sends the writes on the condition that the keys in readSet are unchanged, and builds the results. It returns
 // false if the transaction must be repeated. It also checks the versions after a failed operation, because the failure
 // may be due to reads from different moments.
-func (t *transaction) commit() (done bool, err error) {
+func (t *txnAttempt) commit() (done bool, err error) {
 	guards := t.treeConditions
 	for _, key := range slices.Sorted(maps.Keys(t.readSet)) {
 		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.fetchedKeys[key].Version))
 	}
 	var committed clients.TxnResult
-	if len(guards) > 1 || len(t.writes) > 0 {
-		committed, err = t.newTxn(t.hasSemaphoreStep).If(guards...).Then(t.writes...).Commit()
+	if len(guards) > 1 || len(t.clusterOps) > 0 {
+		committed, err = t.newTxn(t.hasSemaphoreStep).If(guards...).Then(t.clusterOps...).Commit()
 		if err != nil || !committed.Succeeded {
 			return false, err
 		}

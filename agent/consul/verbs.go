@@ -21,13 +21,13 @@ type stagedEntry struct {
 const uncommittedIndex = math.MaxUint64
 
 // readIntoReadSet returns a key that prepare has read, and makes the commit depend on it.
-func (t *transaction) readIntoReadSet(key string) clients.Result {
+func (t *txnAttempt) readIntoReadSet(key string) clients.Result {
 	t.readSet[key] = true
 	return t.fetchedKeys[key]
 }
 
-// stage returns a key as the earlier operations of the transaction have left it. It reads the key on its first use.
-func (t *transaction) stage(key string) *stagedEntry {
+// stagedEntryOf returns a key as the earlier operations of the transaction have left it. It reads the key on its first use.
+func (t *txnAttempt) stagedEntryOf(key string) *stagedEntry {
 	d := t.stagedEntries[key]
 	if d != nil {
 		return d
@@ -45,12 +45,12 @@ func (t *transaction) stage(key string) *stagedEntry {
 }
 
 // apply executes one operation on the staged entries. The error is what Consul reports if the operation fails.
-func (t *transaction) apply(op *kvOp) error {
+func (t *txnAttempt) apply(op *kvOp) error {
 	if op.Verb == "get-tree" || op.Verb == "delete-tree" {
 		t.applyTree(op)
 		return nil
 	}
-	d := t.stage(op.Key)
+	d := t.stagedEntryOf(op.Key)
 	if err := d.checkCondition(op); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (t *transaction) apply(op *kvOp) error {
 		t.put(d, op)
 	case "delete", "delete-cas":
 		t.unlock(d)
-		t.writes = append(t.writes, clients.OpDelete(op.Key))
+		t.clusterOps = append(t.clusterOps, clients.OpDelete(op.Key))
 		d.entry = entry{key: op.Key}
 		return nil
 	case "check-not-exists":
@@ -81,12 +81,12 @@ func (t *transaction) apply(op *kvOp) error {
 
 // checkCondition returns an error if the condition of an operation does not hold.
 func (e *entry) checkCondition(op *kvOp) error {
-	exists, holder := e.index != 0, e.toKVPair().Session
+	exists, holder := e.modifyIndex != 0, e.toKVPair().Session
 	holds := strings.EqualFold(holder, op.Session)
 	switch verb := op.Verb; {
-	case verb == "cas" && e.index != op.Index:
+	case verb == "cas" && e.modifyIndex != op.Index:
 		return fmt.Errorf("failed to set key %q, index is stale", e.key)
-	case verb == "delete-cas" && exists && e.index != op.Index:
+	case verb == "delete-cas" && exists && e.modifyIndex != op.Index:
 		return fmt.Errorf("failed to delete key %q, index is stale", e.key)
 	case verb == "unlock" && (holder == "" || e.Holder != parseSessionID(op.Session)):
 		return fmt.Errorf("failed to unlock key %q, lock isn't held, or is held by another session", e.key)
@@ -96,8 +96,8 @@ func (e *entry) checkCondition(op *kvOp) error {
 		return fmt.Errorf("key %q exists", e.key)
 	case (verb == "check-index" || verb == "check-session") && !exists:
 		return fmt.Errorf("failed to check %s, key %q doesn't exist", strings.TrimPrefix(verb, "check-"), e.key)
-	case verb == "check-index" && e.index != op.Index:
-		return fmt.Errorf("failed index check for key %q, current modify index %d != %d", e.key, e.index, op.Index)
+	case verb == "check-index" && e.modifyIndex != op.Index:
+		return fmt.Errorf("failed index check for key %q, current modify index %d != %d", e.key, e.modifyIndex, op.Index)
 	case verb == "check-session" && !holds:
 		return fmt.Errorf("failed session check for key %q, current session %q != %.128q", e.key, holder, op.Session)
 	}
@@ -105,7 +105,7 @@ func (e *entry) checkCondition(op *kvOp) error {
 }
 
 // put writes the value and the flags of an operation. The key keeps its holder.
-func (t *transaction) put(d *stagedEntry, op *kvOp) {
+func (t *txnAttempt) put(d *stagedEntry, op *kvOp) {
 	d.value, d.Flags = op.Value, op.Flags
 	t.hasSemaphoreStep = t.hasSemaphoreStep || op.isSemaphoreStep()
 	var options []clients.PutOption
@@ -113,15 +113,15 @@ func (t *transaction) put(d *stagedEntry, op *kvOp) {
 		options = append(options, clients.WithLease(d.Holder))
 	}
 	if d.holderExpired {
-		t.writes = append(t.writes, clients.OpPut(d.key, d.encode(), options...))
+		t.clusterOps = append(t.clusterOps, clients.OpPut(d.key, d.encode(), options...))
 	}
-	d.index = uncommittedIndex
+	d.modifyIndex = uncommittedIndex
 	d.holderExpired = false
-	d.putIndex = len(t.writes)
-	t.writes = append(t.writes, clients.OpPut(d.key, d.encode(), options...))
+	d.putIndex = len(t.clusterOps)
+	t.clusterOps = append(t.clusterOps, clients.OpPut(d.key, d.encode(), options...))
 }
 
-func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
+func (t *txnAttempt) lock(d *stagedEntry, op *kvOp) error {
 	id := parseSessionID(op.Session)
 	description := t.readIntoReadSet(t.sessionKey(id))
 	s := storedSessionOf(description.Value, description.Version)
@@ -140,27 +140,27 @@ func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 	t.leasesWithNewKeys[id] = true
 	d.Holder, d.Ephemeral = id, s.Behavior == "delete"
 	if !d.Ephemeral {
-		t.writes = append(t.writes, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
+		t.clusterOps = append(t.clusterOps, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
 	}
 	if !s.DelayLease.IsZero() {
 		t.leasesWithNewKeys[s.DelayLease] = true
-		t.writes = append(t.writes, clients.OpPut(d.key+delayMarker, id[:], clients.WithLease(s.DelayLease)))
+		t.clusterOps = append(t.clusterOps, clients.OpPut(d.key+delayMarker, id[:], clients.WithLease(s.DelayLease)))
 	}
 	t.put(d, op)
 	return nil
 }
 
 // unlock removes the holder of a key and its markers. If the holder has already ended, its lock delay continues.
-func (t *transaction) unlock(d *stagedEntry) {
+func (t *txnAttempt) unlock(d *stagedEntry) {
 	if !d.Holder.IsZero() {
 		d.Holder, d.Ephemeral = clients.LeaseID{}, false
-		t.writes = append(t.writes, clients.OpDelete(d.key+lockMarker), clients.OpDelete(d.key+delayMarker))
+		t.clusterOps = append(t.clusterOps, clients.OpDelete(d.key+lockMarker), clients.OpDelete(d.key+delayMarker))
 	}
 }
 
 // inLockDelay reports whether a key was in its lock delay before this transaction: it had a delay marker, but the
 // session in the marker no longer held it.
-func (t *transaction) inLockDelay(key string) bool {
+func (t *txnAttempt) inLockDelay(key string) bool {
 	marker := t.readIntoReadSet(key + delayMarker)
 	if !marker.Found {
 		return false
@@ -171,21 +171,21 @@ func (t *transaction) inLockDelay(key string) bool {
 }
 
 // addResult adds the current state of a staged entry to the results.
-func (t *transaction) addResult(d stagedEntry, withValue bool) {
+func (t *txnAttempt) addResult(d stagedEntry, withValue bool) {
 	if !withValue {
 		d.value = nil
 	}
 	t.stagedResultBytes += escapedBytes(d.key) + len(d.value)
 	t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry {
-		if d.index == uncommittedIndex {
-			d.index = results[d.putIndex].Version
+		if d.modifyIndex == uncommittedIndex {
+			d.modifyIndex = results[d.putIndex].Version
 		}
 		return []entry{d.entry}
 	})
 }
 
 // treeGrowthBytes returns by how much a written entry and its markers may enlarge a tree.
-func (t *transaction) treeGrowthBytes(d *stagedEntry) int {
+func (t *txnAttempt) treeGrowthBytes(d *stagedEntry) int {
 	keyBytes, old := escapedBytes(d.key)+pairOverheadBytes, t.fetchedKeys[d.key]
 	growth := max(len(headerMagic)+binary.Size(d.header)+len(d.value)-len(old.Value), 0)
 	if !old.Found {
@@ -199,16 +199,16 @@ func (t *transaction) treeGrowthBytes(d *stagedEntry) int {
 
 // applyTree adds get-tree or delete-tree to t.writes as range operations, which the cluster executes after the earlier
 // writes. A deletion also drops the staged entries in the tree.
-func (t *transaction) applyTree(op *kvOp) {
+func (t *txnAttempt) applyTree(op *kvOp) {
 	if op.Verb == "get-tree" {
 		for key, d := range t.stagedEntries {
-			if d.index == uncommittedIndex && strings.HasPrefix(key, op.Key) {
+			if d.modifyIndex == uncommittedIndex && strings.HasPrefix(key, op.Key) {
 				t.treeResultBytes += t.treeGrowthBytes(d)
 			}
 		}
 		for _, span := range treeSpans(op.Key) {
-			at := len(t.writes)
-			t.writes = append(t.writes, clients.OpRange(span))
+			at := len(t.clusterOps)
+			t.clusterOps = append(t.clusterOps, clients.OpRange(span))
 			t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry {
 				return entriesOf(results[at].Page.Pairs)
 			})
@@ -216,8 +216,8 @@ func (t *transaction) applyTree(op *kvOp) {
 		return
 	}
 	for _, span := range treeSpans(op.Key) {
-		guards, deletes := deleteExceptMarkers(span, t.lockDelays[span], clients.OpDeleteRange)
-		t.treeConditions, t.writes = append(t.treeConditions, guards...), append(t.writes, deletes...)
+		guards, deletes := deleteExceptMarkers(span, t.keptDelayMarkers[span], clients.OpDeleteRange)
+		t.treeConditions, t.clusterOps = append(t.treeConditions, guards...), append(t.clusterOps, deletes...)
 	}
 	t.deletedPrefixes = append(t.deletedPrefixes, op.Key)
 	for key := range t.stagedEntries {

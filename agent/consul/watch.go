@@ -28,8 +28,8 @@ type sharedWatch struct {
 	stop  context.CancelFunc
 
 	// These are protected by watchRegistry.mu.
-	queryCount int
-	idleTimer  *time.Timer
+	requestCount int
+	idleTimer    *time.Timer
 }
 
 // watchState is the state of a shared watch between two changes.
@@ -88,30 +88,30 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	if f := reg.byQuery[q]; f != nil {
-		f.queryCount++
+		f.requestCount++
 		return f, nil
 	}
-	reserved := reg.memoryPool.Reserve(q.user.Name)
+	reserved := reg.memoryPool.NewReservation(q.user.Name)
 	switch {
 	case reg.ctx.Err() != nil:
 		return nil, errClosed
 	// Add UncountedBytes to cancel the free allowance, which is only meant for connections.
-	case !reserved.Take(memory.UncountedBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
+	case !reserved.TryGrow(memory.UncountedBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
 		return nil, errOutOfMemory
 	}
 	q.span.From, q.separator = strings.Clone(q.span.From), strings.Clone(q.separator) // the watch outlives the request
-	l, ok := reg.clients.Reserve(q.user)
+	l, ok := reg.clients.ReserveWatch(q.user)
 	if !ok {
 		reserved.Set(0)
 		return nil, errorf(http.StatusTooManyRequests,
 			"Blocking queries are waiting for %d different keys: watch a common prefix instead", waiters.WatchesPerUserMax)
 	}
 	ctx, stop := context.WithCancel(reg.ctx)
-	f := &sharedWatch{query: q, stop: stop, queryCount: 1}
+	f := &sharedWatch{query: q, stop: stop, requestCount: 1}
 	f.idleTimer = time.AfterFunc(watchIdleTimeout, func() {
 		reg.mu.Lock()
 		defer reg.mu.Unlock()
-		if f.queryCount == 0 {
+		if f.requestCount == 0 {
 			reg.remove(f)
 		}
 	})
@@ -127,8 +127,8 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 func (reg *watchRegistry) release(f *sharedWatch) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	f.queryCount--
-	if f.queryCount == 0 && reg.byQuery[f.query] == f {
+	f.requestCount--
+	if f.requestCount == 0 && reg.byQuery[f.query] == f {
 		f.idleTimer.Reset(watchIdleTimeout)
 	}
 }
@@ -144,7 +144,7 @@ func (reg *watchRegistry) remove(f *sharedWatch) {
 
 // runWatch runs a shared watch until it fails or is stopped.
 func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *waiters.SharedClient) {
-	defer l.Release()
+	defer l.ReleaseWatch()
 	client, err := l.Client()
 	if err == nil {
 		err = f.publishChanges(ctx, client)

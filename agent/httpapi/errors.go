@@ -58,8 +58,8 @@ var codesOfStatus = map[int]string{
 	http.StatusTooManyRequests: "overloaded", http.StatusServiceUnavailable: "unavailable",
 }
 
-// newError converts an error. One that is not of package clients, and does not wrap one, has had no effect.
-func (r *request) newError(err error) *failure {
+// failureOf converts an error. One that is not of package clients, and does not wrap one, has had no effect.
+func (r *request) failureOf(err error) *failure {
 	if own, ok := errors.AsType[*httpgate.Error](err); ok {
 		return notAppliedFailure(own.Status, own.Text)
 	}
@@ -72,7 +72,7 @@ func (r *request) newError(err error) *failure {
 		}
 	}
 	outcome := clients.NotApplied
-	mayPass := isTemporary(f.status)
+	mayPass := isTemporaryStatus(f.status)
 	if e, ok := errors.AsType[*clients.Error](err); ok {
 		outcome = e.Outcome
 		mayPass = !e.IsPermanent()
@@ -104,11 +104,11 @@ func notAppliedFailure(status int, text string) *failure {
 		Text:      httpgate.ShortenErrorText(text),
 		Code:      codesOfStatus[status],
 		Outcome:   clients.NotApplied.String(),
-		Retryable: isTemporary(status),
+		Retryable: isTemporaryStatus(status),
 	}
 }
 
-func isTemporary(status int) bool {
+func isTemporaryStatus(status int) bool {
 	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable ||
 		status == http.StatusGatewayTimeout
 }

@@ -46,7 +46,7 @@ type Handler struct {
 	crossOriginGuard http.CrossOriginProtection
 	memory           *memory.Pool
 	metrics          *metrics.ProtocolCollector
-	waiters          *waiters.Pool
+	waitingClients   *waiters.Pool
 	userStates       map[*agent.User]userState
 
 	ctx           context.Context // ends with Close
@@ -56,21 +56,21 @@ type Handler struct {
 
 // userState is what the requests of one user share.
 type userState struct {
-	values            *sharedValues
-	excessResultSlots chan struct{} // a semaphore, see respond
+	values                *sharedValues
+	unreservedResultSlots chan struct{} // a semaphore, see respond
 }
 
 // NewHandler returns a handler for the given users. A bearer token selects a user, see agent.Users.Login.
 func NewHandler(users *agent.Users, options Options) *Handler {
 	options.Timeout = cmp.Or(options.Timeout, 10*time.Second)
-	h := &Handler{users: users, options: options, memory: memory.NewPool(), waiters: waiters.NewPool()}
+	h := &Handler{users: users, options: options, memory: memory.NewPool(), waitingClients: waiters.NewPool()}
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.metrics, h.operations = metrics.NewProtocolCollector("http", h.memory), newOperations(&options)
 	h.userStates = map[*agent.User]userState{}
 	for _, user := range users.All() {
 		h.userStates[user] = userState{
-			values:            newSharedValues(h.memory.Reserve(user.Name)),
-			excessResultSlots: make(chan struct{}, unreservedResultsMax),
+			values:                newSharedValues(h.memory.NewReservation(user.Name)),
+			unreservedResultSlots: make(chan struct{}, unreservedResultsMax),
 		}
 	}
 	return h
@@ -81,7 +81,7 @@ func (h *Handler) Close() {
 	h.stop()
 	h.lockWaitersMu.Lock() // those that have waited for a lock need their client to leave its queue
 	defer h.lockWaitersMu.Unlock()
-	h.waiters.Close()
+	h.waitingClients.Close()
 }
 
 // Collector returns the metrics of the handler, see docs/metrics.md.
@@ -111,14 +111,14 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
 	r := &request{Handler: h, w: w}
-	err := r.admit(req)
+	err := r.authenticate(req)
 	if err == nil {
-		r.reservation = h.memory.Reserve(r.user.Name)
+		r.reservation = h.memory.NewReservation(r.user.Name)
 		defer r.reservation.Set(0)
 		err = r.serve(req)
 	}
 	if err != nil {
-		f := r.newError(err)
+		f := r.failureOf(err)
 		if req.Context().Err() == nil {
 			h.metrics.Errors.WithLabelValues(strconv.Itoa(f.status)).Inc()
 		}
@@ -126,8 +126,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// admit finds the user.
-func (r *request) admit(req *http.Request) (err error) {
+// authenticate finds the user.
+func (r *request) authenticate(req *http.Request) (err error) {
 	r.user, r.parameters, err = httpgate.Admit(r.users, r.w, req, httpgate.BearerToken)
 	secrets := len(req.Header.Values("Authorization")) + len(req.Header.Values("X-Consul-Token"))
 	switch {
@@ -162,14 +162,14 @@ func (r *request) serve(req *http.Request) error {
 func (r *request) clientForWaiting(
 	ctx context.Context,
 ) (_ context.Context, _ *clients.Client, release func(), err error) {
-	place, ok := r.waiters.Reserve(r.user)
+	place, ok := r.waitingClients.ReserveWatch(r.user)
 	if !ok {
 		return nil, nil, nil, httpgate.Errorf(http.StatusTooManyRequests,
 			"This user has %d watches and waiting requests: watch a common prefix instead", waiters.WatchesPerUserMax)
 	}
 	client, err := place.Client()
 	if err != nil {
-		place.Release()
+		place.ReleaseWatch()
 		return nil, nil, nil, httpgate.Errorf(http.StatusServiceUnavailable, "%v", err)
 	}
 	client.AdvanceReadToken(r.user.Client.ReadToken())
@@ -178,7 +178,7 @@ func (r *request) clientForWaiting(
 	return ctx, client, func() {
 		detach()
 		cancel(nil)
-		place.Release()
+		place.ReleaseWatch()
 	}, nil
 }
 

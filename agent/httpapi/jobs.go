@@ -29,11 +29,11 @@ type (
 	retryRequest struct {
 		Receipt kvjson.Receipt `json:"receipt"`
 		Delay   float64        `json:"delay_s,omitempty" doc:"In how many seconds the job is due. The default is now."`
-		Reason  reason         `json:"reason,omitempty" doc:"Why the attempt has ended. Its first KiB is kept."`
+		Reason  jobReason      `json:"reason,omitempty" doc:"Why the attempt has ended. Its first KiB is kept."`
 	}
 	failRequest struct {
 		Receipt kvjson.Receipt `json:"receipt"`
-		Reason  reason         `json:"reason,omitempty" doc:"Why the job has failed. Its first KiB is kept."`
+		Reason  jobReason      `json:"reason,omitempty" doc:"Why the job has failed. Its first KiB is kept."`
 	}
 	repeatRequest struct {
 		Queue  string     `json:"queue"`
@@ -41,34 +41,34 @@ type (
 		Period float64    `json:"period_s" doc:"Periods begin at the multiples of so many seconds since 1970."`
 		kvjson.Value
 	}
-	failedRequest struct {
+	listFailedRequest struct {
 		Queue string         `json:"queue"`
 		After kvjson.Receipt `json:"after,omitempty" doc:"The receipt of the last job of the previous page."`
 	}
 )
 
-// reason is the text of an error. Unlike a name, it may be long, for example with a stack trace.
-type reason struct{ error }
+// jobReason is the text of an error. Unlike a name, it may be long, for example with a stack trace.
+type jobReason struct{ error }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (r *reason) UnmarshalText(text []byte) error {
+func (r *jobReason) UnmarshalText(text []byte) error {
 	r.error = errors.New(string(text))
 	return nil
 }
 
-// taken is the response to job/take.
-type taken struct {
+// takeResponse is the response to job/take.
+type takeResponse struct {
 	Job *kvjson.Job `json:"job,omitempty" doc:"Missing if no job was due."`
 }
 
-// extended is the response to job/extend.
-type extended struct {
+// extendResponse is the response to job/extend.
+type extendResponse struct {
 	Succeeded bool   `json:"succeeded" doc:"False if the attempt was over."`
 	Receipt   string `json:"receipt,omitempty" doc:"The same as in the request."`
 }
 
-// repeated is the response to job/repeat.
-type repeated struct {
+// repeatResponse is the response to job/repeat.
+type repeatResponse struct {
 	Succeeded bool      `json:"succeeded" doc:"False if this period already had its job."`
 	Next      time.Time `json:"next" doc:"When the next period begins."`
 }
@@ -101,7 +101,7 @@ func (in *takeRequest) limits() (limits recipes.JobLimits, err error) {
 	return limits, err
 }
 
-func takeJob(ctx context.Context, r *request, in takeRequest) (out taken, _ error) {
+func takeJob(ctx context.Context, r *request, in takeRequest) (out takeResponse, _ error) {
 	limits, err := in.limits()
 	if err = cmp.Or(err, r.checkRoomForResult()); err != nil {
 		return out, err
@@ -129,22 +129,22 @@ func takeJob(ctx context.Context, r *request, in takeRequest) (out taken, _ erro
 }
 
 // attemptResult converts the error of a method of recipes.Job.
-func attemptResult(err error) (fenced, error) {
+func attemptResult(err error) (succeededResponse, error) {
 	if errors.Is(err, recipes.ErrStaleJob) {
-		return fenced{}, nil
+		return succeededResponse{}, nil
 	}
-	return fenced{Succeeded: true}, err
+	return succeededResponse{Succeeded: true}, err
 }
 
-func ackJob(ctx context.Context, r *request, in receiptRequest) (fenced, error) {
+func ackJob(ctx context.Context, r *request, in receiptRequest) (succeededResponse, error) {
 	return attemptResult(in.Receipt.Job.Ack(ctx, r.user.Client))
 }
 
-func failJob(ctx context.Context, r *request, in failRequest) (fenced, error) {
+func failJob(ctx context.Context, r *request, in failRequest) (succeededResponse, error) {
 	return attemptResult(in.Receipt.Job.Fail(ctx, r.user.Client, in.Reason.error))
 }
 
-func retryJob(ctx context.Context, r *request, in retryRequest) (out fenced, _ error) {
+func retryJob(ctx context.Context, r *request, in retryRequest) (out succeededResponse, _ error) {
 	delay, err := durationFromSeconds("delay_s", in.Delay, jobDelayMax)
 	if err != nil && in.Delay != 0 {
 		return out, err
@@ -152,19 +152,19 @@ func retryJob(ctx context.Context, r *request, in retryRequest) (out fenced, _ e
 	return attemptResult(in.Receipt.Job.Retry(ctx, r.user.Client, delay, in.Reason.error))
 }
 
-func extendJob(ctx context.Context, r *request, in extendRequest) (out extended, _ error) {
+func extendJob(ctx context.Context, r *request, in extendRequest) (out extendResponse, _ error) {
 	timeout, err := durationFromSeconds("timeout_s", in.Timeout, jobDelayMax)
 	if err != nil {
 		return out, err
 	}
 	result, err := attemptResult(in.Receipt.Job.Extend(ctx, r.user.Client, timeout))
 	if result.Succeeded {
-		out = extended{true, in.Receipt.Job.Receipt()}
+		out = extendResponse{true, in.Receipt.Job.Receipt()}
 	}
 	return out, err
 }
 
-func listFailedJobs(ctx context.Context, r *request, in failedRequest) (out jobPage, _ error) {
+func listFailedJobs(ctx context.Context, r *request, in listFailedRequest) (out jobPage, _ error) {
 	r.mayWrite = false
 	bytes := 0
 	out.Jobs = []kvjson.Job{}
@@ -179,7 +179,7 @@ func listFailedJobs(ctx context.Context, r *request, in failedRequest) (out jobP
 	return out, nil
 }
 
-func repeatJob(ctx context.Context, r *request, in repeatRequest) (out repeated, _ error) {
+func repeatJob(ctx context.Context, r *request, in repeatRequest) (out repeatResponse, _ error) {
 	period, err := durationFromSeconds("period_s", in.Period, jobDelayMax)
 	switch {
 	case err != nil:

@@ -38,7 +38,7 @@ func (all operations) addKeys() {
 		all[name] = &operation{
 			summary: opSummaries[name], parameters: writeParameters, body: opSchema(name, false),
 			result: reflect.TypeFor[kvjson.Result](),
-			serve:  func(ctx context.Context, r *request) (any, error) { return r.execute(ctx, name) },
+			serve:  func(ctx context.Context, r *request) (any, error) { return r.serveKeyOp(ctx, name) },
 		}
 		if kind.ReadsOnly {
 			all[name].parameters = readParameters
@@ -46,12 +46,12 @@ func (all operations) addKeys() {
 	}
 	all["txn"] = &operation{
 		summary: "Execute operations atomically, under conditions", parameters: readParameters, body: txnSchema(),
-		result: reflect.TypeFor[kvjson.TxnResult](), serve: commit,
+		result: reflect.TypeFor[kvjson.TxnResult](), serve: serveTxn,
 	}
 }
 
-// execute executes a single operation.
-func (r *request) execute(ctx context.Context, name string) (any, error) {
+// serveKeyOp executes a single operation.
+func (r *request) serveKeyOp(ctx context.Context, name string) (any, error) {
 	op := kvjson.Op{Name: name}
 	if err := r.decode(&op); err != nil {
 		return nil, err
@@ -62,11 +62,11 @@ func (r *request) execute(ctx context.Context, name string) (any, error) {
 	if err := op.Validate(); err != nil {
 		return nil, invalidRequest(err)
 	}
-	ctx, option, err := r.prepare(ctx, op)
+	ctx, option, err := r.clientOptionsForOps(ctx, op)
 	if err != nil {
 		return nil, err
 	}
-	result, err := r.user.Client.Begin(ctx, op.Operation(), option).Wait()
+	result, err := r.user.Client.Begin(ctx, op.ToClientOp(), option).Wait()
 	out := op.Result(result)
 	out.Token = r.readToken()
 	if option == clients.Stale {
@@ -75,7 +75,7 @@ func (r *request) execute(ctx context.Context, name string) (any, error) {
 	return out, err
 }
 
-func commit(ctx context.Context, r *request) (any, error) {
+func serveTxn(ctx context.Context, r *request) (any, error) {
 	var txn kvjson.Txn
 	if err := r.reserveListMemory(); err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func commit(ctx context.Context, r *request) (any, error) {
 	if err := txn.Validate(); err != nil {
 		return nil, invalidRequest(err)
 	}
-	ctx, option, err := r.prepare(ctx, slices.Concat(txn.Then, txn.Else)...)
+	ctx, option, err := r.clientOptionsForOps(ctx, slices.Concat(txn.Then, txn.Else)...)
 	if err != nil {
 		return nil, err
 	}
@@ -95,9 +95,9 @@ func commit(ctx context.Context, r *request) (any, error) {
 	return out, err
 }
 
-// prepare sets r.mayWrite from some validated operations, and returns the context and the read option for sending them.
+// clientOptionsForOps sets r.mayWrite from some validated operations, and returns the context and the read option for sending them.
 // It refuses the options of a read if they may write.
-func (r *request) prepare(ctx context.Context, ops ...kvjson.Op) (context.Context, clients.ReadOption, error) {
+func (r *request) clientOptionsForOps(ctx context.Context, ops ...kvjson.Op) (context.Context, clients.ReadOption, error) {
 	r.mayWrite = slices.ContainsFunc(ops, func(s kvjson.Op) bool { return !kvjson.OpKinds[s.Name].ReadsOnly })
 	ctx, option, err := r.clientOptions(ctx)
 	switch {
@@ -131,7 +131,7 @@ func (all operations) addCommand(command commands.Command) {
 // reserveListMemory reserves the memory for the lists in the body, before it is decoded. Each element follows a comma,
 // and the decoder stops at its limit.
 func (r *request) reserveListMemory() error {
-	if !r.reservation.Take(decodedElementBytes * min(bytes.Count(r.body, []byte(",")), wire.ValueElementsMax)) {
+	if !r.reservation.TryGrow(decodedElementBytes * min(bytes.Count(r.body, []byte(",")), wire.ValueElementsMax)) {
 		return httpgate.ErrOutOfMemory
 	}
 	return nil

@@ -29,7 +29,7 @@ func durationFromSeconds(field string, value float64, limit time.Duration) (time
 	if value < time.Millisecond.Seconds() || value > limit.Seconds() {
 		return 0, invalidf("%s is %v, but must be between 0.001 and %.0f", field, value, limit.Seconds())
 	}
-	return kvjson.Seconds(value), nil
+	return kvjson.DurationFromSeconds(value), nil
 }
 
 func grantLease(ctx context.Context, r *request, in ttlRequest) (out kvjson.Lease, _ error) {

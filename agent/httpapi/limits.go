@@ -9,8 +9,8 @@ import (
 const (
 	// bodyBytesMax leaves room for the largest request of the cluster in base64.
 	bodyBytesMax = 2 * clients.PayloadMax
-	// heartbeatInterval keeps proxies from closing an idle watch, which many do after a minute.
-	heartbeatInterval = 15 * time.Second
+	// watchHeartbeatInterval keeps proxies from closing an idle watch, which many do after a minute.
+	watchHeartbeatInterval = 15 * time.Second
 	// unreservedResultsMax limits the results of a user that are being sent although it has no room for them.
 	unreservedResultsMax = 4
 	// sharedValueBytesMin is the smallest value that streams share. The rest of an event has about this size.

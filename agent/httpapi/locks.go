@@ -24,7 +24,7 @@ type (
 		Wait  float64 `json:"wait_s,omitempty" doc:"How many seconds to wait in the queue. The default is not to wait."`
 		kvjson.Value
 	}
-	tokenRequest struct {
+	fencingTokenRequest struct {
 		Name  string `json:"name"`
 		Token uint64 `json:"token"`
 	}
@@ -36,8 +36,8 @@ type (
 	}
 )
 
-// fenced is the result of an operation that only the holder of a token can do.
-type fenced struct {
+// succeededResponse is the result of an operation that only the holder of a token can do.
+type succeededResponse struct {
 	Succeeded bool `json:"succeeded" doc:"False if the token or the receipt was no longer valid."`
 }
 
@@ -47,7 +47,7 @@ func (all operations) addLocks() {
 	all.add("election/campaign", "Become the leader, publish a value, and return the fencing token", campaign)
 	all.add("election/proclaim", "Change the value of the leader", proclaim)
 	all.add("election/resign", "End the term of the leader", resign)
-	all.add("election/leader", "Return the token and the value of the leader; the token is 0 if there is none", leader)
+	all.add("election/leader", "Return the token and the value of the leader; the token is 0 if there is none", readElectionLeader)
 }
 
 func lock(ctx context.Context, r *request, in lockRequest) (out kvjson.Lock, err error) {
@@ -102,17 +102,17 @@ func (r *request) acquire(
 	return token, err
 }
 
-func unlock(ctx context.Context, r *request, in tokenRequest) (out fenced, err error) {
+func unlock(ctx context.Context, r *request, in fencingTokenRequest) (out succeededResponse, err error) {
 	out.Succeeded, err = recipes.UnlockToken(ctx, r.user.Client, in.Name, in.Token)
 	return out, err
 }
 
-func resign(ctx context.Context, r *request, in tokenRequest) (out fenced, err error) {
+func resign(ctx context.Context, r *request, in fencingTokenRequest) (out succeededResponse, err error) {
 	out.Succeeded, err = recipes.ResignToken(ctx, r.user.Client, in.Name, in.Token)
 	return out, err
 }
 
-func proclaim(ctx context.Context, r *request, in proclaimRequest) (out fenced, _ error) {
+func proclaim(ctx context.Context, r *request, in proclaimRequest) (out succeededResponse, _ error) {
 	lease, err := clients.ParseLeaseID(in.Lease)
 	if err != nil {
 		return out, invalidRequest(err)
@@ -124,7 +124,7 @@ func proclaim(ctx context.Context, r *request, in proclaimRequest) (out fenced, 
 	return out, err
 }
 
-func leader(ctx context.Context, r *request, in nameRequest) (kvjson.Lock, error) {
+func readElectionLeader(ctx context.Context, r *request, in nameRequest) (kvjson.Lock, error) {
 	r.mayWrite = false
 	ctx, cancel := context.WithTimeout(ctx, r.options.Timeout)
 	defer cancel()

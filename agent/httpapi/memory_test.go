@@ -20,7 +20,7 @@ import (
 
 // exhaustMemory leaves the user no room until the reservation is set to 0.
 func (f fixture) exhaustMemory() *memory.Reservation {
-	full := f.handler.MemoryPool().Reserve(f.users.Default().Name)
+	full := f.handler.MemoryPool().NewReservation(f.users.Default().Name)
 	full.Set(memory.CapacityBytes)
 	return full
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/internal/panics"
 )
 
-// describe returns the OpenAPI document. huma derives the schemas from our types.
-func (all operations) describe() *huma.OpenAPI {
+// openAPIDocument returns the OpenAPI document. huma derives the schemas from our types.
+func (all operations) openAPIDocument() *huma.OpenAPI {
 	responses := newRegistry()
 	document := &huma.OpenAPI{
 		OpenAPI: "3.1.0", Info: &huma.Info{Title: "epaxos", Version: "1"},

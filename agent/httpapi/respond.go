@@ -29,7 +29,7 @@ func (r *request) respond(ctx context.Context, result any) error {
 		return &clients.Error{Code: clients.CodeProtocol, Outcome: clients.Applied, Detail: "the result has no JSON"}
 	}
 	switch size := response.Len(); {
-	case r.reservation.Take(responseCopies * size):
+	case r.reservation.TryGrow(responseCopies * size):
 		httpgate.Send(r.w, http.StatusOK, "application/json", response.Bytes())
 		return nil
 	case !r.mayWrite:
@@ -38,7 +38,7 @@ func (r *request) respond(ctx context.Context, result any) error {
 		response = bytes.Buffer{}
 		r.reservation.Set(r.reservation.Bytes() + min(size, wire.ResultBytesMax))
 	}
-	turns := r.userStates[r.user].excessResultSlots
+	turns := r.userStates[r.user].unreservedResultSlots
 	select {
 	case turns <- struct{}{}:
 		defer func() { <-turns }()

@@ -54,7 +54,7 @@ func newOperations(options *Options) operations {
 	for _, command := range options.Commands {
 		all.addCommand(command)
 	}
-	document := all.describe()
+	document := all.openAPIDocument()
 	all[openAPIName] = &operation{serve: func(_ context.Context, r *request) (any, error) {
 		r.mayWrite = false
 		return document, nil

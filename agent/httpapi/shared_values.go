@@ -48,7 +48,7 @@ func (s *sharedValues) hold(e *clients.Event) *sharedValue {
 		s.remember(id, &sharedValue{jsonField: bytes.Trim(object, "{}\n")})
 	}
 	v := s.recentValues[id]
-	if v.holderCount == 0 && !s.reservation.Take(len(v.jsonField)) {
+	if v.holderCount == 0 && !s.reservation.TryGrow(len(v.jsonField)) {
 		return nil
 	}
 	v.holderCount++

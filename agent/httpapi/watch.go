@@ -56,7 +56,7 @@ func (r *request) watch(ctx context.Context) error {
 	for err == nil {
 		err = r.streamNextEvents(ctx, watch)
 	}
-	last := appendJSON([]byte("event: failure\ndata: "), r.newError(cmp.Or(context.Cause(ctx), err)))
+	last := appendJSON([]byte("event: failure\ndata: "), r.failureOf(cmp.Or(context.Cause(ctx), err)))
 	_ = r.stream(append(last, '\n')) // the program may have gone away
 	return nil
 }
@@ -113,7 +113,7 @@ func (r *request) startWatch(ctx context.Context, client *clients.Client, span c
 // reserved while a program reads slowly. If there are none for some time, it sends a new ID, because the last one would
 // otherwise become older than the journal.
 func (r *request) streamNextEvents(ctx context.Context, watch *clients.Watch) error {
-	waiting, cancel := context.WithTimeout(ctx, heartbeatInterval)
+	waiting, cancel := context.WithTimeout(ctx, watchHeartbeatInterval)
 	defer cancel()
 	m := eventBuffer{values: r.userStates[r.user].values, parts: make([][]byte, 1)}
 	defer m.release()
@@ -125,7 +125,7 @@ func (r *request) streamNextEvents(ctx context.Context, watch *clients.Watch) er
 		} else if err != nil {
 			return err
 		}
-		if ownBytes, ok := m.add(&event, watch.Token()); !ok || !r.reservation.Take(ownBytes) {
+		if ownBytes, ok := m.add(&event, watch.Token()); !ok || !r.reservation.TryGrow(ownBytes) {
 			return httpgate.ErrOutOfMemory
 		}
 	}

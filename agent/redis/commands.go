@@ -20,11 +20,11 @@ type commandFlags uint8
 const (
 	flagRead commandFlags = 1 << iota
 	flagWrite
-	flagBarrier    // runs after all earlier commands, and not in transactions or scripts
-	flagNoQueue    // is executed at once even between MULTI and EXEC; does not run in scripts
-	flagNoScript   // does not run in scripts
-	flagNoMulti    // does not run in transactions
-	flagSplittable // runs in parts if it has too many keys
+	flagBarrier         // runs after all earlier commands, and not in transactions or scripts
+	flagRunsDuringMulti // is executed at once even between MULTI and EXEC; does not run in scripts
+	flagNoScript        // does not run in scripts
+	flagRefusedInMulti  // does not run in transactions
+	flagSplittable      // runs in parts if it has too many keys
 )
 
 // keyPositions says which arguments of a command are keys. COMMAND reports it.
@@ -64,7 +64,7 @@ var commands = []command{
 	{"decrby", 3, flagWrite, oneKey, increment(-1)},
 	{"incrbyfloat", 3, flagWrite, oneKey, incrementFloat},
 	{"epaxos.add", -3, flagWrite, oneKey, epaxosAdd},
-	{"epaxos.peek", 2, flagRead | flagNoScript | flagNoMulti, oneKey, epaxosPeek},
+	{"epaxos.peek", 2, flagRead | flagNoScript | flagRefusedInMulti, oneKey, epaxosPeek},
 
 	{"expire", -3, flagWrite, oneKey, expire(seconds)},
 	{"pexpire", -3, flagWrite, oneKey, expire(millis)},
@@ -89,10 +89,10 @@ var commands = []command{
 	{"flushdb", -1, flagWrite | flagBarrier, noKeys, immediateCommand(flushKeys)},
 	{"flushall", -1, flagWrite | flagBarrier, noKeys, immediateCommand(flushKeys)},
 
-	{"multi", 1, flagNoQueue, noKeys, immediateCommand(beginMulti)},
-	{"exec", 1, flagNoQueue, noKeys, exec},
-	{"discard", 1, flagNoQueue, noKeys, immediateCommand(discard)},
-	{"watch", -2, flagNoQueue | flagBarrier, allKeys, immediateCommand(watch)},
+	{"multi", 1, flagRunsDuringMulti, noKeys, immediateCommand(beginMulti)},
+	{"exec", 1, flagRunsDuringMulti, noKeys, exec},
+	{"discard", 1, flagRunsDuringMulti, noKeys, immediateCommand(discard)},
+	{"watch", -2, flagRunsDuringMulti | flagBarrier, allKeys, immediateCommand(watch)},
 	{"unwatch", 1, flagNoScript, noKeys, immediateCommand(unwatch)},
 	{"eval", -3, flagNoScript, noKeys, eval},
 	{"eval_ro", -3, flagNoScript, noKeys, eval},
@@ -106,8 +106,8 @@ var commands = []command{
 	{"select", 2, 0, noKeys, immediateCommand(selectDB)},
 	{"auth", -2, flagBarrier, noKeys, immediateCommand(auth)},
 	{"hello", -1, flagBarrier, noKeys, immediateCommand(hello)},
-	{"reset", 1, flagNoQueue | flagBarrier, noKeys, immediateCommand(reset)},
-	{"quit", -1, flagNoQueue, noKeys, immediateCommand(quit)},
+	{"reset", 1, flagRunsDuringMulti | flagBarrier, noKeys, immediateCommand(reset)},
+	{"quit", -1, flagRunsDuringMulti, noKeys, immediateCommand(quit)},
 	{"client", -2, flagBarrier, noKeys, immediateCommand(manageClient)},
 	{"command", -1, flagBarrier, noKeys, immediateCommand(describeCommands)},
 	{"config", -2, flagNoScript, noKeys, immediateCommand(reportConfig)},
@@ -162,8 +162,8 @@ func (r request) keyPrefix(db int) string {
 	return r.conn.server.options.Prefix + strconv.Itoa(db) + "/"
 }
 
-// key returns the key in the cluster that argument i refers to.
-func (r request) key(i int) string { return r.keyPrefix(*r.db) + r.args[i] }
+// clusterKeyOfArg returns the key in the cluster that argument i refers to.
+func (r request) clusterKeyOfArg(i int) string { return r.keyPrefix(*r.db) + r.args[i] }
 
 // lowerArg returns argument i in lower case, unless it is too long for a keyword or not ASCII.
 func (r request) lowerArg(i int) string { return lowerKeyword(r.args[i]) }
@@ -190,7 +190,7 @@ func immediateCommand(run func(request) reply) func(request) invocation {
 		result := run(r)
 		size := sizeOfReply(result)
 		r.conn.workMemory.Set(before)
-		if !r.conn.workMemory.Take(size) && size > smallReplyBytes {
+		if !r.conn.workMemory.TryGrow(size) && size > smallReplyBytes {
 			return errorInvocation(errOutOfMemory)
 		}
 		return replyInvocation(result)
@@ -243,7 +243,7 @@ func executeInChunks(cmd *command, r request) reply {
 
 func executeChunk(cmd *command, r request) (reply, error) {
 	bytes := cmd.operationsBytes(r.args)
-	if !r.conn.workMemory.Take(bytes) {
+	if !r.conn.workMemory.TryGrow(bytes) {
 		return nil, errOutOfMemory
 	}
 	defer r.conn.workMemory.Release(bytes)

@@ -21,11 +21,11 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	defer cancel()
 	txn := b.client.Txn(commitCtx)
 	e.addRemoteOps(txn)
-	b.addLocalKeys(txn, e.view, e.missingWatchedKeys)
+	b.addLocalKeys(txn, e.view, e.absentWatchedKeys)
 	keys := b.localKeys() // the keys of the next snapshot
 	for key, use := range e.plan.remoteKeys {
 		conditions := use.conditions(key)
-		if use.hasWrite {
+		if use.hasNonAddWrite {
 			conditions = append(conditions, clients.Unclaimed(key, b.claims.Rank))
 		}
 		if len(conditions) > 0 { // without any, additions commute
@@ -33,10 +33,10 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 			keys = append(keys, key)
 		}
 	}
-	if !b.forbidsExtraKeys {
+	if !b.forbidsGuessesAndClaims {
 		txn.Then(b.claims.ReleaseOps()...)
 	}
-	claimOps, claimed := b.claims.OpsForFailedCommit(keys, !b.forbidsExtraKeys)
+	claimOps, claimed := b.claims.OpsForFailedCommit(keys, !b.forbidsGuessesAndClaims)
 	sentAt := time.Now()
 	result, err := txn.Else(claimOps...).Else(getOps(keys)...).Commit()
 	failed, isOpError := errors.AsType[*clients.OpError](err)
@@ -48,11 +48,11 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 		b.makeIncrementsLocal(e.plan)
 		return false, nil
 	}
-	if !result.Succeeded && !isRefusal(err) {
+	if !result.Succeeded && !isRefusedForContent(err) {
 		b.claims.NoteClaimed(claimed)
 	}
 	if !e.hasWrites() {
-		err = readError(err)
+		err = asNotAppliedError(err)
 	}
 	if err != nil {
 		return false, err
@@ -62,12 +62,12 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 		// If scripts have used undeclared keys, no waiting job joins: it would probably use further such keys, and make the
 		// next attempt fail, too.
 		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil && len(b.undeclaredKeys) == 0 {
-			b.offerWaitingJobs(func(j *job) bool { return b.join(j, sentAt) })
+			b.offerWaitingJobs(func(j *job) bool { return b.tryAddWaitingJob(j, sentAt) })
 		}
 		return false, err
 	}
 	e.setRemoteResults(result.Results)
-	if !b.forbidsExtraKeys {
+	if !b.forbidsGuessesAndClaims {
 		b.claims.NoteReleased()
 	}
 	return true, nil
@@ -118,7 +118,7 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 			if !use.satisfiedBy(now) {
 				b.declaredLocalKeys[key], explained = true, true
 			}
-			explained = b.claims.Observe(key, now.Version, now.Claim, false, use.hasWrite) || explained
+			explained = b.claims.Observe(key, now.Version, now.Claim, false, use.hasNonAddWrite) || explained
 		}
 	}
 	switch {
@@ -131,7 +131,7 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 	if b.claims.AreClaimsIgnored() && b.canSplit() { // the other invocations must not fail with those that use this key
 		return errMustSplitBatch
 	}
-	b.claims.Pause(ctx)
+	b.claims.WaitBeforeRetry(ctx)
 	return nil
 }
 

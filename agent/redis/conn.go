@@ -24,7 +24,7 @@ const (
 	// inputPollTimeout is how long we wait for input that is probably there already.
 	inputPollTimeout = time.Millisecond
 	// After a batch of at least gatherInvocationsMin commands, the next one may wait up to gatherTimeMax, see
-	// executeAndPoll.
+	// executeAndReadAhead.
 	gatherInvocationsMin = 4
 	gatherTimeMax        = 100 * time.Millisecond
 )
@@ -57,7 +57,7 @@ type conn struct {
 	hasPartialCommand      bool          // whether a part of a command has arrived
 	commandBytesRead       int           // received bytes of that command
 	commandArgCount        int           // its complete arguments
-	commandWaitTime        time.Duration // time spent waiting for the rest of that command
+	partialCommandWait     time.Duration // time spent waiting for the rest of that command
 	lastReadFilledBuffer   bool          // whether the last read filled the buffer
 	gatherTargetCount      int           // fewer pending commands wait for further ones, until gatherUntil
 	gatherUntil            time.Time
@@ -71,8 +71,8 @@ type conn struct {
 
 func newConn(s *Server, socket net.Conn, id int64) *conn {
 	c := &conn{server: s, socket: socket, id: id, openedAt: time.Now(), user: s.stateOf(s.users.Default())}
-	c.inputMemory, c.workMemory = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
-	c.outbox = outbox{memory: s.memory.Reserve(c.user.Name), socket: socket}
+	c.inputMemory, c.workMemory = s.memory.NewReservation(c.user.Name), s.memory.NewReservation(c.user.Name)
+	c.outbox = outbox{memory: s.memory.NewReservation(c.user.Name), socket: socket}
 	c.outbox.unsentDecreased.L = &c.outbox.mu
 	c.out = encoder{Writer: bufio.NewWriterSize(&c.outbox, 1024), onError: s.countError}
 	return c
@@ -80,7 +80,7 @@ func newConn(s *Server, socket net.Conn, id int64) *conn {
 
 // setUser changes the user. If the new one has no room for the connection or for what it holds, the connection ends.
 func (c *conn) setUser(user *agent.User) error {
-	if !c.server.sockets.Assign(c.socket, user.Name) {
+	if !c.server.connShares.AssignToUser(c.socket, user.Name) {
 		c.isClosing = true
 		return errTooManyClients
 	}
@@ -95,8 +95,8 @@ func (c *conn) setUser(user *agent.User) error {
 	return nil
 }
 
-// checkAnonymous finds out whether the client needs a secret.
-func (c *conn) checkAnonymous() {
+// checkIfLoginNeeded finds out whether the client needs a secret.
+func (c *conn) checkIfLoginNeeded() {
 	err := c.server.users.CheckAnonymous(c.socket)
 	c.mustLogIn = err != nil
 	if c.server.users.RequiresSecret() {
@@ -107,14 +107,14 @@ func (c *conn) checkAnonymous() {
 }
 
 func (c *conn) serve() {
-	c.checkAnonymous()
+	c.checkIfLoginNeeded()
 	in, refused := bufio.NewReader(c), false
 	for !c.isClosing {
 		// Restart the timeout for each command, except inside a large transaction. Such a transaction holds a part of
 		// Server.memory, so all its commands must arrive within one timeout.
-		c.hasPartialCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0
+		c.hasPartialCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > uncountedBytes, 0
 		if !c.hasPartialCommand {
-			c.commandWaitTime = 0
+			c.partialCommandWait = 0
 		}
 		var args []string
 		_, err := in.Peek(1)
@@ -150,7 +150,7 @@ func (c *conn) discardInput() {
 	}
 	buffer, deadline := make([]byte, 4<<10), time.Now().Add(c.server.options.Timeout)
 	for err := half.CloseWrite(); err == nil; {
-		_, err = c.receive(buffer, deadline)
+		_, err = c.readSocket(buffer, deadline)
 	}
 }
 
@@ -158,22 +158,22 @@ func (c *conn) discardInput() {
 // pipeline are executed together, and a single command is not delayed.
 func (c *conn) Read(p []byte) (int, error) {
 	if deadline, waits := c.gatherDeadline(); waits && c.reserveInput() {
-		if n, err := c.receive(p, deadline); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		if n, err := c.readSocket(p, deadline); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
 	}
-	if n := c.executeAndPoll(p); n > 0 {
+	if n := c.executeAndReadAhead(p); n > 0 {
 		return n, nil
 	}
 	if !c.reserveInput() {
 		return 0, errOutOfMemory
 	}
 	if !c.hasPartialCommand {
-		return c.receive(p, time.Time{})
+		return c.readSocket(p, time.Time{})
 	}
 	began := time.Now()
-	n, err := c.receive(p, began.Add(c.server.options.Timeout-c.commandWaitTime))
-	c.commandWaitTime += time.Since(began)
+	n, err := c.readSocket(p, began.Add(c.server.options.Timeout-c.partialCommandWait))
+	c.partialCommandWait += time.Since(began)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = respError("ERR Protocol error: the rest of the command or transaction did not arrive in time")
 	}
@@ -189,16 +189,16 @@ func (c *conn) gatherDeadline() (deadline time.Time, waits bool) {
 	return now.Add(inputPollTimeout), len(c.pendingInvocations) > 0 && c.lastReadFilledBuffer
 }
 
-// executeAndPoll is like executePending. If the client has sent more without waiting for the replies, it reads that
+// executeAndReadAhead is like executePending. If the client has sent more without waiting for the replies, it reads that
 // into p. Such a client serves many tasks, whose next commands arrive just after the replies. They would miss the next
 // batch and wait twice as long. So that batch waits until it is nearly as large as this one, for a part of its time.
-func (c *conn) executeAndPoll(p []byte) (n int) {
+func (c *conn) executeAndReadAhead(p []byte) (n int) {
 	began, invocationCount := time.Now(), len(c.pendingInvocations)
-	c.encodePending()
+	c.executePendingNoFlush()
 	c.gatherTargetCount = 0
 	wait := min(time.Since(began)/3, gatherTimeMax)
 	if invocationCount >= gatherInvocationsMin && wait > 4*inputPollTimeout && !c.isClosing {
-		n, _ = c.receive(p, time.Now().Add(inputPollTimeout))
+		n, _ = c.readSocket(p, time.Now().Add(inputPollTimeout))
 		if n > 0 { // the next read repeats an error
 			c.gatherTargetCount, c.gatherUntil = invocationCount*3/4, time.Now().Add(wait)
 		}
@@ -210,7 +210,7 @@ func (c *conn) executeAndPoll(p []byte) (n int) {
 // reserveArgs reserves what a parsed command takes beyond its input. Many short arguments take ten times as much.
 func (c *conn) reserveArgs(args []string) (ok bool) {
 	size := sizeOfArgs(args)
-	if size <= max(c.commandBytesRead, allowanceBytes) {
+	if size <= max(c.commandBytesRead, uncountedBytes) {
 		return true
 	}
 	c.commandBytesRead = size
@@ -228,10 +228,10 @@ func (c *conn) reserveInput() bool {
 	for key := range c.watched {
 		reserved += len(key) + argumentOverheadBytes
 	}
-	return c.inputMemory.Take(reserved - c.inputMemory.Bytes())
+	return c.inputMemory.TryGrow(reserved - c.inputMemory.Bytes())
 }
 
-func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
+func (c *conn) readSocket(p []byte, deadline time.Time) (int, error) {
 	_ = c.socket.SetReadDeadline(deadline) // if the socket is closed, Read reports it
 	if c.server.acceptCtx.Err() != nil {
 		return 0, ErrServerClosed // SetReadDeadline may have overwritten the deadline that Shutdown has set
@@ -285,7 +285,7 @@ func (c *conn) dispatch(args []string) invocation {
 	if c.mustLogIn && err == nil && cmd.name != "auth" && cmd.name != "hello" && cmd.name != "quit" {
 		return replyInvocation(c.errNoAuth)
 	}
-	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
+	if c.multi != nil && (err != nil || cmd.flags&flagRunsDuringMulti == 0) {
 		return replyInvocation(c.multi.enqueue(cmd, args, err))
 	}
 	if err == nil && !c.assignedToUser && !c.mustLogIn && cmd.name != "auth" && cmd.name != "hello" {
@@ -303,9 +303,9 @@ func (c *conn) dispatch(args []string) invocation {
 		return replyInvocation(executeInChunks(cmd, r))
 	}
 	bytes := cmd.operationsBytes(args)
-	if !c.workMemory.Take(bytes) {
+	if !c.workMemory.TryGrow(bytes) {
 		c.executePending()
-		if !c.workMemory.Take(bytes) {
+		if !c.workMemory.TryGrow(bytes) {
 			return c.refuse(cmd, errOutOfMemory)
 		}
 	}

@@ -179,7 +179,7 @@ func manageClient(r request) reply {
 			"obl=0 oll=0 omem=0 tot-mem=0\n", c.describe(), c.db, c.user.Name, 2+boolToInt(c.out.resp3))
 	case word == "list" && n == 0:
 		c.server.mu.Lock()
-		if !c.workMemory.Take(len(c.server.conns) * smallReplyBytes) {
+		if !c.workMemory.TryGrow(len(c.server.conns) * smallReplyBytes) {
 			c.server.mu.Unlock()
 			return errOutOfMemory
 		}

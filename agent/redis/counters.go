@@ -29,7 +29,7 @@ func increment(sign int64) func(request) invocation {
 		if sign < 0 && delta == math.MinInt64 {
 			return errorInvocation(respError("ERR decrement would overflow"))
 		}
-		increment := op{kind: opIncrement, key: r.key(1), delta: sign * delta}
+		increment := op{kind: opIncrement, key: r.clusterKeyOfArg(1), delta: sign * delta}
 		return singleOpInvocation(increment, func(result clients.Result) reply {
 			switch sum, err := intOf(result); {
 			case err != nil:
@@ -50,7 +50,7 @@ func epaxosAdd(r request) invocation {
 	if !ok {
 		return errorInvocation(errNotInteger)
 	}
-	o := op{kind: opAdd, key: r.key(1), delta: delta}
+	o := op{kind: opAdd, key: r.clusterKeyOfArg(1), delta: delta}
 	if len(r.args) > 3 {
 		u, timed := timeUnits[r.lowerArg(3)]
 		if !timed || u.isUnixTime || len(r.args) != 5 {
@@ -72,11 +72,11 @@ func epaxosAdd(r request) invocation {
 // epaxosPeek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's
 // writes through this agent, but may lack the latest ones of others.
 func epaxosPeek(r request) invocation {
-	return singleOpInvocation(op{kind: opPeek, key: r.key(1), needsOldValue: true}, valueOf)
+	return singleOpInvocation(op{kind: opPeek, key: r.clusterKeyOfArg(1), needsOldValue: true}, valueOf)
 }
 
 func incrementFloat(r request) invocation {
-	key := r.key(1)
+	key := r.clusterKeyOfArg(1)
 	return viewInvocation(func(v *view) reply {
 		sum, delta := parseFloat("0"), parseFloat(r.args[2])
 		if e := v.get(key); len(e.value) > floatBytesMax {

@@ -16,13 +16,13 @@ type evaluation struct {
 	peekView  *view // the keys that EPAXOS.PEEK reads, with the additions of the invocations so far
 	workBytes int   // the budget that all invocations have used
 
-	missingWatchedKeys map[string]watchedKey // the local keys whose last versions the commit must check
+	absentWatchedKeys map[string]watchedKey // the local keys whose last versions the commit must check
 
-	outcomes              []invocationOutcome // one for each invocation
-	countBeforeMissingKey int                 // invocations before the first one that has needed a missing key
-	remoteOps             []op
-	remoteOpEnds          []int          // for each invocation, the number of remoteOps up to its end
-	remoteResults         []remoteResult // one for each of remoteOps
+	outcomes             []invocationOutcome // one for each invocation
+	countBeforeUnreadKey int                 // invocations before the first one that has needed a missing key
+	remoteOps            []op
+	remoteOpEnds         []int          // for each invocation, the number of remoteOps up to its end
+	remoteResults        []remoteResult // one for each of remoteOps
 }
 
 // invocationOutcome is the reply of an invocation, or the results from which makeReply computes it after the commit.
@@ -40,11 +40,11 @@ type remoteResult struct {
 
 func (b *batch) newEvaluation(p *plan) *evaluation {
 	return &evaluation{
-		batch:              b,
-		plan:               p,
-		view:               b.newView(b.snapshot),
-		peekView:           b.newView(b.peekedResults),
-		missingWatchedKeys: map[string]watchedKey{},
+		batch:             b,
+		plan:              p,
+		view:              b.newView(b.snapshot),
+		peekView:          b.newView(b.peekedResults),
+		absentWatchedKeys: map[string]watchedKey{},
 	}
 }
 
@@ -55,7 +55,7 @@ func (e *evaluation) runJobs(ctx context.Context) (expensive *job, err error) {
 	for _, j := range b.jobs {
 		err := e.runJob(ctx, j)
 		switch slow := errors.Is(err, errScriptTimeout) || errors.Is(err, errNoInterpreter); {
-		case b.isFromQueue && (slow || errors.Is(err, errOverBudget)):
+		case b.isShared && (slow || errors.Is(err, errOverBudget)):
 			return j, nil
 		case slow && b.canSplit():
 			return nil, errMustSplitBatch
@@ -80,7 +80,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 	workBefore := e.workBytes
 	for i := range j.invocations {
 		inv, budget := &j.invocations[i], invocationBudgetBytes
-		if b.isFromQueue {
+		if b.isShared {
 			budget = sharedWorkBytesMax - (e.workBytes - workBefore)
 		}
 		if e.workBytes > invocationBudgetBytes && inv.usesCluster() && b.canSplit() {
@@ -88,7 +88,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 		}
 		switch err := e.runInvocation(j, inv, budget); {
 		case err == nil:
-		case errors.Is(err, errOverBudget) && b.isFromQueue, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
+		case errors.Is(err, errOverBudget) && b.isShared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
 			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):
 			return err
 		default: // the invocation was aborted
@@ -106,10 +106,10 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 	var outcome invocationOutcome
 	keptBytes := 0
 	switch {
-	case e.hasChanged(inv.watchedKeys):
+	case e.checkWatchedKeys(inv.watchedKeys):
 		outcome.reply = nullArray{}
-	case inv.run != nil:
-		outcome.reply = inv.run(v)
+	case inv.runOnView != nil:
+		outcome.reply = inv.runOnView(v)
 		keptBytes = sizeOfReply(outcome.reply) + v.writtenBytes()
 	default:
 		outcome = invocationOutcome{makeReply: inv.makeReply, results: make([]clients.Result, len(inv.ops))}
@@ -122,15 +122,15 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 	}
 	e.remoteOpEnds = append(e.remoteOpEnds, len(e.remoteOps))
 	e.workBytes += v.chargedBytes
-	if !v.hasMissingKeys {
-		e.countBeforeMissingKey++
+	if !v.hasUnreadKeys {
+		e.countBeforeUnreadKey++
 	}
 	if v.err != nil {
 		keptBytes = 0
 	}
 	keptBytes += v.newKeyBytes // they stay in the view even if the invocation has failed
 	j.memory.Set(reserved)
-	if !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
+	if !j.memory.TryGrow(keptBytes) && keptBytes > smallReplyBytes {
 		v.err = errOutOfMemory
 	}
 	if v.err != nil { // nothing counts its reply and its writes any more, and the caller may wait
@@ -144,8 +144,8 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 	return v.err
 }
 
-// hasChanged reports whether a watched key has changed. For remote keys and for last versions, the commit checks this.
-func (e *evaluation) hasChanged(watched map[string]watchedKey) bool {
+// checkWatchedKeys reports whether a watched key has changed. For remote keys and for last versions, the commit checks this.
+func (e *evaluation) checkWatchedKeys(watched map[string]watchedKey) bool {
 	for key, w := range watched {
 		if e.batch.declaredLocalKeys[key] {
 			if entry := e.view.getMetadata(key); entry.isWritten || entry.version != w.version {
@@ -156,9 +156,9 @@ func (e *evaluation) hasChanged(watched map[string]watchedKey) bool {
 	for key, w := range watched {
 		// If several transactions watch the same missing key, keep the oldest version: the commit must fail if the key has
 		// changed since any of them.
-		if other, ok := e.missingWatchedKeys[key]; e.batch.declaredLocalKeys[key] && w.hasLastVersion &&
+		if other, ok := e.absentWatchedKeys[key]; e.batch.declaredLocalKeys[key] && w.hasLastVersion &&
 			(!ok || w.lastVersion < other.lastVersion) {
-			e.missingWatchedKeys[key] = w
+			e.absentWatchedKeys[key] = w
 		}
 	}
 	return false

@@ -42,9 +42,9 @@ func errorReply(err error) respError {
 	}
 }
 
-// isRefusal reports whether a batch had no effect because of something that it contains, such as a forbidden key, or
+// isRefusedForContent reports whether a batch had no effect because of something that it contains, such as a forbidden key, or
 // because of its size. A part of it may succeed.
-func isRefusal(err error) bool {
+func isRefusedForContent(err error) bool {
 	for _, refusal := range []error{
 		errMustSplitBatch,
 		errTooManyKeys,
@@ -69,7 +69,7 @@ func (s *Server) commandContext() (context.Context, context.CancelFunc) {
 
 // executePending executes the pending commands and sends their replies.
 func (c *conn) executePending() {
-	c.encodePending()
+	c.executePendingNoFlush()
 	c.flush()
 }
 
@@ -80,19 +80,19 @@ func (c *conn) flush() (ok bool) {
 	return ok
 }
 
-// encodePending executes the pending commands, and leaves it to the caller to flush the last replies. It tries all of
+// executePendingNoFlush executes the pending commands, and leaves it to the caller to flush the last replies. It tries all of
 // them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
-func (c *conn) encodePending() {
+func (c *conn) executePendingNoFlush() {
 	invocations, parsedBytes := c.pendingInvocations, c.workMemory.Bytes()
 	c.pendingInvocations = nil
 	c.pendingBytes = 0
 	c.pendingOperationsBytes = 0
 	defer c.workMemory.Set(0)
 	for limit := len(invocations); len(invocations) > 0; c.workMemory.Set(parsedBytes) {
-		length, _ := prefixLength(invocations, limit)
+		length, _ := leadingInvocations(invocations, limit)
 		j, err := c.execute(invocations[:length])
-		length, count := prefixLength(j.invocations, limit)
-		if isRefusal(err) && count > 1 {
+		length, count := leadingInvocations(j.invocations, limit)
+		if isRefusedForContent(err) && count > 1 {
 			limit = count / 2
 			continue
 		}
@@ -116,9 +116,9 @@ func (c *conn) encodePending() {
 	}
 }
 
-// prefixLength returns the length of the longest prefix in which at most limit invocations use the cluster, and their
+// leadingInvocations returns the length of the longest prefix in which at most limit invocations use the cluster, and their
 // number.
-func prefixLength(invocations []invocation, limit int) (length, count int) {
+func leadingInvocations(invocations []invocation, limit int) (length, count int) {
 	for i := range invocations {
 		if invocations[i].usesCluster() {
 			if count == limit {
@@ -138,7 +138,7 @@ func (c *conn) execute(invocations []invocation) (*job, error) {
 	j := &job{invocations: invocations, memory: c.workMemory, parsedBytes: c.workMemory.Bytes(), arrivedAt: time.Now()}
 	small := j.parsedBytes+c.inputMemory.Bytes() < queuedJobInputBytesMax
 	if names := j.queueNames(); len(names) > 0 && small && j.arrivedAt.After(c.unsharedBatchUntil) {
-		if err := c.user.queues.execute(j, names); !isRefusal(err) {
+		if err := c.user.queues.execute(j, names); !isRefusedForContent(err) {
 			return j, err
 		}
 		c.unsharedBatchUntil = time.Now().Add(c.server.options.Timeout)

@@ -116,7 +116,7 @@ func expire(u timeUnit) func(request) invocation {
 			}
 		}
 		x, err := r.parseExpiry(2, u, math.MinInt64)
-		o := x.updateOp(r.key(1))
+		o := x.updateOp(r.clusterKeyOfArg(1))
 		switch {
 		case conditions["nx"] && len(conditions) > 1:
 			return errorInvocation(respError("ERR NX and XX, GT or LT options at the same time are not compatible"))
@@ -138,7 +138,7 @@ func expire(u timeUnit) func(request) invocation {
 }
 
 func persist(r request) invocation {
-	return singleOpInvocation(op{kind: opExpire, key: r.key(1)}, func(result clients.Result) reply {
+	return singleOpInvocation(op{kind: opExpire, key: r.clusterKeyOfArg(1)}, func(result clients.Result) reply {
 		return boolToInt(!result.Expires.IsZero())
 	})
 }
@@ -146,7 +146,7 @@ func persist(r request) invocation {
 func timeToLive(u timeUnit) func(request) invocation {
 	return func(r request) invocation {
 		lead := r.clockAheadOfCluster()
-		return singleOpInvocation(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+		return singleOpInvocation(op{kind: opGet, key: r.clusterKeyOfArg(1)}, func(result clients.Result) reply {
 			switch {
 			case !result.Found:
 				return int64(-2)

@@ -79,7 +79,7 @@ func describeCommands(r request) reply {
 		if len(r.args) > 2 {
 			names = r.args[2:]
 		}
-		if !r.conn.workMemory.Take(len(names) * smallReplyBytes) {
+		if !r.conn.workMemory.TryGrow(len(names) * smallReplyBytes) {
 			return errOutOfMemory
 		}
 		for _, name := range names {
@@ -114,4 +114,6 @@ func (c *command) describe() reply {
 	return []reply{c.name, int64(c.arity), names, c.keys.first, c.keys.last, c.keys.stride, none, none, none, none}
 }
 
-func (c *command) scriptable() bool { return c.flags&(flagBarrier|flagNoQueue|flagNoScript) == 0 }
+func (c *command) scriptable() bool {
+	return c.flags&(flagBarrier|flagRunsDuringMulti|flagNoScript) == 0
+}

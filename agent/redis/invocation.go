@@ -14,13 +14,13 @@ type invocation struct {
 	ops       []op
 	makeReply func([]clients.Result) reply // receives a result for each operation
 
-	run          func(*view) reply
+	runOnView    func(*view) reply
 	scriptDigest string // identifies the script that run executes, if any
 
 	watchedKeys map[string]watchedKey // if one of these keys has changed, there is no effect and the reply is nullArray
 }
 
-func (inv *invocation) usesCluster() bool { return inv.run != nil || len(inv.keys) > 0 }
+func (inv *invocation) usesCluster() bool { return inv.runOnView != nil || len(inv.keys) > 0 }
 
 // opsInvocation returns an invocation whose operations do not depend on what they read.
 func opsInvocation(ops []op, makeReply func([]clients.Result) reply) invocation {
@@ -44,7 +44,7 @@ func errorInvocation(err error) invocation { return replyInvocation(errorReply(e
 // viewInvocation returns an invocation that calls run on a view, a local copy of the keys. It is for commands whose
 // writes depend on what they read.
 func viewInvocation(run func(*view) reply, keys ...string) invocation {
-	return invocation{keys: keys, run: run}
+	return invocation{keys: keys, runOnView: run}
 }
 
 // abortInvocation returns an invocation that fails. Unlike errorInvocation, it also aborts its transaction.
@@ -65,8 +65,8 @@ func combineInvocations(invocations []invocation) invocation {
 		ops = append(ops, inv.ops...)
 		digest = cmp.Or(digest, inv.scriptDigest)
 	}
-	if slices.ContainsFunc(invocations, func(inv invocation) bool { return inv.run != nil }) {
-		return invocation{keys: keys, scriptDigest: digest, run: func(v *view) reply {
+	if slices.ContainsFunc(invocations, func(inv invocation) bool { return inv.runOnView != nil }) {
+		return invocation{keys: keys, scriptDigest: digest, runOnView: func(v *view) reply {
 			replies := make([]reply, len(invocations))
 			for i, inv := range invocations {
 				replies[i] = v.runInvocation(inv)

@@ -22,7 +22,7 @@ func countFound(kind opKind) func(request) invocation {
 	return func(r request) invocation {
 		ops := make([]op, len(r.args)-1)
 		for i := range ops {
-			ops[i] = op{kind: kind, key: r.key(i + 1)}
+			ops[i] = op{kind: kind, key: r.clusterKeyOfArg(i + 1)}
 		}
 		return opsInvocation(ops, func(results []clients.Result) reply {
 			var found int64
@@ -35,7 +35,7 @@ func countFound(kind opKind) func(request) invocation {
 }
 
 func typeOf(r request) invocation {
-	return singleOpInvocation(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+	return singleOpInvocation(op{kind: opGet, key: r.clusterKeyOfArg(1)}, func(result clients.Result) reply {
 		if result.Found {
 			return simpleString("string")
 		}
@@ -44,8 +44,8 @@ func typeOf(r request) invocation {
 }
 
 func rename(r request) invocation {
-	from := r.key(1)
-	to := r.key(2)
+	from := r.clusterKeyOfArg(1)
+	to := r.clusterKeyOfArg(2)
 	replace := r.name == "rename"
 	return viewInvocation(func(v *view) reply {
 		e := v.get(from)
@@ -103,7 +103,7 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 		all[i], bytes = strings.TrimPrefix(pair.Key, prefix), bytes+len(pair.Key)+argumentOverheadBytes
 	}
 	before := r.conn.workMemory.Bytes()
-	if !r.conn.workMemory.Take(bytes) {
+	if !r.conn.workMemory.TryGrow(bytes) {
 		return nil, "", errOutOfMemory
 	}
 	matching, err := filterNames(ctx, all, pattern)
@@ -173,7 +173,7 @@ func scan(r request) reply {
 }
 
 func listKeys(r request) reply {
-	return r.conn.user.sharedReads.do("keys "+r.key(1), r.readMatchingKeys)
+	return r.conn.user.sharedReads.do("keys "+r.clusterKeyOfArg(1), r.readMatchingKeys)
 }
 
 func (r request) readMatchingKeys() reply {

@@ -22,7 +22,7 @@ type queuedCommand struct {
 func (m *multiState) enqueue(cmd *command, args []string, err error) reply {
 	switch {
 	case err != nil:
-	case cmd.flags&(flagBarrier|flagNoMulti) != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
+	case cmd.flags&(flagBarrier|flagRefusedInMulti) != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
 		err = respError("ERR Command not allowed inside a transaction")
 	case m.bytes+sizeOfArgs(args) > commandBytesMax:
 		err = respErrorf("ERR the commands of a transaction can have at most %d MiB", commandBytesMax>>20)
@@ -66,7 +66,7 @@ func exec(r request) invocation {
 	for _, q := range m.queue {
 		parsed += 2 * q.cmd.operationsBytes(q.args)
 	}
-	if !c.workMemory.Take(parsed) {
+	if !c.workMemory.TryGrow(parsed) {
 		return errorInvocation(errOutOfMemory)
 	}
 	db := c.db

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	allowanceBytes = memory.UncountedBytes
+	uncountedBytes = memory.UncountedBytes
 )
 
 // outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading
@@ -29,8 +29,8 @@ type outbox struct {
 func (o *outbox) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for part := range slices.Chunk(p, allowanceBytes) { // an empty outbox always has room for one such part
-		for o.err == nil && (o.unsentBytes > unsentBytesMax || !o.memory.Take(len(part))) {
+	for part := range slices.Chunk(p, uncountedBytes) { // an empty outbox always has room for one such part
+		for o.err == nil && (o.unsentBytes > unsentBytesMax || !o.memory.TryGrow(len(part))) {
 			o.unsentDecreased.Wait()
 		}
 		if o.err != nil {

@@ -24,12 +24,12 @@ type plan struct {
 // satisfies some conditions beforehand. These are usually true. If not, the key has to be local.
 type keyUse struct {
 	hasRead, hasAdd, hasPeek bool
-	hasWrite                 bool // apart from additions
+	hasNonAddWrite           bool // apart from additions
 	hasIncrement             bool
 	mustExist                bool
 	hasDelete                bool
 	mayOverflow              bool // whether a value or delta is outside the safe bounds
-	writtenBytes             int  // size of the largest value that is written
+	largestWriteBytes        int  // size of the largest value that is written
 
 	isWatched         bool
 	stateAtWatch      watchedKey
@@ -42,7 +42,7 @@ type keyUse struct {
 // newPlan makes all keys local whose operations the cluster cannot execute, and returns the plan for the others.
 func (b *batch) newPlan() (*plan, error) {
 	p := &plan{remoteKeys: b.collectUses()}
-	p.limitValues(b)
+	p.assignValueLimits(b)
 	conditionCount, opCount := 2*len(b.declaredLocalKeys), len(b.declaredLocalKeys)
 	for key, use := range p.remoteKeys {
 		if use.invalidatesConditions() {
@@ -82,7 +82,7 @@ func (b *batch) collectUses() map[string]*keyUse {
 		}
 		for key, w := range inv.watchedKeys {
 			if use := uses[key]; use != nil {
-				use.isWatchedAfterUse = use.isWatched || use.hasWrite || use.hasAdd
+				use.isWatchedAfterUse = use.isWatched || use.hasNonAddWrite || use.hasAdd
 				use.isWatched, use.stateAtWatch = true, w
 			}
 		}
@@ -99,13 +99,13 @@ func (u *keyUse) add(o op) {
 	u.hasRead = u.hasRead || o.kind == opGet
 	u.hasAdd = u.hasAdd || o.kind == opAdd
 	u.hasPeek = u.hasPeek || o.kind == opPeek
-	u.hasWrite = u.hasWrite || o.isWrite() && o.kind != opAdd
+	u.hasNonAddWrite = u.hasNonAddWrite || o.isWrite() && o.kind != opAdd
 	u.hasIncrement = u.hasIncrement || o.kind == opIncrement
 	u.mustExist = u.mustExist || o.kind == opPutIfPresent
 	u.hasDelete = u.hasDelete || o.kind == opDelete
 	hasLargeDelta := o.delta > overflowSafeDeltaMax || o.delta < -overflowSafeDeltaMax
 	u.mayOverflow = u.mayOverflow || hasLargeDelta || isNearOverflow(o.value)
-	u.writtenBytes = max(u.writtenBytes, len(o.value))
+	u.largestWriteBytes = max(u.largestWriteBytes, len(o.value))
 	u.valueReturnCount += int(boolToInt(o.needsOldValue || !o.isWrite()))
 	u.expiryChangeCount += int(boolToInt(o.kind == opExpire))
 }
@@ -121,11 +121,11 @@ func isNearOverflow(value []byte) bool {
 // peeksOutsideTxn reports whether EPAXOS.PEEK must keep the key out of the transaction. If the transaction reads or
 // writes it anyway, EPAXOS.PEEK acts like GET.
 func (u *keyUse) peeksOutsideTxn() bool {
-	return u.hasPeek && !u.hasRead && !u.hasWrite && !u.isWatched
+	return u.hasPeek && !u.hasRead && !u.hasNonAddWrite && !u.isWatched
 }
 
-// limitValues sets valueBytesMax for all keys, and reserves memory for the values that they may return.
-func (p *plan) limitValues(b *batch) {
+// assignValueLimits sets valueBytesMax for all keys, and reserves memory for the values that they may return.
+func (p *plan) assignValueLimits(b *batch) {
 	returnedCount, copiedCount := 0, 0
 	for _, use := range p.remoteKeys {
 		if use.peeksOutsideTxn() {
@@ -135,7 +135,7 @@ func (p *plan) limitValues(b *batch) {
 	}
 	returnedBytes := min(returnedCount*returnedValueBytesMax, txnReturnedBytesMax)
 	b.resultMemory.Set(0)
-	if !b.resultMemory.Take(returnedBytes) {
+	if !b.resultMemory.TryGrow(returnedBytes) {
 		returnedBytes = 0
 	}
 	for _, use := range p.remoteKeys {
@@ -153,7 +153,7 @@ func (p *plan) limitValues(b *batch) {
 func (u *keyUse) invalidatesConditions() bool {
 	deletesRequiredKey := u.mustExist && u.hasDelete
 	incrementMayOverflow := u.hasIncrement && u.mayOverflow
-	return u.isWatchedAfterUse || deletesRequiredKey || incrementMayOverflow || u.writtenBytes > u.valueBytesMax
+	return u.isWatchedAfterUse || deletesRequiredKey || incrementMayOverflow || u.largestWriteBytes > u.valueBytesMax
 }
 
 func (u *keyUse) conditions(key string) (all []clients.Compare) {

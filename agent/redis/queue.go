@@ -21,8 +21,8 @@ type job struct {
 	arrivedAt   time.Time
 	replies     []reply // a reply for each invocation, if the job has succeeded
 
-	queueKeys []string   // the result of queueNames, for a job in a queue
-	done      chan error // receives the result of a job in a queue
+	cachedQueueNames []string   // the result of queueNames, for a job in a queue
+	done             chan error // receives the result of a job in a queue
 }
 
 // queueNames returns the keys of the invocations that need a view. For a script that declares no keys, its digest
@@ -30,7 +30,7 @@ type job struct {
 func (j *job) queueNames() (names []string) {
 	for _, inv := range j.invocations {
 		switch {
-		case inv.run == nil:
+		case inv.runOnView == nil:
 		case len(inv.keys) > 0:
 			names = append(names, inv.keys...)
 		default:
@@ -59,7 +59,7 @@ type queue struct {
 
 // execute executes a job in a shared batch. After a refusal, the job must run alone to find out its replies.
 func (qs *queues) execute(j *job, names []string) error {
-	j.queueKeys, j.done = names, make(chan error, 1)
+	j.cachedQueueNames, j.done = names, make(chan error, 1)
 	qs.mu.Lock()
 	if i := slices.IndexFunc(names, func(name string) bool { return qs.byName[name] != nil }); i >= 0 {
 		q := qs.byName[names[i]]
@@ -100,7 +100,7 @@ func (qs *queues) takeJobs(q *queue) (jobs []*job) {
 		for _, inv := range j.invocations {
 			size += max(len(inv.keys), 1)
 		}
-		for _, name := range j.queueKeys {
+		for _, name := range j.cachedQueueNames {
 			if qs.byName[name] == nil {
 				qs.byName[name], q.registeredNames = q, append(q.registeredNames, name)
 			}
@@ -121,7 +121,7 @@ func (qs *queues) executeShared(q *queue, jobs []*job) {
 		}
 	}
 	err := b.execute()
-	if half := len(b.jobs) / 2; isRefusal(err) && half > 0 {
+	if half := len(b.jobs) / 2; isRefusedForContent(err) && half > 0 {
 		var first sync.WaitGroup
 		first.Go(func() { qs.executeShared(nil, b.jobs[:half]) })
 		qs.executeShared(nil, b.jobs[half:])

@@ -47,7 +47,7 @@ func FuzzReadCommand(f *testing.F) {
 			t.Fatalf("%q became %q, %v", args, again, err)
 		}
 		if cmd, err := s.lookupCommand(args); err == nil && cmd.flags&flagBarrier == 0 {
-			c := &conn{server: s, user: s.stateOf(nil), workMemory: memory.NewPool().Reserve("")}
+			c := &conn{server: s, user: s.stateOf(nil), workMemory: memory.NewPool().NewReservation("")}
 			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
 			v := new(batch).newView(nil)
 			v.ctx = t.Context()

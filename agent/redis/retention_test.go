@@ -72,10 +72,10 @@ func TestCopiesAreChargedBeforeTheyAreMade(t *testing.T) {
 // leaveMemory reserves the memory of the default user, until it has room for about this many bytes.
 func (f *fixture) leaveMemory(bytes int) (release func()) {
 	const invocationBytes = 64
-	others := f.memory.Reserve(f.users.Default().Name)
+	others := f.memory.NewReservation(f.users.Default().Name)
 	for invocation := memory.CapacityBytes; invocation >= invocationBytes; invocation /= 2 {
 		for others.Fits(bytes + invocation) {
-			others.Take(invocation)
+			others.TryGrow(invocation)
 		}
 	}
 	return func() { others.Set(0) }

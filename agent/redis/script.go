@@ -172,17 +172,17 @@ func eval(r request) invocation {
 	}
 	keys := make([]string, count)
 	for i := range keys {
-		keys[i] = r.key(3 + i)
+		keys[i] = r.clusterKeyOfArg(3 + i)
 	}
 	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
 	// The invocation keeps only the source, and looks the program up again when it runs. A program can be much larger than
 	// its source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
-	if !r.conn.workMemory.Take(len(source)) { // the invocation keeps the source even if the cache drops it
+	if !r.conn.workMemory.TryGrow(len(source)) { // the invocation keeps the source even if the cache drops it
 		return abortInvocation(errOutOfMemory)
 	}
 	seed := rand.Uint64() // the same for all attempts, so that they choose the same random keys
-	return invocation{keys: keys, scriptDigest: digest, run: func(v *view) reply {
+	return invocation{keys: keys, scriptDigest: digest, runOnView: func(v *view) reply {
 		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
 			v.err = errNoInterpreter
 			return nil
@@ -220,7 +220,7 @@ func (sr *scriptRun) run(s *script, keys, args []string) reply {
 	reservedBytes := 0
 	defer func() { v.memory.Release(reservedBytes) }()
 	vm := sandbox.New(v.ctx, sr.seed, v.chargeBudget, func(bytes int) bool {
-		if v.memory.Take(bytes) {
+		if v.memory.TryGrow(bytes) {
 			reservedBytes += bytes
 		} else if v.err == nil {
 			v.err = errOutOfMemory

@@ -72,7 +72,7 @@ type Server struct {
 
 	memory     *memory.Pool
 	metrics    *metrics.ProtocolCollector
-	sockets    *conns.Pool
+	connShares *conns.Pool
 	userStates sync.Map // a *userState for each *agent.User
 
 	mu         sync.Mutex
@@ -108,7 +108,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 	s := &Server{
 		users: users, options: options, commands: commandsByName(), startedAt: time.Now(),
 		clockError: func(u *agent.User) time.Duration { return u.Client.ClockError() },
-		memory:     memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
+		memory:     memory.NewPool(), connShares: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
 	s.metrics = metrics.NewProtocolCollector("redis", s.memory)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -142,7 +142,7 @@ func (s *Server) Serve(listener net.Listener) error {
 
 func (s *Server) startConn(socket net.Conn) {
 	if s.users.RequiresSecret() {
-		s.sockets.AwaitAnonymousRoom(socket)
+		s.connShares.AwaitAnonymousRoom(socket)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,7 +150,7 @@ func (s *Server) startConn(socket net.Conn) {
 		socket.Close()
 		return
 	}
-	if !s.sockets.Add(socket) {
+	if !s.connShares.Add(socket) {
 		s.goroutines.Go(func() {
 			defer socket.Close()
 			_ = socket.SetDeadline(time.Now().Add(time.Second))
@@ -168,7 +168,7 @@ func (s *Server) startConn(socket net.Conn) {
 		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
 		defer context.AfterFunc(s.acceptCtx, func() { _ = socket.SetReadDeadline(time.Now()) })()
 		c.serve()
-		s.sockets.Remove(socket)
+		s.connShares.Remove(socket)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.conns, c.id)

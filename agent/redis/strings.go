@@ -27,19 +27,19 @@ func readValueInvocation(key string, makeReply func(value []byte) reply) invocat
 }
 
 func get(r request) invocation {
-	return singleOpInvocation(op{kind: opGet, key: r.key(1), needsOldValue: true}, valueOf)
+	return singleOpInvocation(op{kind: opGet, key: r.clusterKeyOfArg(1), needsOldValue: true}, valueOf)
 }
 
 func getDel(r request) invocation {
-	return singleOpInvocation(op{kind: opDelete, key: r.key(1), needsOldValue: true}, valueOf)
+	return singleOpInvocation(op{kind: opDelete, key: r.clusterKeyOfArg(1), needsOldValue: true}, valueOf)
 }
 
 func getSet(r request) invocation {
-	return singleOpInvocation(op{kind: opPut, key: r.key(1), value: []byte(r.args[2]), needsOldValue: true}, valueOf)
+	return singleOpInvocation(op{kind: opPut, key: r.clusterKeyOfArg(1), value: []byte(r.args[2]), needsOldValue: true}, valueOf)
 }
 
 func set(r request) invocation {
-	o := op{kind: opPut, key: r.key(1), value: []byte(r.args[2])}
+	o := op{kind: opPut, key: r.clusterKeyOfArg(1), value: []byte(r.args[2])}
 	timeOption, timeIndex := "", 0
 	for i := 3; i < len(r.args); i++ {
 		word := r.lowerArg(i)
@@ -91,7 +91,7 @@ func set(r request) invocation {
 }
 
 func setNX(r request) invocation {
-	o := op{kind: opPutIfAbsent, key: r.key(1), value: []byte(r.args[2])}
+	o := op{kind: opPutIfAbsent, key: r.clusterKeyOfArg(1), value: []byte(r.args[2])}
 	return singleOpInvocation(o, func(result clients.Result) reply { return boolToInt(result.Succeeded) })
 }
 
@@ -101,7 +101,7 @@ func setEx(u timeUnit) func(request) invocation {
 		if err != nil {
 			return errorInvocation(err)
 		}
-		o := op{kind: opPut, key: r.key(1), value: []byte(r.args[3]), expiry: x}
+		o := op{kind: opPut, key: r.clusterKeyOfArg(1), value: []byte(r.args[3]), expiry: x}
 		return singleOpInvocation(o, func(clients.Result) reply { return statusOK })
 	}
 }
@@ -119,7 +119,7 @@ func getEx(r request) invocation {
 	} else if r.lowerArg(2) != "persist" || len(r.args) != 3 {
 		return errorInvocation(errSyntax)
 	}
-	o := x.updateOp(r.key(1))
+	o := x.updateOp(r.clusterKeyOfArg(1))
 	if o.kind == opDelete {
 		return getDel(r)
 	}
@@ -130,7 +130,7 @@ func getEx(r request) invocation {
 func mget(r request) invocation {
 	ops := make([]op, len(r.args)-1)
 	for i := range ops {
-		ops[i] = op{kind: opGet, key: r.key(i + 1), needsOldValue: true}
+		ops[i] = op{kind: opGet, key: r.clusterKeyOfArg(i + 1), needsOldValue: true}
 	}
 	return opsInvocation(ops, func(results []clients.Result) reply {
 		values := make([]reply, len(results))
@@ -147,7 +147,7 @@ func mset(r request) invocation {
 	}
 	var ops []op
 	for i := 1; i < len(r.args); i += 2 {
-		ops = append(ops, op{kind: opPut, key: r.key(i), value: []byte(r.args[i+1])})
+		ops = append(ops, op{kind: opPut, key: r.clusterKeyOfArg(i), value: []byte(r.args[i+1])})
 	}
 	return opsInvocation(ops, func([]clients.Result) reply { return statusOK })
 }
@@ -167,7 +167,7 @@ func msetNX(r request) invocation {
 }
 
 func strlen(r request) invocation {
-	return readValueInvocation(r.key(1), func(value []byte) reply { return int64(len(value)) })
+	return readValueInvocation(r.clusterKeyOfArg(1), func(value []byte) reply { return int64(len(value)) })
 }
 
 func getRange(r request) invocation {
@@ -176,7 +176,7 @@ func getRange(r request) invocation {
 	if !startOK || !endOK {
 		return errorInvocation(errNotInteger)
 	}
-	return readValueInvocation(r.key(1), func(value []byte) reply {
+	return readValueInvocation(r.clusterKeyOfArg(1), func(value []byte) reply {
 		length := int64(len(value))
 		index := func(i int64) int64 { return max(i+length*boolToInt(i < 0), 0) }
 		first, last := index(start), min(index(end), length-1)
@@ -205,7 +205,7 @@ func overwrite(v *view, key string, offset int64, part string) reply {
 }
 
 func appendValue(r request) invocation {
-	key := r.key(1)
+	key := r.clusterKeyOfArg(1)
 	return viewInvocation(func(v *view) reply { return overwrite(v, key, int64(len(v.get(key).value)), r.args[2]) }, key)
 }
 
@@ -219,7 +219,7 @@ func setRange(r request) invocation {
 	case r.args[3] == "":
 		return strlen(r)
 	}
-	key := r.key(1)
+	key := r.clusterKeyOfArg(1)
 	return viewInvocation(func(v *view) reply { return overwrite(v, key, offset, r.args[3]) }, key)
 }
 
@@ -236,7 +236,7 @@ func getBit(r request) invocation {
 	if !ok || offset < 0 || offset >= 1<<32 {
 		return errorInvocation(errBitOffset)
 	}
-	return readValueInvocation(r.key(1), func(value []byte) reply {
+	return readValueInvocation(r.clusterKeyOfArg(1), func(value []byte) reply {
 		b, mask := locateBit(value, offset)
 		return boolToInt(b&mask != 0)
 	})
@@ -253,7 +253,7 @@ func setBit(r request) invocation {
 	if r.args[3] != "0" && r.args[3] != "1" {
 		return errorInvocation(respError("ERR bit is not an integer or out of range"))
 	}
-	key := r.key(1)
+	key := r.clusterKeyOfArg(1)
 	return viewInvocation(func(v *view) reply {
 		old, mask := locateBit(v.get(key).value, offset)
 		b := old &^ mask

@@ -22,11 +22,11 @@ type view struct {
 	snapshot       map[string]clients.Result
 	entries        map[string]*entry // the keys that invocations have used
 	declaredKeys   keySet
-	keyBytes       int  // the keyCost of the declared keys and of all entries
+	totalKeyCost   int  // the keyCost of the declared keys and of all entries
 	forbidsGuesses bool // whether to abort an invocation instead of guessing
 
-	hasMissingKeys bool     // whether some entries are not in the snapshot
-	omittedKeys    []string // keys whose values were needed, but are omitted in the snapshot
+	hasUnreadKeys bool     // whether some entries are not in the snapshot
+	omittedKeys   []string // keys whose values were needed, but are omitted in the snapshot
 
 	// These fields describe the current invocation.
 	previousEntries map[string]entry    // the entries that it has changed, as they were before
@@ -50,7 +50,7 @@ type entry struct {
 
 func (b *batch) newView(snapshot map[string]clients.Result) *view {
 	return &view{
-		snapshot: snapshot, declaredKeys: b.declaredKeys, keyBytes: b.declaredKeysCost, forbidsGuesses: b.forbidsExtraKeys,
+		snapshot: snapshot, declaredKeys: b.declaredKeys, totalKeyCost: b.declaredKeysCost, forbidsGuesses: b.forbidsGuessesAndClaims,
 		entries: map[string]*entry{}, previousEntries: map[string]entry{},
 	}
 }
@@ -90,16 +90,16 @@ func (v *view) getMetadata(key string) *entry {
 		return e
 	}
 	if !v.declaredKeys[key] {
-		if v.keyBytes+keyCost(key) > txnKeyBytesMax {
+		if v.totalKeyCost+keyCost(key) > txnKeyBytesMax {
 			v.err = errTooManyKeys
 			return &entry{}
 		}
-		v.keyBytes += keyCost(key)
+		v.totalKeyCost += keyCost(key)
 		v.newKeyBytes += keyOverheadBytes + longKeyBytes(keyCost(key), 1)
 	}
 	r, known := v.snapshot[key]
 	if !known {
-		v.hasMissingKeys = true
+		v.hasUnreadKeys = true
 		v.noteGuess()
 	}
 	v.entries[key] = &entry{
@@ -171,7 +171,7 @@ func (v *view) chargeBudget(bytes int) bool {
 	case v.chargedBytes > v.budgetBytes:
 		v.err = errOverBudget
 	case v.chargedBytes <= v.reservedBytes:
-	case v.memory.Take(more):
+	case v.memory.TryGrow(more):
 		v.reservedBytes += more
 	default:
 		v.err = errOutOfMemory
@@ -184,8 +184,8 @@ func (v *view) runInvocation(inv invocation) reply {
 	if v.err != nil {
 		return nil
 	}
-	if inv.run != nil {
-		return inv.run(v)
+	if inv.runOnView != nil {
+		return inv.runOnView(v)
 	}
 	results := make([]clients.Result, len(inv.ops))
 	for i, o := range inv.ops {

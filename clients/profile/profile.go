@@ -41,6 +41,6 @@ func (s Source) Dial(ctx context.Context, opts ...clients.Option) (*clients.Clie
 	for _, warning := range p.Warnings {
 		warn(warning)
 	}
-	go certwatch.Run(client.Done(), p.CheckCertificate, p.Warnings, warn)
+	go certwatch.WarnUntilDone(client.Done(), p.CheckCertificate, p.Warnings, warn)
 	return client, nil
 }

@@ -66,7 +66,7 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 	if err := a.session.checkUsable(ctx, a.name); err != nil {
 		return 0, err
 	}
-	ctx, release := a.session.bindContext(ctx)
+	ctx, release := a.session.contextWithinSession(ctx)
 	defer release()
 	token, err = a.acquireOrTakeTicket(ctx, wait)
 	if err == nil && token == 0 && wait {
@@ -74,7 +74,7 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 	}
 	switch {
 	case err != nil:
-		return 0, a.session.cleanUp(ctx, err, a.cleanupTxn())
+		return 0, a.session.cleanUpInBackground(ctx, err, a.cleanupTxn())
 	case token == 0:
 		return 0, ErrHeld
 	}
@@ -91,7 +91,7 @@ const (
 // acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it returns the token 0, and
 // takes a ticket if wait is set.
 func (a *acquisition) acquireOrTakeTicket(ctx context.Context, wait bool) (token uint64, err error) {
-	t := txn{conditions: a.conditions(), then: a.acquireOps(), otherwise: []clients.Op{clients.OpGet(a.holderKey)}}
+	t := txn{conditions: a.acquireConditions(), then: a.acquireOps(), otherwise: []clients.Op{clients.OpGet(a.holderKey)}}
 	if wait {
 		t.otherwise = append(t.otherwise, clients.OpIncrement(a.name+"/tickets", 1))
 	}
@@ -125,7 +125,7 @@ func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error)
 		if queued {
 			readOps[ticketResultIndex] = clients.OpGet(a.waiterKey)
 			t = txn{
-				conditions: append(a.conditions(), clients.Exists(a.waiterKey)),
+				conditions: append(a.acquireConditions(), clients.Exists(a.waiterKey)),
 				then:       append(a.acquireOps(), clients.OpDelete(a.waiterKey)), otherwise: readOps,
 			}
 		}
@@ -154,7 +154,7 @@ func (a *acquisition) predecessors(queue string) clients.Span {
 	return span
 }
 
-func (a *acquisition) conditions() []clients.Compare {
+func (a *acquisition) acquireConditions() []clients.Compare {
 	var conditions []clients.Compare
 	for _, o := range a.blockingKeys {
 		conditions = append(conditions, o.absentCondition())
@@ -244,12 +244,12 @@ func (a *acquisition) cleanupTxn() txn {
 
 // release releases the lock. If ctx ends first, the session releases it in the background.
 func (a *acquisition) release(ctx context.Context) error {
-	ctx, release := a.session.bindContext(ctx)
+	ctx, release := a.session.contextWithinSession(ctx)
 	defer release()
 	r, err := commit(ctx, a.session.store, a.cleanupTxn())
 	switch {
 	case err != nil:
-		return a.session.cleanUp(ctx, err, a.cleanupTxn())
+		return a.session.cleanUpInBackground(ctx, err, a.cleanupTxn())
 	case !r.Succeeded && r.earlierCopyErr == nil:
 		return ErrLost
 	}

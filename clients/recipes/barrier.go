@@ -52,7 +52,7 @@ func (h *Hold) Open(ctx context.Context) error {
 func (h *Hold) open(ctx context.Context) error {
 	h.lock.stopWatching()
 	a := h.lock.acquisition
-	ctx, release := a.session.bindContext(ctx)
+	ctx, release := a.session.contextWithinSession(ctx)
 	defer release()
 	opened := strconv.FormatUint(h.lock.token, 10)
 	r, err := commit(ctx, a.session.store, txn{
@@ -81,7 +81,7 @@ func (b *Barrier) Wait(ctx context.Context) error {
 }
 
 func (b *Barrier) wait(ctx context.Context) error {
-	ctx, release := b.session.bindContext(ctx)
+	ctx, release := b.session.contextWithinSession(ctx)
 	defer release()
 	readOps := txn{then: []clients.Op{clients.OpGet(b.name + "/holder"), clients.OpGet(b.name + "/opened")}}
 	r, err := commit(ctx, b.session.store, readOps)

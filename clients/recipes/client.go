@@ -26,7 +26,7 @@ func NewSession(ctx context.Context, client *clients.Client, ttl time.Duration) 
 
 // Observe follows an election without being a candidate, see Election.Observe.
 func Observe(ctx context.Context, client *clients.Client, name string) iter.Seq2[Leader, error] {
-	return observer{store: clientStore{client}, name: name}.leaders(ctx)
+	return electionObserver{store: clientStore{client}, name: name}.leaders(ctx)
 }
 
 // clientStore is the implementation of store that uses a client.

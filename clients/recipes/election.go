@@ -54,7 +54,7 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 
 func (l *Leadership) proclaim(ctx context.Context, value []byte) error {
 	a := l.lock.acquisition
-	bound, release := a.session.bindContext(ctx)
+	bound, release := a.session.contextWithinSession(ctx)
 	defer release()
 	r, err := commit(bound, a.session.store, txn{
 		conditions: []clients.Compare{clients.CompareVersion(a.holderKey, clients.Equal, l.lock.token)},
@@ -80,7 +80,7 @@ type Leader struct {
 
 // Leader returns the current leader. It may have changed by the time the result is received.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
-	o := observer{store: e.mutex.session.store, name: e.mutex.name}
+	o := electionObserver{store: e.mutex.session.store, name: e.mutex.name}
 	leader, _, err := o.readLeader(ctx)
 	return leader, err
 }
@@ -89,17 +89,17 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // values may be skipped, but tokens never decrease. If there is no leader, the token is 0. Observe does not depend on
 // the session. It ends with clients.ErrIsolated if the client is cut off from a quorum, where the leader may change.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
-	return observer{store: e.mutex.session.store, name: e.mutex.name}.leaders(ctx)
+	return electionObserver{store: e.mutex.session.store, name: e.mutex.name}.leaders(ctx)
 }
 
-// observer follows an election.
-type observer struct {
+// electionObserver follows an election.
+type electionObserver struct {
 	store store
 	name  string
 }
 
 // readLeader returns the leader and the version of its value.
-func (o observer) readLeader(ctx context.Context) (Leader, keyVersion, error) {
+func (o electionObserver) readLeader(ctx context.Context) (Leader, keyVersion, error) {
 	r, err := commit(ctx, o.store, txn{endsIfIsolated: true, then: []clients.Op{
 		clients.OpGet(holderKey(o.name)), clients.OpGet(o.name + "/value"),
 	}})
@@ -113,7 +113,7 @@ func (o observer) readLeader(ctx context.Context) (Leader, keyVersion, error) {
 	return Leader{Token: holder.Version, Value: value.Value}, keyVersion{o.name + "/value", value.Version}, nil
 }
 
-func (o observer) leaders(ctx context.Context) iter.Seq2[Leader, error] {
+func (o electionObserver) leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		for first, before := true, (keyVersion{}); ; {
 			leader, seen, err := o.readLeader(ctx)

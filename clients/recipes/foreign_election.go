@@ -36,6 +36,6 @@ func ResignToken(ctx context.Context, client *clients.Client, name string, token
 
 // LeaderOf is Election.Leader for a program that is not a candidate.
 func LeaderOf(ctx context.Context, client *clients.Client, name string) (Leader, error) {
-	leader, _, err := observer{store: clientStore{client}, name: name}.readLeader(ctx)
+	leader, _, err := electionObserver{store: clientStore{client}, name: name}.readLeader(ctx)
 	return leader, err
 }

@@ -21,7 +21,7 @@ type takeContention struct {
 }
 
 func newContention() takeContention {
-	return takeContention{choiceWindowJobs: 1, lastTakeDuration: takeTimeInitial}
+	return takeContention{choiceWindowJobs: 1, lastTakeDuration: takeDurationInitial}
 }
 
 // noteTake shrinks the window after a take that has won all the jobs it asked for, and widens it if other takers were
@@ -42,9 +42,9 @@ func (c *takeContention) noteTake(asked, lost int, took time.Duration) {
 // listSize returns how many jobs to list in order to choose some.
 func (c *takeContention) listSize(wanted int) int { return max(int(c.choiceWindowJobs), wanted) }
 
-// canReuse reports whether the taker can choose from the rest of its last list: enough jobs are left, and it is not too
+// canReuseList reports whether the taker can choose from the rest of its last list: enough jobs are left, and it is not too
 // old.
-func (c *takeContention) canReuse(left, wanted int, age time.Duration) bool {
+func (c *takeContention) canReuseList(left, wanted int, age time.Duration) bool {
 	return left >= max(int(c.choiceWindowJobs)/2, wanted) && age < listAgeRoundTripsMax*c.lastTakeDuration
 }
 

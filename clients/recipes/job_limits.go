@@ -44,7 +44,7 @@ const (
 
 	// dueJobsWithoutPauseMin is the number of due jobs from which a taker never pauses, however large its window is.
 	dueJobsWithoutPauseMin = 256
-	takeTimeInitial        = 2 * time.Millisecond
+	takeDurationInitial    = 2 * time.Millisecond
 	takePauseMax           = time.Second
 	// listAgeRoundTripsMax is for how many round trips a list is used at most.
 	listAgeRoundTripsMax = 12

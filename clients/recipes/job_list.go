@@ -14,7 +14,7 @@ import (
 // Failed iterates over the jobs that have failed, oldest first. Job.Retry puts one back, and Job.Ack deletes it. If
 // after is not nil, it begins after this job, which must be one that it has returned.
 func (q *JobQueue) Failed(ctx context.Context, client *clients.Client, after *Job) iter.Seq2[*Job, error] {
-	span := q.span(wire.JobsFailed)
+	span := q.folderSpan(wire.JobsFailed)
 	err := q.Validate()
 	if after != nil {
 		if name, _ := wire.ParseJobKey(after.Key); name.Queue != q.name || name.Folder != wire.JobsFailed {
@@ -151,7 +151,7 @@ func newStoredJob(key string, read clients.Result) storedJob {
 	job.Payload = read.Value
 	job.Running = read.Job.Running
 	job.Reason = read.Job.Reason
-	if isRealTime(read.Job.Due) {
+	if isKnownDueTime(read.Job.Due) {
 		job.Due = read.Job.Due
 	}
 	return storedJob{job, read.Job}

@@ -74,8 +74,8 @@ func (q *JobQueue) Validate() error {
 	return nil
 }
 
-// span contains the jobs in a folder. Their keys continue with a digit, unlike those of a queue such as NAME/failed.
-func (q *JobQueue) span(folder string) clients.Span {
+// folderSpan contains the jobs in a folder. Their keys continue with a digit, unlike those of a queue such as NAME/failed.
+func (q *JobQueue) folderSpan(folder string) clients.Span {
 	return clients.Span{From: q.name + folder + "0", End: q.name + folder + string('9'+1)}
 }
 

@@ -52,20 +52,20 @@ type jobCounter struct {
 // time, or whose key has a time before 1970.
 var unknownDue = time.UnixMilli(1)
 
-// isRealTime reports whether a JobState.Due says since when its job waits.
-func isRealTime(due time.Time) bool { return due.After(unknownDue) }
+// isKnownDueTime reports whether a JobState.Due says since when its job waits.
+func isKnownDueTime(due time.Time) bool { return due.After(unknownDue) }
 
 func (c *jobCounter) findOldest(ctx context.Context) error {
 	from := clients.Pair{Due: unknownDue.Add(time.Millisecond)}
 	page, err := c.queue.listIndex(ctx, c.client, from, 1, clients.Stale)
 	for _, oldest := range page.Pairs {
-		c.noteWait(oldest.Due)
+		c.updateAge(oldest.Due)
 	}
 	return err
 }
 
-func (c *jobCounter) noteWait(due time.Time) {
-	if isRealTime(due) {
+func (c *jobCounter) updateAge(due time.Time) {
+	if isKnownDueTime(due) {
 		c.Age = max(c.Age, c.now.Sub(due))
 	}
 }
@@ -73,7 +73,7 @@ func (c *jobCounter) noteWait(due time.Time) {
 // countDue counts the due jobs. It must look at each key whose time has passed, because a job whose attempt was
 // extended keeps its key, but is due later.
 func (c *jobCounter) countDue(ctx context.Context) error {
-	span := c.queue.span(wire.JobsWaiting)
+	span := c.queue.folderSpan(wire.JobsWaiting)
 	span.End = c.queue.firstKeyAfter(c.now)
 	for pair, err := range c.client.Scan(ctx, span, clients.KeysOnly(), clients.Limit(c.limit), clients.Stale) {
 		if err != nil {
@@ -84,7 +84,7 @@ func (c *jobCounter) countDue(ctx context.Context) error {
 			c.Later = min(c.Later+1, c.limit)
 			continue
 		}
-		c.noteWait(due) // the index lacks the jobs from before format level 4
+		c.updateAge(due) // the index lacks the jobs from before format level 4
 		c.Due++
 		if c.Due >= c.limit {
 			break
@@ -94,13 +94,13 @@ func (c *jobCounter) countDue(ctx context.Context) error {
 }
 
 func (c *jobCounter) countLater(ctx context.Context) error {
-	span := c.queue.span(wire.JobsWaiting)
+	span := c.queue.folderSpan(wire.JobsWaiting)
 	span.From = c.queue.firstKeyAfter(c.now)
 	return c.count(ctx, span, &c.Later)
 }
 
 func (c *jobCounter) countFailed(ctx context.Context) error {
-	return c.count(ctx, c.queue.span(wire.JobsFailed), &c.Failed)
+	return c.count(ctx, c.queue.folderSpan(wire.JobsFailed), &c.Failed)
 }
 
 // count adds the number of keys in a span to total, up to the limit.

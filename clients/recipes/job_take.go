@@ -72,8 +72,8 @@ type workerAnswer struct {
 	err error
 }
 
-// serve ends the wait of a worker. It returns false if the worker has already left.
-func (w *worker) serve(job *Job, err error) bool {
+// deliverAnswer ends the wait of a worker. It returns false if the worker has already left.
+func (w *worker) deliverAnswer(job *Job, err error) bool {
 	select {
 	case w.answer <- workerAnswer{job, err}:
 		return true
@@ -139,8 +139,8 @@ func (r *takerRegistry) join(id takerID, w *worker) *taker {
 	return entry.taker
 }
 
-// takeArrivals returns the workers that have joined a taker since the last call.
-func (r *takerRegistry) takeArrivals(id takerID) []*worker {
+// takeNewWorkers returns the workers that have joined a taker since the last call.
+func (r *takerRegistry) takeNewWorkers(id takerID) []*worker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	entry := r.byID[id]
@@ -149,9 +149,9 @@ func (r *takerRegistry) takeArrivals(id takerID) []*worker {
 	return arrivals
 }
 
-// suspend reports whether the goroutine of a taker may end, because no further worker has joined. It must then no
+// trySuspend reports whether the goroutine of a taker may end, because no further worker has joined. It must then no
 // longer use the taker.
-func (r *takerRegistry) suspend(id takerID) bool {
+func (r *takerRegistry) trySuspend(id takerID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	entry := r.byID[id]

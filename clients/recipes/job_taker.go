@@ -21,7 +21,7 @@ import (
 // Only the last stage needs a round trip between regions, and only it decides who gets a job. If no job is due, the
 // taker watches the queue.
 //
-// Invariant: there is one key in inFlight for each job that is being taken. As many workers, the first ones, wait for
+// Invariant: there is one key in keysBeingTaken for each job that is being taken. As many workers, the first ones, wait for
 // these takes. They get no ErrEmpty, and cause no further take.
 
 // taker has a goroutine while a worker waits or a take is in flight. Only that uses its fields.
@@ -30,8 +30,8 @@ type taker struct {
 	wake     chan struct{} // a worker has come or left
 	outcomes chan takeOutcome
 
-	workers  []*worker // in the order of their arrival
-	inFlight map[string]bool
+	workers        []*worker // in the order of their arrival
+	keysBeingTaken map[string]bool
 
 	listedJobs       []clients.Pair // what is left of the last list
 	listedAt         time.Time
@@ -56,11 +56,11 @@ type takeOutcome struct {
 
 func newTaker(id takerID) *taker {
 	return &taker{
-		takerID:    id,
-		wake:       make(chan struct{}, 1),
-		outcomes:   make(chan takeOutcome),
-		inFlight:   map[string]bool{},
-		contention: newContention(),
+		takerID:        id,
+		wake:           make(chan struct{}, 1),
+		outcomes:       make(chan takeOutcome),
+		keysBeingTaken: map[string]bool{},
+		contention:     newContention(),
 	}
 }
 
@@ -75,11 +75,11 @@ func (t *taker) wakeUp() {
 func (t *taker) run() {
 	ctx := context.Background() // no worker may cancel what serves the others; the client limits the time of a request
 	for {
-		t.workers = append(t.workers, takers.takeArrivals(t.takerID)...)
+		t.workers = append(t.workers, takers.takeNewWorkers(t.takerID)...)
 		t.workers = slices.DeleteFunc(t.workers, func(w *worker) bool { return w.ctx.Err() != nil })
-		if len(t.workers) == 0 && len(t.inFlight) == 0 {
+		if len(t.workers) == 0 && len(t.keysBeingTaken) == 0 {
 			t.stopWatching()
-			if takers.suspend(t.takerID) {
+			if takers.trySuspend(t.takerID) {
 				return
 			}
 			continue
@@ -88,19 +88,21 @@ func (t *taker) run() {
 			continue
 		}
 		if err := t.runRound(ctx); err != nil {
-			t.fail(err)
+			t.resetAndFailWorkers(err)
 		}
 	}
 }
 
-// unservedWorkers returns the workers for which no take is in flight.
-func (t *taker) unservedWorkers() []*worker { return t.workers[min(len(t.inFlight), len(t.workers)):] }
+// workersWithoutTake returns the workers for which no take is in flight.
+func (t *taker) workersWithoutTake() []*worker {
+	return t.workers[min(len(t.keysBeingTaken), len(t.workers)):]
+}
 
 // awaitRound waits until the next round is due, and returns true. If something else happens first, it handles that, and
 // returns false.
 func (t *taker) awaitRound() bool {
 	var due <-chan time.Time
-	if unserved := t.unservedWorkers(); len(unserved) > 0 {
+	if unserved := t.workersWithoutTake(); len(unserved) > 0 {
 		at := t.nextRoundAt
 		if t.watch != nil {
 			at = firstDeadline(unserved)
@@ -112,13 +114,13 @@ func (t *taker) awaitRound() bool {
 		return true
 	case <-t.wake:
 	case outcome := <-t.outcomes:
-		t.finish(outcome)
+		t.finishTake(outcome)
 	case err := <-t.watch.ended():
 		t.stopWatching()
 		if errors.Is(err, errResync) {
 			t.unindexed = unindexedJobs{}
 		} else if err != nil {
-			t.fail(err)
+			t.resetAndFailWorkers(err)
 		}
 	}
 	return false
@@ -130,9 +132,9 @@ func firstDeadline(workers []*worker) time.Time {
 
 // runRound takes jobs for the workers that are not served, or finds out when to look again.
 func (t *taker) runRound(ctx context.Context) error {
-	wanted := min(len(t.unservedWorkers()), batchJobsMax)
-	if !t.contention.canReuse(len(t.listedJobs), wanted, time.Since(t.listedAt)) {
-		if err := t.list(ctx, wanted); err != nil {
+	wanted := min(len(t.workersWithoutTake()), batchJobsMax)
+	if !t.contention.canReuseList(len(t.listedJobs), wanted, time.Since(t.listedAt)) {
+		if err := t.listDueJobs(ctx, wanted); err != nil {
 			return err
 		}
 		if len(t.listedJobs) == 0 {
@@ -161,29 +163,29 @@ func (t *taker) runRound(ctx context.Context) error {
 	return nil
 }
 
-// list finds the oldest jobs that are due, except for those that it is taking.
+// listDueJobs finds the oldest jobs that are due, except for those that it is taking.
 //
 // A session read may wait for the takes of other takers. So list first tries a stale read if the previous list has led
 // to a take. Only a session read can show that no job is due, because it includes those that the client has enqueued.
-func (t *taker) list(ctx context.Context, wanted int) error {
+func (t *taker) listDueJobs(ctx context.Context, wanted int) error {
 	if t.hasTakenFromList {
 		t.hasTakenFromList = false
-		if err := t.listWith(ctx, wanted, clients.Stale); err != nil || len(t.listedJobs) > 0 {
+		if err := t.listDueJobsWith(ctx, wanted, clients.Stale); err != nil || len(t.listedJobs) > 0 {
 			return err
 		}
 	}
-	return t.listWith(ctx, wanted, clients.SessionConsistent)
+	return t.listDueJobsWith(ctx, wanted, clients.SessionConsistent)
 }
 
-func (t *taker) listWith(ctx context.Context, wanted int, read clients.Consistency) error {
+func (t *taker) listDueJobsWith(ctx context.Context, wanted int, read clients.Consistency) error {
 	limit := t.contention.listSize(wanted)
 	t.listedJobs = nil
 	t.listedAt = time.Now()
-	page, err := t.queue.listIndex(ctx, t.client, clients.Pair{}, limit+len(t.inFlight), read)
+	page, err := t.queue.listIndex(ctx, t.client, clients.Pair{}, limit+len(t.keysBeingTaken), read)
 	if err != nil {
 		return err
 	}
-	choice := jobCandidates{consistency: read, now: agreedNow(t.client), inFlight: t.inFlight}
+	choice := jobCandidates{consistency: read, now: agreedNow(t.client), keysBeingTaken: t.keysBeingTaken}
 	choice.nextDue = choice.now.Add(relistInterval)
 	choice.add(page.Pairs)
 	if err := t.unindexed.search(ctx, &t.queue, t.client, &choice); err != nil {
@@ -196,17 +198,17 @@ func (t *taker) listWith(ctx context.Context, wanted int, read clients.Consisten
 
 // jobCandidates collects the jobs of one list.
 type jobCandidates struct {
-	consistency clients.Consistency
-	now         time.Time
-	inFlight    map[string]bool
-	dueJobs     []clients.Pair
-	nextDue     time.Time // when the next job may become due
+	consistency    clients.Consistency
+	now            time.Time
+	keysBeingTaken map[string]bool
+	dueJobs        []clients.Pair
+	nextDue        time.Time // when the next job may become due
 }
 
 func (c *jobCandidates) add(listed []clients.Pair) {
 	for _, pair := range listed {
 		isLater := pair.Due.After(c.now) && c.noteIfLater(earliestTakeTime(pair))
-		if !isLater && !c.inFlight[pair.Key] {
+		if !isLater && !c.keysBeingTaken[pair.Key] {
 			c.dueJobs = append(c.dueJobs, pair)
 		}
 	}
@@ -228,7 +230,7 @@ func (c *jobCandidates) oldest(limit int) []clients.Pair {
 // letOthersGoFirst delays the next round, once for each take, if there are too few jobs to avoid the other takers. One
 // of these probably takes them meanwhile.
 func (t *taker) letOthersGoFirst(wanted int) (pauses bool) {
-	pause := min(t.contention.pauseDuration(len(t.listedJobs), wanted), time.Until(firstDeadline(t.unservedWorkers())))
+	pause := min(t.contention.pauseDuration(len(t.listedJobs), wanted), time.Until(firstDeadline(t.workersWithoutTake())))
 	if t.hasPaused || pause < timerResolution {
 		return false
 	}
@@ -243,15 +245,15 @@ func (t *taker) letOthersGoFirst(wanted int) (pauses bool) {
 func (t *taker) handleEmptyList(ctx context.Context) (err error) {
 	t.hasPaused = false
 	t.failWorkers(ErrEmpty, func(w *worker) bool { return !w.waitDeadline.After(t.listedAt) })
-	if len(t.unservedWorkers()) == 0 || t.watch != nil {
+	if len(t.workersWithoutTake()) == 0 || t.watch != nil {
 		return nil
 	}
-	watch, err := t.client.Watch(ctx, t.queue.span(wire.JobsWaiting))
+	watch, err := t.client.Watch(ctx, t.queue.folderSpan(wire.JobsWaiting))
 	if err != nil {
 		return err
 	}
 	// A job may have come before the watch has begun.
-	if err := t.list(ctx, 1); err != nil || len(t.listedJobs) > 0 {
+	if err := t.listDueJobs(ctx, 1); err != nil || len(t.listedJobs) > 0 {
 		t.listedJobs = nil
 		return err
 	}
@@ -267,7 +269,7 @@ func (t *taker) stopWatching() {
 // beginTake sends the transaction that takes some jobs.
 func (t *taker) beginTake(ctx context.Context, jobs []storedJob, now time.Time) {
 	for _, job := range jobs {
-		t.inFlight[job.Key] = true
+		t.keysBeingTaken[job.Key] = true
 	}
 	t.hasTakenFromList = true
 	t.hasPaused = false
@@ -323,29 +325,29 @@ func nextMove(job *Job, limits JobLimits, now time.Time) clients.JobMove {
 	return move
 }
 
-// finish gives the jobs of a take to the workers that have waited longest. A job that nobody wants any more is due
+// finishTake gives the jobs of a take to the workers that have waited longest. A job that nobody wants any more is due
 // again after its timeout.
-func (t *taker) finish(outcome takeOutcome) {
+func (t *taker) finishTake(outcome takeOutcome) {
 	for _, key := range outcome.keys {
-		delete(t.inFlight, key)
+		delete(t.keysBeingTaken, key)
 	}
 	if len(outcome.jobs) < len(outcome.keys) {
 		t.stopWatching() // the other jobs may still be due
 	}
 	if outcome.err != nil {
-		t.fail(outcome.err)
+		t.resetAndFailWorkers(outcome.err)
 		return
 	}
 	t.contention.noteTake(len(outcome.keys), outcome.lost, outcome.took)
 	for jobs := outcome.jobs; len(jobs) > 0 && len(t.workers) > 0; t.workers = t.workers[1:] {
-		if t.workers[0].serve(jobs[0], nil) {
+		if t.workers[0].deliverAnswer(jobs[0], nil) {
 			jobs = jobs[1:]
 		}
 	}
 }
 
-// fail returns an error to the workers that are not served. TakeWithin decides whether they come back.
-func (t *taker) fail(err error) {
+// resetAndFailWorkers returns an error to the workers that are not served. TakeWithin decides whether they come back.
+func (t *taker) resetAndFailWorkers(err error) {
 	t.stopWatching()
 	t.listedJobs = nil
 	t.unindexed = unindexedJobs{} // the cluster may have been restored from an old backup
@@ -354,13 +356,13 @@ func (t *taker) fail(err error) {
 
 // failWorkers returns an error to some of the workers that are not served.
 func (t *taker) failWorkers(err error, isDismissed func(*worker) bool) {
-	unserved := t.unservedWorkers()
+	unserved := t.workersWithoutTake()
 	served := len(t.workers) - len(unserved)
 	left := slices.DeleteFunc(unserved, func(w *worker) bool {
 		if !isDismissed(w) {
 			return false
 		}
-		w.serve(nil, err)
+		w.deliverAnswer(nil, err)
 		return true
 	})
 	t.workers = t.workers[:served+len(left)]

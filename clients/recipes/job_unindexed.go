@@ -29,7 +29,7 @@ func (u *unindexedJobs) search(ctx context.Context, q *JobQueue, client *clients
 		return nil
 	}
 	u.listsToSkip = listsPerUnindexedPage - 1
-	span := q.span(wire.JobsWaiting)
+	span := q.folderSpan(wire.JobsWaiting)
 	span.From = max(span.From, u.searchFromKey)
 	for hasFound := false; !choice.noteIfLater(keyTime(span.From)); {
 		page, err := client.Range(ctx, span, clients.KeysOnly(), clients.Limit(unindexedPageKeys), choice.consistency)
@@ -66,7 +66,7 @@ func keyTime(key string) time.Time {
 // unindexedKeys iterates over the keys of a queue's jobs that the index lacks.
 func (q *JobQueue) unindexedKeys(ctx context.Context, client *clients.Client) iter.Seq2[clients.Pair, error] {
 	return func(yield func(clients.Pair, error) bool) {
-		for pair, err := range client.Scan(ctx, q.span(wire.JobsWaiting), clients.KeysOnly(), clients.SessionConsistent) {
+		for pair, err := range client.Scan(ctx, q.folderSpan(wire.JobsWaiting), clients.KeysOnly(), clients.SessionConsistent) {
 			if pair.Due.IsZero() && !yield(pair, err) {
 				return
 			}

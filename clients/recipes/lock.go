@@ -30,7 +30,7 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 	delayed := time.AfterFunc(keyWatchDelay, func() {
 		a.session.runInBackground(func(context.Context) {
 			defer stop()
-			l.watch(watching)
+			l.watchForKeyLoss(watching)
 		})
 	})
 	l.stopWatching = func() {
@@ -42,16 +42,16 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 	return l, nil
 }
 
-// watch closes Lost if somebody deletes or overwrites the holder's key. If ctx ends first, it gives the unused
+// watchForKeyLoss closes Lost if somebody deletes or overwrites the holder's key. If ctx ends first, it gives the unused
 // lossSignal back to the session.
-func (l *Lock) watch(ctx context.Context) {
+func (l *Lock) watchForKeyLoss(ctx context.Context) {
 	a := l.acquisition
 	if !a.awaitKeyLoss(ctx) {
 		a.session.returnLossSignal(l.loss)
 		return
 	}
 	l.loss.raise(fmt.Errorf("%w: the key %q was deleted or overwritten", ErrLost, a.holderKey))
-	a.removeOrphans(a.session.ctx)
+	a.deleteLeftoverExtraKeys(a.session.ctx)
 }
 
 // awaitKeyLoss returns true when holderKey no longer has the ID of the attempt (rule F8), and false when ctx ends. If
@@ -76,9 +76,9 @@ func (a *acquisition) awaitKeyLoss(ctx context.Context) bool {
 	return false
 }
 
-// removeOrphans deletes the keys that belong to a lost lock, such as the value of a leader, unless there is a new
+// deleteLeftoverExtraKeys deletes the keys that belong to a lost lock, such as the value of a leader, unless there is a new
 // holder. That wakes the observers of an election.
-func (a *acquisition) removeOrphans(ctx context.Context) {
+func (a *acquisition) deleteLeftoverExtraKeys(ctx context.Context) {
 	for _, p := range a.extraKeys {
 		t := txn{conditions: []clients.Compare{clients.Absent(a.holderKey)}, then: []clients.Op{clients.OpDelete(p.key)}}
 		_, _ = commit(ctx, a.session.store, t) // if it fails, the key ends with the lease

@@ -35,7 +35,7 @@ func holderKey(name string) string { return name + "/holder" }
 func (m *Mutex) newAcquisition(extra ...keyValue) *acquisition {
 	holder := holderKey(m.name)
 	return &acquisition{
-		session: m.session, name: m.name, id: m.session.newID(), holderKey: holder, extraKeys: extra,
+		session: m.session, name: m.name, id: m.session.newAttemptID(), holderKey: holder, extraKeys: extra,
 		blockingKeys: []blockingKey{{key: holder}}, blockingQueues: []string{"waiters"}, ownQueue: "waiters",
 	}
 }

@@ -59,7 +59,7 @@ func (q *Queue) enqueue(ctx context.Context, rcpt *receipt, value []byte) error 
 // remove an item.
 func stripUnknownOutcome(err error) error {
 	if open, ok := errors.AsType[*unknownOutcomeError](err); ok {
-		return open.reason
+		return open.unresolvedReason
 	}
 	return err
 }
@@ -137,7 +137,7 @@ func (q *Queue) withReceipt(ctx context.Context, use func(context.Context, *rece
 	if err := q.session.checkUsable(ctx, q.name); err != nil {
 		return err
 	}
-	ctx, release := q.session.bindContext(ctx)
+	ctx, release := q.session.contextWithinSession(ctx)
 	defer release()
 	rcpt, err := q.acquireReceipt(ctx)
 	if err != nil {
@@ -161,14 +161,14 @@ func (q *Queue) acquireReceipt(ctx context.Context) (receipt, error) {
 		return rcpt, nil
 	}
 	q.mu.Unlock()
-	rcpt := receipt{value: q.session.newID()}
+	rcpt := receipt{value: q.session.newAttemptID()}
 	rcpt.key = q.name + "/receipts/" + rcpt.value
 	_, err := commit(ctx, q.session.store, txn{
 		then: []clients.Op{q.session.leasedPut(rcpt.key, []byte(rcpt.value))},
 	})
 	if err != nil {
 		cleanup := txn{then: []clients.Op{clients.OpDelete(rcpt.key)}}
-		return receipt{}, stripUnknownOutcome(q.session.cleanUp(ctx, err, cleanup))
+		return receipt{}, stripUnknownOutcome(q.session.cleanUpInBackground(ctx, err, cleanup))
 	}
 	return rcpt, nil
 }
@@ -176,7 +176,7 @@ func (q *Queue) acquireReceipt(ctx context.Context) (receipt, error) {
 // commitOnce executes t.then at most once, and reports whether it was executed. If it wasn't, the results of
 // t.otherwise are returned.
 func (q *Queue) commitOnce(ctx context.Context, rcpt *receipt, t txn) (done bool, results []clients.Result, err error) {
-	id := q.session.newID()
+	id := q.session.newAttemptID()
 	t.conditions = append(t.conditions, clients.CompareValue(rcpt.key, clients.Equal, []byte(rcpt.value)))
 	t.then = append(t.then, q.session.leasedPut(rcpt.key, []byte(id)))
 	t.otherwise = append([]clients.Op{clients.OpGet(rcpt.key)}, t.otherwise...)

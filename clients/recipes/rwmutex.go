@@ -47,6 +47,6 @@ func (m *RWMutex) lock(ctx context.Context, a *acquisition, action string) (*Loc
 
 func (m *RWMutex) newAcquisition(queue string) *acquisition {
 	return &acquisition{
-		session: m.session, name: m.name, id: m.session.newID(), tokenKey: m.name + "/token", ownQueue: queue,
+		session: m.session, name: m.name, id: m.session.newAttemptID(), tokenKey: m.name + "/token", ownQueue: queue,
 	}
 }

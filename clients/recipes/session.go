@@ -23,7 +23,7 @@ type Session struct {
 
 	mu               sync.Mutex
 	closed           bool
-	lastID           uint64       // the number in the last result of newID
+	lastID           uint64       // the number in the last result of newAttemptID
 	spareLossSignals []lossSignal // of locks that were released
 }
 
@@ -108,8 +108,8 @@ func (s *Session) returnLossSignal(signal lossSignal) {
 	s.spareLossSignals = append(s.spareLossSignals, signal)
 }
 
-// bindContext returns a context that ends with ctx and with the session.
-func (s *Session) bindContext(ctx context.Context) (context.Context, func()) {
+// contextWithinSession returns a context that ends with ctx and with the session.
+func (s *Session) contextWithinSession(ctx context.Context) (context.Context, func()) {
 	return mergeContexts(ctx, s.ctx)
 }
 
@@ -123,8 +123,8 @@ func mergeContexts(ctx, other context.Context) (context.Context, func()) {
 	}
 }
 
-// newID returns a unique ID for one attempt.
-func (s *Session) newID() string {
+// newAttemptID returns a unique ID for one attempt.
+func (s *Session) newAttemptID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastID++
@@ -136,20 +136,20 @@ func (s *Session) leasedPut(key string, value []byte) clients.Op {
 	return clients.OpPut(key, value, clients.WithLease(s.lease.ID()))
 }
 
-// cleanUp removes the keys of a failed attempt in the background. end is the last error of the attempt, and t is the
-// transaction that removes the keys. If end contains a write with an unknown outcome, cleanUp first makes sure that
+// cleanUpInBackground removes the keys of a failed attempt in the background. end is the last error of the attempt, and t is the
+// transaction that removes the keys. If end contains a write with an unknown outcome, cleanUpInBackground first makes sure that
 // this write can no longer take effect. It stops when the lease ends, because the keys are then deleted anyway. It
 // returns the error for the caller: the cause of ctx if ctx has ended, and otherwise end. If the write has no request
 // ID, it ends the session instead, and returns the session's error.
-func (s *Session) cleanUp(ctx context.Context, end error, t txn) error {
+func (s *Session) cleanUpInBackground(ctx context.Context, end error, t txn) error {
 	if errors.Is(end, errNoRequestID) {
 		s.markLost(end) // at once, because the outcome cannot be found
-		s.revoke()
+		s.revokeInBackground()
 		return s.Err()
 	}
 	s.runInBackground(func(ctx context.Context) {
 		if open, ok := errors.AsType[*unknownOutcomeError](end); ok {
-			if _, err := resolveOutcome(ctx, s.store, open.cause); err != nil {
+			if _, err := resolveOutcome(ctx, s.store, open.writeErr); err != nil {
 				s.abandonLease(err)
 				return
 			}
@@ -174,13 +174,13 @@ func (s *Session) cleanUp(ctx context.Context, end error, t txn) error {
 func (s *Session) abandonLease(cause error) {
 	if s.ctx.Err() == nil {
 		s.markLost(fmt.Errorf("the outcome of a write cannot be found: %w", cause))
-		s.revoke()
+		s.revokeInBackground()
 	}
 }
 
-// revoke revokes the lease of a lost session in the background. If this fails, the lease expires, because it is no
+// revokeInBackground revokes the lease of a lost session in the background. If this fails, the lease expires, because it is no
 // longer kept alive.
-func (s *Session) revoke() {
+func (s *Session) revokeInBackground() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

@@ -73,17 +73,17 @@ func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 		case clients.Unknown:
 			outcome, reason := resolveOutcome(ctx, s, err)
 			if reason != nil {
-				return commitResult{}, &unknownOutcomeError{cause: err, reason: reason}
+				return commitResult{}, &unknownOutcomeError{writeErr: err, unresolvedReason: reason}
 			}
 			if outcome != clients.NotApplied {
-				open = &unknownOutcomeError{cause: err}
+				open = &unknownOutcomeError{writeErr: err}
 			}
 		case clients.NotApplied:
 			if !clients.IsRetryable(err) || t.endsIfIsolated && errors.Is(err, clients.ErrIsolated) {
 				return commitResult{}, open.withReason(err)
 			}
 		default: // applied, but the result is malformed; a retry would get a malformed result, too
-			return commitResult{}, &unknownOutcomeError{cause: err, reason: err}
+			return commitResult{}, &unknownOutcomeError{writeErr: err, unresolvedReason: err}
 		}
 		if err := sleep(ctx, backoff); err != nil {
 			return commitResult{}, open.withReason(err)
@@ -114,13 +114,15 @@ func resolveOutcome(ctx context.Context, s store, cause error) (clients.Outcome,
 
 // unknownOutcomeError is the error of a write that may have taken effect or may still do so.
 type unknownOutcomeError struct {
-	cause  error // the error of the write, which contains its request ID
-	reason error // why the outcome was not found
+	writeErr         error // the error of the write, which contains its request ID
+	unresolvedReason error // why the outcome was not found
 }
 
-func (u *unknownOutcomeError) Error() string { return fmt.Sprintf("%v; %v", u.reason, u.cause) }
+func (u *unknownOutcomeError) Error() string {
+	return fmt.Sprintf("%v; %v", u.unresolvedReason, u.writeErr)
+}
 
-func (u *unknownOutcomeError) Unwrap() []error { return []error{u.reason, u.cause} }
+func (u *unknownOutcomeError) Unwrap() []error { return []error{u.unresolvedReason, u.writeErr} }
 
 // withReason returns a copy of u with another reason. If u is nil, no write has an unknown outcome, and it returns
 // reason itself.
@@ -128,7 +130,7 @@ func (u *unknownOutcomeError) withReason(reason error) error {
 	if u == nil {
 		return reason
 	}
-	return &unknownOutcomeError{cause: u.cause, reason: reason}
+	return &unknownOutcomeError{writeErr: u.writeErr, unresolvedReason: reason}
 }
 
 // awaitChange calls store.awaitChange, and retries with backoff. The caller must read the key again afterwards, since

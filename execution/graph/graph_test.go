@@ -78,7 +78,7 @@ func TestForeignInstancesAreIgnored(t *testing.T) {
 	for _, foreign := range []epaxos.InstanceID{
 		{Epoch: 2, Replica: 1, Slot: 1}, {Epoch: 1, Replica: 9, Slot: 1}, {Epoch: 1, Replica: 1},
 	} {
-		g.Restore(foreign)
+		g.RestoreExecuted(foreign)
 		g.Learn(foreign, writeCommand("k"))
 		g.Commit(foreign, writeCommand("k"), epaxos.Dependencies{0, 0, 0})
 		if g.PopComponent() != nil || g.IsExecuted(foreign) || g.Pending() != 0 {
@@ -117,7 +117,7 @@ func TestMemoryIsReleased(t *testing.T) {
 func TestRestorePrefix(t *testing.T) {
 	g := New(threeVoters())
 	for _, slot := range []int{1, 2, pageSlots - 1, pageSlots, 3*pageSlots + 1, 3*pageSlots + 3} {
-		g.Restore(id(2, slot))
+		g.RestoreExecuted(id(2, slot))
 	}
 	g.RestorePrefix(epaxos.Dependencies{0, 3 * pageSlots, 0})
 	if got := g.Executed(); got[1] != 3*pageSlots+1 || len(g.columns[1].pages) != 1 {

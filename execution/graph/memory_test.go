@@ -34,7 +34,7 @@ func TestUnusedKeysKeepNoLongLists(t *testing.T) {
 	for slot := range count {
 		g.Commit(id(1, 1+slot), &epaxos.Command{Footprint: epaxos.Footprint{{Key: "k", Mode: epaxos.Write}}}, nil)
 	}
-	g.keys.flush()
+	g.keys.indexNewVertices()
 	for range count {
 		g.Peek()
 		g.Pop()

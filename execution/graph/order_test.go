@@ -455,12 +455,12 @@ func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bo
 			rest := r.graph.RestOfComponent()
 			r.graph = h.newGraph()
 			for _, i := range r.order {
-				r.graph.Restore(h.instances[i].id)
+				r.graph.RestoreExecuted(h.instances[i].id)
 			}
 			for _, i := range committed {
 				r.commit(i)
 			}
-			if err := r.graph.Resume(rest); err != nil {
+			if err := r.graph.ResumeComponent(rest); err != nil {
 				t.Fatalf("%v", err)
 			}
 		}
@@ -525,7 +525,7 @@ func (r *orderChecker) restart(t *rapid.T) {
 	}
 	for _, i := range permutation(rapidSource{t}, len(r.instances)) {
 		if r.marked[i] {
-			r.graph.Restore(r.instances[i].id)
+			r.graph.RestoreExecuted(r.instances[i].id)
 		}
 	}
 	for i := range r.instances {

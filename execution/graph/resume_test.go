@@ -28,12 +28,12 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	}
 
 	after := New(m)
-	after.Restore(first)
-	if after.Resume(rest) == nil {
+	after.RestoreExecuted(first)
+	if after.ResumeComponent(rest) == nil {
 		t.Error("Resume accepts instances that are not committed")
 	}
 	commitCycle(after)
-	require.NoError(t, after.Resume(rest))
+	require.NoError(t, after.ResumeComponent(rest))
 	if got := []epaxos.InstanceID{after.Pop().ID, after.Pop().ID}; !slices.Equal(got, rest) || after.Pop() != nil {
 		t.Errorf("violation of order: %v after the restart, %v without it", got, rest)
 	}
@@ -44,11 +44,11 @@ func TestResumeAcceptsTheRestsOfSeveralComponents(t *testing.T) {
 	g := New(threeVoters())
 	for i, key := range []string{"a", "b"} {
 		command, slot := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: key}}}, epaxos.Slot(1+i)
-		g.Restore(id(1, 1+i))
+		g.RestoreExecuted(id(1, 1+i))
 		g.Commit(id(2, 1+i), command, epaxos.Dependencies{0, 0, slot})
 		g.Commit(id(3, 1+i), command, epaxos.Dependencies{slot, 0, 0})
 	}
-	require.NoError(t, g.Resume([]epaxos.InstanceID{id(2, 2), id(3, 2), id(2, 1), id(3, 1)}))
+	require.NoError(t, g.ResumeComponent([]epaxos.InstanceID{id(2, 2), id(3, 2), id(2, 1), id(3, 1)}))
 	require.Equal(t, id(2, 1), g.Pop().ID)
 	require.Equal(t, []epaxos.InstanceID{id(3, 1), id(2, 2), id(3, 2)}, g.RestOfComponent())
 }

@@ -203,7 +203,7 @@ func (p *scriptRunner) restart([]string) ([]string, error) {
 	p.graph = New(threeVoters())
 	p.graph.RestorePrefix(before)
 	for _, id := range p.executed {
-		p.graph.Restore(id)
+		p.graph.RestoreExecuted(id)
 	}
 	for _, id := range p.arrivals {
 		if command := p.known[id]; command != nil {

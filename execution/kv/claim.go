@@ -9,9 +9,9 @@ import "github.com/epaxos/epaxos/internal/wire"
 // not report the claim. Below format level 3, it is a write like any other.
 func (e *executor) setClaim(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
-	changes, claim := rec.claim == 0 || op.Rank < rec.claim, op.Rank
+	changes, claim := rec.claim == 0 || op.ClaimRank < rec.claim, op.ClaimRank
 	if op.Kind == wire.OpRelease {
-		changes, claim = rec.claim == op.Rank, 0
+		changes, claim = rec.claim == op.ClaimRank, 0
 	}
 	switch {
 	case !rec.found || !changes || rec.job.isSet(): // a job has its state in the place of a claim

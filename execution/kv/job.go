@@ -42,7 +42,7 @@ func (e *executor) enqueue(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	switch {
 	case !rec.found:
-		return e.put(op.Key, rec, op.Value)
+		return e.putNextVersion(op.Key, rec, op.Value)
 	case rec.valueSize == len(op.Value) && bytes.Equal(e.get(op.Key).value, op.Value):
 		return rec.result(wire.OpCompareFailed)
 	default:

@@ -65,15 +65,15 @@ func (j *jobState) cutReason(rest []byte) (payload []byte) {
 // missingReasonBytes returns how much of the reason was not in the head.
 func (j *jobState) missingReasonBytes() int { return j.reasonSize - len(j.Reason) }
 
-// afterChange returns the state of a job whose payload has changed. It keeps its place, but its attempt is over.
-func (j *jobState) afterChange() jobState {
+// afterPayloadChange returns the state of a job whose payload has changed. It keeps its place, but its attempt is over.
+func (j *jobState) afterPayloadChange() jobState {
 	return jobState{JobState: wire.JobState{DueMillis: j.DueMillis}}
 }
 
 // jobAfterPut returns the state that an ordinary put gives to a key. It is zero unless the key is a job.
 func (e *executor) jobAfterPut(key []byte, before *keyState) jobState {
 	if before.job.isSet() {
-		return before.job.afterChange()
+		return before.job.afterPayloadChange()
 	}
 	if !bytes.Contains(key, []byte(wire.JobsWaiting)) || e.view.FormatLevel() < wire.FormatOfJobs {
 		return jobState{}

@@ -233,7 +233,7 @@ func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, o
 	after := keyState{found: true, version: rec.version + 1, value: sum, lease: rec.lease, expiry: rec.expiry}
 	after.isLock = rec.isLock
 	after.expiry.merge(&wanted, after.version)
-	after.job = rec.job.afterChange()
+	after.job = rec.job.afterPayloadChange()
 	return after.encode(), true, nil
 }
 

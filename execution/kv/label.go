@@ -30,8 +30,8 @@ var commandNames = [wire.OpKindMax + 1]string{
 	wire.OpExtendJob:     "job",
 }
 
-// beginRequest labels the changes of a request.
-func (e *executor) beginRequest(op *wire.Op) {
+// labelRequest labels the changes of a request.
+func (e *executor) labelRequest(op *wire.Op) {
 	e.label = execution.Label{Command: commandNames[op.Kind], Final: op.Final}
 	if op.IsUndo() {
 		e.label.Command = wire.CommandUndo
@@ -48,7 +48,7 @@ func (e *executor) beginBranch(branch []wire.Op) {
 }
 
 // applyMark labels the changes of the next operation of a transaction.
-func (e *executor) applyMark(mark *wire.Mark) {
+func (e *executor) applyMark(mark *wire.UndoMark) {
 	if mark.BeginsPart {
 		e.label.Part++
 	}
@@ -56,9 +56,9 @@ func (e *executor) applyMark(mark *wire.Mark) {
 	e.view.Label(e.label)
 }
 
-// beginRangeKey labels the next key that the delete of a range removes. Unlike in write, a lock does not make the
+// labelDeletedRangeKey labels the next key that the delete of a range removes. Unlike in write, a lock does not make the
 // change final. So an undo also brings back the locks and the running jobs that were deleted with their prefix.
-func (e *executor) beginRangeKey() {
+func (e *executor) labelDeletedRangeKey() {
 	if e.hasPartPerDeletedKey {
 		e.label.Part++
 		e.view.Label(e.label)

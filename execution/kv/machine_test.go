@@ -207,7 +207,7 @@ func TestCompareSizeAndClaim(t *testing.T) {
 	expiring.Expiry = wire.Expiry{TTLMillis: 5, AtUnixMillis: 9}
 	b.do(expiring)
 	for _, rank := range []uint64{8, 7, 9} {
-		b.do(wire.Op{Kind: wire.OpClaim, Key: []byte("k"), Rank: rank})
+		b.do(wire.Op{Kind: wire.OpClaim, Key: []byte("k"), ClaimRank: rank})
 	}
 	require.True(t, holds(wire.CompareSize, 1000) && holds(wire.CompareClaim, 7))
 	got := b.do(get("k"))

@@ -64,13 +64,13 @@ func (m modelKV) do(op *wire.Op) (text string) {
 		}
 		return set(rec.value, "", "")
 	case wire.OpClaim, wire.OpRelease:
-		claims := op.Kind == wire.OpClaim && (rec.claim == 0 || op.Rank < rec.claim)
-		if !found || !claims && (op.Kind == wire.OpClaim || op.Rank != rec.claim) {
+		claims := op.Kind == wire.OpClaim && (rec.claim == 0 || op.ClaimRank < rec.claim)
+		if !found || !claims && (op.Kind == wire.OpClaim || op.ClaimRank != rec.claim) {
 			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
 		}
 		rec.claim = 0
 		if claims {
-			rec.claim = op.Rank
+			rec.claim = op.ClaimRank
 		}
 		m[key] = rec
 		return fmt.Sprintf("ok v%d %q", rec.version, "")
@@ -159,7 +159,7 @@ func drawOp(t *rapid.T) wire.Op {
 	case wire.OpTxn:
 		return get(key)
 	case wire.OpClaim, wire.OpRelease:
-		return wire.Op{Kind: kind, Key: []byte(key), Rank: rapid.Uint64Range(1, 2).Draw(t, "rank")}
+		return wire.Op{Kind: kind, Key: []byte(key), ClaimRank: rapid.Uint64Range(1, 2).Draw(t, "rank")}
 	case wire.OpCompareAndSet:
 		return compareAndSet(key, "set", versionIs(key, wire.Equal, rapid.Uint64Range(0, 3).Draw(t, "version")))
 	case wire.OpRange, wire.OpDeleteRange:

@@ -197,7 +197,7 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 		return true
 	})
 	for _, v := range deletions {
-		e.beginRangeKey()
+		e.labelDeletedRangeKey()
 		e.view.DeleteWithTombstone(v.key, encodeTombstone(v.version))
 	}
 	if firstOmitted != nil {

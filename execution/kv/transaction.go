@@ -39,7 +39,7 @@ func (e *executor) transaction(txn *wire.Op) wire.Result {
 			r.Status, r.Value = wire.OpResultTooLarge, nil
 		}
 		e.resultBytes += len(r.Value)
-		switch failure := op.Failure(r); {
+		switch failure := op.FailureInTxn(r); {
 		case failure == wire.OpOK:
 		case level >= wire.FormatOfAtomicWrites:
 			return wire.UndoneTxnResult(failure, result.Succeeded, i)

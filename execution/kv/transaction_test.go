@@ -94,7 +94,7 @@ func TestResultsThatAreNoFailure(t *testing.T) {
 	page := deleteRange("k", "l")
 	page.Limit = wire.ScanKeysMax
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
-		{Kind: wire.OpClaim, Key: []byte("large"), Rank: 1}, compareAndSet("large", "", versionIs("", wire.Equal, 0)), page,
+		{Kind: wire.OpClaim, Key: []byte("large"), ClaimRank: 1}, compareAndSet("large", "", versionIs("", wire.Equal, 0)), page,
 	}})
 	require.Equal(t, wire.OpOK, got.Status)
 	require.Equal(t, wire.OpCompareFailed, got.Results[1].Status)
@@ -133,9 +133,9 @@ func TestClaimKeepsTheVersion(t *testing.T) {
 		b.state.SetFormat(level)
 		b.do(put("k", "v"))
 		b.state.RecordChanges()
-		b.do(wire.Op{Kind: wire.OpClaim, Key: []byte("k"), Rank: 7})
+		b.do(wire.Op{Kind: wire.OpClaim, Key: []byte("k"), ClaimRank: 7})
 		require.EqualValues(t, 7, b.do(get("k")).Claim)
-		require.EqualValues(t, 1+writes, b.do(wire.Op{Kind: wire.OpRelease, Key: []byte("k"), Rank: 7}).Version)
+		require.EqualValues(t, 1+writes, b.do(wire.Op{Kind: wire.OpRelease, Key: []byte("k"), ClaimRank: 7}).Version)
 		require.Len(t, b.state.TakeChanges(), writes)
 	}
 }

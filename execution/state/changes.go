@@ -12,11 +12,11 @@ import (
 
 // Source is the request that has made a change.
 type Source struct {
-	Request *epaxos.Request // it must not be modified
-	Index   uint32          // of the request in its command
-	Cause   wire.Cause
-	Call    string // the ID of the application's command, if it calls one
-	IsFinal bool   // whether the function of that command has forbidden an undo
+	Request   *epaxos.Request // it must not be modified
+	Index     uint32          // of the request in its command
+	Cause     wire.Cause
+	CommandID string // the ID of the application's command, if it calls one
+	IsFinal   bool   // whether the function of that command has forbidden an undo
 }
 
 // Origin tells where a change has come from, and which value it has replaced. For a merge, that value depends on the

@@ -96,9 +96,9 @@ func (s *State) datedRights(u *wire.User) (rights []wire.DatedRight, err error) 
 	return rights, nil
 }
 
-// dateRights records which prefixes a user gains in an instance. An administrator sees all changes, because it could
+// recordDatesOfRights records which prefixes a user gains in an instance. An administrator sees all changes, because it could
 // read them in a backup anyway.
-func (s *State) dateRights(id epaxos.InstanceID, before, after *wire.User) error {
+func (s *State) recordDatesOfRights(id epaxos.InstanceID, before, after *wire.User) error {
 	s.visibilities = nil
 	if s.formatLevel < wire.FormatOfUndo {
 		return nil
@@ -140,8 +140,8 @@ func updatedRights(old []wire.DatedRight, prefixes []string, id epaxos.InstanceI
 	return rights
 }
 
-// GainsKeys reports whether a user who is no administrator may read more keys after a change of its rights.
-func GainsKeys(before, after *wire.User) bool {
+// GainsReadableKeys reports whether a user who is no administrator may read more keys after a change of its rights.
+func GainsReadableKeys(before, after *wire.User) bool {
 	return !after.Admin && !before.Admin && !permitsAll(before, epaxos.Read, readablePrefixes(after))
 }
 

@@ -45,6 +45,6 @@ func (s *State) CachedSectors() (count int) {
 
 const SectorsMax = sectorsMax
 
-var KeysFootprint = keysFootprint
+var KeysFootprint = attachedKeysFootprint
 
 const PackedResultBytesMax = packedResultBytesMax

@@ -59,7 +59,7 @@ type abortApplyPanic struct{}
 func (v *view) callMachine(f func() error) {
 	defer func() {
 		if r := recover(); r != nil && v.err == nil && v.Remaining() >= 0 {
-			v.err = newFailure(panics.Error(r))
+			v.err = newFailure(panics.ErrorFromRecovered(r))
 		}
 	}()
 	switch err := f(); {
@@ -77,7 +77,7 @@ func (v *view) callMachine(f func() error) {
 func (v *view) abortApplyOnError() {
 	r := recover()
 	if r != nil && r != (abortApplyPanic{}) {
-		v.err = fmt.Errorf("access the state: %w", panics.Error(r))
+		v.err = fmt.Errorf("access the state: %w", panics.ErrorFromRecovered(r))
 	}
 	if r != nil || v.applying && v.err != nil {
 		panic(abortApplyPanic{})

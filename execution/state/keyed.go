@@ -61,14 +61,14 @@ func (s *State) executeKeyed(m *Machine, request attempt, u *wire.User) (Result,
 	}
 	body := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, request.UnixMillis), u.RevocationCount)
 	body = wire.AppendSessionRecord(body, new(newRecord(m, request.Payload, &result)))
-	s.recordedBytes += recordKeyBytes + len(body)
+	s.requestRecordedBytes += recordKeyBytes + len(body)
 	s.Put(epaxos.SpaceSession, key, body)
 	return result, nil
 }
 
 // keyedResult returns the result of a request whose key has the record c.
 func (s *State) keyedResult(m *Machine, request attempt, u *wire.User, c *cacheEntry) (Result, error) {
-	if r := s.checkBudget(request, c.valueSize); r.Status == Deferred {
+	if r := s.deferIfOverBudget(request, c.valueSize); r.Status == Deferred {
 		return r, nil
 	}
 	body, err := s.valueOf(c)
@@ -113,7 +113,7 @@ func sweepRange(sweep *wire.Sweep) (from, end string) {
 	return from, end
 }
 
-func isSwept(sweep *wire.Sweep, record []byte) bool {
+func isOldEnoughToSweep(sweep *wire.Sweep, record []byte) bool {
 	return leadingTime(record)+sweep.LifetimeMillis < sweep.FloorMillis
 }
 
@@ -129,7 +129,7 @@ func (s *State) PlanSweep(sweep *wire.Sweep) (deletes bool, err error) {
 			next = e.key
 			return false
 		}
-		deletes = deletes || isSwept(sweep, e.head)
+		deletes = deletes || isOldEnoughToSweep(sweep, e.head)
 		return true
 	})
 	if next := cmp.Or(next, rest); next != "" {
@@ -153,7 +153,7 @@ func (s *State) Sweep(sweep *wire.Sweep, deleted func(key string, valueBytes int
 	var keys []string
 	from, end := sweepRange(sweep)
 	_, err = s.scanEntries(Scan{Space: epaxos.SpaceSession, From: from, To: end}, func(e scanEntry) bool {
-		if isSwept(sweep, e.head) {
+		if isOldEnoughToSweep(sweep, e.head) {
 			keys = append(keys, e.key)
 			deleted(e.key, e.valueSize)
 		}

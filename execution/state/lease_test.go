@@ -61,7 +61,7 @@ func (s *sessionTest) leaseOp(lease epaxos.SessionID, op wire.SessionOp, seen []
 
 func (s *sessionTest) attachedKeys(lease epaxos.SessionID) []string {
 	s.t.Helper()
-	keys, err := s.state.AttachedKeys(lease)
+	keys, err := s.state.LeaseListKeys(lease)
 	require.NoError(s.t, err)
 	return keys
 }

@@ -95,8 +95,8 @@ func (m *Machine) Program() (offer wire.Program, retired []string) {
 	return m.offeredProgram, m.retiredCommands
 }
 
-// AppliesEffects reports whether the machine is the key-value store or embeds it, so that a request may be a call.
-func (m *Machine) AppliesEffects() bool { return m.builtin != nil }
+// SupportsCalls reports whether the machine is the key-value store or embeds it, so that a request may be a call.
+func (m *Machine) SupportsCalls() bool { return m.builtin != nil }
 
 // Describe validates a request. A machine that cannot tell whether a request grows the state says that it does, see
 // KnowsGrowth.

@@ -123,7 +123,7 @@ func (p *purgeStep) purgeSessionKey(key string) error {
 	if err != nil || !found {
 		return err
 	}
-	if listed, isListed := strings.CutPrefix(key, attachedKey(id, &session, "")); isListed {
+	if listed, isListed := strings.CutPrefix(key, leaseListEntryKey(id, &session, "")); isListed {
 		return p.purgeListEntry(id, &session, listed)
 	}
 	if may, err := p.mayHaveRead(session.User, session.UserRevocationCount); err != nil || !may {

@@ -44,7 +44,7 @@ func (s *State) UnsavedOf(footprint epaxos.Footprint) Unsaved {
 			u = append(u, cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
 		}
 	}
-	add(epaxos.SpaceTombstones, floorKey)
+	add(epaxos.SpaceTombstones, tombstoneFloorKey)
 	for _, a := range footprint {
 		add(a.Space, a.Key)
 		add(epaxos.SpaceTombstones, a.Key)
@@ -53,8 +53,10 @@ func (s *State) UnsavedOf(footprint epaxos.Footprint) Unsaved {
 	return slices.CompactFunc(u, func(a, b cacheEntry) bool { return a.key == b.key })
 }
 
-// Same reports whether u and other share their memory.
-func (u Unsaved) Same(other Unsaved) bool { return len(u) > 0 && len(other) > 0 && &u[0] == &other[0] }
+// SharesMemoryWith reports whether u and other share their memory.
+func (u Unsaved) SharesMemoryWith(other Unsaved) bool {
+	return len(u) > 0 && len(other) > 0 && &u[0] == &other[0]
+}
 
 // Bytes returns the approximate memory that u keeps alive.
 func (u Unsaved) Bytes() (bytes int) {
@@ -127,7 +129,7 @@ func (u Unsaved) usedBy(footprint epaxos.Footprint) []bool {
 // index.
 func (u Unsaved) positionsOf(footprint epaxos.Footprint) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		more := u.visitCovered(epaxos.Access{Space: epaxos.SpaceTombstones, Key: floorKey}, yield)
+		more := u.visitCovered(epaxos.Access{Space: epaxos.SpaceTombstones, Key: tombstoneFloorKey}, yield)
 		for _, a := range footprint {
 			more = more && u.visitCovered(a, yield)
 			if more && a.Space == epaxos.SpaceState {

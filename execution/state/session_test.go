@@ -307,7 +307,7 @@ func TestSessionsHoldNoKeys(t *testing.T) {
 	}
 }
 
-// The footprint of a command can have more keys than its only request, see takeUnfinished in package epaxos.
+// The footprint of a command can have more keys than its only request, see takeOwnUnfinished in package epaxos.
 func TestOnlyTheKeysOfTheRequestNeedRights(t *testing.T) {
 	s := state.New(memstore.New(memstore.Options{}))
 	_, err := s.SetUser(epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}, &wire.User{Name: "eve", Write: []string{"e/"}})
@@ -367,7 +367,7 @@ func TestRequestsUseCurrentRights(t *testing.T) {
 	set("no administrator", wire.User{Name: "root", Write: []string{""}})
 	check("root", state.Executed, "a")
 	for i := range 3 {
-		long := wire.User{Name: string(rune('a' + i)), Read: slices.Repeat([]string{strings.Repeat("k", wire.KeyBytesMax)}, wire.PrefixesMax)}
+		long := wire.User{Name: string(rune('a' + i)), Read: slices.Repeat([]string{strings.Repeat("k", wire.KeyBytesMax)}, wire.UserPrefixesMax)}
 		set([]string{"", "too many prefixes", "too many prefixes"}[i], long)
 	}
 	set("", wire.User{Name: "a"})

@@ -47,7 +47,7 @@ func (s *State) unsavedInRange(first, last string) []indexEntry {
 
 // sortedUnsaved updates the index and returns its entries. They are valid until the state changes.
 func (s *State) sortedUnsaved() []indexEntry {
-	x := &s.index
+	x := &s.unsavedIndex
 	if !x.hasSavingEntries {
 		for _, c := range s.savingEntries { // they are sorted
 			x.entries = append(x.entries, indexEntry{cacheEntry: c})

@@ -70,7 +70,7 @@ func TestScansAgreeWithAMap(t *testing.T) {
 			"mark": func(*rapid.T) { store.save(taken); s.MarkSaved() },
 			"undo": func(t *rapid.T) {
 				before := maps.Clone(model)
-				s.beginUndo()
+				s.beginUndoLog()
 				write(t)
 				scan(t)
 				s.rollBack()
@@ -95,7 +95,7 @@ func TestQueriesUseTheWritesInTheirFootprint(t *testing.T) {
 		unsaved, needed := s.Unsaved(), Unsaved{}
 		for i, used := range unsaved.usedBy(f) {
 			space, name := epaxos.Space(unsaved[i].key[0]), unsaved[i].key[1:]
-			want := space == epaxos.SpaceTombstones && name == floorKey ||
+			want := space == epaxos.SpaceTombstones && name == tombstoneFloorKey ||
 				slices.ContainsFunc(f, func(a epaxos.Access) bool { return covers(&a, epaxos.SpaceState, name) })
 			require.Equal(t, want, used, "key %q", unsaved[i].key)
 			if want {
@@ -103,7 +103,7 @@ func TestQueriesUseTheWritesInTheirFootprint(t *testing.T) {
 			}
 		}
 		require.Equal(t, needed, unsaved.Narrow(f, 1<<20), "violation of integrity: a read gets other writes")
-		require.Equal(t, len(needed) > 0, unsaved.Narrow(f, needed.Bytes()-1).Same(unsaved))
+		require.Equal(t, len(needed) > 0, unsaved.Narrow(f, needed.Bytes()-1).SharesMemoryWith(unsaved))
 	})
 }
 

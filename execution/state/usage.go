@@ -151,8 +151,8 @@ func (u *usage) addUser(user *wire.User, space epaxos.Space, old map[spacePrefix
 	u.byUser[user.Name] = append(u.byUser[user.Name], own...)
 }
 
-// countWrite updates the usage before a key of the state machine or a tombstone is written.
-func (s *State) countWrite(space epaxos.Space, key string, value []byte, found bool) {
+// updateUsageBeforeWrite updates the usage before a key of the state machine or a tombstone is written.
+func (s *State) updateUsageBeforeWrite(space epaxos.Space, key string, value []byte, found bool) {
 	for _, n := range s.usage.prefixLengths {
 		if n > len(key) {
 			return

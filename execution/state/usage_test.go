@@ -19,7 +19,7 @@ func TestUsageIsExact(t *testing.T) {
 	sizes, want := map[string]int64{}, int64(0)
 	for step := range 2000 {
 		key, value, put := fmt.Sprint(random.IntN(400)), make([]byte, random.IntN(100)), random.IntN(3) > 0
-		s.beginUndo()
+		s.beginUndoLog()
 		s.Delete(epaxos.SpaceState, key)
 		s.rollBack()
 		s.write(epaxos.SpaceState, key, value, put)
@@ -43,7 +43,7 @@ func TestTombstoneUsageIsExact(t *testing.T) {
 	s, random := New(memstore.New(memstore.Options{})), rand.New(rand.NewPCG(1, 1))
 	for step := range 4000 {
 		key, version := fmt.Sprintf("%d%0*d", random.IntN(3), 60*random.IntN(4), random.IntN(40)), fmt.Appendf(nil, "%04d", step)
-		s.beginUndo()
+		s.beginUndoLog()
 		require.NoError(t, s.deleteWithTombstone(key, version))
 		s.rollBack()
 		switch n := random.IntN(200); {

@@ -53,7 +53,7 @@ func (r *run) verify(ctx context.Context, report *Report) {
 	switch found.Verdict {
 	case lincheck.Linearizable:
 		report.Linearizable = new(true)
-	case lincheck.Illegal:
+	case lincheck.NotLinearizable:
 		report.Linearizable = new(false)
 		report.addProblem("the history of key %q is not linearizable: %s", found.FailedKey, found.Detail)
 	case lincheck.Undecided:

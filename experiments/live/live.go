@@ -116,7 +116,7 @@ func (r *run) start(ctx context.Context) error {
 // configureReplica applies the tuning and the protocol of the point to a replica, and attaches its probe.
 func (r *run) configureReplica(c *server.Config) {
 	c.ClientRequests = inFlightMax
-	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
+	adapt := hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))
 	adapt(c, func(node *replica.Config) { r.probes[node.ID-1].attach(c, node) })
 }
 

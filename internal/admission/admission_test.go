@@ -16,7 +16,7 @@ type replica struct {
 	allowance *admission.Allowance
 	queue     *admission.Queue[*request]
 	inFlight  []*request
-	pressure  func() []admission.Report
+	pressure  func() []admission.PressureReport
 	users     []*user
 }
 
@@ -47,8 +47,8 @@ func newReplica(users ...*user) *replica {
 	return r
 }
 
-func reports(all ...admission.Report) func() []admission.Report {
-	return func() []admission.Report { return all }
+func reports(all ...admission.PressureReport) func() []admission.PressureReport {
+	return func() []admission.PressureReport { return all }
 }
 
 // run advances the time. The users' results only cover this call.
@@ -65,7 +65,7 @@ func (r *replica) run(d time.Duration) {
 			q.user.done++
 			r.inFlight = r.inFlight[1:]
 		}
-		r.allowance.Step(r.now, 1, r.pressure)
+		r.allowance.AdaptAndGrantIfDue(r.now, 1, r.pressure)
 		for _, u := range r.users {
 			arrivals := u.perSecond / int(time.Second/tick)
 			if u.perSecond == 0 {
@@ -85,7 +85,7 @@ func (r *replica) run(d time.Duration) {
 	}
 }
 
-var backlog = admission.Report{Voter: 1, Cause: admission.ExecutionBacklog, IsSelf: true}
+var backlog = admission.PressureReport{Voter: 1, Cause: admission.ExecutionBacklog, IsSelf: true}
 
 func TestWithoutPressureOnlyTheWindowLimitsAUser(t *testing.T) {
 	admin, tenant := &user{name: "admin", cost: 100}, &user{name: "tenant", cost: 100, measured: time.Second}
@@ -114,7 +114,7 @@ func TestPressureOnlySlowsDownHeavyRestrictedUsers(t *testing.T) {
 
 	r.pressure = reports()
 	r.run(10 * time.Second)
-	require.True(t, r.allowance.IsIdle())
+	require.True(t, r.allowance.IsUnlimited())
 	require.Empty(t, r.allowance.Debtors())
 }
 
@@ -153,24 +153,24 @@ func TestLanesOfAUserDoNotWaitForEachOther(t *testing.T) {
 }
 
 func TestOnlyAsManySickVotersAreIgnoredAsMayFail(t *testing.T) {
-	link := func(voter epaxos.ReplicaID) admission.Report {
-		return admission.Report{Voter: voter, Cause: admission.LinkBacklog}
+	link := func(voter epaxos.ReplicaID) admission.PressureReport {
+		return admission.PressureReport{Voter: voter, Cause: admission.LinkBacklog}
 	}
 	for name, test := range map[string]struct {
-		reports []admission.Report
+		reports []admission.PressureReport
 		ignored bool
 	}{
-		"one voter":    {[]admission.Report{link(2), {Voter: 3}}, true},
-		"two voters":   {[]admission.Report{link(2), link(3)}, false},
-		"this replica": {[]admission.Report{backlog}, false},
-		"a transfer":   {[]admission.Report{{Voter: 2, Cause: admission.StateTransfer}}, false},
+		"one voter":    {[]admission.PressureReport{link(2), {Voter: 3}}, true},
+		"two voters":   {[]admission.PressureReport{link(2), link(3)}, false},
+		"this replica": {[]admission.PressureReport{backlog}, false},
+		"a transfer":   {[]admission.PressureReport{{Voter: 2, Cause: admission.StateTransfer}}, false},
 	} {
 		r := newReplica()
 		r.pressure = reports(test.reports...)
 		r.run(5 * time.Second)
 		require.Equal(t, admission.AllowanceMin, r.allowance.UnitsPerStep(), name)
 		r.run(time.Minute)
-		require.Equal(t, test.ignored, r.allowance.IsIdle(), "violation of boundedness: %s", name)
+		require.Equal(t, test.ignored, r.allowance.IsUnlimited(), "violation of boundedness: %s", name)
 
 		r.pressure = reports()
 		r.run(time.Second)

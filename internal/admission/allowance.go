@@ -11,7 +11,7 @@ type Allowance struct {
 	unitsPerStep int
 	cause        Cause
 	slowVoters   slowVoterDetector
-	now          time.Duration       // of the last step
+	lastStepAt   time.Duration       // of the last step
 	accounts     map[string]*account // of the active users
 }
 
@@ -31,8 +31,8 @@ func NewAllowance(isRestricted func(user string) bool) *Allowance {
 func (a *Allowance) UnitsPerStep() int { return a.unitsPerStep }
 func (a *Allowance) Cause() Cause      { return a.cause }
 
-// IsIdle reports whether Step has nothing to do while there is no pressure.
-func (a *Allowance) IsIdle() bool { return a.unitsPerStep == AllowanceMax }
+// IsUnlimited reports whether Step has nothing to do while there is no pressure.
+func (a *Allowance) IsUnlimited() bool { return a.unitsPerStep == AllowanceMax }
 
 // HasSeveralUsers reports whether several users are active. If only one is, long turns of the event loop delay nobody
 // else.
@@ -48,13 +48,15 @@ func (a *Allowance) Charge(user string, took time.Duration) {
 		one = &account{balance: a.timeGrantedIn(1), isRestricted: a.isRestricted(user)}
 		a.accounts[user] = one
 	}
-	one.activeAt = a.now
+	one.activeAt = a.lastStepAt
 	if one.isRestricted && a.unitsPerStep < AllowanceMax {
 		one.balance = max(one.balance-took, -a.timeGrantedIn(debtStepsMax))
 	}
 }
 
-func (a *Allowance) pay(user string, cost int) { a.Charge(user, time.Duration(cost)*TimePerUnit) }
+func (a *Allowance) chargeEstimate(user string, cost int) {
+	a.Charge(user, time.Duration(cost)*TimePerUnit)
+}
 
 // timeGrantedIn returns the time that a user is granted in a number of steps.
 func (a *Allowance) timeGrantedIn(steps int) time.Duration {
@@ -82,13 +84,13 @@ func (a *Allowance) Debtors() (users []string) {
 	return users
 }
 
-// Step adapts the allowance to the pressure of the voters, and pays it out, if that is due. The cluster tolerates the
+// AdaptAndGrantIfDue adapts the allowance to the pressure of the voters, and pays it out, if that is due. The cluster tolerates the
 // loss of f voters. After a long turn, users get the allowance of a single step.
-func (a *Allowance) Step(now time.Duration, f int, reports func() []Report) (wasDue bool) {
-	if now-a.now < StepInterval {
+func (a *Allowance) AdaptAndGrantIfDue(now time.Duration, f int, reports func() []PressureReport) (wasDue bool) {
+	if now-a.lastStepAt < StepInterval {
 		return false
 	}
-	a.now, a.cause = now, a.slowVoters.relevantCause(now, reports(), f, a.unitsPerStep == AllowanceMin)
+	a.lastStepAt, a.cause = now, a.slowVoters.relevantCause(now, reports(), f, a.unitsPerStep == AllowanceMin)
 	if a.cause == NoPressure {
 		a.unitsPerStep = min(a.unitsPerStep+increasePerStep, AllowanceMax)
 	} else {

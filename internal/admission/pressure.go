@@ -26,8 +26,8 @@ func (c Cause) String() string {
 	return names[min(c, CauseCount)]
 }
 
-// Report is the pressure of a voter that is not suspected.
-type Report struct {
+// PressureReport is the pressure of a voter that is not suspected.
+type PressureReport struct {
 	Voter  epaxos.ReplicaID
 	Cause  Cause
 	IsSelf bool
@@ -40,7 +40,7 @@ type slowVoterDetector struct {
 }
 
 // relevantCause returns the cause of the first report that counts, or NoPressure.
-func (s *slowVoterDetector) relevantCause(now time.Duration, reports []Report, f int, atMinimum bool) Cause {
+func (s *slowVoterDetector) relevantCause(now time.Duration, reports []PressureReport, f int, atMinimum bool) Cause {
 	cause, since := NoPressure, map[epaxos.ReplicaID]time.Duration(nil)
 	for _, r := range reports {
 		began, known := s.pressureSince[r.Voter]

@@ -19,14 +19,14 @@ type Ticket struct {
 	Lane Lane
 	Cost int
 
-	inFlightCost *int // what its cost counts towards; nil unless it has started
+	userInFlightCost *int // what its cost counts towards; nil unless it has started
 }
 
 // Release stops counting a request towards what its user has in flight. It is for a request that has ended, or that
 // only waits for a change, and can be called at any time.
 func (t *Ticket) Release() {
-	if t.inFlightCost != nil {
-		*t.inFlightCost, t.inFlightCost = *t.inFlightCost-t.Cost, nil
+	if t.userInFlightCost != nil {
+		*t.userInFlightCost, t.userInFlightCost = *t.userInFlightCost-t.Cost, nil
 	}
 }
 
@@ -40,9 +40,9 @@ type Queue[T any] struct {
 }
 
 type entry[T any] struct {
-	ticket       *Ticket
-	inFlightCost *int
-	request      T
+	ticket           *Ticket
+	userInFlightCost *int
+	request          T
 }
 
 // NewQueue returns an empty queue whose requests are paid from an allowance.
@@ -69,14 +69,14 @@ func (q *Queue[T]) Push(t *Ticket, request T) {
 // a whole window starts alone, because it already fills a slow link for long.
 func (q *Queue[T]) Pop() (request T, ok bool) {
 	mayStart := func(e entry[T]) bool {
-		hasRoom := *e.inFlightCost == 0 || max(*e.inFlightCost, e.ticket.Cost) < InFlightCostMax
+		hasRoom := *e.userInFlightCost == 0 || max(*e.userInFlightCost, e.ticket.Cost) < InFlightCostMax
 		return hasRoom && (e.ticket.Lane == LaneKeepAlive || !q.allowance.InDebt(e.ticket.User))
 	}
 	for range laneCount {
 		q.lastLane = (q.lastLane + 1) % laneCount
 		if e, ok := q.lanes[q.lastLane].Pop(mayStart); ok {
-			*e.inFlightCost, e.ticket.inFlightCost = *e.inFlightCost+e.ticket.Cost, e.inFlightCost
-			q.allowance.pay(e.ticket.User, e.ticket.Cost)
+			*e.userInFlightCost, e.ticket.userInFlightCost = *e.userInFlightCost+e.ticket.Cost, e.userInFlightCost
+			q.allowance.chargeEstimate(e.ticket.User, e.ticket.Cost)
 			q.length--
 			return e.request, true
 		}

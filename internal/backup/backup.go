@@ -151,8 +151,8 @@ func Read(path string, report func(line string), visit func(*wire.SnapshotPart) 
 	return info, nil
 }
 
-// Verify is like Read for a stream, which it reads to its end.
-func Verify(in io.Reader) (Info, error) { return read(in, nil) }
+// VerifyChecksums is like Read for a stream, which it reads to its end.
+func VerifyChecksums(in io.Reader) (Info, error) { return read(in, nil) }
 
 func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 	sum := sha256.New()

@@ -13,15 +13,15 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// ErrUnreadable means that a backup has its checksums, but that replicas of this version could not use its content.
-var ErrUnreadable = errors.New("this version cannot restore it; use the one that has saved it")
+// ErrNotRestorable means that a backup has its checksums, but that replicas of this version could not use its content.
+var ErrNotRestorable = errors.New("this version cannot restore it; use the one that has saved it")
 
-// Check decides whether a backup can be restored. Besides what Read does, it decodes the entries, and accepts the
+// CheckRestorable decides whether a backup can be restored. Besides what Read does, it decodes the entries, and accepts the
 // earlier formats that convert knows. visit, which may be nil, gets the parts in today's format.
 //
 // A backup does not name its state machine. If all values begin with a version, they must be those of the key-value
 // machine. Otherwise, it sets Info.HasNonKVValues, and only checks the entries of the service.
-func Check(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err error) {
+func CheckRestorable(file io.Reader, visit func(*wire.SnapshotPart) error) (info Info, err error) {
 	var c checker
 	checkAndVisit := func(p *wire.SnapshotPart) error {
 		if err := c.checkPart(p); err != nil || visit == nil {
@@ -49,18 +49,18 @@ type checker struct {
 
 func (c *checker) checkPart(p *wire.SnapshotPart) error {
 	if p.Header != nil && p.Header.Members.Format > wire.Format {
-		return fmt.Errorf("%w: it has format level %d, but this version supports up to %d", ErrUnreadable,
+		return fmt.Errorf("%w: it has format level %d, but this version supports up to %d", ErrNotRestorable,
 			p.Header.Members.Format, wire.Format)
 	}
 	for _, e := range p.Entries {
 		if err := checkEntry(e); err != nil {
-			return fmt.Errorf("%w: entry %.80q: %w", ErrUnreadable, e.Key, err)
+			return fmt.Errorf("%w: entry %.80q: %w", ErrNotRestorable, e.Key, err)
 		}
 		if space := epaxos.Space(e.Key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
 			ours, err := kv.CheckValue(e.Value)
 			c.hasNonKVValues = c.hasNonKVValues || !ours
 			if err != nil && c.valueErr == nil {
-				c.valueErr = fmt.Errorf("%w: the value of key %.80q has an unknown encoding", ErrUnreadable, e.Key[1:])
+				c.valueErr = fmt.Errorf("%w: the value of key %.80q has an unknown encoding", ErrNotRestorable, e.Key[1:])
 			}
 		}
 	}

@@ -50,18 +50,18 @@ func TestCheckRefusesWhatReplicasCannotUse(t *testing.T) {
 		"a timer with the time left": backupOf(t, 1, "\x05a", string(wire.AppendTimer(nil, &wire.Timer{TTLMillis: 9, StartUnixMillis: 9}))),
 		"an unknown space":           backupOf(t, 1, "\x63a", ""),
 	} {
-		_, err := Verify(bytes.NewReader(file.Bytes()))
+		_, err := VerifyChecksums(bytes.NewReader(file.Bytes()))
 		require.NoError(t, err, name)
-		_, err = Check(bytes.NewReader(file.Bytes()), nil)
-		require.ErrorIs(t, err, ErrUnreadable, name)
+		_, err = CheckRestorable(bytes.NewReader(file.Bytes()), nil)
+		require.ErrorIs(t, err, ErrNotRestorable, name)
 		_, err = Prepare(t.Context(), "", file, ignore, nil)
-		require.ErrorIs(t, err, ErrUnreadable, name)
+		require.ErrorIs(t, err, ErrNotRestorable, name)
 	}
 }
 
 // Some values of another state machine may look like damaged ones of ours.
 func TestCheckAcceptsOtherStateMachines(t *testing.T) {
-	info, err := Check(backupOf(t, 1, "\x00a", withExpiry, "\x00b", "some text"), nil)
+	info, err := CheckRestorable(backupOf(t, 1, "\x00a", withExpiry, "\x00b", "some text"), nil)
 	require.NoError(t, err)
 	require.True(t, info.HasNonKVValues)
 }

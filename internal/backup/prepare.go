@@ -36,28 +36,28 @@ func Prepare(
 
 func (p *Prepared) prepare(ctx context.Context, stream io.Reader, visit func(*wire.SnapshotPart) error) error {
 	check := func(in io.Reader) (err error) {
-		p.Info, err = Check(in, visit)
+		p.Info, err = CheckRestorable(in, visit)
 		return err
 	}
 	use := check
 	if info, err := os.Stat(p.Path); stream != nil || err == nil && !info.Mode().IsRegular() {
 		use = func(in io.Reader) error {
-			return p.replace(func(out io.Writer) error { return check(io.TeeReader(in, out)) })
+			return p.replaceWithTempFile(func(out io.Writer) error { return check(io.TeeReader(in, out)) })
 		}
 	}
 	if err := p.withInput(ctx, stream, use); err != nil || !p.needsConversion {
 		return err
 	}
 	return p.withInput(ctx, nil, func(in io.Reader) error {
-		return p.replace(func(out io.Writer) (err error) {
+		return p.replaceWithTempFile(func(out io.Writer) (err error) {
 			p.Info, err = convert(bufio.NewReader(in), out, !p.HasNonKVValues, nil)
 			return err
 		})
 	})
 }
 
-// replace makes a new temporary file the prepared one.
-func (p *Prepared) replace(write func(io.Writer) error) error {
+// replaceWithTempFile makes a new temporary file the prepared one.
+func (p *Prepared) replaceWithTempFile(write func(io.Writer) error) error {
 	file, err := os.CreateTemp("", "epaxos-*.snapshot")
 	if err != nil {
 		return fmt.Errorf("copy it: %w; set TMPDIR to a directory with room for it", err)

@@ -182,7 +182,7 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 	}
 	id := diskstore.Identity{Cluster: cluster.ID, Incarnation: self.Incarnation}
 	record := forming.Record{Replica: self.Replica, Name: self.Name, Plan: &forming.Plan{Members: members}}
-	return createMember(c.Dir, id, record)
+	return createMemberDataDir(c.Dir, id, record)
 }
 
 // replicaConfig returns a configuration with the paths in a replica's directory.
@@ -221,8 +221,8 @@ func NewReplica(dir, subdir, name, addr string) (configPath string, err error) {
 	return configPath, config.Write(configPath, c)
 }
 
-// createMember creates the data directory of a replica that is a member from the start.
-func createMember(path string, id diskstore.Identity, record forming.Record) error {
+// createMemberDataDir creates the data directory of a replica that is a member from the start.
+func createMemberDataDir(path string, id diskstore.Identity, record forming.Record) error {
 	if err := diskstore.Create(diskstore.Options{Dir: path, Identity: id}); err != nil {
 		return err
 	}
@@ -304,9 +304,9 @@ func NewUser(dir, user string) (file string, made bool, err error) {
 	return file, err == nil, err
 }
 
-// ReplaceRevoked replaces the key and the certificate that NewUser has created, if the certificate became valid before
+// ReplaceRevokedUserCert replaces the key and the certificate that NewUser has created, if the certificate became valid before
 // notBefore. The new one becomes valid at notBefore. It reports whether it has replaced them.
-func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err error) {
+func ReplaceRevokedUserCert(dir, user string, notBefore time.Time) (replaced bool, err error) {
 	nodeDir := filepath.Join(dir, user)
 	old, err := identity.LoadFiles(identity.FilesIn(nodeDir))
 	if err != nil || !old.Certificate().NotBefore.Before(notBefore) {

@@ -13,9 +13,9 @@ var CheckInterval = 10 * time.Second
 // Check reads certificates again. It returns when the first of them expires, and what an operator should fix.
 type Check func() (expiry time.Time, warnings []string)
 
-// Run repeats a check until done is closed, and calls warn for each warning that the previous check did not return. The
+// WarnUntilDone repeats a check until done is closed, and calls warn for each warning that the previous check did not return. The
 // caller has already reported those in known.
-func Run(done <-chan struct{}, check Check, known []string, warn func(string)) {
+func WarnUntilDone(done <-chan struct{}, check Check, known []string, warn func(string)) {
 	for {
 		select {
 		case <-done:

@@ -13,7 +13,7 @@ func TestEachWarningIsReportedWhenItBegins(t *testing.T) {
 		done := make(chan struct{})
 		results := [][]string{{"known"}, {"known", "expires"}, {"expires"}, nil, {"known"}}
 		var reported []string
-		Run(done, func() (_ time.Time, warnings []string) {
+		WarnUntilDone(done, func() (_ time.Time, warnings []string) {
 			warnings, results = results[0], results[1:]
 			if len(results) == 0 {
 				close(done)

@@ -16,15 +16,15 @@ type Writer[Op any] struct {
 	Rank         uint64        // when it has arrived, in Unix microseconds; it only writes keys that are clients.Unclaimed
 	ClaimTimeout time.Duration // how long a claim may block an unchanged key before we assume that its owner has crashed
 
-	claim, release func(key string, rank uint64) Op
-	busyKeys       map[string]*busyKey
-	claimedKeys    map[string]bool // the keys that may have our claim
+	claim, release      func(key string, rank uint64) Op
+	busyKeys            map[string]*busyKey
+	possiblyClaimedKeys map[string]bool // the keys that may have our claim
 }
 
 // busyKey is a key that has made a commit fail, or that another writer has claimed.
 type busyKey struct {
 	version, claim      uint64    // as we have seen them last
-	seenAt              time.Time // when we have first seen both
+	unchangedSince      time.Time // when we have first seen both
 	blockedByOlderClaim bool      // whether an older claim keeps us from writing the key
 	ignoredClaimCount   int       // how often it has changed although there was no older claim
 }
@@ -51,14 +51,14 @@ func (w *Writer[Op]) Observe(key string, version, claim uint64, changed, writes 
 	case k == nil:
 		k = (&busyKey{})
 		if w.busyKeys == nil {
-			w.busyKeys, w.claimedKeys = map[string]*busyKey{}, map[string]bool{}
+			w.busyKeys, w.possiblyClaimedKeys = map[string]*busyKey{}, map[string]bool{}
 		}
 		w.busyKeys[key] = k
 	case changed && !w.isOlderClaim(k.claim) && !w.isOlderClaim(claim):
 		k.ignoredClaimCount++
 	}
 	if k.version != version || k.claim != claim {
-		k.version, k.seenAt = version, time.Now()
+		k.version, k.unchangedSince = version, time.Now()
 	}
 	k.claim, k.blockedByOlderClaim = claim, writes && w.isOlderClaim(claim)
 	return k.blockedByOlderClaim
@@ -73,7 +73,7 @@ func (w *Writer[Op]) OpsForFailedCommit(keys []string, mayClaim bool) (ops []Op,
 	for _, key := range keys {
 		switch k := w.busyKeys[key]; {
 		case k == nil:
-		case k.blockedByOlderClaim && time.Since(k.seenAt) > w.ClaimTimeout:
+		case k.blockedByOlderClaim && time.Since(k.unchangedSince) > w.ClaimTimeout:
 			ops = append(ops, w.release(key, k.claim))
 		case mayClaim:
 			ops, claimed = append(ops, w.claim(key, w.Rank)), append(claimed, key)
@@ -85,20 +85,20 @@ func (w *Writer[Op]) OpsForFailedCommit(keys []string, mayClaim bool) (ops []Op,
 // NoteClaimed records that the claims of OpsForFailedCommit may have taken effect.
 func (w *Writer[Op]) NoteClaimed(claimed []string) {
 	for _, key := range claimed {
-		w.claimedKeys[key] = true
+		w.possiblyClaimedKeys[key] = true
 	}
 }
 
 // ReleaseOps returns the operations that remove all claims of the writer. They have no effect on other keys.
 func (w *Writer[Op]) ReleaseOps() (ops []Op) {
-	for key := range w.claimedKeys {
+	for key := range w.possiblyClaimedKeys {
 		ops = append(ops, w.release(key, w.Rank))
 	}
 	return ops
 }
 
 // NoteReleased records that ReleaseOps have taken effect.
-func (w *Writer[Op]) NoteReleased() { clear(w.claimedKeys) }
+func (w *Writer[Op]) NoteReleased() { clear(w.possiblyClaimedKeys) }
 
 // AreClaimsIgnored reports whether claims do not protect one of the keys, as when additions or plain puts keep writing
 // it.
@@ -111,13 +111,13 @@ func (w *Writer[Op]) AreClaimsIgnored() bool {
 	return false
 }
 
-// Pause waits for a quarter of the time for which the same claim has blocked us. So if its owner is far away or has
+// WaitBeforeRetry waits for a quarter of the time for which the same claim has blocked us. So if its owner is far away or has
 // crashed, we ask less and less often.
-func (w *Writer[Op]) Pause(ctx context.Context) {
+func (w *Writer[Op]) WaitBeforeRetry(ctx context.Context) {
 	var blockedFor time.Duration
 	for _, k := range w.busyKeys {
 		if k.blockedByOlderClaim {
-			blockedFor = max(blockedFor, time.Since(k.seenAt))
+			blockedFor = max(blockedFor, time.Since(k.unchangedSince))
 		}
 	}
 	select {

@@ -20,16 +20,16 @@ const BusyConnRequestsMin = 4
 // readable message. The numbers are part of the protocol and must never be changed. They start at 0x101 because the
 // replica transport, which shares the socket, uses small numbers.
 const (
-	CloseDone            quic.ApplicationErrorCode = 0     // the connection is no longer needed
-	CloseMalformed       quic.ApplicationErrorCode = 0x101 // malformed or unexpected message
-	CloseWrongCluster    quic.ApplicationErrorCode = 0x102 // the other side belongs to another cluster
-	CloseNoCommonFormat  quic.ApplicationErrorCode = 0x103 // the two sides share no format version
-	CloseTooSlow         quic.ApplicationErrorCode = 0x104 // the client does not read its responses
-	CloseStopping        quic.ApplicationErrorCode = 0x105 // the replica is stopping
-	CloseTooManyConns    quic.ApplicationErrorCode = 0x106 // the user has too many connections
-	CloseForbidden       quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
-	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // like CloseForbidden, but the replica may be behind
-	CloseWaiting         quic.ApplicationErrorCode = 0x109 // the replica is not a member yet
+	CloseDone             quic.ApplicationErrorCode = 0     // the connection is no longer needed
+	CloseMalformed        quic.ApplicationErrorCode = 0x101 // malformed or unexpected message
+	CloseWrongCluster     quic.ApplicationErrorCode = 0x102 // the other side belongs to another cluster
+	CloseNoCommonFormat   quic.ApplicationErrorCode = 0x103 // the two sides share no format version
+	CloseClientNotReading quic.ApplicationErrorCode = 0x104 // the client does not read its responses
+	CloseStopping         quic.ApplicationErrorCode = 0x105 // the replica is stopping
+	CloseTooManyConns     quic.ApplicationErrorCode = 0x106 // the user has too many connections
+	CloseForbidden        quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
+	CloseUserUnconfirmed  quic.ApplicationErrorCode = 0x108 // like CloseForbidden, but the replica may be behind
+	CloseNotMemberYet     quic.ApplicationErrorCode = 0x109 // the replica is not a member yet
 )
 
 // HandshakeAborted is the TLS alert internal_error as a QUIC error code. A replica sends it if it is too busy for a

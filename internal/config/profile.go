@@ -46,7 +46,7 @@ func (p Profile) problems() []Problem {
 	ch := &checker{}
 	ch.require(len(p.Endpoints) > 0, "endpoints", "is empty: list at least one replica")
 	for _, endpoint := range p.Endpoints {
-		ch.requireReachable("endpoints", endpoint)
+		ch.requireDialableSyntax("endpoints", endpoint)
 	}
 	for _, path := range []struct{ key, value string }{{"ca", p.CA}, {"cert", p.Cert}, {"key", p.Key}} {
 		ch.requirePath(path.key, path.value)

@@ -59,8 +59,8 @@ func (ch *checker) requirePath(key, value string) {
 	ch.requireText(key, value, pathBytesMax)
 }
 
-// CheckReachable returns an error if it would be impossible to connect to the address from other machines.
-func CheckReachable(address string) error {
+// CheckDialableSyntax returns an error if it would be impossible to connect to the address from other machines.
+func CheckDialableSyntax(address string) error {
 	if err := validateAddress(address); err != nil {
 		return err
 	}
@@ -70,8 +70,8 @@ func CheckReachable(address string) error {
 	return nil
 }
 
-func (ch *checker) requireReachable(key, address string) {
-	err := CheckReachable(address)
+func (ch *checker) requireDialableSyntax(key, address string) {
+	err := CheckDialableSyntax(address)
 	ch.require(err == nil, key, "%v", err)
 }
 
@@ -86,7 +86,7 @@ func (c Config) problems() []Problem {
 	c.checkLimits(ch)
 	c.checkTiming(ch)
 	c.checkMaintenance(ch)
-	c.checkNetworkAndLog(ch)
+	c.checkAdminAndLog(ch)
 	return ch.problems
 }
 
@@ -109,12 +109,12 @@ func (c Config) checkAddresses(ch *checker) {
 		ch.require(false, "listen", "%v", err)
 	}
 	if c.Advertise != "" {
-		ch.requireReachable("advertise", c.Advertise)
+		ch.requireDialableSyntax("advertise", c.Advertise)
 	}
 	ch.require(len(c.Join) <= epaxos.VotersMax, "join", "has %d entries, but the limit is %d", len(c.Join),
 		epaxos.VotersMax)
 	for i, addr := range c.Join {
-		ch.requireReachable("join", addr)
+		ch.requireDialableSyntax("join", addr)
 		ch.require(!slices.Contains(c.Join[:i], addr), "join", "%s is listed twice", addr)
 	}
 }
@@ -188,7 +188,7 @@ func (c Config) checkMaintenance(ch *checker) {
 	ch.requireBetween("format_max", c.FormatMax, 0, formatLevelMax)
 }
 
-func (c Config) checkNetworkAndLog(ch *checker) {
+func (c Config) checkAdminAndLog(ch *checker) {
 	if listen := c.Admin.Listen; listen != AdminAuto && listen != adminOff {
 		err := validateAddress(listen)
 		ch.require(err == nil, "admin.listen", "%v, auto or off", err)

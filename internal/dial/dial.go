@@ -101,7 +101,7 @@ func (d *Dialer) dialNewPortThenShared(ctx context.Context, addr *net.UDPAddr) (
 	if err != nil {
 		return spare, nil
 	}
-	discard(spare)
+	closeUnusedConn(spare)
 	return conn, nil
 }
 
@@ -152,7 +152,7 @@ func race(ctx context.Context, headStart time.Duration, attempts ...attempt) (wi
 			switch {
 			case err != nil:
 			case winner != nil:
-				discard(conn)
+				closeUnusedConn(conn)
 			default:
 				winner = conn
 				cancel()
@@ -173,6 +173,6 @@ func race(ctx context.Context, headStart time.Duration, attempts ...attempt) (wi
 	return winner, errs
 }
 
-func discard(conn *quic.Conn) {
+func closeUnusedConn(conn *quic.Conn) {
 	clientproto.Close(conn, clientproto.CloseDone, "another connection is used instead")
 }

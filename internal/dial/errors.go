@@ -17,10 +17,10 @@ import (
 var (
 	ErrNoResponse = errors.New("no response")
 	ErrBusy       = errors.New("the replica has too many handshakes in progress, or is stopping")
-	// ErrUntrusted means that one end has rejected the certificate of the other, and ErrClock that it has only done so
+	// ErrUntrusted means that one end has rejected the certificate of the other, and ErrCertificateTime that it has only done so
 	// because of the time on its clock.
-	ErrUntrusted = errors.New("a certificate was rejected")
-	ErrClock     = errors.New("a certificate was rejected because of the time")
+	ErrUntrusted       = errors.New("a certificate was rejected")
+	ErrCertificateTime = errors.New("a certificate was rejected because of the time")
 )
 
 // plainError is an error of QUIC in plain words. Its codes mean nothing to a user, so only errors.As finds them.
@@ -32,8 +32,8 @@ type plainError struct {
 func (e plainError) Error() string { return e.text }
 func (e plainError) Unwrap() error { return e.cause }
 
-// InPlainWords returns the reason that a replica has given for closing a connection, or else err itself.
-func InPlainWords(err error) error {
+// WithRemoteCloseReason returns the reason that a replica has given for closing a connection, or else err itself.
+func WithRemoteCloseReason(err error) error {
 	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.Remote && closed.ErrorMessage != "" {
 		return plainError{"the replica says: " + closed.ErrorMessage, err}
 	}
@@ -57,7 +57,7 @@ func Explain(err error) error {
 	case idle || slow || errors.Is(err, context.DeadlineExceeded):
 		return ErrNoResponse
 	case !ok:
-		return InPlainWords(err)
+		return WithRemoteCloseReason(err)
 	case failed.Remote && (failed.ErrorCode == quic.ConnectionRefused || clientproto.IsHandshakeAborted(failed.ErrorCode)):
 		return errorWithCause(ErrBusy, "", err)
 	case failed.ErrorCode == quic.InternalError && !failed.Remote: // for example, a firewall here refuses to send
@@ -66,9 +66,9 @@ func Explain(err error) error {
 		return err
 	case failed.ErrorCode == expired && failed.Remote:
 		return fmt.Errorf("%w: by the clock of the replica, our certificate has expired or is not valid yet: correct "+
-			"that clock, or renew the certificate", ErrClock)
+			"that clock, or renew the certificate", ErrCertificateTime)
 	case failed.ErrorCode == expired:
-		return errorWithCause(ErrClock, ": "+localReason(failed), err)
+		return errorWithCause(ErrCertificateTime, ": "+localReason(failed), err)
 	case failed.Remote:
 		return errorWithCause(ErrUntrusted, ": the replica rejected this client's certificate; its log has the reason", err)
 	default:

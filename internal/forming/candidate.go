@@ -54,7 +54,7 @@ func (c RPCSender) Announce(ctx context.Context, join []string, self Candidate) 
 	}
 	members := first.Survey.newestMembers()
 	if members == nil { // otherwise, one wrong address or expired certificate must not prevent a replacement
-		if err := first.foreignError(); err != nil {
+		if err := first.certificateError(); err != nil {
 			return nil, err.Error()
 		}
 		if slices.ContainsFunc(slices.Collect(maps.Values(first.Survey)), (*Description).isRestoring) {

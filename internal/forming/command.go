@@ -46,7 +46,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 		results := c.Sender.SendToAll(ctx, addrs, &Request{Kind: KindDescribe})
 		next, err := c.decide(ctx, &results, addrs)
 		if err == nil && next.kind == "" && !existed {
-			next = awaitReady(results.Survey)
+			next = stepAwaitingReadiness(results.Survey)
 		}
 		if err != nil || next.kind == "" {
 			return results.Survey, existed, err
@@ -85,8 +85,8 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 	return nil, false, fmt.Errorf("%w: %s: %w", ErrIncomplete, cmp.Or(state, "no replica was asked"), context.Cause(ctx))
 }
 
-// awaitReady waits for the members that do not serve requests yet, so that the operator's next command finds them all.
-func awaitReady(s Survey) step {
+// stepAwaitingReadiness waits for the members that do not serve requests yet, so that the operator's next command finds them all.
+func stepAwaitingReadiness(s Survey) step {
 	addrs := filter(s.addrs(), func(addr string) bool { return s[addr].Replica != 0 && !s[addr].Ready })
 	if len(addrs) > 0 {
 		return step{kind: KindDescribe, addrs: addrs}
@@ -96,7 +96,7 @@ func awaitReady(s Survey) step {
 
 // decide returns the next step after the replicas at some addresses have been asked for their descriptions.
 func (c *Command) decide(ctx context.Context, r *Results, asked []string) (step, error) {
-	if err := r.foreignError(); err != nil {
+	if err := r.certificateError(); err != nil {
 		return step{}, err
 	}
 	for addr, refusal := range r.Refusals {
@@ -115,9 +115,9 @@ func (c *Command) decide(ctx context.Context, r *Results, asked []string) (step,
 	return next, nil
 }
 
-// foreignError returns an error if a replica and the caller do not accept each other's certificates, or if one is
+// certificateError returns an error if a replica and the caller do not accept each other's certificates, or if one is
 // revoked. A certificate that is only rejected because of the time is no such error, since it may soon be valid.
-func (r *Results) foreignError() error {
+func (r *Results) certificateError() error {
 	for _, addr := range slices.Sorted(maps.Keys(r.Errors)) {
 		if err := r.Errors[addr]; errors.Is(err, errRevoked) {
 			return fmt.Errorf("%s: %w: issue a new one, or remove the machine that was revoked from --join", addr, err)

@@ -131,13 +131,13 @@ func TestFormWaitsForASlowClock(t *testing.T) {
 		f, validAt := newFakeReplicas(t, "192.0.2.1:1"), time.Now().Add(90*time.Second)
 		f.reach = func(string) (int, error) {
 			if time.Now().Before(validAt) {
-				return 0, dial.ErrClock
+				return 0, dial.ErrCertificateTime
 			}
 			return 1, nil
 		}
 		_, err := f.form(t)
 		require.ErrorIs(t, err, ErrIncomplete)
-		require.ErrorContains(t, err, dial.ErrClock.Error())
+		require.ErrorContains(t, err, dial.ErrCertificateTime.Error())
 		_, err = f.form(t)
 		require.NoError(t, err)
 	})

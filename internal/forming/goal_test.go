@@ -154,7 +154,7 @@ func (m *model) runCommand(g *Goal) {
 }
 
 func (m *model) adopt(r *machine, d *Description) {
-	next, _ := r.record.Adopt(r.incarnation, d) // after an error, it is the old record
+	next, _ := r.record.JoinIfListed(r.incarnation, d) // after an error, it is the old record
 	m.save(r, next)
 }
 
@@ -246,7 +246,7 @@ func TestFormingUnderFaults(t *testing.T) {
 		switch err := m.finish(m.goal(backup)); {
 		case lost:
 			require.ErrorContains(t, err, "the cluster exists already", "seed %d", seed)
-		case !wipes || !errors.Is(err, errLaterPlan):
+		case !wipes || !errors.Is(err, errTwoPlans):
 			require.NoError(t, err, "seed %d", seed)
 		}
 	}
@@ -272,15 +272,15 @@ func TestReturningDiskGivesNoQuorumToAnEarlierPlan(t *testing.T) {
 	oldDisk := a.describe()
 	m.wipe(a)
 	form(a, c)
-	_, err := b.record.Adopt(b.incarnation, oldDisk)
-	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: both plans have a quorum")
+	_, err := b.record.JoinIfListed(b.incarnation, oldDisk)
+	require.ErrorIs(t, err, errTwoPlans, "violation of agreement: both plans have a quorum")
 
 	late, err := m.goal("").next(early) // a command from before the first plan, with the greatest lineage
 	require.NoError(t, err)
 	late.plan.Members.LineageID = 100
 	m.deliver(b, late)
-	_, err = b.record.Adopt(b.incarnation, oldDisk)
-	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: b has forgotten the second plan")
+	_, err = b.record.JoinIfListed(b.incarnation, oldDisk)
+	require.ErrorIs(t, err, errTwoPlans, "violation of agreement: b has forgotten the second plan")
 	m.adopt(b, c.describe())
 	require.NotZero(t, b.record.Replica)
 }

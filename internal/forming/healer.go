@@ -32,8 +32,8 @@ type Healer struct {
 // ErrTooEarly means that a member has not been silent for long enough yet.
 var ErrTooEarly = errors.New("it may only be restarting")
 
-// Check returns the reason why a candidate must not be approved, or nil (rule J6).
-func (h *Healer) Check(c *Candidate) error {
+// CheckCandidate returns the reason why a candidate must not be approved, or nil (rule J6).
+func (h *Healer) CheckCandidate(c *Candidate) error {
 	for _, other := range h.Candidates {
 		if other.Name == c.Name && other.Incarnation != c.Incarnation {
 			return fmt.Errorf("two processes wait under the name %s, at %s and %s: stop one of them", c.Name,
@@ -71,7 +71,7 @@ func (h *Healer) Check(c *Candidate) error {
 // HasWork reports whether Next may return a change.
 func (h *Healer) HasWork() bool {
 	replaces := func(learner wire.Member) bool { return h.voterIndex(learner.Name) >= 0 }
-	return slices.ContainsFunc(h.Members.Learners, replaces) || slices.ContainsFunc(h.Candidates, h.mayApprove)
+	return slices.ContainsFunc(h.Members.Learners, replaces) || slices.ContainsFunc(h.Candidates, h.mayAutoApprove)
 }
 
 // voterIndex returns the index of the voter with a name, or -1.
@@ -79,9 +79,9 @@ func (h *Healer) voterIndex(name string) int {
 	return slices.IndexFunc(h.Members.Voters, func(v wire.Member) bool { return v.Name == name })
 }
 
-// mayApprove reports whether a candidate can replace a member without a command, as far as this member knows.
-func (h *Healer) mayApprove(c Candidate) bool {
-	return h.AutoReplace && c.AutoReplace && len(membersNamed(&h.Members, c.Name)) > 0 && h.Check(&c) == nil
+// mayAutoApprove reports whether a candidate can replace a member without a command, as far as this member knows.
+func (h *Healer) mayAutoApprove(c Candidate) bool {
+	return h.AutoReplace && c.AutoReplace && len(membersNamed(&h.Members, c.Name)) > 0 && h.CheckCandidate(&c) == nil
 }
 
 // Change is a membership change with its reason.
@@ -90,9 +90,9 @@ type Change struct {
 	Reason  string
 }
 
-// Next returns the change that this member should propose, or nil (rules J7 and J8). The survey must be the result of
+// NextChange returns the change that this member should propose, or nil (rules J7 and J8). The survey must be the result of
 // asking at the addresses of all members.
-func (h *Healer) Next(s Survey) *Change {
+func (h *Healer) NextChange(s Survey) *Change {
 	for _, learner := range h.Members.Learners {
 		i := h.voterIndex(learner.Name)
 		if i < 0 {
@@ -101,7 +101,7 @@ func (h *Healer) Next(s Survey) *Change {
 		switch old := h.Members.Voters[i]; {
 		case s.isReady(old):
 			return &Change{h.membersWithout(learner), "the member " + old.Name + " works again, so it is not replaced"}
-		case s.isPublishedAt(old.Addr, learner):
+		case s.respondsAtOtherAddr(old.Addr, learner):
 			reason := "the new " + old.Name + " responds at the address of the old member"
 			return &Change{h.membersAfterMove(learner, old.Addr), reason}
 		case s.isReady(learner) && h.isSilent(s, old, replaceAfterFactor):
@@ -110,7 +110,7 @@ func (h *Healer) Next(s Survey) *Change {
 		}
 	}
 	for _, c := range h.Candidates {
-		if h.mayApprove(c) && !slices.ContainsFunc(membersNamed(&h.Members, c.Name), func(m wire.Member) bool {
+		if h.mayAutoApprove(c) && !slices.ContainsFunc(membersNamed(&h.Members, c.Name), func(m wire.Member) bool {
 			if d := s[m.Addr]; d != nil && d.Incarnation == c.Incarnation {
 				return !h.isSilent(s, m, replaceAfterFactor)
 			}
@@ -130,10 +130,10 @@ func (s Survey) descriptionOf(m wire.Member) *Description {
 	return nil
 }
 
-// isPublishedAt reports whether a member responds at addr, while its recorded address is another one that nobody has
+// respondsAtOtherAddr reports whether a member responds at addr, while its recorded address is another one that nobody has
 // configured: it was only taken from the source of its packets. That happens behind a NAT, where a replica can fail to
 // find itself in its join list.
-func (s Survey) isPublishedAt(addr string, m wire.Member) bool {
+func (s Survey) respondsAtOtherAddr(addr string, m wire.Member) bool {
 	d := s[addr]
 	return addr != m.Addr && d != nil && d.Incarnation == m.Incarnation && d.Advertise == "" &&
 		!slices.Contains(d.Join, m.Addr)

@@ -45,10 +45,10 @@ func TestCandidateIsRefused(t *testing.T) {
 		"two processes wait under the": func(h *Healer) { h.Candidates = append(h.Candidates, Candidate{Name: "c"}) },
 	} {
 		h, s := newHealer(time.Hour, "d:1")
-		require.NoError(t, h.Check(&h.Candidates[0]))
+		require.NoError(t, h.CheckCandidate(&h.Candidates[0]))
 		arrange(h)
-		require.ErrorContains(t, h.Check(&h.Candidates[0]), want)
-		require.Nil(t, h.Next(s), want)
+		require.ErrorContains(t, h.CheckCandidate(&h.Candidates[0]), want)
+		require.Nil(t, h.NextChange(s), want)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestAutoReplaceNeedsEvidence(t *testing.T) {
 	} {
 		h, s := newHealer(c.silence, c.addr)
 		c.arrange(h, s)
-		require.Equal(t, c.want, h.Next(s) != nil, c.name)
+		require.Equal(t, c.want, h.NextChange(s) != nil, c.name)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestAutoReplaceNeedsEvidence(t *testing.T) {
 func apply(t *testing.T, h *Healer, s Survey) {
 	t.Helper()
 	require.True(t, h.HasWork())
-	change := h.Next(s)
+	change := h.NextChange(s)
 	require.NotNil(t, change)
 	require.NoError(t, h.Members.ValidateNext(&change.Members))
 	h.Members, h.Candidates = change.Members, nil
@@ -93,7 +93,7 @@ func TestLearnerReplacesVoterWhenItHasCaughtUp(t *testing.T) {
 	h, s := newHealer(time.Minute, "c:1")
 	h.Members.LocalReads = []wire.LocalPrefix{{Prefix: "p", Readers: []epaxos.ReplicaID{1, 3}}}
 	apply(t, h, s)
-	require.Nil(t, h.Next(s))
+	require.Nil(t, h.NextChange(s))
 
 	h.Candidates = []Candidate{{Name: "c", Incarnation: 15, Addr: "c:1", AutoReplace: true, FormatMax: 1}} // emptied again
 	h.SilentFor[4], s["c:1"] = time.Minute, &Description{Incarnation: 15}
@@ -113,7 +113,7 @@ func TestLearnerMovesToTheAddressAtWhichItResponds(t *testing.T) {
 	apply(t, h, s)
 	delete(s, "c:7400")
 	s["c:1"] = &Description{Incarnation: 14, Ready: true, Advertise: "c:7400"}
-	require.Nil(t, h.Next(s), "the operator has chosen the address")
+	require.Nil(t, h.NextChange(s), "the operator has chosen the address")
 	s["c:1"].Advertise = ""
 	apply(t, h, s)
 	apply(t, h, s)
@@ -124,7 +124,7 @@ func TestReplacementEndsIfTheVoterReturns(t *testing.T) {
 	h, s := newHealer(time.Hour, "d:1")
 	apply(t, h, s)
 	s["d:1"].Ready, s["c:1"] = true, &Description{Incarnation: 13}
-	require.Nil(t, h.Next(s), "it runs, and may be catching up")
+	require.Nil(t, h.NextChange(s), "it runs, and may be catching up")
 	s["c:1"].Ready = true
 	apply(t, h, s)
 	require.Equal(t, []epaxos.ReplicaID{1, 2, 3}, h.Members.Membership().Voters)

@@ -25,17 +25,17 @@ type Record struct {
 }
 
 var (
-	// ErrFormed means that the replica is a member already.
-	ErrFormed      = errors.New("it is already a member of a cluster")
-	errOtherPlan   = errors.New("another command has prepared it for other members")
-	errNotIncluded = errors.New("its directory has been emptied in the meantime")
+	// ErrAlreadyMember means that the replica is a member already.
+	ErrAlreadyMember = errors.New("it is already a member of a cluster")
+	errOtherPlan     = errors.New("another command has prepared it for other members")
+	errNotIncluded   = errors.New("its directory has been emptied in the meantime")
 )
 
 // Prepare returns the record of the replica with an incarnation after it has prepared a plan (rule J3).
 func (r Record) Prepare(incarnation uint64, p *Plan) (Record, error) {
 	switch _, included := findIncarnation(&p.Members.Members, incarnation); {
 	case r.Replica != 0:
-		return r, ErrFormed
+		return r, ErrAlreadyMember
 	case !included:
 		return r, errNotIncluded
 	case p.lineage() <= r.Plan.lineage() && !p.Equal(r.Plan):
@@ -63,13 +63,13 @@ func (r Record) Activate(incarnation uint64, p *Plan) (Record, error) {
 	}
 }
 
-var errLaterPlan = errors.New("a disk was exchanged while the cluster was formed, so there are two plans for it. " +
+var errTwoPlans = errors.New("a disk was exchanged while the cluster was formed, so there are two plans for it. " +
 	"Start all replicas of --join. If a quorum of them works, empty the directories of the others. If none " +
 	"has ever worked, empty all directories and form the cluster again")
 
-// Adopt returns the record of the replica with an incarnation after it has read the description of another one. It
+// JoinIfListed returns the record of the replica with an incarnation after it has read the description of another one. It
 // becomes a member if it is among the members there (rule J5). An error says why it must not, although it is.
-func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
+func (r Record) JoinIfListed(incarnation uint64, d *Description) (Record, error) {
 	if r.Replica != 0 || d.Members == nil {
 		return r, nil
 	}
@@ -84,7 +84,7 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 		// We have prepared a plan for a later lineage than d's. We only give it up if d is a replica of that plan: since d is
 		// a member elsewhere, the plan can never be activated.
 		if _, contained := findIncarnation(&p.Members.Members, d.Incarnation); !contained {
-			return r, errLaterPlan
+			return r, errTwoPlans
 		}
 	}
 	plan := &Plan{Members: *d.Members, Origin: d.Origin}

@@ -39,7 +39,7 @@ func ReceiveBackup(dir, digest string, in io.Reader) error {
 	if err != nil {
 		return err
 	}
-	info, err := backup.Verify(io.TeeReader(in, file))
+	info, err := backup.VerifyChecksums(io.TeeReader(in, file))
 	if err == nil && info.Digest != digest {
 		err = errors.New("the file has changed since the command has verified it")
 	}

@@ -27,7 +27,7 @@ func newBackup(t *testing.T, members Members) ([]byte, string) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, w.Finish())
-	info, err := backup.Verify(bytes.NewReader(file.Bytes()))
+	info, err := backup.VerifyChecksums(bytes.NewReader(file.Bytes()))
 	require.NoError(t, err)
 	return file.Bytes(), info.Digest
 }

@@ -37,10 +37,10 @@ func (c *conn) authorize(deadline time.Time) error {
 	}
 }
 
-// Disconnect ends the connections for whose certificates check returns an error. Responses that the proposer gives
+// DisconnectUnauthorized ends the connections for whose certificates check returns an error. Responses that the proposer gives
 // after the call are not sent on these connections. Their clients connect again, and Config.Authorize decides.
 // Disconnect does not block.
-func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
+func (g *Gateway) DisconnectUnauthorized(check func(user string, issued uint64) error) {
 	for _, c := range g.connList() {
 		if err := check(c.user.name, c.certIssuedAt); err != nil {
 			c.mu.Lock()

@@ -33,11 +33,11 @@ type Config struct {
 	IsCongested func() bool
 	// AgreedTime returns the time by the clocks of a majority of the voters, for hellos and responses. Nil means unknown.
 	AgreedTime func() (now time.Time, ok bool)
-	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
-	OnRefused func(wire.Code)
-	// OnAdmitted is called when a connection begins to count for ConnsMax, which lasts until it has ended. It may be nil.
-	OnAdmitted func(*quic.Conn)
-	Log        *slog.Logger
+	// OnRequestRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
+	OnRequestRefused func(wire.Code)
+	// OnConnAdmitted is called when a connection begins to count for ConnsMax, which lasts until it has ended. It may be nil.
+	OnConnAdmitted func(*quic.Conn)
+	Log            *slog.Logger
 
 	// Users share these capacities (rule U7).
 	ConnsMax        int // client connections; default 4096
@@ -79,11 +79,11 @@ func (c Config) withDefaults() Config {
 	if c.IsCongested == nil {
 		c.IsCongested = func() bool { return false }
 	}
-	if c.OnRefused == nil {
-		c.OnRefused = func(wire.Code) {}
+	if c.OnRequestRefused == nil {
+		c.OnRequestRefused = func(wire.Code) {}
 	}
-	if c.OnAdmitted == nil {
-		c.OnAdmitted = func(*quic.Conn) {}
+	if c.OnConnAdmitted == nil {
+		c.OnConnAdmitted = func(*quic.Conn) {}
 	}
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c

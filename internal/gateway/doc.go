@@ -1,7 +1,7 @@
 // Package gateway is the server side of package clients. It accepts requests from clients and passes them to a
 // Proposer. Package server uses it.
 //
-//	g := gateway.New(gateway.Config{Proposer: replica, OnAdmitted: transport.ReleaseHandshakeSlot, ...})
+//	g := gateway.New(gateway.Config{Proposer: replica, OnConnAdmitted: transport.ReleaseHandshakeSlot, ...})
 //	for {
 //		conn, err := host.AcceptClient(ctx)
 //		...

@@ -89,7 +89,7 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 
 	g.config.Proposer.Propose(Request{
 		ClientRequest: *r, Client: c.clientLabel, User: c.user.name, CertIssuedAt: c.certIssuedAt,
-		Deadline: opened.deadline, ClientNotReading: opened.clientNotReading, Reserve: opened.reserve,
+		Deadline: opened.deadline, ClientNotReading: opened.clientNotReading, Reserve: opened.reserveMemory,
 	}, opened.done)
 	return nil
 }
@@ -113,8 +113,8 @@ func (r *request) memoryResource() resource {
 	return requestBytes
 }
 
-// reserve implements Request.Reserve.
-func (r *request) reserve(bytes int) error {
+// reserveMemory implements Request.Reserve.
+func (r *request) reserveMemory(bytes int) error {
 	err := r.gateway.shares.take(r.user.name, r.memoryResource(), bytes)
 	if err == nil {
 		r.bytes += bytes
@@ -137,7 +137,7 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	case r.resource == requests:
 		r.requestsAhead = g.shares.used(user, requests)
 		err := c.user.checkQueueDelay(r.requestsAhead, r.deadline.Sub(r.arrivedAt))
-		if err != nil && !maintainsSession(sent) {
+		if err != nil && !isKeepAliveOrCheckpoint(sent) {
 			return err
 		}
 	}
@@ -153,8 +153,8 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	return nil
 }
 
-// maintainsSession reports whether a request is a keep-alive or a checkpoint. These do not wait behind other requests.
-func maintainsSession(r *wire.ClientRequest) bool {
+// isKeepAliveOrCheckpoint reports whether a request is a keep-alive or a checkpoint. These do not wait behind other requests.
+func isKeepAliveOrCheckpoint(r *wire.ClientRequest) bool {
 	if r.Kind != wire.RequestSession {
 		return false
 	}
@@ -170,7 +170,7 @@ func (c *conn) refuse(id uint64, reason error) {
 		code = wire.CodeUnavailable
 	}
 	c.reply(id, wire.ClientResponse{Code: code, Outcome: wire.OutcomeNotApplied, Retryable: true, Detail: reason.Error()})
-	c.gateway.config.OnRefused(code)
+	c.gateway.config.OnRequestRefused(code)
 }
 
 // done receives the proposer's response. Only the first call has an effect. If the deadline has passed, the client

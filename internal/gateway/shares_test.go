@@ -71,7 +71,7 @@ func TestConnectionsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var admitted atomic.Int64
 		r := newFixture(t, gateway.Config{
-			Proposer: proposerFunc(echo), ConnsMax: 4, OnAdmitted: func(*quic.Conn) { admitted.Add(1) },
+			Proposer: proposerFunc(echo), ConnsMax: 4, OnConnAdmitted: func(*quic.Conn) { admitted.Add(1) },
 		}).asUser("greedy")
 		for range 3 {
 			r.handshake()

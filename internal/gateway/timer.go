@@ -66,7 +66,7 @@ func (c *conn) checkTimeouts(now time.Time) {
 		timedOut = c.expireRequests(now)
 	}
 	if !c.writeStartedAt.IsZero() && now.Sub(c.writeStartedAt) > c.gateway.config.WriteTimeout {
-		c.scheduleClose(clientproto.CloseTooSlow,
+		c.scheduleClose(clientproto.CloseClientNotReading,
 			fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStartedAt)))
 	}
 	reason := c.closeReason

@@ -23,8 +23,8 @@ type user struct {
 	name        string
 	decodeSlots chan struct{} // a semaphore for the goroutines that decode and check requests
 
-	mu          sync.Mutex
-	serviceTime time.Duration // 0 until the replica has been overloaded
+	mu                    sync.Mutex
+	serviceTimePerRequest time.Duration // 0 until the replica has been overloaded
 }
 
 // newUser returns a user without connections.
@@ -36,7 +36,7 @@ func newUser(name string) *user {
 func (u *user) checkQueueDelay(ahead int, allowed time.Duration) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if wait := time.Duration(ahead) * u.serviceTime; ahead >= openRequestsMin && wait > allowed/2 {
+	if wait := time.Duration(ahead) * u.serviceTimePerRequest; ahead >= queueDelayCheckRequestsMin && wait > allowed/2 {
 		return fmt.Errorf("the response would take about %v, and the client only waits for %v: send less",
 			wait.Round(time.Millisecond), allowed.Round(time.Millisecond))
 	}
@@ -51,7 +51,7 @@ func (u *user) updateServiceTime(ahead int, took, allowed time.Duration, congest
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	each := took / time.Duration(ahead+1)
-	if each < u.serviceTime || congested && took > allowed/4 && ahead >= openRequestsMin {
-		u.serviceTime += time.Duration(serviceTimeWeight * float64(each-u.serviceTime))
+	if each < u.serviceTimePerRequest || congested && took > allowed/4 && ahead >= queueDelayCheckRequestsMin {
+		u.serviceTimePerRequest += time.Duration(serviceTimeWeight * float64(each-u.serviceTimePerRequest))
 	}
 }

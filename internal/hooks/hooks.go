@@ -9,7 +9,7 @@ var (
 	// NodeSettings is a func(*server.Config) replica.Config. It returns the limits and periods that a server gives its
 	// node, so that experiments in virtual time use the same ones.
 	NodeSettings any
-	// AdaptReplica is a func(*server.Config, func(*replica.Config)). The function can change the configuration of the
+	// SetNodeConfigAdapter is a func(*server.Config, func(*replica.Config)). The function can change the configuration of the
 	// replica, which is required for experiments with other protocols (decision "Other protocols on the same replica").
-	AdaptReplica any
+	SetNodeConfigAdapter any
 )

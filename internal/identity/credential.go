@@ -27,7 +27,7 @@ type Credential struct {
 	reloadMu         sync.Mutex
 	lastReadContents fileContents // the contents that current and reloadErr are the result of
 
-	agreedTime func() (time.Time, bool) // see UseClock; may be nil
+	agreedTime func() (time.Time, bool) // see UseAgreedTime; may be nil
 }
 
 // keyMaterial is the result of reading the files once. It is immutable.
@@ -125,9 +125,9 @@ func (c *Credential) reloadedMaterial() *keyMaterial {
 	return c.current.Load()
 }
 
-// UseClock makes handshakes check certificates against another time than that of this machine, while there is one. It
+// UseAgreedTime makes handshakes check certificates against another time than that of this machine, while there is one. It
 // must be called before the first handshake.
-func (c *Credential) UseClock(agreedTime func() (time.Time, bool)) { c.agreedTime = agreedTime }
+func (c *Credential) UseAgreedTime(agreedTime func() (time.Time, bool)) { c.agreedTime = agreedTime }
 
 // Certificate returns the certificate that is in use.
 func (c *Credential) Certificate() *x509.Certificate { return c.current.Load().pair.Leaf }

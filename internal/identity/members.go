@@ -60,9 +60,9 @@ func NewMembers(cluster ClusterID, members []Member) (*Members, error) {
 	return &Members{cluster: cluster, members: own}, nil
 }
 
-// InEpoch returns a copy of the membership with its epoch. All replica IDs below next have been used before, so that
+// WithEpoch returns a copy of the membership with its epoch. All replica IDs below next have been used before, so that
 // we can send a removed replica the reason for the rejection. If next is 0, this is unknown.
-func (m *Members) InEpoch(epoch epaxos.Epoch, next epaxos.ReplicaID) *Members {
+func (m *Members) WithEpoch(epoch epaxos.Epoch, next epaxos.ReplicaID) *Members {
 	return &Members{cluster: m.cluster, epoch: epoch, nextReplicaID: next, members: m.members}
 }
 
@@ -90,8 +90,8 @@ func (m *Members) All() []Member {
 	return m.members
 }
 
-// MayBeFormer reports whether a replica that is not a member may have been one before.
-func (m *Members) MayBeFormer(id epaxos.ReplicaID) bool {
+// MayBeFormerMember reports whether a replica that is not a member may have been one before.
+func (m *Members) MayBeFormerMember(id epaxos.ReplicaID) bool {
 	_, found := m.Lookup(id)
 	return !found && (m.nextReplicaID == 0 || id < m.nextReplicaID)
 }

@@ -184,7 +184,7 @@ func TestVerifyRejectsNonMembers(t *testing.T) {
 	first := c.membership(t)
 	next, err := NewMembers(c.ID, c.Members[1:])
 	require.NoError(t, err)
-	fifth := next.InEpoch(5, 4)
+	fifth := next.WithEpoch(5, 4)
 	if next.Epoch() != 0 || fifth.Epoch() != 5 || fifth.Cluster() != c.ID {
 		t.Errorf("epochs %d and %d", next.Epoch(), fifth.Epoch())
 	}

@@ -74,13 +74,13 @@ var OpKinds = map[string]OpKind{
 	}},
 	"add": {Fields: fields("op key", "delta ttl_s"), newOp: func(o *Op) clients.Op {
 		if o.TTL != nil {
-			return clients.OpAddWithTTL(string(o.Key), o.delta(), Seconds(*o.TTL))
+			return clients.OpAddWithTTL(string(o.Key), o.delta(), DurationFromSeconds(*o.TTL))
 		}
 		return clients.OpAdd(string(o.Key), o.delta())
 	}},
 	"expire": {Fields: fields("op key", "ttl_s"), newOp: func(o *Op) clients.Op {
 		if o.TTL != nil {
-			return clients.OpExpire(string(o.Key), Seconds(*o.TTL))
+			return clients.OpExpire(string(o.Key), DurationFromSeconds(*o.TTL))
 		}
 		return clients.OpPersist(string(o.Key))
 	}},
@@ -144,8 +144,8 @@ func (o *Op) validateRange(kind OpKind) error {
 	return o.Range.Validate()
 }
 
-// Operation converts a valid operation.
-func (o *Op) Operation() clients.Op { return OpKinds[o.Name].newOp(o) }
+// ToClientOp converts a valid operation.
+func (o *Op) ToClientOp() clients.Op { return OpKinds[o.Name].newOp(o) }
 
 func (o *Op) delta() int64 {
 	if o.Delta == nil {
@@ -157,7 +157,7 @@ func (o *Op) delta() int64 {
 // putOptions returns the lease and the TTL of an operation, and further options.
 func (o *Op) putOptions(more ...clients.PutOption) []clients.PutOption {
 	if o.TTL != nil {
-		more = append(more, clients.WithTTL(Seconds(*o.TTL)))
+		more = append(more, clients.WithTTL(DurationFromSeconds(*o.TTL)))
 	}
 	return append(more, clients.WithLease(o.lease))
 }
@@ -178,8 +178,10 @@ func (o *Op) rangeOptions() (options []clients.RangeOption) {
 	return options
 }
 
-// Seconds converts a number of seconds, which must be below 290 years.
-func Seconds(s float64) time.Duration { return time.Duration(math.Round(s * float64(time.Second))) }
+// DurationFromSeconds converts a number of seconds, which must be below 290 years.
+func DurationFromSeconds(s float64) time.Duration {
+	return time.Duration(math.Round(s * float64(time.Second)))
+}
 
 // Result converts the result of the operation.
 func (o *Op) Result(r clients.Result) Result {

@@ -65,10 +65,10 @@ func (s *Txn) Build(txn *clients.Txn) *clients.Txn {
 		txn.If(condition.toCompare())
 	}
 	for _, op := range s.Then {
-		txn.Then(op.Operation())
+		txn.Then(op.ToClientOp())
 	}
 	for _, op := range s.Else {
-		txn.Else(op.Operation())
+		txn.Else(op.ToClientOp())
 	}
 	if s.jobRequiredByElse != nil {
 		txn.Else(clients.OpCheckJob(s.jobRequiredByElse.Key, s.jobRequiredByElse.Version))

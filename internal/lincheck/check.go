@@ -21,14 +21,14 @@ type Verdict uint8
 const (
 	Undecided Verdict = iota
 	Linearizable
-	Illegal
+	NotLinearizable
 )
 
 func (v Verdict) String() string {
 	switch v {
 	case Linearizable:
 		return "linearizable"
-	case Illegal:
+	case NotLinearizable:
 		return "not linearizable"
 	default:
 		return "undecided"
@@ -58,13 +58,13 @@ func Check(operations []Operation, limit time.Duration) (Report, error) {
 	report := Report{Verdict: Linearizable, OperationCount: len(operations), KeyCount: len(keys)}
 	for _, k := range keys {
 		verdict, detail, failed := k.check(deadline)
-		if verdict == Illegal || verdict == Undecided && report.Verdict == Linearizable {
+		if verdict == NotLinearizable || verdict == Undecided && report.Verdict == Linearizable {
 			report.Verdict = verdict
 			report.FailedKey = k.name()
 			report.Detail = detail
 			report.failedSegment = failed
 		}
-		if verdict == Illegal {
+		if verdict == NotLinearizable {
 			break
 		}
 	}
@@ -145,14 +145,14 @@ func (k *partition) check(deadline time.Time) (Verdict, string, *segment) {
 	if versionsDetermineOrder(k.operations) {
 		versioned, possible := assignVersions(k.operations)
 		if !possible {
-			return Illegal, "there are more versions than writes\n" + formatOperations(k.operations), &whole
+			return NotLinearizable, "there are more versions than writes\n" + formatOperations(k.operations), &whole
 		}
 		if len(versioned) == 0 {
 			return Linearizable, "", nil
 		}
 		segments = splitIntoSegments(versioned)
 		if early, late := findRealTimeViolation(segments); early != nil {
-			return Illegal, "the first returned before the second was called, but has the higher version\n" +
+			return NotLinearizable, "the first returned before the second was called, but has the higher version\n" +
 				formatOperations([]*Operation{early, late}), &whole
 		}
 	}
@@ -174,7 +174,7 @@ func (p *segment) check(deadline time.Time) Verdict {
 	case porcupine.Ok:
 		return Linearizable
 	case porcupine.Illegal:
-		return Illegal
+		return NotLinearizable
 	default:
 		return Undecided
 	}

@@ -161,7 +161,7 @@ func randomOp(random *rand.Rand, _ int) wire.Op {
 	case wire.OpIncrement, wire.OpAdd:
 		op.Delta = 1 - int64(random.IntN(3))
 	case wire.OpClaim, wire.OpRelease:
-		op.Rank = uint64(1 + random.IntN(2))
+		op.ClaimRank = uint64(1 + random.IntN(2))
 	case wire.OpCompareAndSet:
 		op.Value = []byte("word")
 		op.Compares = []wire.Compare{{
@@ -252,7 +252,7 @@ func TestPlantedViolationsOfRanges(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			history := slices.Clone(good)
 			damage(history)
-			if report := mustCheck(t, history); report.Verdict != Illegal {
+			if report := mustCheck(t, history); report.Verdict != NotLinearizable {
 				t.Errorf("%v: %s", report.Verdict, report.Detail)
 			}
 		})
@@ -324,7 +324,7 @@ func TestPlantedViolations(t *testing.T) {
 			history := slices.Clone(good)
 			c.damage(history)
 			report := mustCheck(t, history)
-			if report.Verdict != Illegal || report.FailedKey != "hot" || report.Detail == "" {
+			if report.Verdict != NotLinearizable || report.FailedKey != "hot" || report.Detail == "" {
 				t.Errorf("%v: %s", report.Verdict, report.Detail)
 			}
 		})
@@ -385,7 +385,7 @@ func TestShortHistories(t *testing.T) {
 			s.put("a", 1, 0, 5)
 			s.get("", 0, 5, 6)
 		}},
-		{"new, then old", Illegal, func(s *historyBuilder) {
+		{"new, then old", NotLinearizable, func(s *historyBuilder) {
 			s.put("a", 1, 0, 10)
 			s.get("a", 1, 1, 2)
 			s.get("", 0, 3, 4)
@@ -416,21 +416,21 @@ func TestShortHistories(t *testing.T) {
 			s.get("a", 3, 50, 51)
 			s.put("e", 5, 60, 61)
 		}},
-		{"unknown write that was read, and later not", Illegal, func(s *historyBuilder) {
+		{"unknown write that was read, and later not", NotLinearizable, func(s *historyBuilder) {
 			s.unknownPut("a", 0)
 			s.get("a", 1, 10, 11)
 			s.get("", 0, 20, 21)
 		}},
-		{"unknown write that began too late", Illegal, func(s *historyBuilder) {
+		{"unknown write that began too late", NotLinearizable, func(s *historyBuilder) {
 			s.put("b", 2, 10, 20)
 			s.unknownPut("a", 30)
 		}},
-		{"unknown write that took effect twice", Illegal, func(s *historyBuilder) {
+		{"unknown write that took effect twice", NotLinearizable, func(s *historyBuilder) {
 			s.unknownPut("a", 0)
 			s.put("b", 2, 10, 11)
 			s.get("a", 3, 20, 21)
 		}},
-		{"not applied, but read", Illegal, func(s *historyBuilder) {
+		{"not applied, but read", NotLinearizable, func(s *historyBuilder) {
 			s.add(wire.OpPut, "a", 0, 5).Outcome = wire.OutcomeNotApplied
 			s.get("a", 1, 10, 11)
 		}},
@@ -480,7 +480,7 @@ func TestVersionOrderAgreesWithSearch(t *testing.T) {
 			verdicts[versioned]++
 		}
 	}
-	if least := len(seeds(800, 4000)) / 8; verdicts[Linearizable] < least || verdicts[Illegal] < least {
+	if least := len(seeds(800, 4000)) / 8; verdicts[Linearizable] < least || verdicts[NotLinearizable] < least {
 		t.Errorf("verdicts %v: the histories are too similar", verdicts)
 	}
 }

@@ -34,7 +34,7 @@ func formatOp(op *wire.Op) string {
 	case wire.OpIncrement, wire.OpAdd:
 		text += fmt.Sprintf(" by %d", op.Delta)
 	case wire.OpClaim, wire.OpRelease:
-		text += fmt.Sprintf(" with rank %d", op.Rank)
+		text += fmt.Sprintf(" with rank %d", op.ClaimRank)
 	case wire.OpRange, wire.OpDeleteRange:
 		text += fmt.Sprintf(" up to %.24q, limit %d, options %d", op.End, op.Limit, op.Options)
 		if op.Reverse {

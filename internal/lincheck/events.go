@@ -156,8 +156,8 @@ func (o *precedenceGraph) applyRangeAccesses() {
 	}
 }
 
-// addUnknown records the possible effects of an operation with an unknown outcome.
-func (o *precedenceGraph) addUnknown(node int, op *Operation) {
+// addUnknownOutcome records the possible effects of an operation with an unknown outcome.
+func (o *precedenceGraph) addUnknownOutcome(node int, op *Operation) {
 	ops := []wire.Op{op.Op}
 	if op.Op.Kind == wire.OpTxn {
 		ops = slices.Concat(op.Op.Then, op.Op.Else)

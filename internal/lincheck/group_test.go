@@ -83,7 +83,7 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 			history := generateHistory(t, 3, 6, 300, func(r *rand.Rand, i int) wire.Op { return randomAccountOp(r, i+1) })
 			damage(history)
 			report := mustCheck(t, history)
-			if report.Verdict != Illegal || report.FailedKey != "a+b+c" || !strings.Contains(report.Detail, "transaction") {
+			if report.Verdict != NotLinearizable || report.FailedKey != "a+b+c" || !strings.Contains(report.Detail, "transaction") {
 				t.Fatalf("%v of %q: %s", report.Verdict, report.FailedKey, report.Detail)
 			}
 			path := filepath.Join(t.TempDir(), "history.html")

@@ -136,9 +136,9 @@ func (s keyState) replace(op *wire.Op) (wire.Result, keyState) {
 
 func (s keyState) changeClaim(op *wire.Op) (wire.Result, keyState) {
 	switch {
-	case op.Kind == wire.OpClaim && s.exists() && (s.claim == 0 || op.Rank < s.claim):
-		s.claim = op.Rank
-	case op.Kind == wire.OpRelease && s.claim == op.Rank:
+	case op.Kind == wire.OpClaim && s.exists() && (s.claim == 0 || op.ClaimRank < s.claim):
+		s.claim = op.ClaimRank
+	case op.Kind == wire.OpRelease && s.claim == op.ClaimRank:
 		s.claim = 0
 	}
 	return wire.Result{Status: wire.OpOK, Found: s.exists(), Version: s.visibleVersion()}, s

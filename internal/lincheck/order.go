@@ -45,7 +45,7 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 	report := Report{Verdict: Linearizable, OperationCount: len(operations), KeyCount: len(names)}
 	for _, name := range names {
 		if detail := o.keys[name].addEdges(&o); detail != "" {
-			report.Verdict = Illegal
+			report.Verdict = NotLinearizable
 			report.FailedKey = name
 			report.Detail = detail
 			return report, nil
@@ -53,7 +53,7 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 	}
 	o.addRealTimeEdges()
 	if cycle := o.describeCycle(); cycle != "" {
-		report.Verdict, report.Detail = Illegal, cycle
+		report.Verdict, report.Detail = NotLinearizable, cycle
 	}
 	return report, nil
 }
@@ -136,7 +136,7 @@ func (o *precedenceGraph) addOperation(op *Operation) {
 	node := o.addNode()
 	o.operations = append(o.operations, op)
 	if op.Outcome == wire.OutcomeUnknown {
-		o.addUnknown(node, op)
+		o.addUnknownOutcome(node, op)
 		return
 	}
 	if op.Op.Kind != wire.OpTxn {
@@ -244,14 +244,14 @@ func (t *keyHistory) versions(o *precedenceGraph) ([]version, string) {
 				v.value, e.value, o.formatNodes(max(v.writer, v.readers[0]), e.node))
 		}
 	}
-	if detail := t.checkUpdates(byNumber, o); detail != "" {
+	if detail := t.checkIncrementsAndAppends(byNumber, o); detail != "" {
 		return nil, detail
 	}
 	return t.checkVersionGaps(byNumber, o)
 }
 
-// checkUpdates checks the results of increments and appends.
-func (t *keyHistory) checkUpdates(versions map[uint64]*version, o *precedenceGraph) string {
+// checkIncrementsAndAppends checks the results of increments and appends.
+func (t *keyHistory) checkIncrementsAndAppends(versions map[uint64]*version, o *precedenceGraph) string {
 	for _, e := range t.writes {
 		before := &version{isDelete: true}
 		if e.version > 1 {

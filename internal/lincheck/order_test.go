@@ -176,7 +176,7 @@ func TestPlantedAnomalies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			report, err := CheckOrder(test.history)
 			require.NoError(t, err)
-			if report.Verdict != Illegal {
+			if report.Verdict != NotLinearizable {
 				t.Fatalf("the verdict is %v", report.Verdict)
 			}
 			for _, word := range test.words {
@@ -310,7 +310,7 @@ func TestCheckOrderOnDamagedHistories(t *testing.T) {
 		all++
 		report, err := CheckOrder(history)
 		require.NoError(t, err)
-		if report.Verdict == Illegal {
+		if report.Verdict == NotLinearizable {
 			noticed++
 		}
 	}
@@ -337,7 +337,7 @@ func TestCheckOrderHandlesHighConcurrency(t *testing.T) {
 	})
 	history[18_000+stale].Result.Version = 50
 	history[18_000+stale].Result.Value, history[18_000+stale].Result.Status = nil, wire.OpResultTooLarge
-	if report, err = CheckOrder(history); err != nil || report.Verdict != Illegal {
+	if report, err = CheckOrder(history); err != nil || report.Verdict != NotLinearizable {
 		t.Errorf("after a stale read at the end: %v, %v", report.Verdict, err)
 	}
 	if lines := strings.Count(report.Detail, "\n"); lines > 20 {

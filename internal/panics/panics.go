@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Error describes a recovered value, and where the panic began. The deferred function that has recovered must call it.
+// ErrorFromRecovered describes a recovered value, and where the panic began. The deferred function that has recovered must call it.
 // The text is for people: it differs between programs.
-func Error(recovered any) error {
+func ErrorFromRecovered(recovered any) error {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers[:])])
 	place, follows := "", false
@@ -29,7 +29,7 @@ func Error(recovered any) error {
 func Catch[T any](f func() (T, error)) (result T, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = Error(r)
+			err = ErrorFromRecovered(r)
 		}
 	}()
 	return f()

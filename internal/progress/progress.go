@@ -65,15 +65,15 @@ func (m *Meter) Add(work int) {
 	m.reportedAt = now
 	took := now.Sub(m.began)
 	line := m.describe(m.workDone, float64(m.workDone)/took.Seconds())
-	if part := m.finishedPart(); part > 0 && part < 1 {
+	if part := m.finishedFraction(); part > 0 && part < 1 {
 		left := time.Duration(float64(took) * (1 - part) / part)
 		line += fmt.Sprintf(", about %v left", max(left.Round(time.Second), time.Second))
 	}
 	m.report(line)
 }
 
-// finishedPart returns the fraction of the task that is done, from 0 to 1, or 0 if that is unknown.
-func (m *Meter) finishedPart() float64 {
+// finishedFraction returns the fraction of the task that is done, from 0 to 1, or 0 if that is unknown.
+func (m *Meter) finishedFraction() float64 {
 	if in := m.inputFile.Load(); in != nil {
 		return float64(in.readBytes.Load()) / float64(in.fileBytes)
 	}

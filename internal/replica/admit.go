@@ -18,7 +18,7 @@ func (n *Node) admit(r *Request) error {
 	case err != nil:
 		n.fatalErr = err
 		return err
-	case !u.Admin && !level.allowsUser(request, f):
+	case !u.Admin && !level.allowsRestrictedUser(request, f):
 		return ErrDiskLow
 	case isSessionOp(request):
 		return n.sessions.Admit(u, request)

@@ -54,8 +54,8 @@ func (n *Node) newBudget() turnBudget {
 }
 
 // newSharedBudget returns the budget of a turn for one kind of work of all users, such as their reads.
-func (n *Node) newSharedBudget() share.Budget {
-	return share.Budget{Stopwatch: n.config.Stopwatch, TimeLimit: turnTimeMax, Charge: n.config.Charge}
+func (n *Node) newSharedBudget() share.TurnBudget {
+	return share.TurnBudget{Stopwatch: n.config.Stopwatch, TimeLimit: turnTimeMax, Charge: n.config.Charge}
 }
 
 func (b *turnBudget) exhausted() bool {
@@ -72,9 +72,9 @@ func (b *turnBudget) subtractElapsed() time.Duration {
 	return took
 }
 
-// saveTime estimates how long it takes to save the pending writes. A save serves many commands, so each pays for what
+// estimatedSaveTime estimates how long it takes to save the pending writes. A save serves many commands, so each pays for what
 // it adds to this estimate.
-func (n *Node) saveTime() time.Duration {
+func (n *Node) estimatedSaveTime() time.Duration {
 	return admission.WriteTime(n.state.PendingCount(), n.state.PendingBytes())
 }
 
@@ -112,7 +112,7 @@ func (b *turnBudget) subtractAnswers(answers []Answer) {
 	for i := range answers {
 		a := &answers[i]
 		b.bytesLeft -= len(a.Result)
-		if len(a.Unsaved) > 0 && !a.Unsaved.Same(b.lastUnsaved) {
+		if len(a.Unsaved) > 0 && !a.Unsaved.SharesMemoryWith(b.lastUnsaved) {
 			b.bytesLeft, b.lastUnsaved = b.bytesLeft-len(a.Unsaved)*unsavedEntryBytes, a.Unsaved
 		}
 	}

@@ -54,7 +54,7 @@ func (n *Node) handleClockMessage(p *peers.Peer, m epaxos.Message) bool {
 	case epaxos.ClockReply:
 		if n.clock.NoteReply(n.now, p.Replica, m, n.membership.Voters) {
 			n.startLagCheck(p.Replica, &m)
-			n.timers.NoteReading()
+			n.timers.NoteClockReading()
 		}
 	default:
 		return false
@@ -85,8 +85,8 @@ func (n *Node) AgreedTime(now time.Duration) (t time.Duration, ok bool) {
 	return n.clock.Now(n.now)
 }
 
-// sentAt returns the time on the client's clock, which a request contains until it is dated.
-func (r *Request) sentAt() time.Duration {
+// clientSentAt returns the time on the client's clock, which a request contains until it is dated.
+func (r *Request) clientSentAt() time.Duration {
 	return time.Duration(min(r.UnixMillis, uint64(epaxos.ClockTimeMax.Milliseconds()))) * time.Millisecond
 }
 
@@ -94,7 +94,7 @@ func (r *Request) sentAt() time.Duration {
 // TTLs, we round up, so that no key expires early. If the clock of the client is wrong, so are the deadlines in its
 // request, and they are corrected.
 func (n *Node) timestampedRequest(r *waitingRequest) epaxos.Request {
-	request, sentAt := *r.replicatedPart(), r.sentAt()
+	request, sentAt := *r.replicatedPart(), r.clientSentAt()
 	request.UnixMillis = 0
 	if n.members.Format >= wire.FormatOfUndo {
 		request.UnixMicros = uint64(n.timeOfDay().Microseconds())
@@ -104,7 +104,7 @@ func (n *Node) timestampedRequest(r *waitingRequest) epaxos.Request {
 		return request
 	}
 	request.UnixMillis = uint64(start.Milliseconds()) + 1
-	if d := n.clock.Correction(n.now, r.expiry.arrivedAt, sentAt); d != 0 && r.isForMachine() {
+	if d := n.clock.ClientClockCorrection(n.now, r.expiry.arrivedAt, sentAt); d != 0 && r.isForMachine() {
 		request.Payload = n.config.Machine.ShiftDeadlines(request.Payload, d)
 	}
 	return request

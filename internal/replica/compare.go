@@ -43,7 +43,7 @@ func (n *Node) compareStates() error {
 	if period == 0 {
 		return nil
 	}
-	if own := n.snapshots.Checksum(); own != c.reportedChecksum {
+	if own := n.snapshots.LastAdminChecksum(); own != c.reportedChecksum {
 		c.reportedChecksum, c.reportedAt = own, n.now
 		n.peers.Find(n.config.ID).Checksum = own
 		for _, id := range n.membership.Voters {
@@ -53,7 +53,7 @@ func (n *Node) compareStates() error {
 	}
 	// Each live voter before this one makes it due later. Every voter reports a checksum for each snapshot, which restarts
 	// its period. So as a rule, only the first live voter reaches its due time and proposes.
-	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.OwnRank())*period/4
+	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.LiveVotersBeforeSelf())*period/4
 	if n.now >= due && n.peers.QuorumSeenAt == n.now && n.checkMayPropose() == nil {
 		n.core.Cancel(c.snapshotProposal)
 		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now

@@ -52,7 +52,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.R
 		fault = n.state.RaiseTombstoneFloor(c.VersionFloor)
 	case c.Kind == wire.ControlCollectTombstones:
 		fault = n.state.CollectTombstones(string(c.From), string(c.End), c.VersionFloor)
-	case n.isEnding() || !v.Command.Footprint.EndsEpoch():
+	case n.isEpochEnding() || !v.Command.Footprint.EndsEpoch():
 		result.RefusalReason = "a Reconfigure must be a command of its own"
 	default:
 		if err := n.members.ValidateNext(c.Members); err != nil {

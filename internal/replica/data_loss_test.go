@@ -57,7 +57,7 @@ func TestReplicaWithLostDataIsSilent(t *testing.T) {
 	detectable := 0
 	for kept := range last {
 		for _, peer := range []*replica.Node{nodes[0], nodes[2]} {
-			if hello := peer.Hello(2); int(hello.PeerLogPosition.Group) > kept {
+			if hello := peer.Hello(2); int(hello.ReceiverLogPosition.Group) > kept {
 				detectable++
 				checkSilentAfterDataLoss(t, newRecordingStore(t, stores[1].batches[:kept]), hello)
 			}
@@ -139,7 +139,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	kept := disk.LastGroup()
 	if messages, err := ask(10 * time.Second); err != nil || len(messages) > 0 {
 		t.Fatalf("violation of promise: on probation, with %d groups of %d, the replica sends %v, %v",
-			kept, hello.PeerLogPosition.Group, messages, err)
+			kept, hello.ReceiverLogPosition.Group, messages, err)
 	}
 	if err := n.HandleHello(11*time.Second, hello); err != nil && !errors.Is(err, replica.ErrDataLost) {
 		t.Fatal(err)
@@ -147,7 +147,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	messages, err := ask(12 * time.Second)
 	if len(messages) > 0 || !errors.Is(err, replica.ErrDataLost) {
 		t.Fatalf("violation of promise: with %d groups of the %d that replica %d has heard of, the replica sends %v, %v",
-			kept, hello.PeerLogPosition.Group, hello.Replica, messages, err)
+			kept, hello.ReceiverLogPosition.Group, hello.Replica, messages, err)
 	}
 }
 

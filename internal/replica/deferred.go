@@ -19,12 +19,12 @@ const accessOverheadBytes = 128
 // work that is committed and not executed, and thus how long other commands wait.
 type deferredTotals struct {
 	budgetBytesInFlight int  // the sum of the budgets of proposed requests, in bytes
-	copyBytes           int  // the size of the copies of forwarded requests
+	forwardedCopyBytes  int  // the size of the copies of forwarded requests
 	needsCheck          bool // whether something has changed since proposeDeferred last ran
 }
 
 func (d *deferredTotals) release(r *waitingRequest) {
-	d.copyBytes -= r.copyBytes
+	d.forwardedCopyBytes -= r.forwardedCopyBytes
 	d.needsCheck = d.needsCheck || r.BudgetBytes > 0
 	if r.proposed {
 		d.budgetBytesInFlight -= int(r.BudgetBytes)
@@ -37,11 +37,11 @@ func (n *Node) deferRequest(id epaxos.ProposalID, c *epaxos.Command, i, budget i
 	r := n.nextAttempt(id, c, i)
 	d, budgetMax := &n.waiting.deferred, n.config.Budgets.Max
 	if id&internalProposal != 0 && r.Number != 0 {
-		if d.copyBytes >= budgetMax {
+		if d.forwardedCopyBytes >= budgetMax {
 			return n.refuse(&r.Request, epaxos.ErrOverloaded, answers)
 		}
-		r.copyBytes = len(r.Payload) + r.Footprint.Size() + len(r.Footprint)*accessOverheadBytes
-		d.copyBytes += r.copyBytes
+		r.forwardedCopyBytes = len(r.Payload) + r.Footprint.Size() + len(r.Footprint)*accessOverheadBytes
+		d.forwardedCopyBytes += r.forwardedCopyBytes
 	}
 	if budget == 0 {
 		n.retryCall(r, c.Requests[i].Effects)

@@ -92,7 +92,7 @@ func (n *Node) quorumDiskLevel() diskLevel {
 			continue
 		}
 		fullest = max(fullest, diskLevel(p.DiskLevel))
-		if !p.Suspected && !p.IsBehind && !n.isGossipOverdue(p) {
+		if !p.Suspected && !p.IsLateForOurEpoch && !n.isGossipOverdue(p) {
 			working[p.DiskLevel]++
 		}
 	}
@@ -147,8 +147,8 @@ func (n *Node) lowDisks() (low []epaxos.ReplicaID) {
 	return low
 }
 
-// allowsUser reports whether a user who is not an administrator may propose a request that adds no data.
-func (s diskLevel) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
+// allowsRestrictedUser reports whether a user who is not an administrator may propose a request that adds no data.
+func (s diskLevel) allowsRestrictedUser(request *epaxos.Request, f epaxos.Footprint) bool {
 	switch {
 	case s == spaceLow:
 		return !f.IsControl()

@@ -646,7 +646,7 @@ func TestRewritesOnANearlyFullDiskCauseNoRenewal(t *testing.T) {
 	c.overwrite(10, 10)
 	disks[0].freeBytes = 125
 	for i := range 30 {
-		c.submit(0, wire.Op{Kind: wire.OpClaim, Key: fmt.Appendf(nil, "key%03d", i%10), Rank: uint64(100 - i)}, false)
+		c.submit(0, wire.Op{Kind: wire.OpClaim, Key: fmt.Appendf(nil, "key%03d", i%10), ClaimRank: uint64(100 - i)}, false)
 		c.runFor(50 * time.Millisecond)
 	}
 	require.EqualValues(t, 1, c.epochs()[0], "violation of progress: a renewal")

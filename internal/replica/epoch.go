@@ -46,10 +46,10 @@ type epoch struct {
 	saved             epaxos.Saved // what the core can rely on
 
 	nextMembers        *wire.Members       // set by an executed Reconfigure until the change is saved
-	lastExecuted       []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
+	executedAtEpochEnd []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
 	hasProposedMachine bool                // whether this replica has proposed to record its state machine
 	hasProposedAnchor  bool                // whether this replica has proposed another anchor, or none
-	isStarving         bool                // whether an own command keeps waiting for ever newer ones (rule X17)
+	hasStarvingCommand bool                // whether an own command keeps waiting for ever newer ones (rule X17)
 	lagChecks          []lagCheck          // by column
 	startedAt          time.Duration       // when this replica began the epoch, or restarted in it
 }
@@ -97,7 +97,7 @@ func (n *Node) savedMembers() (wire.Members, error) {
 	if err != nil { // the checksum was correct, so this is a wrong format and not damage
 		return members, fmt.Errorf("saved members: %w: %w", storage.ErrFormat, err)
 	}
-	n.hasState = true
+	n.hasStateAfterFirstEpoch = true
 	return members, nil
 }
 
@@ -125,7 +125,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			self.Incarnation, n.config.ID, n.config.Incarnation, ErrDataLost)
 	case found && !votes:
 		e.role = Learner
-	case votes && (n.hasState || members.Epoch == 1):
+	case votes && (n.hasStateAfterFirstEpoch || members.Epoch == 1):
 		e.role, e.lagChecks = Voter, make([]lagCheck, e.membership.N())
 		if err := n.loadAnchoring(&e.membership); err != nil {
 			return err
@@ -134,7 +134,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 		if err != nil {
 			return err
 		}
-		if members.Format >= wire.FormatOfEffects && n.config.Machine.AppliesEffects() {
+		if members.Format >= wire.FormatOfEffects && n.config.Machine.SupportsCalls() {
 			core.SetPrepare(n.addEffects)
 		}
 		g := graph.New(e.membership)
@@ -145,10 +145,10 @@ func (n *Node) beginEpoch(members wire.Members) error {
 				return err
 			}
 		}
-	case n.hasState:
+	case n.hasStateAfterFirstEpoch:
 		e.role = Removed
 	}
-	if !n.hasState && e.role != Voter {
+	if !n.hasStateAfterFirstEpoch && e.role != Voter {
 		e.role = Joining
 	}
 	n.epoch = e
@@ -160,7 +160,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	n.timers.AbortProposals()
 	n.sessions.BeginEpoch(members.LineageID, e.membership.N())
 	n.peers.BeginEpoch(&n.members, &n.membership)
-	n.forwardSuspicions()
+	n.passSuspicionsToCore()
 	return nil
 }
 

@@ -19,9 +19,9 @@ import (
 // markEpochEnd is markExecuted for a Reconfigure that ends the epoch. No further command of this epoch is executed, not
 // even one in the same cycle of dependencies (rule M3).
 func (n *Node) markEpochEnd() {
-	n.lastExecuted = n.graph.TakeExecuted()
-	n.addToJournal(n.lastExecuted...)
-	n.unsaved.executed = append(n.unsaved.executed, n.lastExecuted...)
+	n.executedAtEpochEnd = n.graph.TakeExecuted()
+	n.addToJournal(n.executedAtEpochEnd...)
+	n.unsaved.executed = append(n.unsaved.executed, n.executedAtEpochEnd...)
 	n.unsaved.holdAction = storage.HoldThis // the store must keep the state at the end of the epoch (rule M9)
 	n.unsaved.markDirty(n.now)
 	n.compactor.plan = nil // the next epoch needs no record of this one, so a new plan can delete more
@@ -37,13 +37,13 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	}
 	n.stateReceiver.SetOrigin(nil)
 	old, marks := n.epaxos, n.epaxos.Watermarks()
-	left := old.EndEpoch(n.now, n.lastExecuted)
+	left := old.EndEpoch(n.now, n.executedAtEpochEnd)
 	n.previousEpoch.Keep(old, epaxos.Gossip{
 		Epoch: n.members.Epoch, Executed: marks.Executed, HighestSlots: old.HighestSlots(), Stable: marks.Stable,
 	})
 	n.pendingReady = epaxos.Ready{}
-	n.hasState = true
-	n.holdsInitialState = true
+	n.hasStateAfterFirstEpoch = true
+	n.holdsEpochStartState = true
 	if err := n.beginEpoch(*n.nextMembers); err != nil {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", n.nextMembers.Epoch, err)
 		return answers, n.fatalErr
@@ -76,9 +76,9 @@ func (n *Node) releasePreviousEpoch() {
 	if n.role == Removed && !n.onProbation() {
 		n.previousEpoch.QueryVoters(n.now)
 	}
-	n.previousEpoch.Release(n.now-n.startedAt, n.retainedBytes() > n.renewal.TotalBytesMax(n.pressure.isMemoryShort()))
-	if n.holdsInitialState && n.peers.AllVotersHaveBegun() && n.mayDoMaintenance() {
-		n.holdsInitialState, n.unsaved.holdAction = false, storage.HoldNone
+	n.previousEpoch.ReleaseIfUnneeded(n.now-n.startedAt, n.retainedBytes() > n.renewal.TotalBytesMax(n.pressure.isMemoryShort()))
+	if n.holdsEpochStartState && n.peers.AllVotersHaveBegunEpoch() && n.mayDoMaintenance() {
+		n.holdsEpochStartState, n.unsaved.holdAction = false, storage.HoldNone
 		n.unsaved.markDirty(n.now)
 	}
 }

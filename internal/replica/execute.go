@@ -63,7 +63,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	if err != nil {
 		return answers, err
 	}
-	return n.refuseWaiting(answers), nil
+	return n.abortQueuedIfRefusing(answers), nil
 }
 
 func (n *Node) execute() ([]Answer, error) {
@@ -81,7 +81,7 @@ func (n *Node) execute() ([]Answer, error) {
 		}
 		return n.installReceived(answers)
 	}
-	n.submitDecisions()
+	n.passDecisionsToGraph()
 	answers, err := n.executeCommitted()
 	if err != nil {
 		return answers, err
@@ -90,7 +90,7 @@ func (n *Node) execute() ([]Answer, error) {
 		n.setTokens(answers)
 		return answers, nil
 	}
-	if n.isEnding() {
+	if n.isEpochEnding() {
 		if !n.maySave() {
 			return n.installReceived(answers)
 		}
@@ -114,8 +114,8 @@ func (n *Node) execute() ([]Answer, error) {
 	return n.installReceived(answers)
 }
 
-// submitDecisions passes the released decisions to the graph.
-func (n *Node) submitDecisions() {
+// passDecisionsToGraph passes the released decisions to the graph.
+func (n *Node) passDecisionsToGraph() {
 	p := &n.releasedDecisions
 	for _, l := range p.Learned {
 		n.graph.Learn(l.ID, l.Command)
@@ -141,7 +141,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			n.workLeft = n.maySave() && !n.Saving()
 			break
 		}
-		n.awaitsIdleStore = n.Saving() && savesAtOnce(n.graph.Peek())
+		n.awaitsIdleStore = n.Saving() && needsImmediateSave(n.graph.Peek())
 		if n.awaitsIdleStore {
 			break
 		}
@@ -154,11 +154,11 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			n.pressure.backlogSince = 0
 			break
 		}
-		first, saveTimeBefore := len(answers), n.saveTime()
+		first, saveTimeBefore := len(answers), n.estimatedSaveTime()
 		if answers, err = n.executeCommand(v, answers); err != nil {
 			return answers, err
 		}
-		n.chargeUsers(v.Command, b.subtractElapsed()+max(n.saveTime()-saveTimeBefore, 0))
+		n.chargeUsers(v.Command, b.subtractElapsed()+max(n.estimatedSaveTime()-saveTimeBefore, 0))
 		b.subtractAnswers(answers[first:])
 		if err := n.pinSnapshot(); err != nil {
 			return answers, err
@@ -174,9 +174,9 @@ func (n *Node) hasTooMuchUnsaved() bool {
 	return bytes >= n.config.UnsavedBytesMax || n.state.UnsavedCount() >= n.config.UnsavedWritesMax
 }
 
-// savesAtOnce reports whether the state must be saved right after a command, which may be nil: it ends the epoch (rule
+// needsImmediateSave reports whether the state must be saved right after a command, which may be nil: it ends the epoch (rule
 // M3), or is a snapshot (rule Q6).
-func savesAtOnce(v *graph.Vertex) bool {
+func needsImmediateSave(v *graph.Vertex) bool {
 	if v == nil || !v.Command.Footprint.IsControl() {
 		return false
 	}
@@ -208,7 +208,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	if answers, err = n.appendAnswers(v, results, answers); err != nil {
 		return answers, err
 	}
-	if n.isEnding() {
+	if n.isEpochEnding() {
 		n.markEpochEnd()
 		return answers, nil
 	}
@@ -238,7 +238,7 @@ func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 // appendAnswers answers the requests of an executed command that this replica has proposed or forwarded.
 func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []Answer) ([]Answer, error) {
 	deferred := func(i int) bool { return results != nil && results[i].Status == state.Deferred }
-	for _, a := range n.epaxos.TakeForwarded(v.ID, v.Command, deferred) {
+	for _, a := range n.epaxos.FinishOwnForwards(v.ID, v.Command, deferred) {
 		n.waiting.remove(a.Proposal)
 		answer := Answer{Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay}
 		if err := n.setResult(&answer, v.Command, a.Index, results); err != nil {
@@ -295,7 +295,7 @@ func (n *Node) markExecuted() {
 	n.addToJournal(executed...)
 	n.unsaved.executed = append(n.unsaved.executed, executed...)
 	n.unsaved.markDirty(n.now)
-	n.epaxos.Executed(n.now, executed)
+	n.epaxos.NoteExecuted(n.now, executed)
 }
 
 // Busy reports whether Save and Execute still have work to do without further input.
@@ -304,9 +304,9 @@ func (n *Node) Busy() bool {
 		return n.workLeft
 	}
 	hasOutputs := n.isVoter() && n.core.HasReady() || len(n.pendingReady.Messages)+len(n.pendingReady.Committed) > 0
-	needsStore := n.awaitsIdleStore || n.isEnding() && n.maySave()
+	needsStore := n.awaitsIdleStore || n.isEpochEnding() && n.maySave()
 	if hasOutputs || needsStore || n.workLeft {
 		return true
 	}
-	return n.stateReceiver.IsComplete() || n.stateSender.CanSend()
+	return n.stateReceiver.HasCompleteState() || n.stateSender.CanSend()
 }

@@ -31,22 +31,22 @@ func (n *Node) tickExpiry() error {
 		}
 	}
 	upToDateAt := n.upToDateAt()
-	n.hasCaughtUp = n.hasCaughtUp || upToDateAt > 0
+	n.hasCaughtUpSinceStart = n.hasCaughtUpSinceStart || upToDateAt > 0
 	n.timers.NoteUpToDate(upToDateAt)
-	return n.timers.Tick(n.now, n.peers.OwnRank(), n.proposeControl)
+	return n.timers.Tick(n.now, n.peers.LiveVotersBeforeSelf(), n.proposeControl)
 }
 
-// stillWaits reports whether the last check has made a request wait, and another one would have the same result.
-func (n *Node) stillWaits(w *expiryWait) bool {
+// stillAwaitsExpiry reports whether the last check has made a request wait, and another one would have the same result.
+func (n *Node) stillAwaitsExpiry(w *expiryWait) bool {
 	return w.isWaiting && w.timersProgress == n.timers.Progress()
 }
 
 // awaitsExpiry reports whether a request must wait for keys that were overdue when it arrived, and has them deleted.
 func (n *Node) awaitsExpiry(f epaxos.Footprint, w *expiryWait) bool {
-	if n.stillWaits(w) {
+	if n.stillAwaitsExpiry(w) {
 		return true
 	}
-	waits, err := n.timers.ExpireOverdue(n.now, w.arrivedAt, f)
+	waits, err := n.timers.BatchOverdueKeys(n.now, w.arrivedAt, f)
 	w.isWaiting = waits
 	w.timersProgress = n.timers.Progress()
 	n.fatalErr = cmp.Or(n.fatalErr, err)
@@ -70,7 +70,7 @@ func (n *Node) mustWaitForExpiry(r *waitingRequest) bool {
 // that stores the time also waits a little if the clocks disagree right after a start.
 func (n *Node) awaitsTime(r *waitingRequest) bool {
 	w := &r.expiry
-	_, inDoubt := n.clock.TTLStart(n.now, w.arrivedAt, r.sentAt())
+	_, inDoubt := n.clock.TTLStart(n.now, w.arrivedAt, r.clientSentAt())
 	needsReadings := n.clock.AwaitsReadings(n.now) || inDoubt && n.now-w.arrivedAt < ttl.ClockTolerance
 	if !needsReadings || r.Footprint.ReadsOnly() {
 		return !n.timers.ClocksSettled(n.now) && r.needsTime()
@@ -99,7 +99,7 @@ func (n *Node) proposeAfterExpiry(budget turnBudget, answers []Answer) []Answer 
 	for _, r := range w.forExpiry {
 		switch {
 		case !w.has(r):
-		case n.stillWaits(&r.expiry):
+		case n.stillAwaitsExpiry(&r.expiry):
 			left = append(left, r)
 		case budget.exhausted():
 			if firstUnchecked < 0 {

@@ -214,7 +214,7 @@ func TestEarlyStartDoesNotAffectRunningReplicas(t *testing.T) {
 func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
 	longtest.Slow(t)
 	c := newExpiryCluster(t, ttl.Config{})
-	c.putExpiring(40*wire.TimersMax, time.Second)
+	c.putExpiring(40*wire.TimersPerExpireMax, time.Second)
 	c.execute(0, withTTL(wire.OpPut, "z", time.Second))
 	c.now += 2 * time.Second
 	c.submitOp(2, wire.Op{Kind: wire.OpRange, End: []byte("a")}, wire.SessionConsistency)
@@ -224,14 +224,14 @@ func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
 			c.turn(i)
 		}
 	}
-	require.Greater(t, c.nodes[2].Status().ExpiringKeys, 20*wire.TimersMax)
+	require.Greater(t, c.nodes[2].Status().ExpiringKeys, 20*wire.TimersPerExpireMax)
 }
 
 // Rule U2.
 func TestForbiddenReadDeletesNoOverdueKey(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
 	c.setUser(wire.User{Name: "eve", Read: []string{"other/"}})
-	c.putExpiring(40*wire.TimersMax, time.Second)
+	c.putExpiring(40*wire.TimersPerExpireMax, time.Second)
 	c.execute(0, withTTL(wire.OpPut, "p/a", time.Second))
 	c.now += 2 * time.Second
 	list := c.list(2, "eve")
@@ -241,7 +241,7 @@ func TestForbiddenReadDeletesNoOverdueKey(t *testing.T) {
 		}
 	}
 	require.Equal(t, state.Forbidden, c.mustAnswer(list).Status)
-	require.Equal(t, 40*wire.TimersMax+1, c.nodes[2].Status().ExpiringKeys, "a forbidden read has caused a command")
+	require.Equal(t, 40*wire.TimersPerExpireMax+1, c.nodes[2].Status().ExpiringKeys, "a forbidden read has caused a command")
 }
 
 func TestWaitingReadIsNotDecodedAgain(t *testing.T) {
@@ -290,7 +290,7 @@ func TestOverdueKeyIsDeletedFirst(t *testing.T) {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, restart %v", name, restart), func(t *testing.T) {
 				c := newExpiryCluster(t, ttl.Config{})
-				c.putExpiring(5*8*wire.TimersMax, 2*time.Second)
+				c.putExpiring(5*8*wire.TimersPerExpireMax, 2*time.Second)
 				c.execute(0, withTTL(wire.OpPut, "z", 3*time.Second))
 				c.runFor(time.Second)
 				c.now += 3 * time.Second
@@ -422,12 +422,12 @@ func TestOverdueKeyWithoutAQuorum(t *testing.T) {
 // Many keys must expire in a few commands of one replica, also if it needs several ticks to read their timers.
 func TestExpiryIsBatched(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
-	const keys = 20 * wire.TimersMax
+	const keys = 20 * wire.TimersPerExpireMax
 	c.putExpiring(keys, 2*time.Second)
 	c.crash(0)
 	c.exchangeHellos()
 	c.runFor(5 * time.Second)
-	if s := c.nodes[1].Status(); s.ExpiringKeys > 0 || s.HighestSlots[0] > keys/wire.TimersMax+1 || s.HighestSlots[1] > 0 {
+	if s := c.nodes[1].Status(); s.ExpiringKeys > 0 || s.HighestSlots[0] > keys/wire.TimersPerExpireMax+1 || s.HighestSlots[1] > 0 {
 		t.Errorf("%d keys are left after the commands %v", s.ExpiringKeys, s.HighestSlots)
 	}
 }

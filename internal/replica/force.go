@@ -28,8 +28,8 @@ type Survivor struct {
 	LostCommands []ColumnLoss // what it cannot execute alone; one entry for each column
 	// ExecutedCommands is the sum of the executed prefixes in the epoch of Members.
 	ExecutedCommands uint64
-	// LastTime is the latest time that the voters have agreed on, as far as the log shows, as a time since 1970.
-	LastTime time.Duration
+	// LastAgreedTime is the latest time that the voters have agreed on, as far as the log shows, as a time since 1970.
+	LastAgreedTime time.Duration
 }
 
 // ColumnLoss describes the commands of one column that the replica has seen but cannot execute alone.
@@ -59,14 +59,14 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 		return nil, err
 	}
 	s := &Survivor{node: n, Role: n.role, Members: n.members.Clone()}
-	if n.isEnding() { // executed by the replay and not saved yet
+	if n.isEpochEnding() { // executed by the replay and not saved yet
 		s.Members = n.nextMembers.Clone()
 	}
 	s.NewestEpoch = max(n.peers.NewestEpoch(), s.Members.Epoch)
 	if n.role != Voter && n.role != Learner {
 		return nil, fmt.Errorf("%w: it belongs to a %v replica; use the directory of a voter", ErrNoSurvivor, n.role)
 	}
-	if s.LastTime, err = lastAgreedTime(config.Store); err != nil {
+	if s.LastAgreedTime, err = lastAgreedTime(config.Store); err != nil {
 		return nil, err
 	}
 	if !n.isVoter() {
@@ -76,7 +76,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	above := n.executedAbovePrefix()
 	highestSlots := n.core.HighestSlots()
 	for column, replica := range n.membership.Voters {
-		if !n.isEnding() {
+		if !n.isEpochEnding() {
 			s.ExecutedCommands += uint64(executed[column])
 		}
 		l := ColumnLoss{Replica: replica, From: executed[column] + 1, To: highestSlots[column]}

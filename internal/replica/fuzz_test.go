@@ -106,7 +106,7 @@ func (v *fuzzNode) sendHello(h *hostile.FuzzInput) {
 	case 3:
 		hello.Group = h.Slot()
 	case 4:
-		hello.PeerIncarnation, hello.PeerLogPosition = uint64(h.IntN(3)), wire.LogPosition{Group: h.Slot(), Signature: h.Slot()}
+		hello.ReceiverIncarnation, hello.ReceiverLogPosition = uint64(h.IntN(3)), wire.LogPosition{Group: h.Slot(), Signature: h.Slot()}
 	case 5:
 		body := h.Take(40)
 		var err error

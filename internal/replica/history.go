@@ -17,10 +17,10 @@ import (
 
 // HistoryRequest is a request for a page of history, or to delete the journal.
 type HistoryRequest struct {
-	Proposal epaxos.ProposalID
-	Request  wire.HistoryRequest
-	User     string
-	Purges   bool
+	Proposal       epaxos.ProposalID
+	Request        wire.HistoryRequest
+	User           string
+	DeletesJournal bool
 }
 
 // historyQueue contains the requests whose instances are not saved yet.
@@ -36,7 +36,7 @@ type waitingHistory struct {
 }
 
 // History requests a page of history, or deletes the whole journal. Execute returns the answer, perhaps many turns
-// later. It has a Read, whose result is a wire.HistoryResult or empty. Like a poll, the request ends with EndWatch or
+// later. It has a Read, whose result is a wire.HistoryResult or empty. Like a poll, the request ends with ExpirePoll or
 // AbortWatches.
 func (n *Node) History(now time.Duration, request HistoryRequest) error {
 	n.advanceClock(now)
@@ -44,7 +44,7 @@ func (n *Node) History(now time.Duration, request HistoryRequest) error {
 	if err := n.checkMayWatch(request.User, r.From, r.End); err != nil {
 		return err
 	}
-	if request.Purges {
+	if request.DeletesJournal {
 		if err := n.CheckAdmin(request.User); err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (n *Node) serveHistories(answers []Answer) []Answer {
 			return false
 		}
 		answer := Answer{Proposal: h.Proposal}
-		if h.Purges {
+		if h.DeletesJournal {
 			n.watches.DropChanges()
 			answer.Read = n.config.Journal.deleteFiles
 		} else {
@@ -119,7 +119,7 @@ func (n *Node) serveHistories(answers []Answer) []Answer {
 }
 
 func (h *waitingHistory) isSavedIn(files *journal.Reader) bool {
-	return files.End.Executed.Covers(&h.awaitedInstances) && (h.token == nil || files.Has(h.token))
+	return files.End.Executed.Covers(&h.awaitedInstances) && (h.token == nil || files.CanContinue(h.token))
 }
 
 func (h *waitingHistory) readPage(files *journal.Reader) []byte {

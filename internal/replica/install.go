@@ -17,7 +17,7 @@ import (
 // installReceived installs a state that has been received completely, if there is one. It is the last part of a turn,
 // and appends the answers to proposals that end because of this.
 func (n *Node) installReceived(answers []Answer) ([]Answer, error) {
-	if !n.stateReceiver.IsComplete() || n.isDiskFull() || n.Saving() {
+	if !n.stateReceiver.HasCompleteState() || n.isDiskFull() || n.Saving() {
 		return answers, nil
 	}
 	switch s, err := n.stateReceiver.Install(n.now, &n.members, n.saveReceived); {
@@ -60,7 +60,7 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 	}
 	n.bases.NoteSaved(&batch)
 	n.snapshots.DropAll(snapshots.ErrStateReplaced) // their limits and revocations only see executed commands (rule Q6)
-	n.holdsInitialState = s.IsVoter
+	n.holdsEpochStartState = s.IsVoter
 	for _, p := range n.peers.All {
 		p.PositionUnsaved = false
 	}
@@ -75,7 +75,7 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 // in it. Only a replica that executed its end can determine this (rule M6).
 func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []Answer) ([]Answer, error) {
 	if n.isVoter() {
-		for _, u := range n.epaxos.EndEpoch(n.now, n.lastExecuted) {
+		for _, u := range n.epaxos.EndEpoch(n.now, n.executedAtEpochEnd) {
 			for _, proposal := range u.Proposals {
 				n.waiting.remove(proposal)
 				if proposal&internalProposal == 0 {
@@ -87,7 +87,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 	n.openState()
 	n.previousEpoch.Drop()
 	n.pendingReady, n.unsaved = epaxos.Ready{}, unsavedChanges{}
-	n.hasState, n.holdsInitialState = true, votes
+	n.hasStateAfterFirstEpoch, n.holdsEpochStartState = true, votes
 	if err := n.beginEpoch(members); err != nil {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
 		return answers, n.fatalErr

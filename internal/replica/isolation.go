@@ -55,8 +55,8 @@ func (n *Node) trackIsolation() {
 	}
 }
 
-// noteReply ends the silence of a voter if its message is a reply.
-func (n *Node) noteReply(p *peers.Peer, m epaxos.Message) {
+// endSilenceIfReply ends the silence of a voter if its message is a reply.
+func (n *Node) endSilenceIfReply(p *peers.Peer, m epaxos.Message) {
 	switch m := m.(type) {
 	case epaxos.AcceptReply, epaxos.ReadReply, epaxos.Grant:
 	case epaxos.PreAcceptReply:
@@ -88,7 +88,7 @@ func (n *Node) updateIsolation() {
 // waiting for ever newer ones, because further commands could prolong that (rule X17).
 func (n *Node) updateSuspension() {
 	if n.isVoter() {
-		n.epaxos.SuspendProposals(n.now, n.isolation.suspendsProposals || n.isStarving)
+		n.epaxos.SuspendProposals(n.now, n.isolation.suspendsProposals || n.hasStarvingCommand)
 	}
 }
 
@@ -102,15 +102,15 @@ func (n *Node) quorumRepliedWithin(d time.Duration) bool {
 	return replied >= n.peers.QuorumSize
 }
 
-// refuseWaiting aborts the polls and the requests in the queue of the core, if this replica is cut off or far behind.
+// abortQueuedIfRefusing aborts the polls and the requests in the queue of the core, if this replica is cut off or far behind.
 // serveReads aborts the reads, and proposeWaiting the other requests.
-func (n *Node) refuseWaiting(answers []Answer) []Answer {
-	if n.Refusal() == nil || !n.isVoter() {
+func (n *Node) abortQueuedIfRefusing(answers []Answer) []Answer {
+	if n.IsolatedOrCatchingUpErr() == nil || !n.isVoter() {
 		return answers
 	}
 	for _, id := range n.epaxos.Cancellable() {
 		if id&internalProposal == 0 && n.Cancel(id) {
-			answers = append(answers, Answer{Proposal: id, Aborted: true, Cause: n.Refusal()})
+			answers = append(answers, Answer{Proposal: id, Aborted: true, Cause: n.IsolatedOrCatchingUpErr()})
 		}
 	}
 	return append(answers, n.AbortWatches()...)

@@ -34,7 +34,7 @@ func (n *Node) watchFromFiles(user string, r wire.WatchRequest) func(*wire.Watch
 			return nil
 		}
 		hasAllSaved := token.Partial == nil && token.Delivered.Covers(&files.End.Executed)
-		if !files.Has(token) || hasAllSaved {
+		if !files.CanContinue(token) || hasAllSaved {
 			return nil // its next changes have left the memory, and are about to be saved
 		}
 		return func() ([]byte, error) { return wire.AppendWatchResult(nil, new(files.Watch(&r, *token))), nil }
@@ -79,10 +79,10 @@ func (n *Node) addToJournal(ids ...epaxos.InstanceID) {
 // be in the batch that marks their commands as executed (rule H9).
 func (n *Node) takeJournal() func(storage.Referrer) []byte {
 	var nextEpoch epaxos.Epoch
-	if n.isEnding() {
+	if n.isEpochEnding() {
 		nextEpoch = n.nextMembers.Epoch
 	}
-	if blocks := n.journal.Take(n.unixMillis(), nextEpoch); n.keepsJournal() {
+	if blocks := n.journal.Take(n.journalUnixMillis(), nextEpoch); n.keepsJournal() {
 		return blocks
 	}
 	return nil
@@ -92,9 +92,9 @@ func (n *Node) keepsJournal() bool {
 	return n.config.Journal.Files != nil && n.config.Machine.IsWatchable()
 }
 
-// unixMillis returns the agreed time, or else that of this replica's clock. If that is behind the journal, the time
+// journalUnixMillis returns the agreed time, or else that of this replica's clock. If that is behind the journal, the time
 // stands still, because history skips all that precedes an old block (rule H13).
-func (n *Node) unixMillis() uint64 {
+func (n *Node) journalUnixMillis() uint64 {
 	unixMillis := uint64(n.timeOfDay().Milliseconds())
 	if _, isAgreed := n.clock.Now(n.now); !isAgreed {
 		return max(unixMillis, n.journal.Saved().UnixMillis)

@@ -15,17 +15,17 @@ import (
 var ErrKeyNeedsTime = wire.RefuseForNow(wire.CodeUnavailable, "an idempotency key needs the time, but the clocks of a "+
 	"majority of the voters do not agree: correct them, see \"epaxos check\"")
 
-// checkKeyed returns an error if a dated request has an idempotency key, and must not be proposed (rule O12).
-func (n *Node) checkKeyed(r *epaxos.Request) error {
+// checkKeyedIsDated returns an error if a dated request has an idempotency key, and must not be proposed (rule O12).
+func (n *Node) checkKeyedIsDated(r *epaxos.Request) error {
 	if state.IsKeyed(r) && r.UnixMillis == 0 {
 		return ErrKeyNeedsTime
 	}
 	return nil
 }
 
-// sweepKeys proposes to delete the next old records, if it is this replica's turn (rule O13).
-func (n *Node) sweepKeys() error {
-	if n.peers.OwnRank() > 0 || !n.clock.IsFresh(n.now) {
+// sweepIdempotencyKeys proposes to delete the next old records, if it is this replica's turn (rule O13).
+func (n *Node) sweepIdempotencyKeys() error {
+	if n.peers.LiveVotersBeforeSelf() > 0 || !n.clock.IsFresh(n.now) {
 		n.sessions.PauseSweeps(n.now)
 		return nil
 	}

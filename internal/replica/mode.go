@@ -45,8 +45,8 @@ var (
 // isVoter reports whether the replica has a core and a graph in this epoch.
 func (e *epoch) isVoter() bool { return e.core != nil }
 
-// isEnding reports whether the replica has executed the end of its epoch, but has not saved it yet.
-func (e *epoch) isEnding() bool { return e.nextMembers != nil }
+// isEpochEnding reports whether the replica has executed the end of its epoch, but has not saved it yet.
+func (e *epoch) isEpochEnding() bool { return e.nextMembers != nil }
 
 func (n *Node) onProbation() bool { return !n.probationOver }
 
@@ -58,25 +58,25 @@ func (n *Node) mayVote() bool { return n.mayPromise() && !n.isDiskFull() }
 // mayPromise is like mayVote, but ignores a full disk. It is for inputs that nobody repeats, such as suspicions: what
 // the core promises because of them waits until there is space. On probation, it could reuse ballots that the disk has
 // lost.
-func (n *Node) mayPromise() bool { return n.isVoter() && !n.onProbation() && !n.isEnding() }
+func (n *Node) mayPromise() bool { return n.isVoter() && !n.onProbation() && !n.isEpochEnding() }
 
 // maySave reports whether the log may grow. On probation, it could otherwise reach the position that a peer remembers,
 // and hide that it has lost its end. Only a received state is saved then, and the replay restores what is in memory.
 func (n *Node) maySave() bool { return !n.onProbation() }
 
 // mayDoMaintenance reports whether the node does work of its own, such as truncating its log.
-func (n *Node) mayDoMaintenance() bool { return n.maySave() && !n.isEnding() && !n.isDiskFull() }
+func (n *Node) mayDoMaintenance() bool { return n.maySave() && !n.isEpochEnding() && !n.isDiskFull() }
 
 // mayExecute reports whether a voter executes further commands.
-func (n *Node) mayExecute() bool { return !n.isEnding() && !n.isDiskFull() }
+func (n *Node) mayExecute() bool { return !n.isEpochEnding() && !n.isDiskFull() }
 
 // checkMayPropose returns the reason why the node accepts no command and no watch, or nil.
 func (n *Node) checkMayPropose() error {
 	switch {
 	case !n.isVoter():
 		return ErrNotVoter
-	case n.Refusal() != nil && !n.isDiskFull(): // a full disk also isolates a replica, so it is the better reason
-		return n.Refusal()
+	case n.IsolatedOrCatchingUpErr() != nil && !n.isDiskFull(): // a full disk also isolates a replica, so it is the better reason
+		return n.IsolatedOrCatchingUpErr()
 	case n.onProbation():
 		return ErrProbation
 	case n.isDiskFull():
@@ -104,7 +104,7 @@ func (n *Node) checkMayServeRead(r *Request) error {
 	case n.fromEarlierEpoch(r.Token):
 		return nil
 	case n.onProbation():
-		return cmp.Or(n.Refusal(), ErrProbation)
+		return cmp.Or(n.IsolatedOrCatchingUpErr(), ErrProbation)
 	case n.peers.EpochSuperseded(), r.Token.Epoch > n.members.Epoch, len(r.Token.Deps) != n.membership.N():
 		return ErrBehind
 	default:
@@ -112,8 +112,8 @@ func (n *Node) checkMayServeRead(r *Request) error {
 	}
 }
 
-// Refusal returns ErrIsolated or ErrCatchingUp if requests must not wait at this replica, and otherwise nil.
-func (n *Node) Refusal() error {
+// IsolatedOrCatchingUpErr returns ErrIsolated or ErrCatchingUp if requests must not wait at this replica, and otherwise nil.
+func (n *Node) IsolatedOrCatchingUpErr() error {
 	switch {
 	case n.Isolated():
 		return ErrIsolated

@@ -23,18 +23,18 @@ import (
 
 // Node is one replica. It is not safe for concurrent use.
 type Node struct {
-	config   Config
-	programs ownProgram
-	state    *state.State
-	now      time.Duration
+	config     Config
+	ownProgram ownProgram
+	state      *state.State
+	now        time.Duration
 
 	// The current epoch and its neighbours.
 	epoch
-	previousEpoch     epochs.Previous   // the previous epoch, while peers may still ask for its decisions
-	nextEpochBuffer   epochs.NextBuffer // messages of the next epoch that have arrived early
-	renewal           epochs.Renewal
-	hasState          bool // whether the applied state belongs to a later epoch than the first
-	holdsInitialState bool // whether the store keeps the state at the beginning of this epoch
+	previousEpoch           epochs.Previous   // the previous epoch, while peers may still ask for its decisions
+	nextEpochBuffer         epochs.NextBuffer // messages of the next epoch that have arrived early
+	renewal                 epochs.Renewal
+	hasStateAfterFirstEpoch bool // whether the applied state belongs to a later epoch than the first
+	holdsEpochStartState    bool // whether the store keeps the state at the beginning of this epoch
 
 	// What the current turn has produced, or has left for the next one.
 	pendingReady      epaxos.Ready // messages and decisions that wait for the next save
@@ -50,14 +50,14 @@ type Node struct {
 	measuringUsage    bool              // whether state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
-	probationOver  bool  // whether a quorum has sent hellos that show no loss of data
-	hasCaughtUp    bool  // whether it has executed all that was committed before its start (rule H17)
-	awaitsLineages bool  // whether NoteLineages is still to come; see Config.AsksForLineages
-	fatalErr       error // why this replica must stop
-	diskFullErr    error // the error of the last save while the disk is full; otherwise nil
-	diskLevel      diskLevel
-	isolation      isolation
-	rejoin         rejoinTracker
+	probationOver         bool  // whether a quorum has sent hellos that show no loss of data
+	hasCaughtUpSinceStart bool  // whether it has executed all that was committed before its start (rule H17)
+	awaitsLineages        bool  // whether NoteLineages is still to come; see Config.AsksForLineages
+	fatalErr              error // why this replica must stop
+	diskFullErr           error // the error of the last save while the disk is full; otherwise nil
+	diskLevel             diskLevel
+	isolation             isolation
+	rejoin                rejoinTracker
 
 	// The parts that the node coordinates.
 	peers              peers.Set
@@ -99,9 +99,9 @@ func (n *Node) Propose(now time.Duration, request Request) error {
 	var err error
 	switch {
 	case n.waitsForPlace(&r):
-		err = n.wait(&n.waiting.forCalls, r)
+		err = n.admitToQueue(&n.waiting.forCalls, r)
 	case n.mustWaitForExpiry(&r):
-		err = n.wait(&n.waiting.forExpiry, r)
+		err = n.admitToQueue(&n.waiting.forExpiry, r)
 	default:
 		err = n.proposeNow(&r)
 	}

@@ -100,8 +100,8 @@ func (n *Node) releaseEarly() []epaxos.Envelope {
 
 // dropUnsendable removes the messages that are of no use, or that must not leave any more.
 func (n *Node) dropUnsendable(messages []epaxos.Envelope) []epaxos.Envelope {
-	messages = n.peers.DropUseless(messages, n.now-n.startedAt)
-	if n.isEnding() { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
+	messages = n.peers.DropMessagesToLatePeers(messages, n.now-n.startedAt)
+	if n.isEpochEnding() { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
 		messages = slices.DeleteFunc(messages, func(e epaxos.Envelope) bool {
 			return epaxos.EpochOf(e.Message) == n.members.Epoch
 		})

@@ -21,7 +21,7 @@ func TestFalsePeerReportsAreHarmless(t *testing.T) {
 	c.putKeys(3, "before")
 	honest := c.nodes[2].Hello(1)
 	far := honest
-	far.PeerLogPosition.Group = 1 << 60
+	far.ReceiverLogPosition.Group = 1 << 60
 	ahead, members := honest, honest.Members.Clone()
 	members.Epoch = math.MaxUint32
 	ahead.Members = &members
@@ -39,7 +39,7 @@ func TestFalsePeerReportsAreHarmless(t *testing.T) {
 	}
 	old, proven := c.stores[0].Clone(), honest
 	c.putKeys(3, "more")
-	proven.PeerLogPosition = c.nodes[0].LogPosition()
+	proven.ReceiverLogPosition = c.nodes[0].LogPosition()
 	c.stores[0], c.configs[0].Store = old, old
 	c.start(0)
 	if err := c.nodes[0].HandleHello(c.now, proven); !errors.Is(err, replica.ErrDataLost) {
@@ -220,15 +220,15 @@ func TestJoinerKeepsTheMembersOfALaterEpoch(t *testing.T) {
 	c.start(3)
 	c.drop = func(e epaxos.Envelope) bool { return e.From+e.To != 3+4 || e.From < 3 || e.To < 3 }
 	c.exchangeHellos()
-	position := c.nodes[3].Hello(later.Replica).PeerLogPosition
+	position := c.nodes[3].Hello(later.Replica).ReceiverLogPosition
 	require.NotZero(t, position.Group)
 	c.runFor(2 * time.Minute)
 	require.EqualValues(t, 2, c.epochs()[3])
-	require.Equal(t, position, c.nodes[3].Hello(later.Replica).PeerLogPosition,
+	require.Equal(t, position, c.nodes[3].Hello(later.Replica).ReceiverLogPosition,
 		"violation of durability: the position of the later member is forgotten")
 	position.Group++
 	c.nodes[3].Deliver(c.now, later.Replica, wire.FrameHeader(position), nil)
-	require.Equal(t, position, c.nodes[3].Hello(later.Replica).PeerLogPosition,
+	require.Equal(t, position, c.nodes[3].Hello(later.Replica).ReceiverLogPosition,
 		"violation of durability: a newer position of the later member is ignored")
 }
 

@@ -48,11 +48,11 @@ func (n *Node) ownPressure() admission.Cause {
 }
 
 // Pressures returns the pressure of this replica, and that of the other voters that are not suspected.
-func (n *Node) Pressures() []admission.Report {
-	reports := []admission.Report{{Voter: n.config.ID, Cause: n.ownPressure(), IsSelf: true}}
+func (n *Node) Pressures() []admission.PressureReport {
+	reports := []admission.PressureReport{{Voter: n.config.ID, Cause: n.ownPressure(), IsSelf: true}}
 	for _, p := range n.peers.All {
 		if n.isVoter() && n.isOtherVoter(p) && !p.Suspected {
-			reports = append(reports, admission.Report{Voter: p.Replica, Cause: admission.Cause(n.epaxos.Pressure(p.Replica))})
+			reports = append(reports, admission.PressureReport{Voter: p.Replica, Cause: admission.Cause(n.epaxos.Pressure(p.Replica))})
 		}
 	}
 	return reports

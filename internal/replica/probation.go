@@ -62,14 +62,14 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	hello := wire.Hello{
 		Cluster: n.config.Cluster, LineageID: n.members.LineageID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
 		FormatMin: wire.FormatFirst, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(),
-		Program: n.programs.offered,
+		Program: n.ownProgram.offered,
 	}
 	if n.role != Joining {
 		members := n.members // another goroutine encodes the hello
 		hello.Members = &members
 	}
 	if p := n.peers.Find(to); p != nil {
-		hello.PeerIncarnation, hello.PeerLogPosition = p.Incarnation, p.LogPosition
+		hello.ReceiverIncarnation, hello.ReceiverLogPosition = p.Incarnation, p.LogPosition
 	}
 	return hello
 }
@@ -84,9 +84,9 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.LogPosition().Group
-	if h.PeerLogPosition.Group > last && h.PeerLogPosition.Signature == n.signPosition(h.PeerLogPosition.Group) {
+	if h.ReceiverLogPosition.Group > last && h.ReceiverLogPosition.Signature == n.signPosition(h.ReceiverLogPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
-			h.Replica, h.PeerLogPosition.Group, last, ErrDataLost)
+			h.Replica, h.ReceiverLogPosition.Group, last, ErrDataLost)
 	}
 	if n.fatalErr != nil {
 		return n.fatalErr
@@ -155,12 +155,12 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	case h.Incarnation != p.Incarnation:
 		return fmt.Errorf("replica %d has incarnation %x, but must have %x: restore its own "+
 			"directory, or replace it", h.Replica, h.Incarnation, p.Incarnation)
-	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
+	case h.ReceiverIncarnation != 0 && h.ReceiverIncarnation != n.config.Incarnation:
 		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+
-			"directory, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
-	case h.Program.Machine != "" && h.Program.Machine != n.programs.offered.Machine:
+			"directory, or replace it", h.Replica, h.ReceiverIncarnation, n.config.Incarnation)
+	case h.Program.Machine != "" && h.Program.Machine != n.ownProgram.offered.Machine:
 		return fmt.Errorf("replica %d has the state machine %q, and this one %q: run the cluster's program on both",
-			h.Replica, h.Program.Machine, n.programs.offered.Machine)
+			h.Replica, h.Program.Machine, n.ownProgram.offered.Machine)
 	case h.FormatMax < wire.FormatMin:
 		return fmt.Errorf("replica %d only supports format level %d: stop all replicas, and start them with this version",
 			h.Replica, h.FormatMax)
@@ -207,7 +207,7 @@ func (n *Node) maybeEndProbation() {
 		return
 	case n.role != Removed && hellos < needed:
 		return // a removed replica never votes, and may need to contact members that it does not know yet
-	case n.role != Removed && len(n.AwaitedVoters()) > 0:
+	case n.role != Removed && len(n.VotersYetToConfirmCopy()) > 0:
 		return
 	case n.config.ConfirmCopy != nil:
 		if err := n.config.ConfirmCopy(); err != nil {
@@ -216,13 +216,13 @@ func (n *Node) maybeEndProbation() {
 		}
 	}
 	n.probationOver = true
-	n.forwardSuspicions()
+	n.passSuspicionsToCore()
 }
 
-// AwaitedVoters returns the voters whose hellos are still needed because this replica's files may be a copy. Any of
+// VotersYetToConfirmCopy returns the voters whose hellos are still needed because this replica's files may be a copy. Any of
 // them may be the only one that knows a vote of the original, and that may have voted in a later epoch than the copy
 // has reached.
-func (n *Node) AwaitedVoters() (awaited []wire.Member) {
+func (n *Node) VotersYetToConfirmCopy() (awaited []wire.Member) {
 	if n.config.ConfirmCopy == nil || n.probationOver {
 		return nil
 	}
@@ -241,8 +241,8 @@ func (n *Node) AwaitedVoters() (awaited []wire.Member) {
 	return awaited
 }
 
-// forwardSuspicions tells a new core which voters are suspected.
-func (n *Node) forwardSuspicions() {
+// passSuspicionsToCore tells a new core which voters are suspected.
+func (n *Node) passSuspicionsToCore() {
 	if !n.mayPromise() {
 		return
 	}

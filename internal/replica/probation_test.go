@@ -110,7 +110,7 @@ func TestCopyAwaitsAllVoters(t *testing.T) {
 		n, err := replica.New(config)
 		require.NoError(t, err)
 		endProbation(t, n)
-		require.Equal(t, config.Members.Voters[:1], n.AwaitedVoters(), name)
+		require.Equal(t, config.Members.Voters[:1], n.VotersYetToConfirmCopy(), name)
 
 		hello := newNodeOfThree(t, 1, memstore.New(memstore.Options{})).Hello(2)
 		if later != nil {
@@ -119,7 +119,7 @@ func TestCopyAwaitsAllVoters(t *testing.T) {
 		for range 2 {
 			require.NoError(t, n.HandleHello(0, hello))
 		}
-		require.Equal(t, later, n.AwaitedVoters(), "violation of durability: %s", name)
+		require.Equal(t, later, n.VotersYetToConfirmCopy(), "violation of durability: %s", name)
 		require.Equal(t, later == nil, n.ProbationOver(), name)
 		require.Equal(t, 1-len(later), confirmed, name)
 	}

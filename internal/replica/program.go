@@ -34,14 +34,14 @@ func (n *Node) checkProgram() error {
 	if err != nil {
 		return err
 	}
-	if err := checkMachine(&n.programs.offered, needed); err != nil {
+	if err := checkMachine(&n.ownProgram.offered, needed); err != nil {
 		return err
 	}
 	members, err := n.savedMembers()
 	if err != nil || members.Format >= wire.FormatOfEffects {
 		return err
 	}
-	known := slices.Concat(n.programs.offered.Commands, n.programs.retiredCommands)
+	known := slices.Concat(n.ownProgram.offered.Commands, n.ownProgram.retiredCommands)
 	for _, id := range needed.Commands {
 		switch name := wire.CommandName(id); {
 		case slices.Contains(known, id):
@@ -56,16 +56,16 @@ func (n *Node) checkProgram() error {
 	return nil
 }
 
-// recordMachine proposes to name the state machine in a state that lacks its name, at most once. The plain key-value
+// proposeMachineName proposes to name the state machine in a state that lacks its name, at most once. The plain key-value
 // store needs none. Replicas with different machines refuse each other, so a quorum has this one.
-func (n *Node) recordMachine() {
-	own := &n.programs.offered
+func (n *Node) proposeMachineName() {
+	own := &n.ownProgram.offered
 	isPlain := own.Machine == wire.KeyValueMachine && len(own.Commands) == 0
-	mustRecord := !isPlain && !n.hasProposedMachine && n.Program().Machine == ""
+	mustRecord := !isPlain && !n.hasProposedMachine && n.ClusterProgram().Machine == ""
 	if !mustRecord || n.members.Format < wire.FormatMin {
 		return
 	}
-	next := &wire.Program{Revision: n.Program().Revision + 1, Machine: own.Machine}
+	next := &wire.Program{Revision: n.ClusterProgram().Revision + 1, Machine: own.Machine}
 	_, n.hasProposedMachine = n.proposeControl(&wire.Control{Kind: wire.ControlProgram, Program: next})
 }
 
@@ -79,9 +79,9 @@ func (n *Node) changeProgram(next *wire.Program) error {
 	return n.checkProgram()
 }
 
-// Program returns the state machine and the commands of the cluster, as far as this replica has executed. The result
+// ClusterProgram returns the state machine and the commands of the cluster, as far as this replica has executed. The result
 // must not be modified, and is the same pointer until there is a change.
-func (n *Node) Program() *wire.Program {
+func (n *Node) ClusterProgram() *wire.Program {
 	p, err := n.state.Program()
 	if err != nil {
 		n.fatalErr = cmp.Or(n.fatalErr, err)

@@ -23,7 +23,7 @@ func (n *Node) proposeNow(r *waitingRequest) error {
 		return err
 	}
 	request := n.timestampedRequest(r)
-	if err := n.checkKeyed(&request); err != nil {
+	if err := n.checkKeyedIsDated(&request); err != nil {
 		return err
 	}
 	return n.core.Propose(n.now, r.Proposal, request, f)
@@ -33,7 +33,7 @@ func (n *Node) proposeNow(r *waitingRequest) error {
 func (n *Node) currentFootprint(request *epaxos.Request, f epaxos.Footprint) (epaxos.Footprint, error) {
 	switch {
 	case isSessionOp(request):
-		return n.state.OperationFootprint(request)
+		return n.state.SessionOpFootprint(request)
 	case createsSnapshot(request, f):
 		u, err := n.state.User(request.User)
 		if err != nil || u.Admin {

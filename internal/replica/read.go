@@ -41,11 +41,11 @@ func (n *Node) Read(now time.Duration, r Request) error {
 	pending := pendingRead{Request: r, expiry: expiryWait{arrivedAt: n.now}}
 	switch r.Consistency {
 	case wire.SnapshotConsistency:
-		if err := n.awaitSnapshot(n.now, &pending); err != nil {
+		if err := n.setSnapshotReadPoint(n.now, &pending); err != nil {
 			return err
 		}
 	case wire.Linearizable:
-		if waits, err := n.attemptRead(&pending); !waits {
+		if waits, err := n.requestReadPointOrPropose(&pending); !waits {
 			return err
 		}
 	case wire.Stale:
@@ -85,9 +85,9 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			n.workLeft, waiting = true, append(waiting, r)
 			continue
 		}
-		budget.Begin()
+		budget.StartStopwatch()
 		before, resultBytes := n.state.Work(), 0
-		switch answer, next := n.checkRead(&r); next {
+		switch answer, next := n.advanceRead(&r); next {
 		case readWaits:
 			waiting = append(waiting, r)
 		case readAborted:
@@ -127,16 +127,16 @@ const (
 	readNeedsNoAnswer              // it needs no answer here, because it has become a command or was a probe
 )
 
-// checkRead finds out whether a read must still wait. It starts another attempt if one has failed.
-func (n *Node) checkRead(r *pendingRead) (Answer, readProgress) {
+// advanceRead finds out whether a read must still wait. It starts another attempt if one has failed.
+func (n *Node) advanceRead(r *pendingRead) (Answer, readProgress) {
 	answer, ready := n.prepareRead(r)
 	mayBeRefused := !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency
 	switch {
-	case !ready && mayBeRefused && n.Refusal() != nil:
+	case !ready && mayBeRefused && n.IsolatedOrCatchingUpErr() != nil:
 		n.CancelRead(r.Proposal) // the next turn ends its query
-		return Answer{Proposal: r.Proposal, Aborted: true, Cause: n.Refusal()}, readAborted
-	case n.mustRepeat(r, ready):
-		if waits, err := n.attemptRead(r); waits {
+		return Answer{Proposal: r.Proposal, Aborted: true, Cause: n.IsolatedOrCatchingUpErr()}, readAborted
+	case n.hasReadAttemptFailed(r, ready):
+		if waits, err := n.requestReadPointOrPropose(r); waits {
 			n.workLeft = n.workLeft || n.Saving() // the next turn sends its query
 			return Answer{}, readWaits
 		} else if err != nil {

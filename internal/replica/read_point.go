@@ -15,10 +15,10 @@ import (
 // both fails if one changes meanwhile. It then tries again, or becomes a command (rules Q1 to Q3 and Q10 in
 // docs/internals/protocol).
 
-// attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
+// requestReadPointOrPropose requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
 // succeed, it proposes the read as a command instead, and returns the error of Propose.
-func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
-	n.noteStart(r)
+func (n *Node) requestReadPointOrPropose(r *pendingRead) (waits bool, err error) {
+	n.beginReadAttempt(r)
 	if !r.wasDeniedAtStart && n.needsCommand(r) {
 		command := Request{Proposal: r.Proposal, Payload: r.Payload, User: r.User, Description: r.Description}
 		if err = n.Propose(n.now, command); err == nil {
@@ -33,12 +33,12 @@ func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 	return true, nil
 }
 
-// noteStart prepares a linearizable read for a new attempt. It must be called before the read requests a read point.
-func (n *Node) noteStart(r *pendingRead) {
+// beginReadAttempt prepares a linearizable read for a new attempt. It must be called before the read requests a read point.
+func (n *Node) beginReadAttempt(r *pendingRead) {
 	r.hasReadPoint = false
 	r.invalidated = false
 	r.executedAtStart = nil
-	if !r.showsOneMoment() {
+	if !r.isLinearizableMultiRead() {
 		return
 	}
 	r.wasDeniedAtStart = n.hasForbiddenKeys(r)
@@ -57,10 +57,10 @@ func (n *Node) needsCommand(r *pendingRead) bool {
 	switch {
 	case r.attempts >= readAttemptsMax:
 		return true
-	case !r.showsOneMoment():
+	case !r.isLinearizableMultiRead():
 		return false
 	case n.epaxos.ReadsLocally(n.now, r.Footprint):
-		return conflicts && (r.attempts > 0 || n.Contended(&r.Request))
+		return conflicts && (r.attempts > 0 || n.WouldWaitForKeys(&r.Request))
 	default:
 		cannotQuery := conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax
 		// If other leaders write the range, a query would often fail, and only add its round trip to those of the command.
@@ -102,18 +102,18 @@ func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 // hasNewConflicts reports whether a read of several keys interferes with a known instance that was not executed when
 // the read began. Otherwise, its keys are still in the state of that moment (rule Q10).
 func (n *Node) hasNewConflicts(r *pendingRead) bool {
-	if !r.showsOneMoment() {
+	if !r.isLinearizableMultiRead() {
 		return false
 	}
 	return r.executedAtStart == nil || !r.executedAtStart.CoversAll(n.epaxos.Conflicts(r.Footprint))
 }
 
-// mustRepeat reports whether the current attempt of a read has failed. ready is the result of prepareRead. A read that
+// hasReadAttemptFailed reports whether the current attempt of a read has failed. ready is the result of prepareRead. A read that
 // is denied shows no state, so it only has to wait for its read point.
-func (n *Node) mustRepeat(r *pendingRead, ready bool) bool {
+func (n *Node) hasReadAttemptFailed(r *pendingRead, ready bool) bool {
 	hasFailed := ready && (r.invalidated || n.hasNewConflicts(r))
 	// A read of several keys that is invalidated becomes a command anyway, so it need not wait until it is ready.
-	willFail := r.invalidated && r.showsOneMoment()
+	willFail := r.invalidated && r.isLinearizableMultiRead()
 	return (hasFailed || willFail) && !n.isDenied(r)
 }
 
@@ -159,7 +159,7 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 			waiting = append(waiting, r) // we have executed everything that its token covers
 		case n.isVoter() && r.Footprint.Size() <= queryBytesMax: // a larger one could only be served without a query
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
-			n.noteStart(&r)
+			n.beginReadAttempt(&r)
 			n.requestReadPoint(&r)
 			waiting = append(waiting, r)
 		case r.isStalenessProbe:

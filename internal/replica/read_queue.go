@@ -44,8 +44,8 @@ type pendingRead struct {
 	executedAtStart epaxos.Dependencies
 }
 
-// showsOneMoment reports whether a read must show the state of the moment at which it began (rule Q10).
-func (r *pendingRead) showsOneMoment() bool {
+// isLinearizableMultiRead reports whether a read must show the state of the moment at which it began (rule Q10).
+func (r *pendingRead) isLinearizableMultiRead() bool {
 	return r.Consistency == wire.Linearizable && !r.isStalenessProbe && !r.Footprint.IsSingleKey()
 }
 

@@ -52,10 +52,10 @@ func TestReplicaStillCatchesUpAfterAStateTransfer(t *testing.T) {
 	c.put(1, "k", "new")
 	c.runFor(10 * time.Second)
 	require.Equal(t, []epaxos.Epoch{2, 2, 2}, c.epochs())
-	require.ErrorIs(t, c.nodes[0].Refusal(), replica.ErrCatchingUp)
+	require.ErrorIs(t, c.nodes[0].IsolatedOrCatchingUpErr(), replica.ErrCatchingUp)
 	c.drop = nil
 	c.runFor(3 * time.Second)
-	require.NoError(t, c.nodes[0].Refusal())
+	require.NoError(t, c.nodes[0].IsolatedOrCatchingUpErr())
 }
 
 func TestOrdinaryLagIsNotCatchingUp(t *testing.T) {
@@ -92,9 +92,9 @@ func TestRejoinEndsDespiteABacklog(t *testing.T) {
 	c.start(0)
 	c.exchangeHellos()
 	c.runFor(10 * time.Second)
-	require.ErrorIs(t, c.nodes[0].Refusal(), replica.ErrCatchingUp)
+	require.ErrorIs(t, c.nodes[0].IsolatedOrCatchingUpErr(), replica.ErrCatchingUp)
 	c.runFor(10 * time.Second)
-	require.NoError(t, c.nodes[0].Refusal(), "violation of progress")
+	require.NoError(t, c.nodes[0].IsolatedOrCatchingUpErr(), "violation of progress")
 }
 
 var scanOfEve = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/"), End: []byte("e0")}

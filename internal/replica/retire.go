@@ -29,7 +29,7 @@ func (n *Node) NoteRemovalReportedBy(now time.Duration, by epaxos.ReplicaID) {
 // to form a quorum with it.
 func (n *Node) MayRetire() bool {
 	if n.role == Removed {
-		return n.peers.QuorumHasBegun()
+		return n.peers.QuorumHasBegunEpoch()
 	}
 	left, rejected := 0, false
 	for _, p := range n.peers.All {

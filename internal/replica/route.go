@@ -19,7 +19,7 @@ func (n *Node) route(p *peers.Peer, m epaxos.Message) {
 		return
 	case epaxos.Ended:
 		n.peers.NoteEpoch(p, m.Epoch)
-		p.HasDecisions = m.ServesFetch
+		p.ServesPreviousDecisions = m.ServesFetch
 		if p.IsRemoved() && !n.onProbation() {
 			n.previousEpoch.AnswerRemoved(n.now, p)
 		}
@@ -42,16 +42,16 @@ func (n *Node) route(p *peers.Peer, m epaxos.Message) {
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.
 		n.nextEpochBuffer.Add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
-	case n.isEnding():
+	case n.isEpochEnding():
 	case e > 0 && e < n.members.Epoch:
 		n.previousEpoch.Answer(n.now, p, m)
 	case !n.isVoter():
 	default: // we vote even if the epoch has ended elsewhere (rule M8)
 		if e == n.members.Epoch {
 			n.peers.NoteEpoch(p, e)
-			n.noteReply(p, m)
-			if p.LacksState && p.Epoch == e && isOfRunningEpoch(m) { // so it is not in a later epoch after all
-				p.LacksState = false
+			n.endSilenceIfReply(p, m)
+			if p.FailedToSendState && p.Epoch == e && isOfRunningEpoch(m) { // so it is not in a later epoch after all
+				p.FailedToSendState = false
 			}
 		}
 		n.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})

@@ -47,15 +47,15 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 	if !n.mustWaitForDisk() {
 		early = n.releaseEarly()
 	}
-	messages, err := n.saveReady()
+	messages, err := n.saveIfDue()
 	if err != nil {
 		return nil, err
 	}
 	return append(early, messages...), nil
 }
 
-// saveReady takes the output of the core, begins a save if one is due, and returns the messages that need not wait.
-func (n *Node) saveReady() ([]epaxos.Envelope, error) {
+// saveIfDue takes the output of the core, begins a save if one is due, and returns the messages that need not wait.
+func (n *Node) saveIfDue() ([]epaxos.Envelope, error) {
 	n.takeReady()
 	if n.fatalErr != nil {
 		return nil, n.fatalErr
@@ -88,7 +88,7 @@ func (n *Node) saveReady() ([]epaxos.Envelope, error) {
 func (n *Node) checkSaveIsDue() (due, withState bool) {
 	hasWaitedEnough := n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBackDelay
 	overdue := n.maySave() && hasWaitedEnough || n.compactor.plan != nil
-	postponed := overdue && n.postponesState()
+	postponed := overdue && n.postponesStateSave()
 	if postponed {
 		n.unsaved.dirtySince = n.now // otherwise, each turn would sync its records
 	}
@@ -104,7 +104,7 @@ func (n *Node) checkSaveIsDue() (due, withState bool) {
 // mustWaitForDisk reports whether a save cannot run beside the node.
 func (n *Node) mustWaitForDisk() bool {
 	repeatsSave := n.isDiskFull() || n.unsaved.pendingBatch != nil
-	needsIdleStore := n.awaitsIdleStore || n.isEnding() || n.stateReceiver.IsComplete()
+	needsIdleStore := n.awaitsIdleStore || n.isEpochEnding() || n.stateReceiver.HasCompleteState()
 	return n.config.StartWrite == nil || repeatsSave || needsIdleStore
 }
 

@@ -49,8 +49,8 @@ func (n *Node) SavedBytes() uint64 { return n.snapshots.SavedBytes() }
 // globalFootprint is a footprint that interferes with all commands.
 var globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything}}
 
-// awaitSnapshot lets a read wait until this replica has executed the snapshot.
-func (e *epoch) awaitSnapshot(now time.Duration, r *pendingRead) error {
+// setSnapshotReadPoint lets a read wait until this replica has executed the snapshot.
+func (e *epoch) setSnapshotReadPoint(now time.Duration, r *pendingRead) error {
 	r.hasReadPoint, r.startedAt = true, now
 	if r.Snapshot.Epoch > e.members.Epoch {
 		return ErrBehind
@@ -103,7 +103,7 @@ func (n *Node) hasPassedSnapshot(r *pendingRead) bool {
 // pinSnapshot saves and pins the state if the last command was a snapshot (rule Q6).
 func (n *Node) pinSnapshot() error {
 	switch {
-	case !n.snapshots.HasPending(), n.isEnding():
+	case !n.snapshots.HasPending(), n.isEpochEnding():
 	case !n.maySave():
 		n.snapshots.DropPending(snapshots.ErrProbation)
 	default:

@@ -41,7 +41,7 @@ func open(config Config) (*Node, error) {
 	n.sessions = sessions.NewTracker(config.Machine, config.SessionsMax, config.RecordedResultBytesMax, config.KeyLifetime)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.clock = ttl.NewAgreedClock(config.Expiry.WallClock)
-	n.programs.offered, n.programs.retiredCommands = config.Machine.Program()
+	n.ownProgram.offered, n.ownProgram.retiredCommands = config.Machine.Program()
 	n.initWatches()
 	n.initCalls()
 	n.openState()
@@ -53,7 +53,7 @@ func open(config Config) (*Node, error) {
 	n.config.RetainBytes = cmp.Or(config.RetainBytes, RetainBytes)
 	n.previousEpoch, n.renewal = epochs.NewPrevious(&n.peers, n.send), epochs.NewRenewal(&n.peers, n.config.RetainBytes)
 	n.initTransfers()
-	n.holdsInitialState = config.Store.Held() != 0
+	n.holdsEpochStartState = config.Store.Held() != 0
 	members, err := n.savedMembers()
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (n *Node) replay() error {
 			rest = g.ComponentRest
 		}
 		for _, id := range g.Executed {
-			n.graph.Restore(id) // ignores other epochs
+			n.graph.RestoreExecuted(id) // ignores other epochs
 		}
 		if g.Truncated == nil || g.Epoch != n.members.Epoch {
 			return nil
@@ -115,13 +115,13 @@ func (n *Node) replay() error {
 	}
 	n.restartWatches(nil)
 	n.epaxos.NoteExecutedDurably(n.graph.Executed())
-	n.epaxos.Executed(0, n.graph.ExecutedAbove())
+	n.epaxos.NoteExecuted(0, n.graph.ExecutedAbove())
 	n.takeReady()
 	n.releaseDecisions(&n.pendingReady)
-	n.submitDecisions()
+	n.passDecisionsToGraph()
 	column, _ := n.membership.Column(n.config.ID)
 	n.saved.Slot = n.epaxos.HighestSlots()[column]
-	if err := n.graph.Resume(rest); err != nil {
+	if err := n.graph.ResumeComponent(rest); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrDamaged, err)
 	}
 	for n.workLeft = true; n.workLeft && err == nil; { // execute everything now, because a Survivor has no further turns

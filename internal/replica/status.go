@@ -128,12 +128,12 @@ func (n *Node) Progress(id epaxos.InstanceID) (Progress, bool) {
 	return Progress{p, n.graph.Delay(id)}, known
 }
 
-// Unexecuted returns the known commands that interfere with a footprint and that this replica has not executed.
-func (n *Node) Unexecuted(f epaxos.Footprint) []epaxos.InstanceID {
+// UnexecutedConflicts returns the known commands that interfere with a footprint and that this replica has not executed.
+func (n *Node) UnexecutedConflicts(f epaxos.Footprint) []epaxos.InstanceID {
 	if !n.isVoter() {
 		return nil
 	}
-	return n.epaxos.Unexecuted(f)
+	return n.epaxos.UnexecutedConflicts(f)
 }
 
 // DelayedBy returns the limit that delays a request which was not proposed yet, or 0.
@@ -148,9 +148,9 @@ func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
 // valid until Execute is called.
 func (n *Node) Proposed() []epaxos.Proposed { return n.proposedInstances }
 
-// Contended reports whether a request would wait for others on the same keys. The arguments are those of Propose.
-func (n *Node) Contended(r *Request) bool {
-	if n.isVoter() && n.epaxos.Contended(&r.Request, r.Footprint) {
+// WouldWaitForKeys reports whether a request would wait for others on the same keys. The arguments are those of Propose.
+func (n *Node) WouldWaitForKeys(r *Request) bool {
+	if n.isVoter() && n.epaxos.WouldQueueOrForward(&r.Request, r.Footprint) {
 		return true
 	}
 	return n.calls.HasPlaces() && n.waitsForPlace(&waitingRequest{Request: *r, callProgress: n.calls.NewProgress()})

@@ -27,7 +27,7 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 	key := epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
 	lost := epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 1}
 	own := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}
-	if got := fmt.Sprint(c.nodes[0].Unexecuted(key)); got != "[1.1 3.1]" {
+	if got := fmt.Sprint(c.nodes[0].UnexecutedConflicts(key)); got != "[1.1 3.1]" {
 		t.Errorf("in flight: %s", got)
 	}
 	p, known := c.nodes[0].Progress(own)

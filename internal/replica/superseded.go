@@ -35,12 +35,12 @@ func (n *Node) NoteLineages(now time.Duration, reports []LineageReport) {
 	members := &n.members // another member may know of a removal that we have missed
 	for _, r := range reports {
 		hasNewerMembers := r.Lineage == members.LineageID && r.Members != nil && r.Members.Epoch > members.Epoch
-		if hasNewerMembers && r.isOf(&n.members) {
+		if hasNewerMembers && r.isFromMemberOf(&n.members) {
 			members = r.Members
 		}
 	}
 	for _, r := range reports {
-		if r.Lineage > n.members.LineageID && r.isOf(members) && n.fatalErr == nil {
+		if r.Lineage > n.members.LineageID && r.isFromMemberOf(members) && n.fatalErr == nil {
 			n.fatalErr = fmt.Errorf("%w: the member %s is in lineage %v, and this replica in %v", ErrSuperseded, r.Name,
 				r.Lineage, n.members.LineageID)
 		}
@@ -49,10 +49,10 @@ func (n *Node) NoteLineages(now time.Duration, reports []LineageReport) {
 	n.maybeEndProbation()
 }
 
-// isOf reports whether the report comes from one of the members. After a restore, a member only keeps its name. After
+// isFromMemberOf reports whether the report comes from one of the members. After a restore, a member only keeps its name. After
 // force-new-cluster, it also keeps its incarnation, so we compare that, too: a replica whose disk was replaced has
 // another one.
-func (r *LineageReport) isOf(members *wire.Members) bool {
+func (r *LineageReport) isFromMemberOf(members *wire.Members) bool {
 	return r.IssuedAt >= members.NotBefore(r.Name) && slices.ContainsFunc(members.All(), func(m wire.Member) bool {
 		return m.Name == r.Name && (!r.Forced || m.Incarnation == r.Incarnation)
 	})

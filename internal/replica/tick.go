@@ -18,15 +18,17 @@ type periodicTask struct {
 var periodicTasks = [...]periodicTask{
 	{name: "renew the epoch", tick: withNilError((*Node).renewIfDue)},
 	{name: "propose an anchor", tick: withNilError((*Node).proposeAnchoringIfDue)},
-	{name: "record the state machine", tick: withNilError((*Node).recordMachine)},
+	{name: "record the state machine", tick: withNilError((*Node).proposeMachineName)},
 	{
 		name:    "end the places of calls",
 		tick:    withNilError((*Node).expirePlaces),
 		isQuiet: func(n *Node) bool { return n.calls.Quiet() },
 	},
 	{
-		name:    "end silent sessions",
-		tick:    func(n *Node) error { return n.sessions.ProposeExpiry(n.now, n.peers.OwnRank(), n.proposeSessionOp) },
+		name: "end silent sessions",
+		tick: func(n *Node) error {
+			return n.sessions.ProposeExpiry(n.now, n.peers.LiveVotersBeforeSelf(), n.proposeSessionOp)
+		},
 		isQuiet: func(n *Node) bool { return n.sessions.Quiet() },
 	},
 	{name: "confirm that the voters have the same state", tick: (*Node).compareStates},
@@ -35,7 +37,7 @@ var periodicTasks = [...]periodicTask{
 		tick:    (*Node).collectTombstones,
 		isQuiet: func(n *Node) bool { return n.tombstoneCollector.cursor == "" },
 	},
-	{name: "delete old records of idempotency keys", tick: (*Node).sweepKeys},
+	{name: "delete old records of idempotency keys", tick: (*Node).sweepIdempotencyKeys},
 	{
 		name:    "delete expired keys",
 		tick:    (*Node).tickExpiry,
@@ -57,7 +59,7 @@ func (n *Node) tickVoter() {
 	}
 	n.reportPressure()
 	n.epaxos.SetDiskLevel(uint8(n.diskLevel))
-	n.isStarving = n.graph.Starves(n.config.ID)
+	n.hasStarvingCommand = n.graph.HasStarvingCommand(n.config.ID)
 	n.updateSuspension()
 	n.core.Tick(n.now)
 	n.waiting.deferred.needsCheck = true // the queue of the core may have room again
@@ -75,7 +77,7 @@ func (n *Node) Quiet() bool {
 		return false
 	}
 	mustSave := n.unsaved.dirty || n.unsaved.pendingBatch != nil || n.isDiskFull()
-	tendsStore := n.compactor.plan != nil || n.measuringUsage || n.transferring()
+	tendsStore := n.compactor.plan != nil || n.measuringUsage || n.needsTicksForTransfer()
 	return !mustSave && !tendsStore && !n.watches.HasWork()
 }
 

@@ -57,7 +57,7 @@ func (n *Node) collectTombstones() error {
 		hasManyNew := n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
 		uncollectedWeight := c.aboveFloorWeight + n.state.TombstoneWeightWritten() - c.weightAtStart
 		c.isCollectionDue = c.isCollectionDue || hasManyNew || n.needsSpaceOfTombstones(uncollectedWeight)
-		if !c.isCollectionDue || n.now < c.nextRoundAt || n.peers.OwnRank() > 0 {
+		if !c.isCollectionDue || n.now < c.nextRoundAt || n.peers.LiveVotersBeforeSelf() > 0 {
 			return nil
 		}
 		c.isCollectionDue = false
@@ -171,7 +171,7 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 	}
 	if deletes {
 		c.isCollectionDue = true // repeat the rounds until one finds nothing to collect
-		n.proposeCleanup(&wire.Control{
+		n.proposeCollectStep(&wire.Control{
 			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: shortenBound(from), End: shortenBound(c.cursor),
 		})
 	}
@@ -188,8 +188,8 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 // the store that is longer than any key.
 func shortenBound(bound string) []byte { return []byte(bound[:min(len(bound), wire.KeyBytesMax+1)]) }
 
-// proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.
-func (n *Node) proposeCleanup(c *wire.Control) {
+// proposeCollectStep proposes a step of a round. If it is rejected or lost, the next round proposes it again.
+func (n *Node) proposeCollectStep(c *wire.Control) {
 	if id, ok := n.proposeControl(c); ok {
 		n.tombstoneCollector.proposals = append(n.tombstoneCollector.proposals, id)
 	}

@@ -52,8 +52,8 @@ func (n *Node) handleTransferMessage(p *peers.Peer, m epaxos.Message) bool {
 	return true
 }
 
-// transferring reports whether regular ticks are required for a transfer.
-func (n *Node) transferring() bool {
+// needsTicksForTransfer reports whether regular ticks are required for a transfer.
+func (n *Node) needsTicksForTransfer() bool {
 	mayNeedState := n.role == Joining || n.role == Learner || n.peers.NewestEpoch() > n.members.Epoch
 	return mayNeedState || n.stateReceiver.IsReceiving() || n.stateSender.HasChunksDue()
 }

@@ -299,20 +299,20 @@ func TestStatesInstalledOnProbationHideNoLoss(t *testing.T) {
 	c.putKeysAtTwoReplicas(4, "voted upon")
 	c.runFor(time.Second)
 	witness := c.nodes[1].Hello(4)
-	require.Greater(t, witness.PeerLogPosition.Group, uint64(1))
+	require.Greater(t, witness.ReceiverLogPosition.Group, uint64(1))
 
 	fresh := memstore.New(memstore.Options{})
 	c.stores[3], c.configs[3].Store = fresh, fresh
 	c.start(3)
-	for range witness.PeerLogPosition.Group {
+	for range witness.ReceiverLogPosition.Group {
 		c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
 		forgetful := c.nodes[0].Hello(4)
-		forgetful.PeerLogPosition = wire.LogPosition{}
+		forgetful.ReceiverLogPosition = wire.LogPosition{}
 		require.NoError(t, c.nodes[3].HandleHello(c.now, forgetful))
 		c.runFor(10 * time.Second)
 	}
 	require.False(t, c.nodes[3].ProbationOver())
-	require.GreaterOrEqual(t, c.stores[3].LastGroup(), witness.PeerLogPosition.Group)
+	require.GreaterOrEqual(t, c.stores[3].LastGroup(), witness.ReceiverLogPosition.Group)
 	for _, when := range []string{"before", "after"} {
 		if err := c.nodes[3].HandleHello(c.now, witness); !errors.Is(err, replica.ErrDataLost) {
 			t.Fatalf("violation of promise: %s a restart, the hello that shows the loss returns %v", when, err)

@@ -113,10 +113,10 @@ func (n *Node) setUser(id epaxos.InstanceID, u *wire.User) (refused string, err 
 		return "", err
 	}
 	if after.RevocationCount != before.RevocationCount {
-		n.sessions.Revoke(u.Name)
-		n.snapshots.Revoke(u.Name)
+		n.sessions.ExpireUserSessionsSoon(u.Name)
+		n.snapshots.DropOwnedBy(u.Name)
 	}
-	if state.GainsKeys(before, after) {
+	if state.GainsReadableKeys(before, after) {
 		n.snapshots.HideFrom(u.Name)
 	}
 	return refused, nil

@@ -33,8 +33,8 @@ type waitingRequest struct {
 
 	// proposed is set once the request is with the core. A call or a deferred request still stays in byProposal until it
 	// is executed.
-	proposed  bool
-	copyBytes int // its part of deferredTotals.copyBytes
+	proposed           bool
+	forwardedCopyBytes int // its part of deferredTotals.forwardedCopyBytes
 }
 
 func (w *waitingRequests) add(queue *[]*waitingRequest, r *waitingRequest) {
@@ -71,8 +71,8 @@ func (w *waitingRequests) dropInternal() {
 	}
 }
 
-// wait keeps a new command in a queue, unless its user has no room for it even now.
-func (n *Node) wait(queue *[]*waitingRequest, r waitingRequest) error {
+// admitToQueue keeps a new command in a queue, unless its user has no room for it even now.
+func (n *Node) admitToQueue(queue *[]*waitingRequest, r waitingRequest) error {
 	err := cmp.Or(n.admit(&r.Request), n.sessions.AdmitRecord(r.replicatedPart()))
 	if err == nil {
 		n.waiting.add(queue, new(r))

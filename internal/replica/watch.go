@@ -105,7 +105,9 @@ func (n *Node) decodeWatchToken(encoded, from, end []byte) (*wire.WatchToken, er
 // knowsEarlierPurges reports whether this replica has executed the purges that it may have missed before its start. The
 // replies to its clock queries tell it how far it must execute. A replica without a clock sends none, so it always
 // returns true.
-func (n *Node) knowsEarlierPurges() bool { return n.hasCaughtUp || n.config.Expiry.WallClock == nil }
+func (n *Node) knowsEarlierPurges() bool {
+	return n.hasCaughtUpSinceStart || n.config.Expiry.WallClock == nil
+}
 
 // newPoll converts a request, and says how much this replica must have executed to serve it.
 func (n *Node) newPoll(p *Poll) (poll watch.Poll, err error) {
@@ -153,9 +155,9 @@ func (n *Node) conflictsExecuted(footprint epaxos.Footprint, s *wire.InstanceSet
 	return s.Epoch == n.members.Epoch && n.graph.ConflictsExecuted(footprint, upTo)
 }
 
-// EndWatch removes a poll after its timeout. It returns an empty result with a current token, or nil if this replica
+// ExpirePoll removes a poll after its timeout. It returns an empty result with a current token, or nil if this replica
 // does not know whether there were changes.
-func (n *Node) EndWatch(id epaxos.ProposalID) (result []byte) {
+func (n *Node) ExpirePoll(id epaxos.ProposalID) (result []byte) {
 	n.histories.remove(id)
 	return n.watches.Expire(id)
 }
@@ -218,7 +220,7 @@ func (n *Node) restartWatches(answers []Answer) []Answer {
 			executed.Add(id.Replica, id.Slot)
 		}
 	}
-	n.journal.Restart(n.members.LineageID, wire.JournalMark{Executed: executed.Clone(), UnixMillis: n.unixMillis()})
+	n.journal.Restart(n.members.LineageID, wire.JournalMark{Executed: executed.Clone(), UnixMillis: n.journalUnixMillis()})
 	return n.histories.abortAll(appendAborted(n.watches.Restart(executed), answers))
 }
 

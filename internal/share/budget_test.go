@@ -7,7 +7,7 @@ import (
 )
 
 func TestEachBacklogGetsHalfAsMuchAsTheOneBefore(t *testing.T) {
-	var b Budget
+	var b TurnBudget
 	served := make([]int, 7)
 	for i := range served {
 		for user := string(rune('a' + i)); b.Allows(user); served[i]++ {

@@ -45,7 +45,7 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 	if p.Room(user, admin) > 0 {
 		return nil
 	}
-	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Used(user), p.Total(), full)
+	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Used(user), p.TotalUsed(), full)
 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.
@@ -82,5 +82,5 @@ func (p *Pool) excessOf(user string, used int) int {
 // Used returns what a user holds.
 func (p *Pool) Used(user string) int { return p.used[user] }
 
-// Total returns what all users hold.
-func (p *Pool) Total() int { return p.totalUsed }
+// TotalUsed returns what all users hold.
+func (p *Pool) TotalUsed() int { return p.totalUsed }

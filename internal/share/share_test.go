@@ -22,7 +22,7 @@ func TestPoolLeavesRoom(t *testing.T) {
 	for user, used := range p.used {
 		p.Add(user, -used)
 	}
-	if p.Total() != 0 || len(p.used) != 0 || p.Room("", false) != 64 {
+	if p.TotalUsed() != 0 || len(p.used) != 0 || p.Room("", false) != 64 {
 		t.Errorf("after everything was released: %+v", p)
 	}
 }
@@ -55,7 +55,7 @@ func TestQueueIsRoundRobin(t *testing.T) {
 }
 
 func TestBudgetServesEveryUser(t *testing.T) {
-	var b Budget
+	var b TurnBudget
 	b.Spend("greedy", 5)
 	if b.Allows("greedy") || !b.Allows("modest") {
 		t.Error("a spent budget must only stop the user who spent it")

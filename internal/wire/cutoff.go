@@ -21,7 +21,7 @@ const (
 	PurgesMax = 1024
 	// DatedRightsMax limits the entries of DatedRights: the prefixes that a user may read now, and former ones within
 	// them, such as "shop/orders/" within "shop/", which keep their earlier date. Former ones that do not fit are dropped.
-	DatedRightsMax = 4 * PrefixesMax
+	DatedRightsMax = 4 * UserPrefixesMax
 )
 
 // Purges lists what administrators have purged, oldest first.

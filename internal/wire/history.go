@@ -110,7 +110,7 @@ func (c *coder) historyChange(h *HistoryChange) {
 	defer c.endSkippingNew(c.begin("change"))
 	unixMillis := h.UnixMicros / 1000
 	c.watchEvent(&h.WatchEvent)
-	c.uint("request", &h.Request)
+	c.uint("request", &h.RequestIndex)
 	c.uint("time", &unixMillis)
 	c.text("user", &h.User, NameBytesMax)
 	c.valueDetails(&h.Details)

@@ -21,9 +21,9 @@ type JournalHead struct {
 	LineageID     epaxos.LineageID
 	Before, After JournalMark
 	Excluded      []string // prefixes of keys that have changed, but have no entries
-	// Keys lists the records of the body. For a JournalEntry, it has the length of its key plus one, the key, and the
+	// RecordIndex lists the records of the body. For a JournalEntry, it has the length of its key plus one, the key, and the
 	// length of the record. For a JournalRequest, it has 0 and that length. The lengths are varints.
-	Keys []byte
+	RecordIndex []byte
 }
 
 // JournalRequest is a request that has changed keys. Its epoch is that of JournalHead.Before.
@@ -35,14 +35,14 @@ type JournalRequest struct {
 
 // Source describes the request that has made a change.
 type Source struct {
-	Request    uint32 // among the requests of its instance
-	UnixMicros uint64 // when a replica accepted it
-	IsUndated  bool   // whether the clocks did not agree then, so that UnixMicros may be wrong
-	User       string
-	Cause      Cause
-	Command    string // the name of a typed command, or that of execution.Label
-	Sender     uint64 // the public name of the request's session, see SenderOf
-	Number     uint64 // of the request in its session
+	RequestIndex uint32 // among the requests of its instance
+	UnixMicros   uint64 // when a replica accepted it
+	IsUndated    bool   // whether the clocks did not agree then, so that UnixMicros may be wrong
+	User         string
+	Cause        Cause
+	Command      string // the name of a typed command, or that of execution.Label
+	Sender       uint64 // the public name of the request's session, see SenderOf
+	Number       uint64 // of the request in its session
 }
 
 // Cause is why a key has changed.
@@ -103,7 +103,7 @@ func (c *coder) journalHead(h *JournalHead) {
 	c.journalMark(&h.Before)
 	c.journalMark(&h.After)
 	c.prefixes(&h.Excluded)
-	c.bytes("keys", &h.Keys, math.MaxInt32)
+	c.bytes("keys", &h.RecordIndex, math.MaxInt32)
 }
 
 func (c *coder) journalMark(m *JournalMark) {
@@ -132,7 +132,7 @@ func (c *coder) journalRequest(r *JournalRequest) {
 	defer c.end(c.begin("request"))
 	c.replica(&r.Replica)
 	c.boundedNumber("slot", &r.Slot, 1, slotMax)
-	c.uint("request", &r.Request)
+	c.uint("request", &r.RequestIndex)
 	c.text("user", &r.User, NameBytesMax)
 	c.sourceDetails(&r.Source)
 }
@@ -197,7 +197,7 @@ func DecodeJournalEntryOfVersion1(body []byte) (r JournalRequest, e JournalEntry
 		c.replica(&r.Replica)
 		c.boundedNumber("slot", &r.Slot, 1, slotMax)
 		c.uint("index", &e.Index)
-		c.uint("request", &r.Request)
+		c.uint("request", &r.RequestIndex)
 		c.uint("kind", &e.Kind)
 		c.uint("time", &unixMillis)
 		c.text("user", &r.User, NameBytesMax)

@@ -17,7 +17,7 @@ var journalHeadCodec = codec[JournalHead]{
 	samples: []sample[JournalHead]{{"two keys", JournalHead{
 		LineageID: 7, Before: JournalMark{InstanceSet{Epoch: 1}, 1_700_000_000_000},
 		After:    JournalMark{InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 2, Prefix: 3}}}, 1_700_000_000_100},
-		Excluded: []string{"cache/"}, Keys: []byte("\x01a\x20\x01b\x21"),
+		Excluded: []string{"cache/"}, RecordIndex: []byte("\x01a\x20\x01b\x21"),
 	}}},
 	generate: func(t *rapid.T) JournalHead {
 		return JournalHead{
@@ -43,7 +43,7 @@ func drawSource(t *rapid.T) Source {
 }
 
 var (
-	sampleSource   = Source{Request: 4, UnixMicros: 1_700_000_000_050_001, User: "bob", Command: "put", Sender: 0xabcd, Number: 7}
+	sampleSource   = Source{RequestIndex: 4, UnixMicros: 1_700_000_000_050_001, User: "bob", Command: "put", Sender: 0xabcd, Number: 7}
 	sampleChangeID = ChangeID{epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 9}, 2}
 )
 

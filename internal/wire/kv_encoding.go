@@ -48,13 +48,13 @@ func (c *coder) op(op *Op) {
 		return
 	}
 	c.txnList("conditions", &op.Compares, (*coder).compare)
-	c.txnList("operations", &op.Then, (*coder).step)
-	c.txnList("operations", &op.Else, (*coder).step)
+	c.txnList("operations", &op.Then, (*coder).txnOp)
+	c.txnList("operations", &op.Else, (*coder).txnOp)
 	c.marks(op)
 }
 
-// step writes or reads an operation of a transaction.
-func (c *coder) step(op *Op) {
+// txnOp writes or reads an operation of a transaction.
+func (c *coder) txnOp(op *Op) {
 	defer c.end(c.begin("op"))
 	c.boundedNumber("kind", &op.Kind, OpGet, OpKindMax)
 	c.require(op.Kind != OpTxn, "op", "a transaction inside a transaction")
@@ -67,13 +67,13 @@ func (c *coder) txnList[T any](unit string, all *[]T, element func(*coder, *T)) 
 		c.list(unit, all, OpsMax, element)
 		return
 	}
-	count := c.count + 1
+	count := c.fieldCount + 1
 	if n := c.r.array(unit, 1, math.MaxInt); n > OpsMax {
 		c.r.err = txnLimitError(n, unit)
 	} else {
 		c.readElements(n, all, element)
 	}
-	c.count = count
+	c.fieldCount = count
 }
 
 func (c *coder) opFields(op *Op) {
@@ -96,13 +96,13 @@ func (c *coder) opFields(op *Op) {
 	case OpIncrement, OpAdd:
 		c.int("delta", &op.Delta)
 	case OpClaim, OpRelease:
-		c.positive("rank", &op.Rank)
+		c.positive("rank", &op.ClaimRank)
 		return
 	case OpRange, OpDeleteRange:
 		c.rangeFields(op)
 		return
 	}
-	hasExpiry := op.NoValue || op.Expiry != Expiry{}
+	hasExpiry := op.OmitValueIfCompareFails || op.Expiry != Expiry{}
 	if c.hasOptional(1, hasExpiry || !op.Lease.IsZero()) {
 		c.sessionID("lease", &op.Lease)
 		c.require(op.Lease.IsZero() || op.Kind.CanAttachLease(), "lease", "this kind cannot have one")
@@ -112,8 +112,8 @@ func (c *coder) opFields(op *Op) {
 		c.expiry(&op.Expiry)
 		c.require(op.Kind.CanSetExpiry(), "expiry", "this kind cannot have one")
 	}
-	if c.hasOptional(1, op.NoValue) {
-		c.bool("no value", &op.NoValue)
+	if c.hasOptional(1, op.OmitValueIfCompareFails) {
+		c.bool("no value", &op.OmitValueIfCompareFails)
 		c.require(op.Kind == OpCompareAndSet, "no value", "it is only for compare-and-set")
 	}
 }

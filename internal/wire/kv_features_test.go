@@ -34,7 +34,7 @@ func TestEachFieldOfARequestHasALevel(t *testing.T) {
 	newer := map[string]Feature{
 		"Op.Reverse":    (&Op{Kind: OpRange, Reverse: true}).NewestFeature(),
 		"Op.Final":      (&Op{Kind: OpTxn, Final: true}).NewestFeature(),
-		"Op.Marks":      (&Op{Kind: OpTxn, Marks: []Mark{{}}}).NewestFeature(),
+		"Op.Marks":      (&Op{Kind: OpTxn, Marks: []UndoMark{{}}}).NewestFeature(),
 		"Op.Job":        (&Op{Kind: OpMoveJob, Job: &JobStep{}}).NewestFeature(),
 		"Expiry.IsLock": (&Op{Kind: OpPut, Expiry: Expiry{IsLock: true}}).NewestFeature(),
 		"Step.Reverse":  (&Step{Kind: StepScan, Reverse: true}).NewestFeature(),

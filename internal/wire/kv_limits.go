@@ -92,6 +92,6 @@ const (
 const (
 	// TTLMillisMax is the longest time to live of a key in milliseconds: 100 years.
 	TTLMillisMax = 100 * 365 * 86400_000
-	// TimersMax is the number of timers in one ControlExpire.
-	TimersMax = 256
+	// TimersPerExpireMax is the number of timers in one ControlExpire.
+	TimersPerExpireMax = 256
 )

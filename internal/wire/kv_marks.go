@@ -9,8 +9,8 @@ import (
 // What a transaction tells a later undo about its operations (rule H16 of docs/internals/protocol). None of it changes
 // what the operations do.
 
-// Mark describes one operation of a transaction.
-type Mark struct {
+// UndoMark describes one operation of a transaction.
+type UndoMark struct {
 	// BeginsPart is set if an undo may take back this operation and the following ones without those before it.
 	BeginsPart bool
 	Undoes     ChangeID // the change that the operation takes back; zero unless an undo has sent it
@@ -34,9 +34,9 @@ func (id ChangeID) IsZero() bool { return id.Instance.IsZero() }
 // IsUndo reports whether a transaction takes changes back.
 func (op *Op) IsUndo() bool { return len(op.Marks) > 0 && !op.Marks[0].Undoes.IsZero() }
 
-// WithoutHints returns an operation that has the same effect below FormatOfUndo: it has no parts, and its keys are no
+// WithoutUndoHints returns an operation that has the same effect below FormatOfUndo: it has no parts, and its keys are no
 // locks. Batches and the agent add these by themselves, and must keep working until the level is raised.
-func (op Op) WithoutHints() Op {
+func (op Op) WithoutUndoHints() Op {
 	if !op.IsUndo() {
 		op.Marks = nil
 	}
@@ -61,7 +61,7 @@ func (c *coder) marks(txn *Op) {
 	c.require(len(txn.Marks) == 0 || len(txn.Marks) == len(txn.Then), "marks", "there must be one for each operation")
 }
 
-func (c *coder) mark(m *Mark) {
+func (c *coder) mark(m *UndoMark) {
 	defer c.end(c.begin("mark"))
 	c.bool("begins part", &m.BeginsPart)
 	c.trailingChangeID(&m.Undoes)

@@ -32,8 +32,8 @@ var opCodec = codec[Op]{
 		{"put with ttl", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Expiry: Expiry{TTLMillis: 300, AtUnixMillis: 1 << 40}}},
 		{"expire", Op{Kind: OpExpire, Key: []byte("x"), Expiry: Expiry{TTLMillis: TTLMillisMax, AtUnixMillis: 1}}},
 		{"persist", Op{Kind: OpExpire, Key: []byte("x")}},
-		{"claim", Op{Kind: OpClaim, Key: []byte("x"), Rank: 7}},
-		{"release", Op{Kind: OpRelease, Key: []byte("x"), Rank: 7}},
+		{"claim", Op{Kind: OpClaim, Key: []byte("x"), ClaimRank: 7}},
+		{"release", Op{Kind: OpRelease, Key: []byte("x"), ClaimRank: 7}},
 		{"put nothing", Op{Kind: OpPut, Key: []byte{}, Value: []byte{}}},
 		{"delete", Op{Kind: OpDelete, Key: []byte("x")}},
 		{"compare and set", Op{
@@ -58,7 +58,7 @@ var opCodec = codec[Op]{
 		{"empty transaction", Op{Kind: OpTxn}},
 		{"final transaction", Op{Kind: OpTxn, Final: true}},
 		{"undo of a lock's delete", Op{
-			Kind: OpTxn, Marks: []Mark{{true, sampleChangeID}},
+			Kind: OpTxn, Marks: []UndoMark{{true, sampleChangeID}},
 			Then: []Op{{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Expiry: Expiry{TTLMillis: 300, IsLock: true}}},
 		}},
 		{"append", Op{Kind: OpAppend, Key: []byte("x"), Value: []byte("more")}},
@@ -112,7 +112,7 @@ func drawOp(t *rapid.T, txn bool) Op {
 		op.Final = drawFlag(t)
 		if drawFlag(t) {
 			for range op.Then {
-				op.Marks = append(op.Marks, Mark{drawFlag(t), drawChangeID(t)})
+				op.Marks = append(op.Marks, UndoMark{drawFlag(t), drawChangeID(t)})
 			}
 		}
 		return op
@@ -136,9 +136,9 @@ func drawOp(t *rapid.T, txn bool) Op {
 	case OpIncrement, OpAdd:
 		op.Delta = rapid.Int64().Draw(t, "delta")
 	case OpClaim, OpRelease:
-		op.Rank = drawNumber(t, 1, math.MaxUint64)
+		op.ClaimRank = drawNumber(t, 1, math.MaxUint64)
 	}
-	op.NoValue = op.Kind == OpCompareAndSet && rapid.Bool().Draw(t, "no value")
+	op.OmitValueIfCompareFails = op.Kind == OpCompareAndSet && rapid.Bool().Draw(t, "no value")
 	if op.Kind.CanAttachLease() {
 		op.Lease = drawSession(t)
 	}

@@ -13,8 +13,8 @@ const UserPrefix = "user/"
 const (
 	// UsersMax is the maximum number of users.
 	UsersMax = 1024
-	// PrefixesMax is the maximum number of prefixes for which a user has the same right.
-	PrefixesMax = 64
+	// UserPrefixesMax is the maximum number of prefixes for which a user has the same right.
+	UserPrefixesMax = 64
 )
 
 // User contains the rights of a user. A user without any rights does not exist.
@@ -39,8 +39,8 @@ const AllCertificates = math.MaxUint64
 // HasNoRights reports whether the user is no administrator and has no prefixes, like an unknown or removed user.
 func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
 
-// Refuses reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked or unconfirmed.
-func (u *User) Refuses(issued uint64) bool {
+// RefusesCertificate reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked or unconfirmed.
+func (u *User) RefusesCertificate(issued uint64) bool {
 	return issued != 0 && issued < max(u.NotBefore, u.UnconfirmedBefore)
 }
 
@@ -62,8 +62,8 @@ func (c *coder) user(u *User) {
 	defer c.end(c.begin("user"))
 	c.text("name", &u.Name, NameBytesMax)
 	c.bool("admin", &u.Admin)
-	c.list("read", &u.Read, PrefixesMax, (*coder).key)
-	c.list("write", &u.Write, PrefixesMax, (*coder).key)
+	c.list("read", &u.Read, UserPrefixesMax, (*coder).key)
+	c.list("write", &u.Write, UserPrefixesMax, (*coder).key)
 	c.trailingNumbers("user", &u.NotBefore, &u.RevocationCount, &u.Quota, &u.UnconfirmedBefore)
 }
 

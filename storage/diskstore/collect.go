@@ -16,9 +16,9 @@ type collectedPrefix struct {
 	copiedBytes     int64 // valueLog.copiedBytes when the prefix was complete
 }
 
-// prefixesToDelete returns how many of valueLog.collectedPrefixes the save of a batch is allowed to delete. The number
+// prefixDeletionsMax returns how many of valueLog.collectedPrefixes the save of a batch is allowed to delete. The number
 // is small, so that a save rarely waits for the removal of files. It still keeps up, because a save adds at most one.
-func prefixesToDelete(batch *storage.Batch) int {
+func prefixDeletionsMax(batch *storage.Batch) int {
 	if batch.CollectEagerly {
 		return 8
 	}
@@ -29,7 +29,7 @@ func prefixesToDelete(batch *storage.Batch) int {
 func (s *Store) firstValueRecordAfter(batch *storage.Batch) uint64 {
 	first := s.meta.values.firstRecord
 	for i, p := range s.values.collectedPrefixes {
-		if i == prefixesToDelete(batch) || !s.retention.FloorReached(p.sinceGroup) {
+		if i == prefixDeletionsMax(batch) || !s.retention.IsFloorAtLeast(p.sinceGroup) {
 			break
 		}
 		first = p.firstKeptRecord
@@ -37,11 +37,11 @@ func (s *Store) firstValueRecordAfter(batch *storage.Batch) uint64 {
 	return first
 }
 
-// collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
+// collectValueLogGarbage deletes the oldest part of the value log if more than half of it is garbage. Values that are still
 // needed are copied to the end. It must be called before other goroutines learn of the group that was just saved,
 // because it writes the new pointers in the Badger version of this group. With CollectEagerly, it already starts when a
 // ninth of the value log is garbage.
-func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
+func (s *Store) collectValueLogGarbage(number uint64, batch *storage.Batch) error {
 	v := &s.values
 	for len(v.collectedPrefixes) > 0 && v.collectedPrefixes[0].firstKeptRecord <= s.meta.values.firstRecord {
 		// No readable state needs the values before firstKeptRecord any more.
@@ -74,22 +74,22 @@ func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 		delete(rewrites, generation)
 	}
 	if !next.SameSegment(v.collectFrom) { // only whole segments can be deleted
-		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number, v.copiedBytes})
+		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.NextRecord(), number, v.copiedBytes})
 	}
 	v.collectFrom = next
 	return nil
 }
 
-// collectStepBudget is the budget for one step of collectValues, which ends when either part is used up.
-type collectStepBudget struct {
+// valueCollectionBudget is the budget for one step of collectValueLogGarbage, which ends when either part is used up.
+type valueCollectionBudget struct {
 	bytes int // in the value log; the live values of a step are in memory at the same time
 	work  int // its time, as the number of bytes that could be copied instead
 }
 
-// collectBudget returns how much collectValues is allowed to do after the save of a batch. The budget grows with the
+// collectBudget returns how much collectValueLogGarbage is allowed to do after the save of a batch. The budget grows with the
 // large values of this batch, so a writer does not wait longer because of what others have stored. If the old values
 // take much more work for each byte than the new ones, the step ends early, and garbage piles up for a while.
-func (s *Store) collectBudget(batch *storage.Batch) collectStepBudget {
+func (s *Store) collectBudget(batch *storage.Batch) valueCollectionBudget {
 	// bytesFactor * workFactor must exceed the highest collectWork for one byte, which is 14.5 with execution.KeyBytesMax.
 	// Otherwise, a writer who always chooses the other kind of values than those being collected could let the log grow
 	// for ever.
@@ -101,7 +101,7 @@ func (s *Store) collectBudget(batch *storage.Batch) collectStepBudget {
 	case len(batch.Writes) == 0:
 		least = int(s.opts.MemTableBytes / 2)
 	}
-	step := collectStepBudget{bytes: least, work: least}
+	step := valueCollectionBudget{bytes: least, work: least}
 	for i := range batch.Writes {
 		if w := &batch.Writes[i]; isLargeValue(w) {
 			step.bytes += bytesFactor * w.Bytes()
@@ -121,11 +121,11 @@ func collectWork(key, value []byte) int {
 // findLiveValues reads on in the value log until the step is used up or the log ends. It returns the record with which
 // the next step begins, and the live values by generation.
 func (s *Store) findLiveValues(
-	step *collectStepBudget,
+	step *valueCollectionBudget,
 ) (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
 	next, live = s.values.collectFrom, map[byte][]storage.Write{}
 	visit := func(storedKey []byte, at segment.Location, value []byte) error {
-		step.bytes -= entryBytes(storedKey, len(value))
+		step.bytes -= valueLogEntryBytes(storedKey, len(value))
 		step.work -= collectWork(storedKey, value)
 		generation, staged := storedKey[1], &s.stagedState.record
 		if generation != s.meta.generation && (!staged.hasStagedState || generation != staged.generation) {
@@ -149,7 +149,7 @@ func (s *Store) findLiveValues(
 
 // mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.
 func (s *Store) mayCollectValues(eager bool) bool {
-	live := s.state.valueLogBytes + s.stagedState.total.valueLogBytes
+	live := s.stateSummary.valueLogBytes + s.stagedState.total.valueLogBytes
 	tolerated := live
 	if eager {
 		tolerated = live / 8

@@ -72,7 +72,7 @@ func (s *Store) encodeWrites(generation byte, writes []storage.Write, isStaged b
 // until the next call. Staged deletions are stored as values, because a compaction could drop a deletion of Badger.
 func (s *Store) encodeEntries(generation byte, writes []storage.Write, isStaged bool) ([]storage.Write, error) {
 	entries := append(make([]storage.Write, 0, len(writes)+2), writes...) // room for two more of the store's own
-	if err := s.saveValues(generation, entries); err != nil {
+	if err := s.moveLargeValuesToLog(generation, entries); err != nil {
 		return nil, err
 	}
 	size := 0

@@ -190,7 +190,7 @@ func TestLeftOverGenerationsAreDeleted(t *testing.T) {
 
 func testStaleGenerations(t *testing.T, reopened bool) {
 	b := testStore(t, 0)
-	const keys = 3 * sweepKeysMax / 2
+	const keys = 3 * generationDeleteKeysMax / 2
 	many := func(name string) (writes []storage.Write) {
 		for i := range keys {
 			writes = append(writes, storage.Write{Key: fmt.Appendf(nil, "%s %03d", name, i), Value: []byte(name)})
@@ -312,7 +312,7 @@ func TestOnlyStagingFollowsAnUndo(t *testing.T) {
 	versions := []uint64{earlier, staged, attempt, undo, retry, lastVersion(5)}
 	for i, version := range versions {
 		for _, higher := range versions[i+1:] {
-			require.Equal(t, version == staged && higher == undo, mayFollowInLogs(version, higher), "violation of durability")
+			require.Equal(t, version == staged && higher == undo, mayBeCommittedAfter(version, higher), "violation of durability")
 		}
 	}
 }

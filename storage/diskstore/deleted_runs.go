@@ -22,21 +22,21 @@ type deletedRun struct {
 
 func (r deletedRun) bytes() int { return deletedRunBytes + len(r.from) + len(r.to) }
 
-// runList contains deleted runs that are ascending and disjoint. It is immutable: its methods return a new list.
-type runList []deletedRun
+// deletedRunList contains deleted runs that are ascending and disjoint. It is immutable: its methods return a new list.
+type deletedRunList []deletedRun
 
-// find returns the index of the run that contains a key.
-func find[K string | []byte](l runList, key K) (index int, found bool) {
+// findRun returns the index of the run that contains a key.
+func findRun[K string | []byte](l deletedRunList, key K) (index int, found bool) {
 	index = sort.Search(len(l), func(i int) bool { return l[i].to > string(key) })
 	return index, index < len(l) && l[index].from <= string(key)
 }
 
 // union returns the runs of both lists, and joins those that touch.
-func (l runList) union(other runList) runList {
+func (l deletedRunList) union(other deletedRunList) deletedRunList {
 	if len(other) == 0 {
 		return l
 	}
-	all := make(runList, 0, len(l)+len(other))
+	all := make(deletedRunList, 0, len(l)+len(other))
 	for a, b := l, other; len(a)+len(b) > 0; a = a[1:] {
 		if len(a) == 0 || len(b) > 0 && b[0].from < a[0].from {
 			a, b = b, a
@@ -51,10 +51,10 @@ func (l runList) union(other runList) runList {
 }
 
 // without returns the runs without the keys of some puts. Each part of a split run counts half of its entries.
-func (l runList) without(puts []recentPut) runList {
+func (l deletedRunList) without(puts []recentPut) deletedRunList {
 	var keys []string
 	for _, put := range puts {
-		if _, found := find(l, put.key); found {
+		if _, found := findRun(l, put.key); found {
 			keys = append(keys, put.key)
 		}
 	}
@@ -62,7 +62,7 @@ func (l runList) without(puts []recentPut) runList {
 		return l
 	}
 	slices.Sort(keys)
-	parts := make(runList, 0, len(l)+len(keys))
+	parts := make(deletedRunList, 0, len(l)+len(keys))
 	for _, run := range l {
 		for ; len(keys) > 0 && keys[0] < run.to; keys = keys[1:] {
 			if run.from < keys[0] {
@@ -78,7 +78,7 @@ func (l runList) without(puts []recentPut) runList {
 	return parts.trim()
 }
 
-func (l runList) bytes() (total int) {
+func (l deletedRunList) bytes() (total int) {
 	for _, run := range l {
 		total += run.bytes()
 	}
@@ -87,7 +87,7 @@ func (l runList) bytes() (total int) {
 
 // trim returns the list if it fits into runListBytesMax. Otherwise, it returns the runs with the most entries that fit
 // into half of that. The other half is left for new runs, because a compaction may have made the old ones useless.
-func (l runList) trim() runList {
+func (l deletedRunList) trim() deletedRunList {
 	if l.bytes() <= runListBytesMax {
 		return l
 	}
@@ -103,14 +103,14 @@ func (l runList) trim() runList {
 
 func compareRuns(a, b deletedRun) int { return cmp.Compare(a.from, b.from) }
 
-// runCache holds the deleted runs of the newest state. It is safe for concurrent use.
-type runCache struct {
+// deletedRunCache holds the deleted runs of the newest state. It is safe for concurrent use.
+type deletedRunCache struct {
 	mu             sync.Mutex
-	knownRuns      runList
+	knownRuns      deletedRunList
 	lastWriteGroup uint64 // the state is the same since this group, which may still be being saved
 
 	// The state before lastWriteGroup is the one that readers use while that group is being saved.
-	runsBeforeLastWrite runList
+	runsBeforeLastWrite deletedRunList
 	previousWriteGroup  uint64
 
 	// A scan of an earlier state can add its runs, if we know which keys have been put since.
@@ -125,7 +125,7 @@ type recentPut struct {
 }
 
 // reset forgets all runs, and all puts up to a group. The caller must hold mu, or be the only user.
-func (c *runCache) reset(group uint64) {
+func (c *deletedRunCache) reset(group uint64) {
 	c.knownRuns = nil
 	c.lastWriteGroup = group
 	c.runsBeforeLastWrite = nil
@@ -136,7 +136,7 @@ func (c *runCache) reset(group uint64) {
 }
 
 // applyBatch removes the keys that a batch puts from the runs. It must be called before the group becomes readable.
-func (c *runCache) applyBatch(group uint64, batch *storage.Batch) {
+func (c *deletedRunCache) applyBatch(group uint64, batch *storage.Batch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if batch.Adopt || batch.Merge {
@@ -166,7 +166,7 @@ func (c *runCache) applyBatch(group uint64, batch *storage.Batch) {
 }
 
 // at returns the known runs of the state at a saved group. There are only those of the last two states.
-func (c *runCache) at(group uint64) runList {
+func (c *deletedRunCache) at(group uint64) deletedRunList {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if group < c.previousWriteGroup {
@@ -180,7 +180,7 @@ func (c *runCache) at(group uint64) runList {
 
 // add adds the runs that a scan has found in the state at a group, without the keys that were put since. It ignores
 // them if recentPuts does not reach back to that group.
-func (c *runCache) add(group uint64, found runList) {
+func (c *deletedRunCache) add(group uint64, found deletedRunList) {
 	if len(found) == 0 {
 		return
 	}

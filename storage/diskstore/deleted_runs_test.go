@@ -17,7 +17,7 @@ import (
 // A run must never contain an existing key, regardless of the state in which it was found.
 func TestDeletedRunsHoldNoKey(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var c runCache
+		var c deletedRunCache
 		states := []map[string]bool{{}} // existing keys, by group
 		key := func(what string) string { return fmt.Sprintf("%02d", rapid.IntRange(0, 30).Draw(t, what)) }
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
@@ -49,16 +49,16 @@ func TestDeletedRunsHoldNoKey(t *testing.T) {
 }
 
 // runFrom returns the run from a place to the next key, if it is not empty.
-func runFrom(state map[string]bool, from string) runList {
+func runFrom(state map[string]bool, from string) deletedRunList {
 	keys := append(slices.Sorted(maps.Keys(state)), "end")
 	if next, exists := slices.BinarySearch(keys, from); !exists {
-		return runList{{from: from, to: keys[next]}}
+		return deletedRunList{{from: from, to: keys[next]}}
 	}
 	return nil
 }
 
-func inRun(l runList, key string) bool {
-	_, found := find(l, key)
+func inRun(l deletedRunList, key string) bool {
+	_, found := findRun(l, key)
 	return found
 }
 
@@ -68,11 +68,11 @@ func TestRunListMatchesAModel(t *testing.T) {
 		keys = append(keys, letter, letter+"\x00", letter+"0")
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		var l runList
+		var l deletedRunList
 		model, key := map[string]bool{}, rapid.SampledFrom(keys)
 		for range 20 {
 			if a, b := key.Draw(t, "a"), key.Draw(t, "b"); a < b {
-				l = l.union(runList{{from: a, to: b}})
+				l = l.union(deletedRunList{{from: a, to: b}})
 				for _, k := range keys {
 					model[k] = model[k] || a <= k && k < b
 				}
@@ -105,7 +105,7 @@ func TestRunsOfAnOldStateAreIgnored(t *testing.T) {
 		held := mustSave(t, s, storage.Batch{Hold: storage.HoldThis})
 		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("k")}}})
 		s = forget(s)
-		s.deletedRuns.add(held, runList{{from: "a", to: "z"}}) // like a slow scan of this state
+		s.deletedRuns.add(held, deletedRunList{{from: "a", to: "z"}}) // like a slow scan of this state
 		require.False(t, inRun(s.deletedRuns.at(s.LastGroup()), "k"), "violation of integrity: %s", name)
 	}
 }
@@ -145,10 +145,10 @@ func TestScansMatchAModel(t *testing.T) {
 }
 
 func TestFullRunListKeepsTheLongestRuns(t *testing.T) {
-	l, scan := runList{{"a", "b", 1000}, {"m", "n", 1000}}, scanner{foundRuns: runList{{"a", "b", 1000}}}
+	l, scan := deletedRunList{{"a", "b", 1000}, {"m", "n", 1000}}, scanner{foundRuns: deletedRunList{{"a", "b", 1000}}}
 	for i := range 200 {
 		key := fmt.Sprintf("%04d%04000d", i, 0)
-		l = l.union(runList{{"z" + key, "z" + key + "z", 64}}).without([]recentPut{{key: "m" + key}})
+		l = l.union(deletedRunList{{"z" + key, "z" + key + "z", 64}}).without([]recentPut{{key: "m" + key}})
 		scan.runFrom, scan.position, scan.runEntries = []byte("z"+key), []byte("z"+key+"z"), 64
 		scan.endRun()
 		require.LessOrEqual(t, max(l.bytes(), scan.foundRuns.bytes()), runListBytesMax+100, "violation of boundedness")

@@ -12,7 +12,7 @@
 //	journal/   the changes for watches and history, on which nothing else depends; see journal.go
 //	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
 //	           the Badger database
-//	unverified empty; the next start must read all keys, see engine.DB.MayLackTables
+//	unverified empty; the next start must read all keys, see engine.DB.MayHaveLostKeys
 //	load/      tables that a restore is building; see load.go
 //	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started
 //	secret     random bytes, from which the keys for the headers in both logs are derived; see Store.Secret

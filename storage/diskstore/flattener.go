@@ -14,15 +14,15 @@ type flattener struct {
 	collectsEagerly bool // Batch.CollectEagerly of the last change
 
 	peakBytes          int64  // the peak size of the state in Badger since a flattenRun last became due or ended
-	roundsLeft         int    // each round writes a span (see writeSpanIfNeeded), and then runs Flatten
+	roundsLeft         int    // each round writes a span (see writeSpanningDeletionsIfDue), and then runs Flatten
 	dueGroup           uint64 // flattening waits until no state before this group is readable
 	bytesSinceDue      int64  // written to Badger or deleted there after dueGroup
 	needsSpanningTable bool
 	hasSpanningTable   bool
 
-	periodStart     time.Time
-	writtenBytes    int64 // bytes saved or staged since periodStart
-	unmeasuredBytes int64 // bytes written to Badger since noteGarbageAfterWrites has last looked
+	periodStart            time.Time
+	bytesInPeriod          int64 // bytes saved or staged since periodStart
+	bytesSinceGarbageCheck int64 // bytes written to Badger since noteGarbageAfterWrites has last looked
 
 	run *flattenRun // nil if none is under way
 }
@@ -44,9 +44,9 @@ func (f *flattener) toleratedTableBytes(liveBytes int64) int64 {
 	return 2 * liveBytes
 }
 
-// noteSaved records a change of the state that has written badgerBytes to Badger. before and after are the sizes of the
+// noteStateSizeChange records a change of the state that has written badgerBytes to Badger. before and after are the sizes of the
 // keys and values there.
-func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64) {
+func (f *flattener) noteStateSizeChange(group uint64, badgerBytes int, before, after int64) {
 	f.peakBytes = max(f.peakBytes, before, after)
 	if badgerBytes > 0 { // otherwise, the caller only reports garbage, which before includes
 		f.bytesSinceDue += int64(badgerBytes) + max(before-after, 0)
@@ -60,22 +60,22 @@ func (f *flattener) noteSaved(group uint64, badgerBytes int, before, after int64
 	}
 }
 
-// noteLoad counts a saved batch as write load, which postpones flattening. badgerBytes of it went to Badger. While new
+// noteBatchLoad counts a saved batch as write load, which postpones flattening. badgerBytes of it went to Badger. While new
 // data is refused, only these count: writes to the log and of large values free no garbage in Badger, so if they
 // postponed flattening, the disk would stay full.
-func (f *flattener) noteLoad(batchBytes, badgerBytes int) {
+func (f *flattener) noteBatchLoad(batchBytes, badgerBytes int) {
 	if f.collectsEagerly {
-		f.noteWritten(badgerBytes)
+		f.noteWriteLoad(badgerBytes)
 	} else {
-		f.noteWritten(batchBytes)
+		f.noteWriteLoad(batchBytes)
 	}
 }
 
-// noteWritten counts written bytes. If there are many, it cancels a running Flatten, which would keep rewriting the
+// noteWriteLoad counts written bytes. If there are many, it cancels a running Flatten, which would keep rewriting the
 // last level.
-func (f *flattener) noteWritten(bytes int) {
-	f.writtenBytes += int64(bytes)
-	if f.writtenBytes > f.memTableBytes && f.run != nil {
+func (f *flattener) noteWriteLoad(bytes int) {
+	f.bytesInPeriod += int64(bytes)
+	if f.bytesInPeriod > f.memTableBytes && f.run != nil {
 		f.run.cancelled.Store(true)
 	}
 }
@@ -93,15 +93,15 @@ func (f *flattener) isRunning() bool {
 	}
 }
 
-// isQuiet reports whether a period with few writes has just ended, and no run is under way.
-func (f *flattener) isQuiet(now time.Time) bool {
+// endPeriodAndCheckQuiet reports whether a period with few writes has just ended, and no run is under way.
+func (f *flattener) endPeriodAndCheckQuiet(now time.Time) bool {
 	if now.Sub(f.periodStart) < f.quietPeriod {
 		return false
 	}
 	// While new data is refused, a few writes, such as the keep-alives of leases, must not prevent flattening. If there
-	// are more than a memory table of them, they make collectLastLevel free the garbage instead.
-	quiet := f.writtenBytes < f.memTableBytes/8 || f.collectsEagerly && f.writtenBytes < f.memTableBytes
-	f.periodStart, f.writtenBytes = now, 0
+	// are more than a memory table of them, they make commitFillersIfDue free the garbage instead.
+	quiet := f.bytesInPeriod < f.memTableBytes/8 || f.collectsEagerly && f.bytesInPeriod < f.memTableBytes
+	f.periodStart, f.bytesInPeriod = now, 0
 	if f.isRunning() {
 		if !quiet { // Flatten begins again with each new table, so it might never end
 			f.run.cancelled.Store(true)

@@ -125,13 +125,13 @@ func paddingBytes(key, value []byte) int {
 
 // meta is the record that is required to read all other keys. It is written with each change of the state.
 type meta struct {
-	generation   byte   // generation of the current state keys
-	firstGroup   uint64 // the oldest group that the log needs
-	appliedGroup uint64 // the newest group that has changed the state
-	heldGroup    uint64 // the group whose state is held, or 0
-	keptGroup    uint64 // the oldest group whose state is kept, or 0
-	values       valuesMeta
-	identity     Identity
+	generation           byte   // generation of the current state keys
+	firstGroup           uint64 // the oldest group that the log needs
+	lastStateChangeGroup uint64 // the newest group that has changed the state
+	heldGroup            uint64 // the group whose state is held, or 0
+	keptGroup            uint64 // the oldest group whose state is kept, or 0
+	values               valuesMeta
+	identity             Identity
 }
 
 // valuesMeta describes the value log.
@@ -151,7 +151,7 @@ func (m meta) encode() []byte {
 	b := make([]byte, 0, metaBytes)
 	b = append(b, metaVersion, m.generation)
 	for _, n := range [...]uint64{
-		m.firstGroup, m.appliedGroup, m.heldGroup, m.values.firstRecord, m.values.lastRecord, m.values.liveBytes,
+		m.firstGroup, m.lastStateChangeGroup, m.heldGroup, m.values.firstRecord, m.values.lastRecord, m.values.liveBytes,
 	} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
@@ -173,7 +173,7 @@ func parseMeta(b []byte) (m meta, err error) {
 	m.generation = b[1]
 	b = b[2:]
 	for _, n := range [...]*uint64{
-		&m.firstGroup, &m.appliedGroup, &m.heldGroup, &m.values.firstRecord, &m.values.lastRecord, &m.values.liveBytes,
+		&m.firstGroup, &m.lastStateChangeGroup, &m.heldGroup, &m.values.firstRecord, &m.values.lastRecord, &m.values.liveBytes,
 	} {
 		*n, b = binary.BigEndian.Uint64(b), b[8:]
 	}

@@ -29,27 +29,27 @@ func (g *generationsToDelete) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// sweepStep is one step of deleting a stale generation. Pass it to applySweep when its deletions are committed.
-type sweepStep struct {
+// generationDeleteStep is one step of deleting a stale generation. Pass it to advancePast when its deletions are committed.
+type generationDeleteStep struct {
 	generation byte
 	deletions  []storage.Write
 	nextKey    []byte
 	done       bool // whether no keys of the generation remain
 }
 
-func (g *generationsToDelete) applySweep(s sweepStep) {
+func (g *generationsToDelete) advancePast(s generationDeleteStep) {
 	g.nextKey = s.nextKey
 	if s.done {
 		g.generations[s.generation] = false
 	}
 }
 
-// nextSweep returns the deletions of up to sweepKeysMax stale keys, which take at most spare bytes in a transaction.
-func (s *Store) nextSweep(spare int) (result sweepStep, err error) {
+// nextGenerationDeleteStep returns the deletions of up to generationDeleteKeysMax stale keys, which take at most spare bytes in a transaction.
+func (s *Store) nextGenerationDeleteStep(spare int) (result generationDeleteStep, err error) {
 	generation, found := s.generationsToDelete.first()
-	result = sweepStep{generation: generation, nextKey: s.generationsToDelete.nextKey}
+	result = generationDeleteStep{generation: generation, nextKey: s.generationsToDelete.nextKey}
 	if !found {
-		return sweepStep{}, nil
+		return generationDeleteStep{}, nil
 	}
 	prefix := appendStateKey(nil, generation, nil)
 	from := result.nextKey
@@ -70,7 +70,7 @@ func (s *Store) nextSweep(spare int) (result sweepStep, err error) {
 			spare -= deletionOf(e.Key).Bytes()
 		}
 		entryCount++
-		if spare < 0 || len(result.deletions) == sweepKeysMax || entryCount > sweepEntriesMax {
+		if spare < 0 || len(result.deletions) == generationDeleteKeysMax || entryCount > generationDeleteEntriesMax {
 			result.done = false
 			return engine.ErrStop
 		}
@@ -128,14 +128,14 @@ func (s *Store) emptyGeneration() (byte, error) {
 		next++
 	}
 	for s.generationsToDelete.generations[next] {
-		swept, err := s.nextSweep(s.BatchBytesMax() / 2)
+		swept, err := s.nextGenerationDeleteStep(s.BatchBytesMax() / 2)
 		if err == nil {
 			err = s.commitAll(s.stagingVersion(), swept.deletions)
 		}
 		if err != nil {
 			return 0, err
 		}
-		s.generationsToDelete.applySweep(swept)
+		s.generationsToDelete.advancePast(swept)
 	}
 	return next, nil
 }

@@ -49,7 +49,7 @@ const goldenMeta = "030100000000000000010000000000000000000000000000000000000000
 	"000102030405060708090a0b0c0d0e0f0000000300000000000000070000000000000000ad68c09f"
 
 func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
-	m := meta{generation: 2, firstGroup: 77, appliedGroup: 79, heldGroup: 78, keptGroup: 70, values: valuesMeta{5, 6, 7}, identity: goldenIdentity}
+	m := meta{generation: 2, firstGroup: 77, lastStateChangeGroup: 79, heldGroup: 78, keptGroup: 70, values: valuesMeta{5, 6, 7}, identity: goldenIdentity}
 	if got, err := parseMeta(m.encode()); err != nil || got != m {
 		t.Errorf("meta: got %+v, %v, want %+v", got, err, m)
 	}
@@ -77,7 +77,7 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 	}{
 		"meta":    {newMeta(goldenIdentity).encode(), func(b []byte) error { _, err := parseMeta(b); return err }},
 		"attempt": {commitAttempt{group: 7}.encode(), func(b []byte) error { _, err := parseAttempt(b); return err }},
-		"summaries": {savedSummaries{appliedGroup: 7}.entry().Value, func(b []byte) error {
+		"summaries": {savedSummaries{lastStateChangeGroup: 7}.entry().Value, func(b []byte) error {
 			_, err := parseSummaries(b)
 			return err
 		}},
@@ -304,7 +304,7 @@ func TestStoppedStoreDoesNotReportNoSpace(t *testing.T) {
 	s := testStore(t, 1)
 	require.NoError(t, s.Stage([]storage.Write{{Key: []byte("k"), Value: make([]byte, largeValueBytesMin)}}, nil))
 	s.opts.stepHook = func() error {
-		if s.attempt.group == 0 {
+		if s.nextCommitAttempt.group == 0 {
 			return nil
 		}
 		return translateLogError(syscall.ENOSPC)

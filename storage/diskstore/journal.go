@@ -75,7 +75,7 @@ type referrer struct {
 
 func (r *referrer) Before(key []byte) []byte {
 	storedKey := appendStateKey(nil, r.generation, key)
-	stored, _, _ := r.store.loadStored(nil, storedKey) // the save itself reports an error
+	stored, _, _ := r.store.getStoredCached(nil, storedKey) // the save itself reports an error
 	return r.referTo(storedKey, stored)
 }
 

@@ -23,18 +23,18 @@ type commitAttempt struct {
 	undone bool
 }
 
-// isUndoVersion reports whether undoLarge writes in this version. Attempts have even steps, and their undos odd ones.
+// isUndoVersion reports whether undoInterruptedChange writes in this version. Attempts have even steps, and their undos odd ones.
 func isUndoVersion(version uint64) bool {
 	return version%2 == 1 && version != lastVersion(version>>stepBits)
 }
 
-// mayFollowInLogs is engine.Options.MayFollow. Versions ascend, with one exception: after an undo, Stage writes in the
+// mayBeCommittedAfter is engine.Options.MayBeCommittedAfter. Versions ascend, with one exception: after an undo, Stage writes in the
 // last version of the previous group.
 //
 // A start may still replay a flushed log of the newest version. This revives no key of the state. It can revive an old
 // stagedRecord, which a newer one hides, or a key of a dropped transfer, which the checksum of the transfer that reuses
 // its generation reveals.
-func mayFollowInLogs(version, higher uint64) bool {
+func mayBeCommittedAfter(version, higher uint64) bool {
 	return isUndoVersion(higher) && version == lastVersion(higher>>stepBits-1)
 }
 
@@ -67,34 +67,34 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 	return commitAttempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
 }
 
-// commitLarge commits the first parts of entries that exceed bytesMax. It returns the rest, which the caller must
+// commitFirstPartsIfLarge commits the first parts of entries that exceed bytesMax. It returns the rest, which the caller must
 // commit with the meta record.
-func (s *Store) commitLarge(number uint64, entries []storage.Write, bytesMax int) (rest []storage.Write, err error) {
+func (s *Store) commitFirstPartsIfLarge(number uint64, entries []storage.Write, bytesMax int) (rest []storage.Write, err error) {
 	if txnBytes(entries) <= bytesMax {
 		return entries, nil
 	}
-	version, err := s.beginLarge(number)
+	version, err := s.beginMultiTxnChange(number)
 	if err != nil {
 		return nil, err
 	}
 	return s.commitAllButLast(version, entries, bytesMax)
 }
 
-// beginLarge records that the changes of a group need several transactions, and returns their version.
-func (s *Store) beginLarge(number uint64) (version uint64, err error) {
-	s.attempt = commitAttempt{group: number, step: s.attempt.step} // clears undone, which an earlier attempt may have set
-	version = versionOf(number, s.attempt.step)
-	return version, s.commit(version, s.attempt.entries())
+// beginMultiTxnChange records that the changes of a group need several transactions, and returns their version.
+func (s *Store) beginMultiTxnChange(number uint64) (version uint64, err error) {
+	s.nextCommitAttempt = commitAttempt{group: number, step: s.nextCommitAttempt.step} // clears undone, which an earlier attempt may have set
+	version = versionOf(number, s.nextCommitAttempt.step)
+	return version, s.commit(version, s.nextCommitAttempt.entries())
 }
 
-// undoLarge undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
-func (s *Store) undoLarge() error {
+// undoInterruptedChange undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
+func (s *Store) undoInterruptedChange() error {
 	value, found, err := s.db.Get(engine.NewestVersion, []byte{prefixCommitAttempt})
 	if err != nil || !found {
 		return err
 	}
 	a, err := parseAttempt(value)
-	if err != nil || a.group <= s.meta.appliedGroup {
+	if err != nil || a.group <= s.meta.lastStateChangeGroup {
 		return err
 	}
 	if !a.undone {
@@ -109,7 +109,7 @@ func (s *Store) undoLarge() error {
 		}
 	}
 	a.step++
-	s.attempt = a
+	s.nextCommitAttempt = a
 	return nil
 }
 

@@ -13,8 +13,8 @@ import (
 
 // Load implements storage.Store.
 func (s *Store) Load() (storage.Loader, error) {
-	isEmpty := s.LastGroup() == 0 && s.state == summary{} && s.stagedState.record.seq == 0
-	hasUndoneBatch := s.attempt != commitAttempt{} // the undo's deletions would hide the loaded keys
+	isEmpty := s.LastGroup() == 0 && s.stateSummary == summary{} && s.stagedState.record.seq == 0
+	hasUndoneBatch := s.nextCommitAttempt != commitAttempt{} // the undo's deletions would hide the loaded keys
 	if err := s.checkRunning(); err != nil || !isEmpty || hasUndoneBatch {
 		return nil, err
 	}
@@ -62,8 +62,8 @@ func (l *loader) Finish() (err error) {
 	if s.db, err = l.tables.Finish(); err != nil {
 		return s.fail(fmt.Errorf("storage: load the state: %w", err))
 	}
-	s.state = l.total
-	s.retention.RestoreChecksums(s.state.checksum, 0)
+	s.stateSummary = l.total
+	s.retention.RestoreChecksums(s.stateSummary.checksum, 0)
 	s.cache.clear()
 	s.deletedRuns.reset(0)
 	s.publishNewestState()

@@ -17,8 +17,8 @@ const logDirName = "log"
 // logTag is stored with each group in the log. It contains the previous group that changed the state, and whether
 // this one does.
 type logTag struct {
-	appliedGroup uint64
-	changesState bool
+	previousStateChangeGroup uint64
+	changesState             bool
 }
 
 // tagHasChecksums is set in each tag, because each record ends with checksums.
@@ -26,9 +26,9 @@ const tagHasChecksums = 1 << 63
 
 func (t logTag) encode() uint64 {
 	if t.changesState {
-		return tagHasChecksums | t.appliedGroup<<1 | 1
+		return tagHasChecksums | t.previousStateChangeGroup<<1 | 1
 	}
-	return tagHasChecksums | t.appliedGroup<<1
+	return tagHasChecksums | t.previousStateChangeGroup<<1
 }
 
 func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagHasChecksums) >> 1, tag&1 == 1} }
@@ -95,13 +95,13 @@ func (s *Store) openLog() (err error) {
 		return translateLogError(err)
 	}
 	tag, last := parseLogTag(s.log.LastTag()), s.log.Last()
-	stateFitsLog := tag.appliedGroup <= s.meta.appliedGroup && s.meta.appliedGroup <= last
-	lacksFinishedSave := tag.changesState && last == known && s.meta.appliedGroup < last
+	stateFitsLog := tag.previousStateChangeGroup <= s.meta.lastStateChangeGroup && s.meta.lastStateChangeGroup <= last
+	lacksFinishedSave := tag.changesState && last == known && s.meta.lastStateChangeGroup < last
 	switch {
 	case !stateFitsLog || lacksFinishedSave:
 		return fmt.Errorf("%w: the state is as of group %d, but the log ends at group %d, and says that group %d has "+
-			"changed the state", storage.ErrDamaged, s.meta.appliedGroup, last, tag.appliedGroup)
-	case tag.changesState && s.meta.appliedGroup < last: // the process died within Save
+			"changed the state", storage.ErrDamaged, s.meta.lastStateChangeGroup, last, tag.previousStateChangeGroup)
+	case tag.changesState && s.meta.lastStateChangeGroup < last: // the process died within Save
 		if err := s.log.RemoveLast(); err != nil {
 			return fmt.Errorf("storage: remove group %d, whose changes are missing: %w", last, err)
 		}

@@ -9,7 +9,7 @@ import (
 // mergeStaged copies the staged writes into the current state, as a large change of a group (see large.go). The caller
 // must complete it with the meta record.
 func (s *Store) mergeStaged(number uint64) error {
-	version, err := s.beginLarge(number)
+	version, err := s.beginMultiTxnChange(number)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func TestCommonPrefixesTakeSpaceInTables(t *testing.T) {
 		s, err := Open(s.opts)
 		require.NoError(t, err)
 		defer s.Close()
-		require.Greater(t, int(s.db.FileBytes()), keyCount*keyBytes/10, "violation of boundedness: a level can hold too many keys")
+		require.Greater(t, int(s.db.TableFileBytes()), keyCount*keyBytes/10, "violation of boundedness: a level can hold too many keys")
 	}
 }
 

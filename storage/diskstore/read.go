@@ -5,8 +5,8 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 )
 
-// loadStored returns what Badger stores for a key of the state. It may use the memory of buffer, which can be nil.
-func (s *Store) loadStored(buffer, storedKey []byte) (stored []byte, found bool, err error) {
+// getStoredCached returns what Badger stores for a key of the state. It may use the memory of buffer, which can be nil.
+func (s *Store) getStoredCached(buffer, storedKey []byte) (stored []byte, found bool, err error) {
 	stored, cached, changeCount := s.cache.get(buffer, storedKey)
 	if cached {
 		return stored, len(stored) > 0, s.db.Err()
@@ -34,7 +34,7 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 		return nil, 0, false, err
 	}
 	s.keyBuffer = appendStateKey(s.keyBuffer[:0], byte(s.generation.Load()), key)
-	stored, found, err := s.loadStored(nil, s.keyBuffer)
+	stored, found, err := s.getStoredCached(nil, s.keyBuffer)
 	if err != nil || !found {
 		return nil, 0, false, err
 	}
@@ -52,7 +52,7 @@ func (s *Store) Prefetch(key []byte) {
 	defer s.readers.leave()
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), byte(s.generation.Load()), key)
 	if !s.cache.has(storedKey) {
-		_, _, _ = s.loadStored(nil, storedKey)
+		_, _, _ = s.getStoredCached(nil, storedKey)
 	}
 }
 

@@ -21,20 +21,20 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 		return true
 	}
 	c := s.values.collectedPrefixes
-	if len(c) > 0 && (s.retention.FloorReached(c[0].sinceGroup) || awaits(c[0].sinceGroup)) {
+	if len(c) > 0 && (s.retention.IsFloorAtLeast(c[0].sinceGroup) || awaits(c[0].sinceGroup)) {
 		return true
 	}
 	f := &s.flattener
-	quiet := f.isQuiet(time.Now())
+	quiet := f.endPeriodAndCheckQuiet(time.Now())
 	if quiet && f.roundsLeft == 0 {
 		s.noteGarbageAfterWrites()
 	}
 	if quiet && s.lacksRoomForKeptVersions() {
 		f.dueGroup, f.bytesSinceDue = s.LastGroup(), 0
 	}
-	if quiet && s.shouldFlatten() && s.retention.FloorReached(f.dueGroup) {
+	if quiet && s.shouldFlatten() && s.retention.IsFloorAtLeast(f.dueGroup) {
 		if f.hasSpanningTable {
-			f.start(s.db, s.flattenBytesMax()+s.keptBytesMax())
+			f.start(s.db, s.flattenBytesMax()+s.keptVersionBytesMax())
 		} else {
 			f.needsSpanningTable = true
 		}
@@ -52,12 +52,12 @@ func (s *Store) shouldFlatten() bool {
 func (s *Store) lacksRoomForKeptVersions() bool {
 	f := &s.flattener
 	hasManyNewWrites := f.roundsLeft > 0 && f.bytesSinceDue > f.memTableBytes
-	return hasManyNewWrites && s.bytesAboveReserve() <= int64(s.flattenBytesMax()+s.keptBytesMax())
+	return hasManyNewWrites && s.bytesAboveReserve() <= int64(s.flattenBytesMax()+s.keptVersionBytesMax())
 }
 
-// keptBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
+// keptVersionBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
 // in a table than in a batch. Most versions may be gone already, and a run only writes what Badger has.
-func (s *Store) keptBytesMax() uint64 {
+func (s *Store) keptVersionBytesMax() uint64 {
 	storedBytes := s.actualTableBytes() + (engine.MemTableCount+1)*s.opts.MemTableBytes
 	return 2 * uint64(min(s.flattener.bytesSinceDue, storedBytes))
 }
@@ -68,12 +68,12 @@ func (s *Store) flattenBytesMax() uint64 {
 	// The index of a table repeats one key of each block. The output has no more of them than the input, or than there are
 	// live keys.
 	_, allIndexBytes := s.db.TableBytes()
-	indexBytes := min(uint64(allIndexBytes), s.state.deletionBytes+s.stagedState.total.deletionBytes)
+	indexBytes := min(uint64(allIndexBytes), s.stateSummary.deletionBytes+s.stagedState.total.deletionBytes)
 	return uint64(s.liveTableBytes()) + indexBytes + s.opts.FreeReserveBytes/4
 }
 
-// setEager applies Batch.CollectEagerly to the flattener, also for the garbage that it has tolerated so far.
-func (s *Store) setEager(eager bool) {
+// setCollectsEagerly applies Batch.CollectEagerly to the flattener, also for the garbage that it has tolerated so far.
+func (s *Store) setCollectsEagerly(eager bool) {
 	f := &s.flattener
 	begins := eager && !f.collectsEagerly
 	f.collectsEagerly = eager
@@ -84,17 +84,17 @@ func (s *Store) setEager(eager bool) {
 
 // ReclaimWaitsFor implements storage.Store.
 func (s *Store) ReclaimWaitsFor() (group uint64) {
-	if c := s.values.collectedPrefixes; len(c) > 0 && !s.retention.FloorReached(c[0].sinceGroup) {
+	if c := s.values.collectedPrefixes; len(c) > 0 && !s.retention.IsFloorAtLeast(c[0].sinceGroup) {
 		return c[0].sinceGroup
 	}
-	if f := &s.flattener; s.shouldFlatten() && !s.retention.FloorReached(f.dueGroup) {
+	if f := &s.flattener; s.shouldFlatten() && !s.retention.IsFloorAtLeast(f.dueGroup) {
 		return f.dueGroup
 	}
 	return 0
 }
 
-// writeSpanIfNeeded commits the deletions that make the next Flatten rewrite all tables, if Reclaim has asked for them.
-func (s *Store) writeSpanIfNeeded(number uint64) error {
+// writeSpanningDeletionsIfDue commits the deletions that make the next Flatten rewrite all tables, if Reclaim has asked for them.
+func (s *Store) writeSpanningDeletionsIfDue(number uint64) error {
 	f := &s.flattener
 	if !f.needsSpanningTable {
 		return nil
@@ -114,9 +114,9 @@ func (s *Store) writeSpanIfNeeded(number uint64) error {
 	return nil
 }
 
-// collectLastLevel commits the next fillers, if more than half of the oldest tables is garbage. Readers see them as the
+// commitFillersIfDue commits the next fillers, if more than half of the oldest tables is garbage. Readers see them as the
 // deletions of keys that never existed.
-func (s *Store) collectLastLevel(number uint64) error {
+func (s *Store) commitFillersIfDue(number uint64) error {
 	fillers := s.db.Fillers(prefixState, lastVersion(s.retention.Floor()), s.tableBytesTolerated())
 	if len(fillers) == 0 || s.checkSpace(s.opts.FreeReserveBytes, int(s.opts.MemTableBytes)) != nil {
 		return nil
@@ -126,13 +126,13 @@ func (s *Store) collectLastLevel(number uint64) error {
 
 // noteWrittenToTables must be called for the entries that can replace data, including staged and merged ones.
 func (s *Store) noteWrittenToTables(bytes int) {
-	s.db.NoteReplaced(bytes)
-	s.flattener.unmeasuredBytes += int64(bytes)
+	s.db.NoteWritesForFillers(bytes)
+	s.flattener.bytesSinceGarbageCheck += int64(bytes)
 }
 
 // liveTableBytes returns about how large Badger's tables would be without garbage.
 func (s *Store) liveTableBytes() int64 {
-	return int64(s.state.tableBytes + s.stagedState.total.tableBytes)
+	return int64(s.stateSummary.tableBytes + s.stagedState.total.tableBytes)
 }
 
 // actualTableBytes returns the size of Badger's tables with their garbage.
@@ -143,7 +143,7 @@ func (s *Store) actualTableBytes() int64 {
 
 // noteTableGarbage lets the flattener know about all garbage in the tables, whenever it was written.
 func (s *Store) noteTableGarbage() {
-	s.flattener.noteSaved(s.LastGroup(), 0, s.actualTableBytes(), s.liveTableBytes())
+	s.flattener.noteStateSizeChange(s.LastGroup(), 0, s.actualTableBytes(), s.liveTableBytes())
 }
 
 // tableBytesTolerated returns the size of Badger's tables above which we make it free their garbage.
@@ -155,12 +155,12 @@ func (s *Store) tableBytesTolerated() int64 {
 // looks after many writes, so that an idle store does not keep flattening if our estimate is too low.
 func (s *Store) noteGarbageAfterWrites() {
 	f := &s.flattener
-	if f.unmeasuredBytes < usualGarbageMemTables*s.opts.MemTableBytes {
+	if f.bytesSinceGarbageCheck < usualGarbageMemTables*s.opts.MemTableBytes {
 		return
 	}
-	f.unmeasuredBytes = 0
+	f.bytesSinceGarbageCheck = 0
 	actual := s.actualTableBytes()
 	if actual > f.toleratedTableBytes(s.liveTableBytes())+usualGarbageMemTables*f.memTableBytes {
-		f.noteSaved(s.LastGroup(), 0, actual, s.liveTableBytes())
+		f.noteStateSizeChange(s.LastGroup(), 0, actual, s.liveTableBytes())
 	}
 }

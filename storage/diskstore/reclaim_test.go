@@ -63,7 +63,7 @@ func reclaimAll(t *testing.T, s *Store) {
 }
 
 func sizeOfData(s *Store) int64 {
-	return s.values.log.Bytes() + int64(s.db.FileBytes())
+	return s.values.log.Bytes() + int64(s.db.TableFileBytes())
 }
 
 func TestIdleStoreFreesDeletedData(t *testing.T) {
@@ -85,7 +85,7 @@ func TestIdleStoreFreesDeletedData(t *testing.T) {
 			}
 			reclaimAll(t, s)
 			require.Less(t, s.values.log.Bytes(), 11*s.opts.MemTableBytes, "violation of boundedness")
-			require.Less(t, int64(s.db.FileBytes()), s.opts.MemTableBytes, "violation of boundedness")
+			require.Less(t, int64(s.db.TableFileBytes()), s.opts.MemTableBytes, "violation of boundedness")
 			wantChanges(t, s, 0, s.LastGroup(), want)
 		})
 	}
@@ -123,7 +123,7 @@ func TestIdleStoreStopsFlatteningIfTheEstimateIsTooLow(t *testing.T) {
 		}
 		mustSave(t, s, batch)
 	}
-	s.state.tableBytes = 0
+	s.stateSummary.tableBytes = 0
 	s.flattener.quietPeriod = 0
 	s.Reclaim(0) // ends the period with the writes
 	reclaimAll(t, s)
@@ -216,29 +216,29 @@ func TestFlatteningWaitsForStatesThatAreKeptAfterTheSpan(t *testing.T) {
 func TestDeletedValuesCountAsKeptVersions(t *testing.T) {
 	const deletedBytes = 10_000
 	s := testStore(t, 1)
-	s.flattener.noteSaved(s.LastGroup(), 100, 100*deletedBytes, 99*deletedBytes)
-	require.Greater(t, s.keptBytesMax(), uint64(deletedBytes), "violation of boundedness: a run may fill the disk")
+	s.flattener.noteStateSizeChange(s.LastGroup(), 100, 100*deletedBytes, 99*deletedBytes)
+	require.Greater(t, s.keptVersionBytesMax(), uint64(deletedBytes), "violation of boundedness: a run may fill the disk")
 }
 
 func TestLargeValuesDoNotCountAsKeptVersions(t *testing.T) {
 	s := testStore(t, 1)
 	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("k"), Value: make([]byte, 100_000)}}})
-	require.Less(t, s.keptBytesMax(), uint64(100_000), "violation of progress: rewrites of a large value postpone a run")
+	require.Less(t, s.keptVersionBytesMax(), uint64(100_000), "violation of progress: rewrites of a large value postpone a run")
 }
 
 func TestRunEndsWithTheQuietPeriods(t *testing.T) {
 	f := flattener{memTableBytes: 1 << 20, run: &flattenRun{done: make(chan struct{})}}
 	for _, f.collectsEagerly = range []bool{true, false} {
-		f.noteWritten(1 << 19)
-		f.isQuiet(time.Now())
+		f.noteWriteLoad(1 << 19)
+		f.endPeriodAndCheckQuiet(time.Now())
 		require.Equal(t, !f.collectsEagerly, f.run.cancelled.Load(), "violation of progress: eager: %v", f.collectsEagerly)
 	}
 }
 
 func TestKeptVersionsAreLimitedByTheTables(t *testing.T) {
 	s := testStore(t, 1)
-	s.flattener.noteSaved(s.LastGroup(), 1<<30, 0, 0)
-	require.Less(t, s.keptBytesMax(), uint64(1<<30), "violation of progress: a run refuses transfers in vain")
+	s.flattener.noteStateSizeChange(s.LastGroup(), 1<<30, 0, 0)
+	require.Less(t, s.keptVersionBytesMax(), uint64(1<<30), "violation of progress: a run refuses transfers in vain")
 }
 
 func TestDeletesDoNotFreeTheRoomOfARun(t *testing.T) {

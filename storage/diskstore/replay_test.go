@@ -100,7 +100,7 @@ func endMemTable(db *badger.DB) {
 func (m storeModel) randomLargeOp(r *rand.Rand, b *Store) (func() error, storeModel) {
 	var batch storage.Batch
 	switch n := r.IntN(8); {
-	case n == 0 || b.attempt.undone && n < 6: // after an undo, Stage writes in a lower version
+	case n == 0 || b.nextCommitAttempt.undone && n < 6: // after an undo, Stage writes in a lower version
 		m.stagedNote = fmt.Sprint("note ", r.Uint32())
 		m.staged = maps.Collect(maps.All(m.staged))
 		m.staged[m.stagedNote] = "v"

@@ -187,7 +187,7 @@ func (r *reverseScanner) extendRun(key []byte) {
 	}
 	r.runEntries += r.current.costInEntries
 	r.end = append(r.end[:0], key...)
-	if i, isKnown := find(r.knownRuns, key); isKnown {
+	if i, isKnown := findRun(r.knownRuns, key); isKnown {
 		r.end = append(r.end[:0], r.knownRuns[i].from...)
 	}
 }

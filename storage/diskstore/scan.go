@@ -24,11 +24,11 @@ type scanner struct {
 	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
-	state     storedGetter
-	knownRuns runList
-	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
+	state     storedValueGetter
+	knownRuns deletedRunList
+	// reopenIterator replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
-	reopen func() error
+	reopenIterator func() error
 
 	result           storage.ScanResult // a seek counts as entriesPerSeek entries
 	yieldErr         error              // the first error of Yield
@@ -38,12 +38,12 @@ type scanner struct {
 	runFrom        []byte // no key exists in [runFrom, position); only in ascending order
 	runEntries     int    // the entries that this run would have saved: deleted keys, other versions and seeks
 	runSeeks       int    // the seeks within this run
-	foundRuns      runList
+	foundRuns      deletedRunList
 	foundRunsBytes int
 }
 
-// storedGetter reads single keys of the state that is being scanned.
-type storedGetter interface {
+// storedValueGetter reads single keys of the state that is being scanned.
+type storedValueGetter interface {
 	getStored(storedKey []byte) (stored []byte, found bool, err error)
 }
 
@@ -60,7 +60,7 @@ func (s *scanner) visitRange(visit storage.Visitor) error {
 	s.position, s.runFrom = slices.Clone(s.scan.From), slices.Clone(s.scan.From)
 	defer s.endRun() // also after an error, so that the next scan gets further
 	for {
-		if i, found := find(s.knownRuns, s.position); found {
+		if i, found := findRun(s.knownRuns, s.position); found {
 			s.position = append(s.position[:0], s.knownRuns[i].to...)
 		}
 		if s.isBeyondRange(s.position) {
@@ -80,7 +80,7 @@ func (s *scanner) visitRange(visit storage.Visitor) error {
 // beginSeek counts a seek, and first replaces the iterator if that is due.
 func (s *scanner) beginSeek() error {
 	if s.isReopenDue() {
-		if err := s.reopen(); err != nil {
+		if err := s.reopenIterator(); err != nil {
 			return err
 		}
 		s.entryCountAtOpen = s.result.EntryCount
@@ -137,7 +137,7 @@ func (s *scanner) visitUntilSeek(visit storage.Visitor) (needsSeek bool, err err
 				s.position = append(s.position, 0)
 			}
 			s.runEntries += entries
-			_, isKnown := find(s.knownRuns, s.position) // do not seek earlier, because a run between two puts may be empty
+			_, isKnown := findRun(s.knownRuns, s.position) // do not seek earlier, because a run between two puts may be empty
 			return seekIf(isKnown)
 		}
 		s.endRun()
@@ -170,7 +170,7 @@ func (s *scanner) isBeyondRange(key []byte) bool {
 func (s *scanner) isOutOfSkips() bool { return s.scan.SkipsLeft != nil && *s.scan.SkipsLeft < 0 }
 
 func (s *scanner) isReopenDue() bool {
-	return s.reopen != nil && s.result.EntryCount-s.entryCountAtOpen >= entriesPerIterator
+	return s.reopenIterator != nil && s.result.EntryCount-s.entryCountAtOpen >= entriesPerIterator
 }
 
 func (s *scanner) addSkipsLeft(n int) {

@@ -169,7 +169,7 @@ func (s *scrubber) checkLog(log *segment.Log, last uint64) error {
 		return translateLogError(err)
 	}
 	s.cursor.logPosition = next
-	if done || next.Number() > last {
+	if done || next.NextRecord() > last {
 		s.cursor.logPosition = segment.ScrubCursor{}
 		s.cursor.stage++
 	} else {

@@ -12,8 +12,8 @@ import (
 type snapshot struct {
 	store       *Store
 	group       uint64
-	generation  byte    // generation of the state keys at this group
-	deletedRuns runList // those that the store knew when the snapshot was opened, and those that it has found since
+	generation  byte           // generation of the state keys at this group
+	deletedRuns deletedRunList // those that the store knew when the snapshot was opened, and those that it has found since
 }
 
 // At implements storage.Versions.
@@ -87,7 +87,7 @@ func (snap *snapshot) Scan(scan storage.Scan, visit storage.Visitor) (storage.Sc
 		values: valueReader{log: s.values.log}, state: snap,
 	}
 	defer func() { scanner.it.Close() }()
-	scanner.reopen = func() error {
+	scanner.reopenIterator = func() error {
 		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
 			return err
 		}

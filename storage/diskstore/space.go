@@ -12,7 +12,7 @@ func (s *Store) requireSpaceForBatch(batch *storage.Batch) error {
 	reserve := s.opts.FreeReserveBytes
 	collected := s.values.collectedPrefixes
 	releases := batch.Hold == storage.HoldNone || batch.KeepFrom > s.meta.keptGroup && len(batch.Writes) == 0
-	if releases || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
+	if releases || len(collected) > 0 && s.retention.IsFloorAtLeast(collected[0].sinceGroup) {
 		reserve /= 2 // this batch helps to free old states, so it may use half of the reserve
 	}
 	bytes := batch.Bytes()
@@ -21,7 +21,7 @@ func (s *Store) requireSpaceForBatch(batch *storage.Batch) error {
 		staged := s.stagedState.total
 		bytes += int(max(2*staged.bytes, staged.tableBytes+staged.valueLogBytes)) / diskBytesPerSavedByte
 		if s.flattener.isRunning() {
-			s.flattener.noteWritten(bytes) // cancel Flatten if the space that it needs prevents the merge
+			s.flattener.noteWriteLoad(bytes) // cancel Flatten if the space that it needs prevents the merge
 			reserve = s.reserveForTransfers()
 		}
 	}
@@ -77,8 +77,8 @@ func (s *Store) bytesAboveReserve() int64 {
 // updateHeadroom computes storage.Usage.HeadroomBytes (decision "Headroom").
 func (s *Store) updateHeadroom() {
 	// One table can overlap all others, and a compaction keeps its inputs until it has written all outputs.
-	compaction, fullCopy := s.db.FileBytes(), s.state.tableBytes+s.state.valueLogBytes
+	compaction, fullCopy := s.db.TableFileBytes(), s.stateSummary.tableBytes+s.stateSummary.valueLogBytes
 	s.usage.compactionBytes.Store(compaction)
-	deleteAll := 2 * s.state.deletionBytes // the caller adds a tombstone for each key
+	deleteAll := 2 * s.stateSummary.deletionBytes // the caller adds a tombstone for each key
 	s.usage.headroomBytes.Store(compaction + fullCopy + deleteAll)
 }

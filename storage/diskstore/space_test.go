@@ -99,7 +99,7 @@ func TestCollectionCopiesLessOnANearlyFullDisk(t *testing.T) {
 func TestSweepCountsDeletedKeys(t *testing.T) {
 	s := testStore(t, 0)
 	var deletes storage.Batch
-	for _, key := range saveRandom(t, s, 2*sweepEntriesMax, 8, 0)[10:] {
+	for _, key := range saveRandom(t, s, 2*generationDeleteEntriesMax, 8, 0)[10:] {
 		deletes.Writes = append(deletes.Writes, storage.Write{Key: key, Delete: true})
 	}
 	mustSave(t, s, deletes)
@@ -184,7 +184,7 @@ func TestCopyAndFlatteningDoNotCountOnTheSameSpace(t *testing.T) {
 	require.ErrorIs(t, stageErr, storage.ErrNoSpace, "violation of boundedness: the copy takes the space of the run")
 	require.True(t, run.cancelled.Load(), "violation of boundedness: the run continues")
 	require.NoError(t, s.Stage(nil, nil))
-	require.False(t, s.flattener.isQuiet(time.Now()), "violation of boundedness: the next run may begin")
+	require.False(t, s.flattener.endPeriodAndCheckQuiet(time.Now()), "violation of boundedness: the next run may begin")
 }
 
 func TestMergeNeedsRoomForTheOverheadOfShortEntries(t *testing.T) {
@@ -209,14 +209,14 @@ func TestAbortedCopyIsFreed(t *testing.T) {
 	reclaimAll(t, s) // while the receiver waits for its source
 	require.NoError(t, s.DropStaged())
 	reclaimAll(t, s)
-	require.Less(t, int64(s.db.FileBytes()), s.opts.MemTableBytes, "violation of boundedness: the aborted copy stays")
+	require.Less(t, int64(s.db.TableFileBytes()), s.opts.MemTableBytes, "violation of boundedness: the aborted copy stays")
 }
 
 func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 	s := testStore(t, 0)
 	keys := saveRandom(t, s, 6000, 20, 1980)
 	reclaimAll(t, s)
-	before, free := s.db.FileBytes(), uint64(s.liveTableBytes())
+	before, free := s.db.TableFileBytes(), uint64(s.liveTableBytes())
 	s.freeBytes = func() (uint64, error) { return free, nil }
 	for part := range slices.Chunk(keys[:1800], 100) {
 		batch := storage.Batch{KeepFrom: s.LastGroup(), CollectEagerly: true}
@@ -226,7 +226,7 @@ func TestDeletesFreeSpaceWithRoomForOneCopy(t *testing.T) {
 		mustSave(t, s, batch)
 	}
 	reclaimAll(t, s)
-	require.Less(t, s.db.FileBytes(), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
+	require.Less(t, s.db.TableFileBytes(), before*85/100, "violation of boundedness: deleting 30 percent has freed nothing")
 }
 
 // The index is tiny for short keys, and nearly as large as the data for the longest ones.
@@ -246,7 +246,7 @@ func TestFlatteningNeedsRoomForItsOutput(t *testing.T) {
 		s.flattener.roundsLeft = 1
 		reclaimAll(t, s)
 		flattensWith := func(percent int64) bool {
-			free := uint64(int64(s.db.FileBytes()) * percent / 100)
+			free := uint64(int64(s.db.TableFileBytes()) * percent / 100)
 			s.flattener.roundsLeft, s.freeBytes = 1, func() (uint64, error) { return free, nil }
 			mustSave(t, s, storage.Batch{})
 			return s.shouldFlatten()

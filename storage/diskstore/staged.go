@@ -138,7 +138,7 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 		return fmt.Errorf("%w: a note has %d of %d bytes", storage.ErrBatchTooLarge, len(note), limit)
 	}
 	size := len(note) + storage.Batch{Writes: writes}.Bytes()
-	s.flattener.noteWritten(size)
+	s.flattener.noteWriteLoad(size)
 	if err := s.requireSpace(s.reserveForTransfers(), size); err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	if !r.hasStagedState {
 		return nil
 	}
-	pinned := s.Pin() // otherwise collectValues could delete values
+	pinned := s.Pin() // otherwise collectValueLogGarbage could delete values
 	defer s.Unpin(pinned)
 	reader := valueReader{log: s.values.log}
 	prefix := appendStateKey(nil, r.generation, nil)

@@ -14,12 +14,12 @@ import (
 
 // savedSummaries is the record with the summaries.
 type savedSummaries struct {
-	appliedGroup uint64 // meta.appliedGroup at this save; older programs update meta without the summaries
-	state, held  summary
+	lastStateChangeGroup uint64 // meta.appliedGroup at this save; older programs update meta without the summaries
+	state, held          summary
 }
 
 func (r *savedSummaries) fields() []*uint64 {
-	all := []*uint64{&r.appliedGroup}
+	all := []*uint64{&r.lastStateChangeGroup}
 	for _, s := range []*summary{&r.state, &r.held} {
 		all = append(all, &s.checksum, &s.bytes, &s.valueLogBytes, &s.tableBytes, &s.deletionBytes)
 	}
@@ -59,8 +59,8 @@ func (s *Store) loadSummaries() error {
 			return err
 		}
 	}
-	s.state, s.held = saved.state, saved.held
-	s.retention.RestoreChecksums(s.state.checksum, s.held.checksum)
+	s.stateSummary, s.heldSummary = saved.state, saved.held
+	s.retention.RestoreChecksums(s.stateSummary.checksum, s.heldSummary.checksum)
 	if err := s.compareChecksumsWithLog(); err != nil || !s.verifiedAtOpen {
 		return err
 	}
@@ -74,15 +74,15 @@ func (s *Store) readSummaries() (saved savedSummaries, found bool, err error) {
 		return saved, false, err
 	}
 	saved, err = parseSummaries(value)
-	return saved, saved.appliedGroup == s.meta.appliedGroup, err
+	return saved, saved.lastStateChangeGroup == s.meta.lastStateChangeGroup, err
 }
 
 // shouldVerifyAtOpen reports whether Open reads all keys although it has their summaries. The files of a copy may be
 // from different times.
 func (s *Store) shouldVerifyAtOpen() bool {
-	isSmall := s.db.FileBytes() <= uint64(verifyAtOpenMemTablesMax*s.opts.MemTableBytes)
+	isSmall := s.db.TableFileBytes() <= uint64(verifyAtOpenMemTablesMax*s.opts.MemTableBytes)
 	isWorthIt := (isSmall || s.isCopy) && !s.opts.opensUnverified
-	return s.db.MayLackTables() || isWorthIt
+	return s.db.MayHaveLostKeys() || isWorthIt
 }
 
 // computeSummaries verifies all tables, and reads all keys.
@@ -107,10 +107,10 @@ func (s *Store) compareChecksumsWithLog() error {
 		switch {
 		case err != nil:
 			return err
-		case s.meta.heldGroup > 0 && s.held.checksum != saved.held:
-			return checksumError(s.meta.heldGroup, s.held.checksum, saved.held)
-		case s.state.checksum != saved.state:
-			return checksumError(last, s.state.checksum, saved.state)
+		case s.meta.heldGroup > 0 && s.heldSummary.checksum != saved.held:
+			return checksumError(s.meta.heldGroup, s.heldSummary.checksum, saved.held)
+		case s.stateSummary.checksum != saved.state:
+			return checksumError(last, s.stateSummary.checksum, saved.state)
 		}
 		return nil
 	}))

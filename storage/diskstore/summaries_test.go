@@ -34,17 +34,17 @@ func TestOpenOnlyReadsTheKeysOfALargeCopy(t *testing.T) {
 	require.True(t, copied.VerifiedAtOpen())
 	original := mustOpen(t, before.opts)
 	require.False(t, original.VerifiedAtOpen())
-	require.Equal(t, copied.state, original.state)
-	require.Equal(t, copied.held, original.held)
+	require.Equal(t, copied.stateSummary, original.stateSummary)
+	require.Equal(t, copied.heldSummary, original.heldSummary)
 }
 
 // An earlier program changes the state, and leaves the summaries as they are.
 func TestOutdatedSummariesAreComputedAgain(t *testing.T) {
 	s := mustOpen(t, largeStore(t).opts)
-	outdated := savedSummaries{appliedGroup: s.meta.appliedGroup, state: s.state, held: s.held}
+	outdated := savedSummaries{lastStateChangeGroup: s.meta.lastStateChangeGroup, state: s.stateSummary, held: s.heldSummary}
 	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("new"), Value: bytes.Repeat([]byte{1}, 10)}}})
 	must(t, s.commit(s.stagingVersion(), []storage.Write{outdated.entry()}), s.Close())
 	reopened := mustOpen(t, s.opts)
 	require.True(t, reopened.VerifiedAtOpen())
-	require.Equal(t, s.state, reopened.state)
+	require.Equal(t, s.stateSummary, reopened.stateSummary)
 }

@@ -26,14 +26,14 @@ func isLargeValue(w *storage.Write) bool { return len(w.Value) >= largeValueByte
 // keys.
 type valueLog struct {
 	log *segment.Log
-	// recordWorkMax limits the collectWork of a record with several values. collectValues takes whole records, but each
+	// recordWorkMax limits the collectWork of a record with several values. collectValueLogGarbage takes whole records, but each
 	// record needs a sync, so they must not be small either.
 	recordWorkMax       int
 	waitingCopyBytesMax int64 // limit for copied values whose originals an old state still needs
 
-	collectFrom       segment.ScrubCursor // where collectValues continues
+	collectFrom       segment.ScrubCursor // where collectValueLogGarbage continues
 	excessWork        int                 // work that earlier steps have done beyond their budgets, to finish a record
-	copiedBytes       int64               // of all values that collectValues has copied since the start
+	copiedBytes       int64               // of all values that collectValueLogGarbage has copied since the start
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 
@@ -73,8 +73,10 @@ func (s *Store) openValues() (err error) {
 	return nil
 }
 
-// entryBytes is how much space a value takes in the value log.
-func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + len(storedKey) + length }
+// valueLogEntryBytes is how much space a value takes in the value log.
+func valueLogEntryBytes(storedKey []byte, length int) int {
+	return entryHeaderBytes + len(storedKey) + length
+}
 
 // pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
 func (s *Store) pointerOf(storedKey []byte) (p valuePointer, found bool, err error) {
@@ -96,8 +98,8 @@ const (
 	entryHeaderBytes  = 2 + 4
 )
 
-// saveValues makes the large values of some writes durable, and replaces them with pointers.
-func (s *Store) saveValues(generation byte, writes []storage.Write) error {
+// moveLargeValuesToLog makes the large values of some writes durable, and replaces them with pointers.
+func (s *Store) moveLargeValuesToLog(generation byte, writes []storage.Write) error {
 	var large []*storage.Write
 	for i := range writes {
 		if isLargeValue(&writes[i]) {

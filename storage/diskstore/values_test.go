@@ -403,7 +403,7 @@ func TestValueLogStaysSmallWithOverlappingPins(t *testing.T) {
 	for range 4 {
 		waiting := len(b.values.collectedPrefixes)
 		mustSave(t, b, batch)
-		require.LessOrEqual(t, waiting-len(b.values.collectedPrefixes), prefixesToDelete(&batch))
+		require.LessOrEqual(t, waiting-len(b.values.collectedPrefixes), prefixDeletionsMax(&batch))
 	}
 	require.Less(t, b.values.log.Bytes(), 16*b.opts.MemTableBytes, "a nearly full disk must get the space soon")
 }

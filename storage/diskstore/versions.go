@@ -15,7 +15,7 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 		return err
 	}
 	defer s.readers.leave()
-	if err := s.retention.PinAt(at); err != nil { // otherwise collectValues could delete values
+	if err := s.retention.PinAt(at); err != nil { // otherwise collectValueLogGarbage could delete values
 		return err
 	}
 	defer s.Unpin(at)
@@ -82,13 +82,13 @@ func (s *Store) Unpin(group uint64) { s.discardVersionsBefore(s.retention.Unpin(
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
 // HeldChecksum implements storage.Versions.
-func (s *Store) HeldChecksum() uint64 { return s.held.checksum }
+func (s *Store) HeldChecksum() uint64 { return s.heldSummary.checksum }
 
 // HeldBytes implements storage.Versions.
-func (s *Store) HeldBytes() uint64 { return s.held.bytes }
+func (s *Store) HeldBytes() uint64 { return s.heldSummary.bytes }
 
 // Kept implements storage.Versions.
 func (s *Store) Kept() (group uint64) { return s.retention.Kept() }
 
 // discardVersionsBefore allows compaction to delete versions that were replaced before this group.
-func (s *Store) discardVersionsBefore(floor uint64) { s.db.DiscardBefore(lastVersion(floor)) }
+func (s *Store) discardVersionsBefore(floor uint64) { s.db.AllowDiscardBefore(lastVersion(floor)) }

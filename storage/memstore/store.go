@@ -67,14 +67,14 @@ func (s *Store) BatchBytesMax() int { return s.opts.BatchBytesMax }
 
 // Save implements storage.Store.
 func (s *Store) Save(batch storage.Batch) error {
-	if err := s.Begin(batch); err != nil {
+	if err := s.WriteUnsynced(batch); err != nil {
 		return err
 	}
 	return s.Sync()
 }
 
-// Begin writes a batch without making it durable. It returns the same errors as Save.
-func (s *Store) Begin(batch storage.Batch) error {
+// WriteUnsynced writes a batch without making it durable. It returns the same errors as Save.
+func (s *Store) WriteUnsynced(batch storage.Batch) error {
 	if err := s.checkRunning(); err != nil {
 		return err
 	}
@@ -85,10 +85,10 @@ func (s *Store) Begin(batch storage.Batch) error {
 	if err := batch.Validate(s.opts.SaveBytesMax, uint64(kept)); err != nil {
 		return err
 	}
-	if (batch.Adopt || batch.Merge) && !s.canAdopt() {
+	if (batch.Adopt || batch.Merge) && !s.hasUnusedStagedState() {
 		return storage.ErrNotStaged
 	}
-	if err := s.retention.CheckKeep(s.LastGroup()+uint64(len(s.unsynced))+1, &batch); err != nil {
+	if err := s.retention.CheckKeepFrom(s.LastGroup()+uint64(len(s.unsynced))+1, &batch); err != nil {
 		return err
 	}
 	if batch.Checksum != nil && *batch.Checksum != s.checksumAfter(batch) {
@@ -112,8 +112,8 @@ func (s *Store) checksumAfter(batch storage.Batch) uint64 {
 	return c.Checksum()
 }
 
-// canAdopt reports whether there is a staged state that no unsynced batch is adopting.
-func (s *Store) canAdopt() bool {
+// hasUnusedStagedState reports whether there is a staged state that no unsynced batch is adopting.
+func (s *Store) hasUnusedStagedState() bool {
 	return s.stagedState != nil &&
 		!slices.ContainsFunc(s.unsynced, func(b storage.Batch) bool { return b.Adopt || b.Merge })
 }
@@ -281,7 +281,7 @@ func (s *Store) Crash(keepUnsynced bool) *Store {
 		opts: s.opts, firstGroup: s.firstGroup, groups: s.groups, keys: s.keys, state: s.state,
 		damagedGroups: s.damagedGroups, diskFull: s.diskFull, stagedState: s.stagedState, oldValues: s.oldValues,
 	}
-	successor.restart(s)
+	successor.inheritAfterRestart(s)
 	_ = s.fail(storage.ErrClosed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -304,7 +304,7 @@ func (s *Store) Clone() *Store {
 		c.state[key] = s.state[key]
 	}
 	c.oldValues = slices.Clone(s.oldValues)
-	c.restart(s)
+	c.inheritAfterRestart(s)
 	if s.stagedState != nil {
 		c.stagedState = &stagedState{note: s.stagedState.note, writes: slices.Clone(s.stagedState.writes)}
 	}

@@ -37,7 +37,7 @@ func TestCrashMayLoseUnsyncedBatches(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := memstore.New(memstore.Options{})
-			err := errors.Join(m.Save(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Begin(batch("c", "k", "3")))
+			err := errors.Join(m.Save(batch("a", "k", "1")), m.WriteUnsynced(batch("b", "k", "2")), m.WriteUnsynced(batch("c", "k", "3")))
 			require.NoError(t, err)
 			wantContent(t, m, 1, "1") // unsynced batches are not visible
 			next := m.Crash(test.keep)
@@ -53,7 +53,7 @@ func TestCrashMayLoseUnsyncedBatches(t *testing.T) {
 
 func TestSyncedBatchesSurviveCrash(t *testing.T) {
 	m := memstore.New(memstore.Options{})
-	require.NoError(t, errors.Join(m.Begin(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Sync()))
+	require.NoError(t, errors.Join(m.WriteUnsynced(batch("a", "k", "1")), m.WriteUnsynced(batch("b", "k", "2")), m.Sync()))
 	wantContent(t, m.Crash(false), 2, "2")
 }
 

@@ -25,9 +25,9 @@ func (s *Store) discardOldValues(floor uint64) {
 	s.oldValues = slices.Delete(s.oldValues, 0, keep)
 }
 
-// restart initializes the store as the successor of another one. The held and kept states are still available, but
+// inheritAfterRestart initializes the store as the successor of another one. The held and kept states are still available, but
 // pinned ones are not.
-func (s *Store) restart(old *Store) {
+func (s *Store) inheritAfterRestart(old *Store) {
 	s.heldChecksum = old.heldChecksum
 	s.heldBytes = old.heldBytes
 	s.stateBytes = old.stateBytes

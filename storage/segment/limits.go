@@ -11,9 +11,9 @@ const (
 	pageBytes = 4 << 10
 	// queuedRemovalsMax limits the files that wait for their removal, so that a slow disk cannot fall behind for good.
 	queuedRemovalsMax = 256
-	// unusedSegmentsMax is the number of old segments to be kept for reuse. If several segments are dropped at once, as
+	// reusableSegmentsMax is the number of old segments to be kept for reuse. If several segments are dropped at once, as
 	// many new ones are needed soon.
-	unusedSegmentsMax = 4
+	reusableSegmentsMax = 4
 	// idleFilesMax is the number of files that stay open between calls of ReadAt. Opening a file takes several times as
 	// long as reading a page from it.
 	idleFilesMax = 64

@@ -161,8 +161,8 @@ func TestReadAtLocation(t *testing.T) {
 			}
 			return nil
 		})
-		if err != nil || at.Number() != number+1 {
-			t.Fatalf("next is record %d: %v", at.Number(), err)
+		if err != nil || at.NextRecord() != number+1 {
+			t.Fatalf("next is record %d: %v", at.NextRecord(), err)
 		}
 	}
 	require.NoError(t, l.Drop(190))

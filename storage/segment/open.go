@@ -96,7 +96,7 @@ func (l *Log) load(first, durable uint64) error {
 		}
 		return l.load(first, durable)
 	}
-	l.segments, l.spareSegments = slices.Clone(segments[begin:tail+1]), nil
+	l.segments, l.reusableSegments = slices.Clone(segments[begin:tail+1]), nil
 	l.discardSegments(segments[:begin])
 	if err := l.remover.wait(); err != nil {
 		return err

@@ -9,11 +9,11 @@ import (
 
 // ScrubCursor is where a Scrub continues. The zero value is the beginning.
 type ScrubCursor struct {
-	number           uint64 // number of the next record
-	sequence         uint64 // sequence number of that record's segment
-	offset           int64
-	previousChecksum uint64 // the sum of the record before, or 0 if it was not read
-	needsSecret      bool   // whether that record was written with the secret, so that no legacy header may follow
+	number              uint64 // number of the next record
+	sequence            uint64 // sequence number of that record's segment
+	offset              int64
+	previousChecksum    uint64 // the sum of the record before, or 0 if it was not read
+	rejectsLegacyHeader bool   // whether that record was written with the secret, so that no legacy header may follow
 }
 
 // Read calls visit for each record in order, starting with the given number, or with the oldest record if it is 0.
@@ -51,8 +51,8 @@ func (l *Log) Scrub(
 	return l.read(from, bytes, func(r *reader) error { return visit(Location{r.sequence, r.start + headerBytes}, r.body) })
 }
 
-// Number returns the number of the next record.
-func (p ScrubCursor) Number() uint64 { return p.number }
+// NextRecord returns the number of the next record.
+func (p ScrubCursor) NextRecord() uint64 { return p.number }
 
 // SameSegment reports whether two positions are in one segment.
 func (p ScrubCursor) SameSegment(other ScrubCursor) bool { return p.sequence == other.sequence }
@@ -114,7 +114,7 @@ func (l *Log) readSegment(
 		at.number = r.number + 1
 		at.offset = r.offset
 		at.previousChecksum = r.checksum
-		at.needsSecret = !r.isLegacy
+		at.rejectsLegacyHeader = !r.isLegacy
 	}
 	return at, true, nil
 }

@@ -142,7 +142,7 @@ func (r *reader) readHeader() error {
 // isNextRecord reports whether the header has the number, the previous sum and the key that are expected at p.
 func (r *reader) isNextRecord(p ScrubCursor) bool {
 	continuesChain := r.previousChecksum == p.previousChecksum || p.previousChecksum == 0
-	lacksSecret := r.isLegacy && p.needsSecret
+	lacksSecret := r.isLegacy && p.rejectsLegacyHeader
 	return r.number == p.number && continuesChain && !lacksSecret
 }
 

@@ -45,7 +45,7 @@ func (m *versionsModel) save(b storage.Batch) {
 		maps.DeleteFunc(state, func(key, _ string) bool { return m.stagedDeletes[key] })
 		m.staged, m.stagedDeletes = nil, nil
 	}
-	m.keptGroup = b.KeptAfter(m.keptGroup)
+	m.keptGroup = b.KeptGroupAfter(m.keptGroup)
 	for _, w := range b.Writes {
 		if w.Delete {
 			delete(state, string(w.Key))

@@ -83,7 +83,7 @@ func TestDamagedBackupsAreRefused(t *testing.T) {
 			flipped := slices.Clone(content)
 			flipped[at] ^= 1
 			for _, damaged := range [][]byte{flipped, content[:at]} {
-				_, err := backup.Check(bytes.NewReader(damaged), nil)
+				_, err := backup.CheckRestorable(bytes.NewReader(damaged), nil)
 				require.ErrorIs(t, err, backup.ErrDamaged)
 			}
 		}

@@ -36,7 +36,7 @@ func (sim *simulator) admit(i int, r *queuedRequest) {
 func (sim *simulator) tickAdmission(i int) {
 	h := sim.hosts[i]
 	members, _ := h.node.Members()
-	h.allowance.Step(sim.localTime(i), members.F, h.node.Pressures)
+	h.allowance.AdaptAndGrantIfDue(sim.localTime(i), members.F, h.node.Pressures)
 	h.startAdmitted()
 }
 

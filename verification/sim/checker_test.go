@@ -230,10 +230,10 @@ func TestDetectsWrongHelloPositions(t *testing.T) {
 	sim := idleSimulator(1)
 	heard := wire.Group{PeerPositions: []wire.PeerLogPosition{{Replica: 2, Incarnation: 1, Group: 5}}}
 	sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &heard)})
-	sim.checker.checkHello(0, 1, &wire.Hello{PeerLogPosition: wire.LogPosition{Group: 6}})
+	sim.checker.checkHello(0, 1, &wire.Hello{ReceiverLogPosition: wire.LogPosition{Group: 6}})
 	sim.checker.checkHello(0, 2, &wire.Hello{})
 	wantNoViolation(t, sim.err)
-	sim.checker.checkHello(0, 1, &wire.Hello{PeerLogPosition: wire.LogPosition{Group: 4}})
+	sim.checker.checkHello(0, 1, &wire.Hello{ReceiverLogPosition: wire.LogPosition{Group: 4}})
 	wantViolation(t, sim.err, "durability", "r1", "r2", "4")
 	sim = idleSimulator(1)
 	sim.checker.checkHello(0, 1, &wire.Hello{Group: 1})

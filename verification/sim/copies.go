@@ -114,7 +114,7 @@ func (sim *simulator) confirmCopy(i int) func() error {
 func (sim *simulator) settleCopies() {
 	isLost := func(m wire.Member) bool { return sim.hosts[hostOf(m.Replica)].lost }
 	for i, h := range sim.hosts {
-		if h.node == nil || h.copy == nil || !slices.ContainsFunc(h.node.AwaitedVoters(), isLost) {
+		if h.node == nil || h.copy == nil || !slices.ContainsFunc(h.node.VotersYetToConfirmCopy(), isLost) {
 			continue
 		}
 		sim.crash(i, crashOptions{downtime: -1})

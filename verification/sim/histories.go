@@ -68,7 +68,7 @@ func checkOrder(operations []lincheck.Operation, check func([]lincheck.Operation
 	switch {
 	case err != nil:
 		return violationf("integrity", "invalid history: %v", err)
-	case report.Verdict == lincheck.Illegal:
+	case report.Verdict == lincheck.NotLinearizable:
 		return violationf("linearizability", "%s", report.Detail)
 	}
 	return nil
@@ -91,7 +91,7 @@ func checkLinearizablePerKey(operations []lincheck.Operation) *Violation {
 		switch {
 		case err != nil:
 			return violationf("integrity", "invalid history of a key: %v", err)
-		case report.Verdict == lincheck.Illegal:
+		case report.Verdict == lincheck.NotLinearizable:
 			return violationf("linearizability", "key %q: %s", report.FailedKey, report.Detail)
 		}
 	}

@@ -85,7 +85,7 @@ func (c *client) maybeSendKeyed(i int) {
 
 // checkKeyedLimit compares the response to a proposal with the records in the state of the replica.
 func (sim *simulator) checkKeyedLimit(i int, r *epaxos.Request, err error) {
-	refused := errors.Is(err, sessions.ErrTooManyKeys)
+	refused := errors.Is(err, sessions.ErrTooManyKeyedRecords)
 	if sim.setup.recordedResultBytesMax == 0 || err != nil && !refused {
 		return
 	}

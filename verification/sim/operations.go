@@ -230,12 +230,12 @@ func (c *client) takeTurn() wire.Op {
 	if !c.sim.hasWholeWrites() {
 		return c.put(key)
 	}
-	claim := wire.Op{Kind: wire.OpClaim, Key: key, Rank: rank}
+	claim := wire.Op{Kind: wire.OpClaim, Key: key, ClaimRank: rank}
 	switch c.rand.IntN(4) {
 	case 0:
 		return claim
 	case 1:
-		return wire.Op{Kind: wire.OpRelease, Key: key, Rank: rank}
+		return wire.Op{Kind: wire.OpRelease, Key: key, ClaimRank: rank}
 	}
 	return wire.Op{
 		Kind: wire.OpTxn, Then: []wire.Op{c.put(key)}, Else: []wire.Op{claim, getOp(key)},

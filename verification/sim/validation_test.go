@@ -59,7 +59,7 @@ func TestRefusedConfigurations(t *testing.T) {
 		t.Errorf("the membership is %+v", m)
 	}
 	replica.Suspect(0, 9, true) // an unknown replica
-	replica.Executed(0, []epaxos.InstanceID{instanceID(9, 1)})
+	replica.NoteExecuted(0, []epaxos.InstanceID{instanceID(9, 1)})
 	replica.Step(0, epaxos.Envelope{From: 9, To: 1, Message: epaxos.Recover{}})
 	if replica.HasReady() || replica.Stats().Malformed != 1 {
 		t.Errorf("a message of a replica without a vote was processed: %+v", replica.Stats())
@@ -223,7 +223,7 @@ func TestRefusedAccess(t *testing.T) {
 func TestRefusedInstances(t *testing.T) {
 	g := graph.New(threeVoters)
 	foreign := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
-	g.Restore(foreign)
+	g.RestoreExecuted(foreign)
 	g.Learn(foreign, writeCommand("k"))
 	g.Commit(foreign, writeCommand("k"), make(epaxos.Dependencies, 3))
 	if g.IsExecuted(foreign) || g.Pending() > 0 || g.Pop() != nil {

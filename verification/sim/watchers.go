@@ -141,7 +141,7 @@ func (w *watcher) onTimeout(i int, pollID epaxos.ProposalID) {
 	}
 	delete(h.polls, pollID)
 	w.pendingPoll = 0
-	if result := h.node.EndWatch(pollID); result != nil {
+	if result := h.node.ExpirePoll(pollID); result != nil {
 		w.handleResult(i, result)
 	}
 	sim.schedule(w.pollPause(), w.pollAnyReplica)

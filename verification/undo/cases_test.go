@@ -62,7 +62,7 @@ func startReplica(t *testing.T, adapt func(*replica.Config)) *servertest.Cluster
 	cluster.Configure = func(config *server.Config) {
 		config.Journal.Exclude = []string{"cache/"}
 		config.RequestKeys = 256
-		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(config, adapt)
+		hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))(config, adapt)
 	}
 	cluster.StartAll()
 	return cluster

@@ -23,7 +23,7 @@ func startWithClock(t *testing.T) (cluster *servertest.Cluster, shift func(time.
 	var offset atomic.Int64
 	cluster = servertest.NewCluster(t, 1)
 	cluster.Configure = func(config *server.Config) {
-		hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
+		hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))(config, func(c *replica.Config) {
 			ofClient := c.Expiry.WallClock
 			c.Expiry.WallClock = func(at time.Duration) time.Duration { return ofClient(at) + time.Duration(offset.Load()) }
 		})

@@ -91,9 +91,9 @@ func (p *Pool) closeOldestAnonymous() {
 	_ = oldest.Close() // it may be closed already
 }
 
-// Assign counts a connection for a user. It has no effect and returns false if this user has no room, or if the
+// AssignToUser counts a connection for a user. It has no effect and returns false if this user has no room, or if the
 // connection was replaced.
-func (p *Pool) Assign(c net.Conn, user string) bool {
+func (p *Pool) AssignToUser(c net.Conn, user string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if e, ok := p.entries[c]; !ok || e == (entry{user: user}) {

@@ -28,7 +28,7 @@ func TestStrangersAreLimited(t *testing.T) {
 			p.AwaitAnonymousRoom(&tls.Conn{})
 			require.True(t, p.Add(&all[i]))
 			if i%2 == 0 {
-				time.AfterFunc(200*time.Millisecond, func() { p.Assign(&all[i], "user") })
+				time.AfterFunc(200*time.Millisecond, func() { p.AssignToUser(&all[i], "user") })
 			}
 		}
 		synctest.Sleep(time.Second)

@@ -52,7 +52,7 @@ func (c *headerLimitedConn) Read(p []byte) (int, error) {
 	}
 	buffered, _ := c.in.Peek(min(len(p), c.in.Buffered()))
 	length, lineCount := measureFirstLines(buffered, linesPerReadMax)
-	if !c.countHeaders(length, lineCount) {
+	if !c.admitHeaderBytes(length, lineCount) {
 		return 0, errTooManyHeaders
 	}
 	return c.in.Read(p[:length])
@@ -86,8 +86,8 @@ func measureFirstLines(text []byte, limit int) (length, count int) {
 	return length, count
 }
 
-// countHeaders reports whether the request may continue with these bytes.
-func (c *headerLimitedConn) countHeaders(length, lineCount int) bool {
+// admitHeaderBytes reports whether the request may continue with these bytes.
+func (c *headerLimitedConn) admitHeaderBytes(length, lineCount int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.hasAllHeaders {

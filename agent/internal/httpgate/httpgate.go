@@ -88,7 +88,7 @@ func Admit(
 		return nil, nil, ErrUnknownSecret
 	case err != nil:
 		return nil, nil, Errorf(http.StatusForbidden, "Permission denied: %v", err)
-	case limited && !c.listener.openConns.Assign(c.Conn, user.Name):
+	case limited && !c.listener.openConns.AssignToUser(c.Conn, user.Name):
 		w.Header().Set("Connection", "close")
 		return nil, nil, Errorf(http.StatusTooManyRequests,
 			"This user has too many connections, so nothing was written: close some")
@@ -102,7 +102,7 @@ func ReadBody(
 	w http.ResponseWriter, req *http.Request, query url.Values, reserved *memory.Reservation, limit int64, copies int,
 ) ([]byte, error) {
 	declared := int(min(max(req.ContentLength, 0), limit))
-	if !reserved.Take(copies * (declared + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(query))) {
+	if !reserved.TryGrow(copies * (declared + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(query))) {
 		return nil, ErrOutOfMemory
 	}
 	var in io.Reader = http.MaxBytesReader(w, req.Body, limit)
@@ -131,7 +131,7 @@ type reservingWriter struct {
 }
 
 func (w reservingWriter) Write(p []byte) (int, error) {
-	if !w.reservation.Take(w.copyCount * len(p)) {
+	if !w.reservation.TryGrow(w.copyCount * len(p)) {
 		return 0, ErrOutOfMemory
 	}
 	return len(p), nil

@@ -32,11 +32,11 @@ func NewPool() *Pool { return &Pool{shares: share.NewPool(CapacityBytes)} }
 func (p *Pool) Total() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.shares.Total()
+	return p.shares.TotalUsed()
 }
 
-// Reserve returns an empty reservation. The caller must call Set(0) when it is no longer needed.
-func (p *Pool) Reserve(user string) *Reservation { return &Reservation{pool: p, user: user} }
+// NewReservation returns an empty reservation. The caller must call Set(0) when it is no longer needed.
+func (p *Pool) NewReservation(user string) *Reservation { return &Reservation{pool: p, user: user} }
 
 // Reservation is the memory that one user holds for one purpose.
 type Reservation struct {
@@ -66,8 +66,8 @@ func (r *Reservation) Fits(n int) bool {
 	return r.fits(n)
 }
 
-// Take adds n if the user has room for it, and reports whether it has. A negative n always succeeds.
-func (r *Reservation) Take(n int) bool {
+// TryGrow adds n if the user has room for it, and reports whether it has. A negative n always succeeds.
+func (r *Reservation) TryGrow(n int) bool {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
 	ok := r.fits(n)
@@ -78,7 +78,7 @@ func (r *Reservation) Take(n int) bool {
 }
 
 // Release gives back n of the reserved bytes.
-func (r *Reservation) Release(n int) { r.Take(-n) }
+func (r *Reservation) Release(n int) { r.TryGrow(-n) }
 
 // Set changes the size of the reservation, even if the user has no room.
 func (r *Reservation) Set(n int) {

@@ -34,9 +34,9 @@ func NewPool() *Pool {
 	return &Pool{ctx: ctx, stop: stop}
 }
 
-// Reserve returns room for one watch, which the caller must release. It returns false if the user has
+// ReserveWatch returns room for one watch, which the caller must release. It returns false if the user has
 // WatchesPerUserMax.
-func (p *Pool) Reserve(user *agent.User) (*SharedClient, bool) {
+func (p *Pool) ReserveWatch(user *agent.User) (*SharedClient, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	total := 0
@@ -70,8 +70,8 @@ func (r *SharedClient) Client() (*clients.Client, error) {
 	return client, err
 }
 
-// Release must be called once for each result of Reserve.
-func (r *SharedClient) Release() {
+// ReleaseWatch must be called once for each result of Reserve.
+func (r *SharedClient) ReleaseWatch() {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
 	r.watchCount--

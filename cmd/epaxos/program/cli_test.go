@@ -34,7 +34,7 @@ func runCommand(ctx context.Context, in string, vars map[string]string, args ...
 // runWithCommands is runCommand for the program of an application.
 func runWithCommands(ctx context.Context, own []commands.Command, in string, vars map[string]string, args ...string) commandResult {
 	var out, errs bytes.Buffer
-	env := &cli.Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute, Commands: own}
+	env := &cli.Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute, TypedCommands: own}
 	env.LookupEnv = func(name string) (string, bool) {
 		value, found := vars[name]
 		return value, found

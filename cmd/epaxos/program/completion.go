@@ -59,11 +59,11 @@ type completer func(req *completionRequest, prefix string) ([]cobra.Completion, 
 // of the command may precede that of the argument.
 var argumentCompleters = map[string]completer{
 	"KEY": completeKeys, "FROM": completeKeys, "TO": completeKeys, "PREFIX": completeKeys,
-	"ID": completeReplicas, "REPLICA": completeReplicas,
-	"remove NAME": completeMembers, "replace NAME": completeMembers, "promote NAME": completeMembers,
-	"update NAME": completeMembers,
+	"ID": completeReplicaIDs, "REPLICA": completeReplicaIDs,
+	"remove NAME": completeMemberNames, "replace NAME": completeMemberNames, "promote NAME": completeMemberNames,
+	"update NAME": completeMemberNames,
 	"FILE":        completeFiles, "DIR": completeDirs,
-	"SETTING": completeWords(settingNames()...), "COMMAND": completeCommands,
+	"SETTING": completeWords(settingNames()...), "COMMAND": completeTypedCommands,
 }
 
 // flagCompleters contains the completions for flag values, by the names of the flags.
@@ -73,7 +73,7 @@ var flagCompleters = map[string]completer{
 	"file": completeFiles, "json": completeFiles, "trace": completeFiles, "restore": completeFiles,
 	"backup": completeFiles, "format": completeWords("epaxos", "etcd", "consul"),
 	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
-	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
+	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicaIDs, "prefix": completeKeys,
 	"consistency": completeWords("linearizable\tevery write acknowledged before",
 		"session\teverything covered by --token", "stale\tthe state of the nearest replica"),
 	"at":        completeVoters,
@@ -224,11 +224,11 @@ func completeKeys(req *completionRequest, prefix string) ([]cobra.Completion, co
 	return found[:min(len(found), keyCompletionsMax)], directive
 }
 
-// completeReplicas completes the IDs of the members.
-func completeReplicas(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+// completeReplicaIDs completes the IDs of the members.
+func completeReplicaIDs(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
 	req.withClient(func(ctx context.Context, client *clients.Client) {
-		all, _, err := cli.FetchMembers(ctx, client)
+		all, _, err := cli.FetchStatusesAndNewest(ctx, client)
 		if err != nil {
 			return
 		}
@@ -240,8 +240,8 @@ func completeReplicas(req *completionRequest, _ string) ([]cobra.Completion, cob
 	return found, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeMembers completes the names of the members.
-func completeMembers(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+// completeMemberNames completes the names of the members.
+func completeMemberNames(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
 	req.withClient(func(ctx context.Context, client *clients.Client) {
 		if status, err := cli.FetchStatus(ctx, client, 0); err == nil {
@@ -283,8 +283,8 @@ func completeEndpoints(req *completionRequest, _ string) ([]cobra.Completion, co
 	return access.Endpoints, cobra.ShellCompDirectiveNoFileComp
 }
 
-func completeCommands(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return req.env.CommandNames(), cobra.ShellCompDirectiveNoFileComp
+func completeTypedCommands(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return req.env.TypedCommandNames(), cobra.ShellCompDirectiveNoFileComp
 }
 
 func completeFormats(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {

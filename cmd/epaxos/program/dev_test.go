@@ -27,7 +27,7 @@ func startDev(t *testing.T, own []commands.Command, vars map[string]string, flag
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	t.Cleanup(func() { log.Close() })
-	env := &cli.Env{Stdout: in, Stderr: io.MultiWriter(log, t.Output()), Commands: own, LookupEnv: func(name string) (string, bool) {
+	env := &cli.Env{Stdout: in, Stderr: io.MultiWriter(log, t.Output()), TypedCommands: own, LookupEnv: func(name string) (string, bool) {
 		value, found := vars[name]
 		return value, found
 	}}

@@ -24,7 +24,7 @@ import (
 // store. "serve" may start the process again, so whatever comes before Main can run twice.
 func Main(own ...commands.Command) {
 	env := cli.ProcessEnv()
-	env.Commands = own
+	env.TypedCommands = own
 	os.Exit(run(context.Background(), env, os.Args[1:]))
 }
 

@@ -62,7 +62,7 @@ func shellCommand(env *cli.Env) *cobra.Command {
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.Flags().BoolVarP(&keepGoing, "keep-going", "k", false,
 		"continue after a command that fails")
-	cmd.Flags().StringVar(&history, "history", "", "history `file` (default $"+cli.HistoryEnv+"); \"\" disables it")
+	cmd.Flags().StringVar(&history, "history", "", "history `file` (default $"+cli.ShellHistoryEnv+"); \"\" disables it")
 	cli.AllowEmpty(cmd.Flags(), "history")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		access, err := c.LoadProfile()
@@ -97,7 +97,7 @@ func shellCommand(env *cli.Env) *cobra.Command {
 
 // historyFile returns the default history file, or "" for none.
 func historyFile(lookupEnv func(string) (string, bool)) string {
-	if file, set := lookupEnv(cli.HistoryEnv); set {
+	if file, set := lookupEnv(cli.ShellHistoryEnv); set {
 		return file
 	}
 	if state, _ := lookupEnv("XDG_STATE_HOME"); filepath.IsAbs(state) {
@@ -198,10 +198,10 @@ func (in *inlineInput) Read(p []byte) (int, error) {
 		switch {
 		case in.repl.interactive:
 		case err != nil:
-			in.repl.hasExited = true
+			in.repl.mustExit = true
 			return 0, cli.UsageErrorf("the script ends before a line with only a dot" + inputAdvice)
 		case mayHaveInput(line):
-			in.repl.hasExited = true
+			in.repl.mustExit = true
 			return 0, cli.UsageErrorf("line %d is a command, but no line with only a dot comes before it"+inputAdvice,
 				in.repl.lineNumber)
 		}

@@ -34,13 +34,13 @@ type repl struct {
 	lineNumber       int          // number of the current line
 	lastExitCode     int          // exit code of the last command
 	firstFailureCode int          // first exit code that was not 0
-	hasExited        bool         // whether no further line may run
+	mustExit         bool         // whether no further line may run
 }
 
 // loop runs commands until the input ends. Unless the shell is interactive or --keep-going is set, it stops when a
 // command fails.
 func (r *repl) loop(ctx context.Context) error {
-	for !r.hasExited {
+	for !r.mustExit {
 		if r.interactive {
 			r.screen.finishLine()
 		}
@@ -194,9 +194,9 @@ func (r *repl) runInterruptible(ctx context.Context, f func(context.Context) err
 // rootCommand returns the commands of the shell: those that connect to a cluster, and those that control the shell.
 func (r *repl) rootCommand() *cobra.Command {
 	inner := *r.env
-	inner.Stdin, inner.ShellStdin = &inlineInput{repl: r}, nil
+	inner.Stdin, inner.ShellChildStdin = &inlineInput{repl: r}, nil
 	if r.interactive {
-		inner.ShellStdin = r.env.Stdin
+		inner.ShellChildStdin = r.env.Stdin
 	}
 	root := rootCommand(&inner)
 	for _, cmd := range root.Commands() {
@@ -241,7 +241,7 @@ func (r *repl) exitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "exit", Aliases: []string{"quit"}, Short: "Leave the shell", Args: cobra.NoArgs, GroupID: groupShell,
 		RunE: cli.RunFunc(func(context.Context, []string) error {
-			r.hasExited = true
+			r.mustExit = true
 			return nil
 		}),
 	}

@@ -214,8 +214,8 @@ func TestHistoryFile(t *testing.T) {
 		{map[string]string{"HOME": "/h/ann"}, "/h/ann/.local/state/epaxos/history"},
 		{map[string]string{"HOME": "/h/ann", "XDG_STATE_HOME": "/state"}, "/state/epaxos/history"},
 		{map[string]string{"HOME": "/h/ann", "XDG_STATE_HOME": "relative"}, "/h/ann/.local/state/epaxos/history"},
-		{map[string]string{"HOME": "/h/ann", cli.HistoryEnv: "/h"}, "/h"},
-		{map[string]string{"HOME": "/h/ann", cli.HistoryEnv: ""}, ""},
+		{map[string]string{"HOME": "/h/ann", cli.ShellHistoryEnv: "/h"}, "/h"},
+		{map[string]string{"HOME": "/h/ann", cli.ShellHistoryEnv: ""}, ""},
 	} {
 		got := historyFile(func(name string) (string, bool) { value, found := c.env[name]; return value, found })
 		if filepath.ToSlash(got) != c.want {

@@ -22,7 +22,7 @@ func versionCommand(env *cli.Env) *cobra.Command {
 			fmt.Fprintf(env.Stdout, "epaxos %s\nsupports format levels %d to %d\nbuilt with %s for %s/%s\n",
 				version.String(), wire.FormatMin, wire.Format, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 			fmt.Fprintln(env.Stdout, "build", version.Build())
-			if names := env.CommandNames(); len(names) > 0 {
+			if names := env.TypedCommandNames(); len(names) > 0 {
 				fmt.Fprintln(env.Stdout, "commands:", strings.Join(names, ", "))
 			}
 			return nil

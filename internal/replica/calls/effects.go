@@ -40,7 +40,7 @@ func (t *Tracker) AddEffects(
 	for i := range c.Requests {
 		request := &c.Requests[i]
 		if i == 0 || t.forecast == nil {
-			t.predictBefore(epaxos.Decision{ID: instance.ID, Command: c}, i)
+			t.forecastUpToRequest(epaxos.Decision{ID: instance.ID, Command: c}, i)
 		}
 		command, isCall := t.config.Machine.CommandOf(request.Payload)
 		if !isCall {
@@ -64,21 +64,21 @@ func (t *Tracker) needsEffects(c *epaxos.Command) bool {
 
 func writesKeys(c *epaxos.Command) bool { return !c.Footprint.IsControl() && !c.Footprint.ReadsOnly() }
 
-// predictBefore makes the forecast include all that comes before the i-th request of a new instance.
-func (t *Tracker) predictBefore(instance epaxos.Decision, i int) {
+// forecastUpToRequest makes the forecast include all that comes before the i-th request of a new instance.
+func (t *Tracker) forecastUpToRequest(instance epaxos.Decision, i int) {
 	if t.forecast == nil {
 		t.forecast = t.state.Forecast(t.config.Machine, t.config.Runner.NewMutex())
 		clear(t.instancesInForecast)
 	}
-	t.predict(instance, i)
+	t.addToForecast(instance, i)
 }
 
-// predict adds the open commands that an instance depends on, and then its first requests.
-func (t *Tracker) predict(instance epaxos.Decision, requestCount int) {
+// addToForecast adds the open commands that an instance depends on, and then its first requests.
+func (t *Tracker) addToForecast(instance epaxos.Decision, requestCount int) {
 	t.instancesInForecast[instance.ID] = true
 	for _, open := range t.core.OpenCommands(instance.Command.Footprint, instance.Deps) {
 		if !t.instancesInForecast[open.ID] && writesKeys(open.Command) {
-			t.predict(open, len(open.Command.Requests))
+			t.addToForecast(open, len(open.Command.Requests))
 		}
 	}
 	for i := range requestCount {
@@ -114,7 +114,7 @@ func (d *draft) hasFallbackLeader(call Request, request *epaxos.Request) bool {
 // back later writes of its keys (rule Y7).
 func (d *draft) encode(call Request, effects wire.Effects) []byte {
 	if call.wasStale || effects.Ending == wire.EndRunning || d.HasPlace(call.Proposal) {
-		effects.Place = placeOf(call.Proposal)
+		effects.Place = placeCallID(call.Proposal)
 	}
 	const usualBytes = 128
 	return wire.AppendEffects(make([]byte, 0, usualBytes), &effects)
@@ -146,7 +146,7 @@ func (d *draft) effectsOf(call Request, request *epaxos.Request, budget int) (_ 
 	switch {
 	case isRecorded: // a copy has been executed, so all replicas return its result, and ignore these effects
 		return postponed, false
-	case d.isStuck(call.Command):
+	case d.allRunsAreOverdue(call.Command):
 		return wire.Effects{Ending: wire.EndDeclined, Text: StuckText}, false
 	case d.waitedThisTurn >= EventLoopWaitMax || d.mustWait(call, true):
 		return postponed, false

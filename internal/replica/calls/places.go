@@ -15,7 +15,7 @@ import (
 // place is a call of any leader whose last attempt has not decided it.
 type place struct {
 	leader    epaxos.ReplicaID
-	callID    uint64 // identifies the call at its leader, see placeOf
+	callID    uint64 // identifies the call at its leader, see placeCallID
 	number    uint64 // counts from 1, in the order in which this replica has executed the attempts
 	keys      epaxos.FootprintIndex
 	isRunning bool
@@ -28,8 +28,8 @@ type placeList struct {
 	lastNumber  uint64   // the number of the newest place that there has been
 }
 
-// placeOf returns the number that identifies the place of a call at its leader. It is never 0, which means no place.
-func placeOf(id epaxos.ProposalID) uint64 { return uint64(id) + 1 }
+// placeCallID returns the number that identifies the place of a call at its leader. It is never 0, which means no place.
+func placeCallID(id epaxos.ProposalID) uint64 { return uint64(id) + 1 }
 
 func (l *placeList) isEmpty() bool { return len(l.oldestFirst) == 0 }
 

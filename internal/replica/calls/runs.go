@@ -141,8 +141,8 @@ func (t *Tracker) countRuns(command string) (all, overdue int) {
 	return all, overdue
 }
 
-// isStuck reports whether all runs that a command may have are overdue.
-func (t *Tracker) isStuck(command string) bool {
+// allRunsAreOverdue reports whether all runs that a command may have are overdue.
+func (t *Tracker) allRunsAreOverdue(command string) bool {
 	_, overdue := t.countRuns(command)
 	return overdue >= SlowRunsMax
 }

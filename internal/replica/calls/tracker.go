@@ -107,7 +107,7 @@ func (t *Tracker) mustWait(r Request, isAttempt bool) bool {
 
 // HasPlace reports whether a call that this replica leads holds back others.
 func (t *Tracker) HasPlace(id epaxos.ProposalID) bool {
-	return t.places.find(t.config.Self, placeOf(id)) != nil
+	return t.places.find(t.config.Self, placeCallID(id)) != nil
 }
 
 // MustLeadHere reports whether this replica must lead the next attempt of a call, because the call holds back other
@@ -141,7 +141,7 @@ func (t *Tracker) PrepareRetry(r Request, encodedEffects []byte) bool {
 	}
 	r.isRetry = true
 	r.wasStale = r.wasStale || effects.Ending == wire.EndReturned || effects.Ending == wire.EndFailed
-	if own := t.places.find(t.config.Self, placeOf(r.Proposal)); own != nil {
+	if own := t.places.find(t.config.Self, placeCallID(r.Proposal)); own != nil {
 		r.lastAwaitedPlace = own.number - 1
 	}
 	t.waitersNeedCheck = true

@@ -70,7 +70,7 @@ func (e *Previous) Answer(now time.Duration, p *peers.Peer, m epaxos.Message) {
 		return // an old message; if we responded, two replicas could respond to each other forever
 	}
 	decided := e.core != nil && epaxos.EpochOf(m)+1 == e.peers.Epoch
-	if query := asQuery(m); decided && query != nil {
+	if query := asFetchOrProbe(m); decided && query != nil {
 		e.core.Step(now, epaxos.Envelope{From: p.Replica, To: e.peers.Self, Message: query})
 		for _, reply := range e.core.Ready().Messages {
 			e.send(reply.To, reply.Message)
@@ -81,10 +81,10 @@ func (e *Previous) Answer(now time.Duration, p *peers.Peer, m epaxos.Message) {
 	}
 }
 
-// asQuery converts a message of an ended epoch into a Fetch, because the only response that is still allowed is the
+// asFetchOrProbe converts a message of an ended epoch into a Fetch, because the only response that is still allowed is the
 // decision (rule C2). It returns nil if the message needs no such response. A probe is returned as it is, because the
 // peer needs the reply to fetch more (rule L14).
-func asQuery(m epaxos.Message) epaxos.Message {
+func asFetchOrProbe(m epaxos.Message) epaxos.Message {
 	switch m := m.(type) {
 	case epaxos.Fetch, epaxos.Probe:
 		return m
@@ -116,12 +116,12 @@ func (e *Previous) QueryVoters(now time.Duration) {
 	}
 }
 
-// Release drops the decisions when all members of their epoch have left it, or when the commands of the current epoch
+// ReleaseIfUnneeded drops the decisions when all members of their epoch have left it, or when the commands of the current epoch
 // need the memory (rule M16). Once that epoch has lasted for previousEpochRetention, it drops them in any case, and the
 // removed members too.
-func (e *Previous) Release(epochAge time.Duration, needsMemory bool) {
+func (e *Previous) ReleaseIfUnneeded(epochAge time.Duration, needsMemory bool) {
 	behind := slices.ContainsFunc(e.peers.All, func(p *peers.Peer) bool {
-		return p.WasMember && p.Replica != e.peers.Self && p.Epoch < e.peers.Epoch
+		return p.WasMemberOfPreviousEpoch && p.Replica != e.peers.Self && p.Epoch < e.peers.Epoch
 	})
 	late := epochAge >= previousEpochRetention
 	isWorthKeeping := behind && !late && !needsMemory

@@ -39,7 +39,7 @@ func (r *Renewal) IsDue(kept Retained) bool {
 	// Each live voter before this one raises its limit a little, by less than a quarter in all. So as a rule, only the
 	// first of them reaches its limit and proposes.
 	limit := r.commandBytesMax(kept.IsMemoryShort)
-	limit += limit / (4 * len(r.peers.Voters)) * r.peers.OwnRank()
+	limit += limit / (4 * len(r.peers.Voters)) * r.peers.LiveVotersBeforeSelf()
 	exceeded := kept.CommandBytes > limit || kept.HasCostlyOldStates
 	// A renewal aborts the open commands, which are proposed again. So require that the epoch has executed something.
 	// Otherwise, if the open commands alone exceeded the limit, renewals could abort them forever.
@@ -60,7 +60,7 @@ func (r *Renewal) TotalBytesMax(isMemoryShort bool) int {
 // commandBytesMax returns the limit for the commands of this epoch. During an outage, commands are the largest share of
 // the memory, so it must shrink like the others. Without an outage, renewals would only cause needless transfers.
 func (r *Renewal) commandBytesMax(isMemoryShort bool) int {
-	isAbsent := func(p *peers.Peer) bool { return p.IsVoter && p.Suspected && p.IsBehind }
+	isAbsent := func(p *peers.Peer) bool { return p.IsVoter && p.Suspected && p.IsLateForOurEpoch }
 	if isMemoryShort && slices.ContainsFunc(r.peers.All, isAbsent) {
 		return r.retainBytes / 2
 	}

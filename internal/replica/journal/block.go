@@ -42,11 +42,11 @@ func appendBlock(dst []byte, h *wire.JournalHead, body []byte) []byte {
 // block is a block whose head has been read.
 type block struct {
 	wire.JournalHead
-	version byte
-	file    *io.SectionReader
-	head    blockPart
-	body    blockPart
-	scratch []byte // the encoded head
+	version     byte
+	file        *io.SectionReader
+	head        blockPart
+	body        blockPart
+	encodedHead []byte // the encoded head
 }
 
 // blockPart is the head or the body of a block.
@@ -101,9 +101,9 @@ func (b *block) readNext() (err error) {
 	field := func(i int) uint32 { return binary.LittleEndian.Uint32(header[1+4*i:]) }
 	b.head = blockPart{b.body.end() + headerBytes, int64(field(0)), field(2)}
 	b.body = blockPart{b.head.end(), int64(field(1)), field(3)}
-	if b.scratch, err = b.head.read(b.file, b.scratch); err != nil {
+	if b.encodedHead, err = b.head.read(b.file, b.encodedHead); err != nil {
 		return err
 	}
-	b.JournalHead, err = wire.DecodeJournalHead(b.scratch)
+	b.JournalHead, err = wire.DecodeJournalHead(b.encodedHead)
 	return err
 }

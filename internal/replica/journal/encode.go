@@ -36,15 +36,15 @@ type batch struct {
 func (b batch) encode(values storage.Referrer) []byte {
 	h, blocks := &b.head, b.buffers.blocks[:0]
 	b.body, b.referrer = b.buffers.body[:0], values
-	h.Keys = b.buffers.keys[:0]
+	h.RecordIndex = b.buffers.keys[:0]
 	h.After = wire.JournalMark{Executed: h.Before.Executed.Clone(), UnixMillis: b.end.UnixMillis}
 	for i := range b.instances {
-		isFull := len(b.body)+len(h.Keys) >= cmp.Or(b.BlockBytes, blockBytes)
+		isFull := len(b.body)+len(h.RecordIndex) >= cmp.Or(b.BlockBytes, blockBytes)
 		if isFull || i > 0 && b.instances[i-1].endsBlock {
 			blocks = appendBlock(blocks, h, b.body)
 			h.Before, h.After.Executed = h.After, h.After.Executed.Clone()
 			h.Excluded = nil
-			h.Keys, b.body = h.Keys[:0], b.body[:0]
+			h.RecordIndex, b.body = h.RecordIndex[:0], b.body[:0]
 		}
 		in := &b.instances[i]
 		b.addInstance(in)
@@ -53,7 +53,7 @@ func (b batch) encode(values storage.Referrer) []byte {
 	h.After = b.end
 	blocks = appendBlock(blocks, h, b.body)
 	if len(blocks) <= bufferBytesMax {
-		*b.buffers = buffers{blocks, h.Keys, b.body}
+		*b.buffers = buffers{blocks, h.RecordIndex, b.body}
 	}
 	return blocks
 }
@@ -97,14 +97,14 @@ func (b *batch) excludes(key string) bool {
 // addRequest adds the record of a request.
 func (b *batch) addRequest(id epaxos.InstanceID, o *state.Origin) {
 	r := o.Request
-	command := cmp.Or(wire.CommandName(o.Call), o.Command)
+	command := cmp.Or(wire.CommandName(o.CommandID), o.Command)
 	record := wire.JournalRequest{Replica: id.Replica, Slot: id.Slot, Source: wire.Source{
-		Request:    o.Index,
-		UnixMicros: cmp.Or(r.UnixMicros, 1000*r.UnixMillis, 1000*b.nowMillis),
-		IsUndated:  r.UnixMillis == 0,
-		User:       r.User,
-		Cause:      o.Cause,
-		Command:    command[:min(len(command), wire.NameBytesMax)],
+		RequestIndex: o.Index,
+		UnixMicros:   cmp.Or(r.UnixMicros, 1000*r.UnixMillis, 1000*b.nowMillis),
+		IsUndated:    r.UnixMillis == 0,
+		User:         r.User,
+		Cause:        o.Cause,
+		Command:      command[:min(len(command), wire.NameBytesMax)],
 	}}
 	if o.Cause == wire.CauseRequest {
 		if r.Session != b.session {
@@ -114,7 +114,7 @@ func (b *batch) addRequest(id epaxos.InstanceID, o *state.Origin) {
 	}
 	begin := len(b.body)
 	b.body = wire.AppendJournalRequest(b.body, &record)
-	b.head.Keys = appendRequestItem(b.head.Keys, len(b.body)-begin)
+	b.head.RecordIndex = appendRequestItem(b.head.RecordIndex, len(b.body)-begin)
 }
 
 // addEntry adds the record of a change.
@@ -134,7 +134,7 @@ func (b *batch) addEntry(in *instance, index int, part wire.Part) {
 	}
 	begin := len(b.body)
 	b.body = wire.AppendJournalEntry(b.body, &e)
-	b.head.Keys = appendEntryItem(b.head.Keys, c.Key, len(b.body)-begin)
+	b.head.RecordIndex = appendEntryItem(b.head.RecordIndex, c.Key, len(b.body)-begin)
 }
 
 // storeKey returns the key of the store for a key of the state machine.

@@ -57,7 +57,7 @@ func (b *block) entries(isWanted func(key []byte) bool) (found []entry, err erro
 	var body []byte
 	var request *wire.JournalRequest // of the next entries; nil until one of them is wanted
 	var requestBegin, requestEnd uint64
-	for list, end := b.Keys, uint64(0); len(list) > 0; {
+	for list, end := b.RecordIndex, uint64(0); len(list) > 0; {
 		item, rest, ok := b.cutRecordIndexItem(list)
 		if !ok || item.recordBytes > uint64(b.body.length)-end {
 			return nil, errDamaged

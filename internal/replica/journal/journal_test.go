@@ -319,7 +319,7 @@ func FuzzBlock(f *testing.F) {
 	f.Add(appendEntryItem(appendRequestItem(nil, len(request)), "a", len(entry)), append(request, entry...))
 	f.Fuzz(func(t *testing.T, keys, body []byte) {
 		files := newFixture()
-		head := wire.JournalHead{LineageID: 7, Before: files.writer.Saved(), Keys: keys}
+		head := wire.JournalHead{LineageID: 7, Before: files.writer.Saved(), RecordIndex: keys}
 		files.save()
 		head.After = files.writer.Saved()
 		files.files[0] = appendBlock(nil, &head, body)

@@ -29,9 +29,9 @@ type Reader struct {
 	OnDamage   func(error)       // is told why a read has found a gap, if a file is the reason; may be nil
 }
 
-// Has reports whether the files can continue a token. That is only false if the token ends in the middle of an instance
+// CanContinue reports whether the files can continue a token. That is only false if the token ends in the middle of an instance
 // that is not in the files yet.
-func (r *Reader) Has(token *wire.WatchToken) bool {
+func (r *Reader) CanContinue(token *wire.WatchToken) bool {
 	return token.Partial == nil || r.End.Executed.Has(partialID(token))
 }
 
@@ -90,8 +90,8 @@ func (s *scan) isComplete() bool {
 	return s.token.Partial == nil && s.token.Delivered.Covers(s.targetInstances)
 }
 
-// isPast reports whether the scan needs nothing from before a mark.
-func (s *scan) isPast(m *wire.JournalMark, partial *epaxos.InstanceID) bool {
+// needsNothingBefore reports whether the scan needs nothing from before a mark.
+func (s *scan) needsNothingBefore(m *wire.JournalMark, partial *epaxos.InstanceID) bool {
 	if partial != nil {
 		return !m.Executed.Has(*partial)
 	}
@@ -127,7 +127,7 @@ func (s *scan) scanFiles() {
 	if s.isComplete() {
 		return
 	}
-	for _, file := range s.filesFrom(func(b *block) bool { return s.isPast(&b.Before, partial) }) {
+	for _, file := range s.filesFrom(func(b *block) bool { return s.needsNothingBefore(&b.Before, partial) }) {
 		if !s.scanFile(file, partial) {
 			return
 		}
@@ -147,10 +147,10 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 			return true
 		case b.LineageID != s.LineageID:
 			return true
-		case s.isPast(&b.After, partial):
+		case s.needsNothingBefore(&b.After, partial):
 			s.lastMarkUnixMillis = b.After.UnixMillis
 			continue
-		case !s.isPast(&b.Before, partial):
+		case !s.needsNothingBefore(&b.Before, partial):
 			s.markAfterGap = cmp.Or(s.markAfterGap, new(b.Before))
 			return b.head.offset > headerBytes // stop at a file's first block: later files begin no earlier
 		}

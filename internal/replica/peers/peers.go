@@ -18,20 +18,20 @@ import (
 // replica itself.
 type Peer struct {
 	wire.Member
-	Kind             Kind
-	IsVoter          bool             // whether it is a voter in this epoch
-	WasMember        bool             // whether it was a member of the previous epoch
-	ReportsUsRemoved bool             // whether it says that this replica was removed
-	HasDecisions     bool             // whether it can still send the decisions of the epoch before its own
-	LacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
-	Epoch            epaxos.Epoch     // the newest epoch that it has reported
-	LastInOurEpochAt time.Duration    // the last time at which we knew it to be in the same epoch as we were
-	IsBehind         bool             // whether it has failed to begin our epoch within epochSwitchTimeout
-	EndedSentAt      time.Duration    // when we last sent it Ended; 0 if never
-	LogPosition      wire.LogPosition // the newest end of its log that we know; we send it back to reveal a loss
-	PositionUnsaved  bool             // whether LogPosition is newer than the one in our log
-	HelloAccepted    bool             // whether we have accepted its hello since this replica started
-	Program          wire.Program     // what it has offered in that hello
+	Kind                     Kind
+	IsVoter                  bool             // whether it is a voter in this epoch
+	WasMemberOfPreviousEpoch bool             // whether it was a member of the previous epoch
+	ReportsUsRemoved         bool             // whether it says that this replica was removed
+	ServesPreviousDecisions  bool             // whether it can still send the decisions of the epoch before its own
+	FailedToSendState        bool             // whether it is in a later epoch, and could not send us a state of that one
+	Epoch                    epaxos.Epoch     // the newest epoch that it has reported
+	LastInOurEpochAt         time.Duration    // the last time at which we knew it to be in the same epoch as we were
+	IsLateForOurEpoch        bool             // whether it has failed to begin our epoch within epochSwitchTimeout
+	EndedSentAt              time.Duration    // when we last sent it Ended; 0 if never
+	LogPosition              wire.LogPosition // the newest end of its log that we know; we send it back to reveal a loss
+	PositionUnsaved          bool             // whether LogPosition is newer than the one in our log
+	HelloAccepted            bool             // whether we have accepted its hello since this replica started
+	Program                  wire.Program     // what it has offered in that hello
 
 	Suspected   bool
 	SilenceTime time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
@@ -101,7 +101,7 @@ func (ps *Set) BeginEpoch(members *wire.Members, m *epaxos.Membership) {
 			return p.Replica == member.Replica && p.Incarnation == member.Incarnation
 		}); i >= 0 {
 			p = before[i]
-			p.WasMember, p.LacksState = p.IsMember(), false
+			p.WasMemberOfPreviousEpoch, p.FailedToSendState = p.IsMember(), false
 			before = slices.Delete(before, i, i+1)
 		}
 		_, votes := m.Column(member.Replica)
@@ -112,14 +112,14 @@ func (ps *Set) BeginEpoch(members *wire.Members, m *epaxos.Membership) {
 	}
 	for _, p := range before {
 		wasVoter := p.IsVoter
-		p.WasMember, p.IsVoter = false, false
+		p.WasMemberOfPreviousEpoch, p.IsVoter = false, false
 		switch unassigned := p.Replica >= members.NextReplica; {
 		case unassigned && (p.Kind == CurrentMember || p.Kind == LaterMember):
 			p.Kind = LaterMember
 		case unassigned && p.Kind == Newcomer && p.Epoch > ps.Epoch:
 		case p.Kind == CurrentMember && (wasVoter || p.Replica == ps.Self):
 			p.Kind = RemovedMember
-			p.WasMember = true
+			p.WasMemberOfPreviousEpoch = true
 			p.Epoch = min(p.Epoch, ps.Epoch) // a removed replica takes no part in later epochs
 		default:
 			continue
@@ -171,8 +171,8 @@ func (ps *Set) NewestEpoch() epaxos.Epoch {
 	return e
 }
 
-// QuorumHasBegun reports whether a slow quorum is known to have begun the epoch of this replica.
-func (ps *Set) QuorumHasBegun() bool {
+// QuorumHasBegunEpoch reports whether a slow quorum is known to have begun the epoch of this replica.
+func (ps *Set) QuorumHasBegunEpoch() bool {
 	begun := 0
 	for _, p := range ps.All {
 		if p.IsVoter && (p.Replica == ps.Self || p.Epoch >= ps.Epoch) {
@@ -182,8 +182,8 @@ func (ps *Set) QuorumHasBegun() bool {
 	return begun >= ps.QuorumSize
 }
 
-// AllVotersHaveBegun is like QuorumHasBegun, for all voters.
-func (ps *Set) AllVotersHaveBegun() bool {
+// AllVotersHaveBegunEpoch is like QuorumHasBegunEpoch, for all voters.
+func (ps *Set) AllVotersHaveBegunEpoch() bool {
 	return !slices.ContainsFunc(ps.All, func(p *Peer) bool {
 		return p.IsVoter && p.Replica != ps.Self && p.Epoch < ps.Epoch
 	})
@@ -228,15 +228,15 @@ func (ps *Set) TakePositions() []wire.PeerLogPosition {
 	return positions
 }
 
-// OwnRank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
+// LiveVotersBeforeSelf returns the number of live voters before this one. Voters use it to take turns at work that only one of them
 // has to do. A voter that is behind does not count as live, because it cannot propose this work, and may stay behind
 // for any time (rule M16).
-func (ps *Set) OwnRank() (rank int) {
+func (ps *Set) LiveVotersBeforeSelf() (rank int) {
 	for _, id := range ps.Voters {
 		if id == ps.Self {
 			break
 		}
-		if p := ps.Find(id); p != nil && !p.Suspected && !p.IsBehind {
+		if p := ps.Find(id); p != nil && !p.Suspected && !p.IsLateForOurEpoch {
 			rank++
 		}
 	}
@@ -249,7 +249,7 @@ func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 	up := 0
 	for _, p := range ps.All {
 		isReachable := p.HelloAccepted && !p.Suspected
-		helps := p.IsMember() && isReachable && !p.LacksState
+		helps := p.IsMember() && isReachable && !p.FailedToSendState
 		isOwnVote := p.Replica == ps.Self && p.IsVoter
 		countsForQuorum := p.IsVoter || joining
 		if isOwnVote || helps && countsForQuorum {
@@ -258,7 +258,7 @@ func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 		if p.Epoch >= ps.Epoch || p.LastInOurEpochAt == 0 || p.Replica == ps.Self {
 			p.LastInOurEpochAt = now
 		}
-		p.IsBehind = now-p.LastInOurEpochAt > epochSwitchTimeout
+		p.IsLateForOurEpoch = now-p.LastInOurEpochAt > epochSwitchTimeout
 	}
 	if up >= ps.QuorumSize || up > 0 && joining {
 		ps.QuorumSeenAt = now
@@ -267,9 +267,9 @@ func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 	}
 }
 
-// DropUseless removes the commands and decisions for peers that are not about to begin this epoch, which has lasted
+// DropMessagesToLatePeers removes the commands and decisions for peers that are not about to begin this epoch, which has lasted
 // for epochAge. These peers would drop them anyway, and need the bandwidth for a state transfer.
-func (ps *Set) DropUseless(messages []epaxos.Envelope, epochAge time.Duration) []epaxos.Envelope {
+func (ps *Set) DropMessagesToLatePeers(messages []epaxos.Envelope, epochAge time.Duration) []epaxos.Envelope {
 	behind := func(p *Peer) bool {
 		isInEarlierEpoch := p.IsVoter && p.Replica != ps.Self && p.Epoch < ps.Epoch
 		mayFollowSoon := p.Epoch+1 >= ps.Epoch && epochAge <= epochSwitchTimeout

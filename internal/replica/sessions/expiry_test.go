@@ -84,7 +84,7 @@ func TestRevokedLeaseEndsSoon(t *testing.T) {
 	tt := newTrackerTest(t)
 	tt.openLease("user", time.Hour)
 	tt.scan(1)
-	tt.Revoke("user")
+	tt.ExpireUserSessionsSoon("user")
 	require.Empty(t, tt.scan(revokedTTLMax))
 	require.Len(t, tt.scan(revokedTTLMax+time.Second), 1)
 }

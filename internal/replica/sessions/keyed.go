@@ -28,8 +28,8 @@ const (
 	futureFloorTimeout = 10 * time.Second
 )
 
-// ErrTooManyKeys means that the records of a user's idempotency keys are too large.
-var ErrTooManyKeys = wire.Refuse(wire.CodeQuota, "the results of its idempotency keys have reached their limit, and "+
+// ErrTooManyKeyedRecords means that the records of a user's idempotency keys are too large.
+var ErrTooManyKeyedRecords = wire.Refuse(wire.CodeQuota, "the results of its idempotency keys have reached their limit, and "+
 	"each is kept for an hour: repeat this write later with the same key, and use sessions for so many writes")
 
 // admitKeyed is AdmitRecord for a request with an idempotency key.
@@ -41,7 +41,7 @@ func (t *Tracker) admitKeyed(r *epaxos.Request) error {
 	if retry, err := t.state.IsRecorded(r); err != nil || retry {
 		return err
 	}
-	return fmt.Errorf("user %q: %w", r.User, ErrTooManyKeys)
+	return fmt.Errorf("user %q: %w", r.User, ErrTooManyKeyedRecords)
 }
 
 func (t *Tracker) addKeyedBytes(user string, bytes int) {

@@ -127,7 +127,9 @@ func (t *Tracker) BeginEpoch(lineage epaxos.LineageID, voters int) {
 }
 
 // Counts returns the number of open sessions, not including leases, and the number of leases.
-func (t *Tracker) Counts() (sessions, leases int) { return t.sessionPool.Total(), t.leasePool.Total() }
+func (t *Tracker) Counts() (sessions, leases int) {
+	return t.sessionPool.TotalUsed(), t.leasePool.TotalUsed()
+}
 
 // Quiet reports whether no session is about to end, and no clean-up or sweep waits, so that ticks may be less frequent.
 func (t *Tracker) Quiet() bool {
@@ -266,8 +268,8 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	return nil
 }
 
-// Revoke lets all sessions of a user expire soon (rule U13).
-func (t *Tracker) Revoke(user string) {
+// ExpireUserSessionsSoon lets all sessions of a user expire soon (rule U13).
+func (t *Tracker) ExpireUserSessionsSoon(user string) {
 	//lint:ordered each entry is handled independently
 	for _, timer := range t.openSessions {
 		if timer.user == user {

@@ -162,8 +162,8 @@ func (r *Registry) HideFrom(user string) {
 	}
 }
 
-// Checksum returns the checksum of the state at the last snapshot of an administrator.
-func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
+// LastAdminChecksum returns the checksum of the state at the last snapshot of an administrator.
+func (r *Registry) LastAdminChecksum() epaxos.Checksum { return r.checksum }
 
 // NoteSaved counts a saved batch towards Config.SavedBytesMax and Config.VersionBytesMax.
 func (r *Registry) NoteSaved(batch *storage.Batch) {
@@ -273,8 +273,8 @@ func (r *Registry) DropAll(reason error) {
 	r.drop(reason, func(*snapshot) bool { return true })
 }
 
-// Revoke drops the snapshots of a user (rule U13).
-func (r *Registry) Revoke(user string) {
+// DropOwnedBy drops the snapshots of a user (rule U13).
+func (r *Registry) DropOwnedBy(user string) {
 	r.pending = slices.DeleteFunc(r.pending, func(s snapshot) bool { return s.user.Name == user })
 	r.drop(errRevoked, func(s *snapshot) bool { return s.user.Name == user })
 }

@@ -37,7 +37,7 @@ type Bases struct {
 	retainBytes  uint64 // limit of the memory for commands that some voter has not executed
 
 	writtenBytes        uint64     // size of all saved writes, since an arbitrary time
-	writtenGroup        uint64     // the last group that may have changed a key
+	lastKeyChangeGroup  uint64     // the last group that may have changed a key
 	oldestKept          savedState // the oldest state that the store keeps
 	oldestKeptAfterSave savedState // the same after the batch that is being saved
 	epochStart          savedState // the first state of this epoch; valid while the store holds it
@@ -46,9 +46,9 @@ type Bases struct {
 	nextSharedBase      savedState          // replaces sharedBase when all voters have executed nextSharedBaseSlots
 	nextSharedBaseSlots epaxos.Dependencies // covers all commands in nextSharedBase
 
-	awaitedGroup       uint64 // Store.ReclaimWaitsFor at awaitedSince; 0 unless freeing space is urgent
-	awaitedSince       time.Duration
-	releaseBeforeGroup uint64 // the states before this group must go, because the store has waited too long
+	reclaimAwaitedGroup uint64 // Store.ReclaimWaitsFor at reclaimAwaitedSince; 0 unless freeing space is urgent
+	reclaimAwaitedSince time.Duration
+	releaseBeforeGroup  uint64 // the states before this group must go, because the store has waited too long
 }
 
 // NewBases returns the bases of a replica. The caller must call Restore once the peers are those of its epoch.
@@ -66,11 +66,11 @@ func NewBases(env Env, versions *snapshots.VersionMeter, retainBytes uint64) *Ba
 // state keeps the originals.
 func (b *Bases) TrackReclaim(now time.Duration, isUrgent bool) {
 	if !isUrgent {
-		b.awaitedGroup, b.releaseBeforeGroup = 0, 0
-	} else if now-b.awaitedSince >= reclaimTimeout {
-		b.releaseBeforeGroup = b.awaitedGroup
-		b.awaitedGroup = b.Store.ReclaimWaitsFor()
-		b.awaitedSince = now
+		b.reclaimAwaitedGroup, b.releaseBeforeGroup = 0, 0
+	} else if now-b.reclaimAwaitedSince >= reclaimTimeout {
+		b.releaseBeforeGroup = b.reclaimAwaitedGroup
+		b.reclaimAwaitedGroup = b.Store.ReclaimWaitsFor()
+		b.reclaimAwaitedSince = now
 	}
 }
 
@@ -91,7 +91,7 @@ func (b *Bases) newest() savedState {
 // Restore sets the bases after a start. It is unknown whose base the kept state was, so it becomes that of all members.
 func (b *Bases) Restore(first wire.Members) error {
 	b.BeginEpoch()
-	b.writtenGroup = b.Store.LastGroup()
+	b.lastKeyChangeGroup = b.Store.LastGroup()
 	if b.Store.Kept() == 0 {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (b *Bases) Update(now time.Duration, isDiskCritical bool) {
 		}
 		switch {
 		case b.nextSharedBase.group != 0:
-		case b.sharedBase.group != 0 && b.sharedBase.group >= b.writtenGroup:
+		case b.sharedBase.group != 0 && b.sharedBase.group >= b.lastKeyChangeGroup:
 			// No key has changed since sharedBase, so the newest group has the same state. Prefer it, because the store may have
 			// moved values since, and would have to keep their old copies.
 			b.sharedBase = b.newest()
@@ -195,7 +195,7 @@ func (b *Bases) Update(now time.Duration, isDiskCritical bool) {
 		}
 	}
 	for _, p := range b.destinations.all() {
-		if p.Epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
+		if p.Epoch == 0 { // it is still copying its first state, so idleLearnerTimeout has not begun
 			p.outgoing.lastRequestAt = now
 		}
 		switch {
@@ -217,7 +217,7 @@ func (b *Bases) costsTooMuch(base savedState, isDiskCritical bool) bool {
 
 // followsOtherSource reports whether the peer is a running learner that has not asked us for changes for a long time.
 func (p *destination) followsOtherSource(now time.Duration) bool {
-	return !p.IsVoter && !p.Suspected && now-p.outgoing.lastRequestAt > followerTimeout
+	return !p.IsVoter && !p.Suspected && now-p.outgoing.lastRequestAt > idleLearnerTimeout
 }
 
 // NeedsRenewal reports whether a voter that is behind makes us keep a state that costs too much, or would get
@@ -234,7 +234,7 @@ func (b *Bases) NeedsRenewal(isDiskCritical bool) bool {
 func (b *Bases) offersOversizedState() bool {
 	current := b.Store.StateBytes()
 	isOversized := b.Store.Held() != 0 && b.Store.HeldBytes() > current+current/8+b.retainBytes/16
-	needsIt := func(p *peers.Peer) bool { return p.IsVoter && p.IsBehind && !p.Suspected }
+	needsIt := func(p *peers.Peer) bool { return p.IsVoter && p.IsLateForOurEpoch && !p.Suspected }
 	return isOversized && slices.ContainsFunc(b.Peers.All, needsIt)
 }
 
@@ -277,7 +277,7 @@ func (b *Bases) Prepare(batch storage.Batch, release bool) storage.Batch {
 // NoteSaved must be called when the store has saved the last result of Prepare.
 func (b *Bases) NoteSaved(batch *storage.Batch) {
 	if len(batch.Writes) > 0 || batch.Adopt || batch.Merge {
-		b.writtenGroup = b.Store.LastGroup()
+		b.lastKeyChangeGroup = b.Store.LastGroup()
 	}
 	for _, w := range batch.Writes {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)

@@ -25,7 +25,7 @@ func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.State
 		return
 	case m.Unavailable:
 		if r.hasFirstChunk() || m.AfterKey == nil {
-			p.LacksState = p.Epoch > r.Peers.Epoch && !r.hasFirstChunk()
+			p.FailedToSendState = p.Epoch > r.Peers.Epoch && !r.hasFirstChunk()
 			r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
 		}
 		return
@@ -171,7 +171,7 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 		at.Checksum = c.Checksum
 		r.neededFreeBytes, r.neededBytesForChanges = 0, 0
 		if p := r.Peers.Find(r.source); p != nil {
-			p.LacksState = false
+			p.FailedToSendState = false
 		}
 	}
 	for _, w := range c.Writes {

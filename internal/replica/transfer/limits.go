@@ -53,6 +53,6 @@ const (
 // reclaimTimeout is how long the states for other members may keep a store with a nearly full disk from freeing space.
 const reclaimTimeout = 5 * time.Second
 
-// followerTimeout is how long we keep the base of a running learner that requests nothing. Such a learner presumably
+// idleLearnerTimeout is how long we keep the base of a running learner that requests nothing. Such a learner presumably
 // copies from another member.
-const followerTimeout = 10 * time.Minute
+const idleLearnerTimeout = 10 * time.Minute

@@ -58,8 +58,8 @@ func NewReceiver(bases *Bases, config Config, incarnation, reserveBytes uint64) 
 // IsReceiving reports whether there is a transfer.
 func (r *Receiver) IsReceiving() bool { return r.source != 0 }
 
-// IsComplete reports whether a state waits for Install.
-func (r *Receiver) IsComplete() bool { return r.progress.Complete }
+// HasCompleteState reports whether a state waits for Install.
+func (r *Receiver) HasCompleteState() bool { return r.progress.Complete }
 
 // NeededFreeBytes returns the free disk space that a transfer waits for, or 0.
 func (r *Receiver) NeededFreeBytes() uint64 { return r.neededFreeBytes }
@@ -127,7 +127,7 @@ func (r *Receiver) Tick(now time.Duration) {
 		r.abortTransfer(now, "")
 	case r.abortIfSourceIsGone(now):
 	case !r.progress.Complete && now-max(r.requestedAt, r.answeredAt) >= r.chunkTimeout:
-		r.retryChunk(now)
+		r.retryChunkOrSwitchSource(now)
 	}
 }
 
@@ -170,7 +170,7 @@ func (r *Receiver) needsState(now time.Duration) bool {
 	case epochs.Voter:
 		timeout := catchUpTimeout
 		for _, p := range r.Peers.All {
-			if p.HasDecisions && p.Epoch == r.Peers.Epoch+1 && !p.Suspected {
+			if p.ServesPreviousDecisions && p.Epoch == r.Peers.Epoch+1 && !p.Suspected {
 				timeout = catchUpTimeoutMax
 			}
 		}
@@ -302,9 +302,9 @@ func (r *Receiver) hasStateOf(id epaxos.ReplicaID) bool {
 	return r.origin != nil && r.origin.Replica == id
 }
 
-// retryChunk asks again for the next chunk. If the source has been silent for too long, it is replaced with another
+// retryChunkOrSwitchSource asks again for the next chunk. If the source has been silent for too long, it is replaced with another
 // one. The source must be a peer.
-func (r *Receiver) retryChunk(now time.Duration) {
+func (r *Receiver) retryChunkOrSwitchSource(now time.Duration) {
 	p := r.Peers.Find(r.source)
 	limit := sourceTimeout
 	// Wait longer, because a new source would have to start over.
@@ -315,7 +315,7 @@ func (r *Receiver) retryChunk(now time.Duration) {
 		// A source that reports a later epoch, but has sent no chunk, may have no state of that epoch itself. It may be on
 		// probation, and wait for a state that it only gets after we have begun a later epoch (rule M11). So we must not
 		// count on its help.
-		p.LacksState = p.LacksState || p.Epoch > r.Peers.Epoch && !r.hasFirstChunk()
+		p.FailedToSendState = p.FailedToSendState || p.Epoch > r.Peers.Epoch && !r.hasFirstChunk()
 		// Forget the later epoch of the silent source until it reports that epoch again. While we are on probation
 		// ourselves, we keep it, because we send nothing that would make the source repeat its report.
 		if r.Replica.ProbationOver() {

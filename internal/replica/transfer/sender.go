@@ -41,7 +41,7 @@ func (s *Sender) SentBytes() uint64 { return s.sentBytes }
 type outgoingTransfer struct {
 	target        savedState    // the state that we have last chosen for the peer
 	isEpochStart  bool          // whether target is the first state of its epoch
-	lastRequestAt time.Duration // its last request; also advances while the peer has no state; see followerTimeout
+	lastRequestAt time.Duration // its last request; also advances while the peer has no state; see idleLearnerTimeout
 	beganAt       time.Duration
 	sentAt        time.Duration // when we last sent a chunk, including an empty one
 
@@ -79,7 +79,7 @@ func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.S
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
 	case m.Repeat && m.AtGroup == 0 && isReadingFirstChunk: // keep reading: choosing a newer state would start over
-	case m.AtGroup == 0 && s.mustWait(p, m): // ignore the request; the learner repeats it
+	case m.AtGroup == 0 && s.learnerMustWait(p, m): // ignore the request; the learner repeats it
 	case m.AtGroup == 0:
 		o.continueWith(s.firstChunk(p, m))
 		o.beganAt, o.sentAt = now, now
@@ -91,11 +91,11 @@ func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.S
 	}
 }
 
-// mustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by installing
+// learnerMustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by installing
 // the state it would give up the votes or the initial state that the voters of this epoch need to begin it.
-func (s *Sender) mustWait(p *destination, m *epaxos.StateRequest) bool {
+func (s *Sender) learnerMustWait(p *destination, m *epaxos.StateRequest) bool {
 	mayHaveVoted := !p.IsVoter && m.Epoch > 0 && m.SinceGroup == 0
-	return mayHaveVoted && !s.Peers.QuorumHasBegun()
+	return mayHaveVoted && !s.Peers.QuorumHasBegunEpoch()
 }
 
 func (o *outgoingTransfer) continueWith(next epaxos.StateChunk) {

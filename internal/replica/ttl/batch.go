@@ -28,7 +28,7 @@ type expiryBatch struct {
 
 // acceptsMoreTimers reports whether the batch is neither proposed nor full.
 func (b *expiryBatch) acceptsMoreTimers() bool {
-	return b.proposal == 0 && len(b.timers) != wire.TimersMax && b.keyBytes < batchBytesMax
+	return b.proposal == 0 && len(b.timers) != wire.TimersPerExpireMax && b.keyBytes < batchBytesMax
 }
 
 // batchPurpose separates the batches that must not wait for each other.
@@ -47,7 +47,7 @@ type ProposeFunc func(*wire.Control) (epaxos.ProposalID, bool)
 // expires their most overdue key (rule E4).
 func (ts *Timers) batchBacklog(now time.Duration, rank int) {
 	dueBy := now - time.Duration(rank)*takeoverDelay
-	for ts.peerExpiredAt <= dueBy && ts.root.earliestEnd(unbatchedTimers) <= dueBy {
+	for ts.peerDeletedOverdueAt <= dueBy && ts.root.earliestEnd(unbatchedTimers) <= dueBy {
 		if !ts.addToBatch(forBacklog, ts.root.findEarliest(unbatchedTimers)) {
 			return
 		}
@@ -127,6 +127,6 @@ func (ts *Timers) NotePeerExpiry(now time.Duration, timers []wire.Timer) {
 	}
 	key := ts.root.findEarliest(unbatchedTimers).Key
 	if slices.ContainsFunc(timers, func(t wire.Timer) bool { return t.Key == key }) {
-		ts.peerExpiredAt = now
+		ts.peerDeletedOverdueAt = now
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 func TestRequestDoesNotWaitForTheBatchesOfTheBacklog(t *testing.T) {
 	var keys []string
-	for i := range 3 * batchesMax * wire.TimersMax {
+	for i := range 3 * batchesMax * wire.TimersPerExpireMax {
 		keys = append(keys, fmt.Sprint("a/", i))
 	}
 	ts := NewTimers(Config{}, stateWithTimers(keys), NewAgreedClock(nil))
@@ -26,7 +26,7 @@ func TestRequestDoesNotWaitForTheBatchesOfTheBacklog(t *testing.T) {
 		if !a.Range {
 			a.Key = ts.root.findEarliest(unbatchedTimers).Key
 		}
-		waits, err := ts.ExpireOverdue(time.Hour, time.Hour, epaxos.Footprint{a})
+		waits, err := ts.BatchOverdueKeys(time.Hour, time.Hour, epaxos.Footprint{a})
 		require.NoError(t, err)
 		require.True(t, waits)
 		require.Len(t, ts.batches, 2*batchesMax+i, "violation of progress")

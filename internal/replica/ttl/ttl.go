@@ -53,9 +53,9 @@ type Timers struct {
 	agreementDeadline time.Duration // until when requests wait for that; the first tick sets it
 	upToDateAt        time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
-	batches       []*expiryBatch
-	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
-	progress      uint64        // grows whenever a waiting request may get further
+	batches              []*expiryBatch
+	peerDeletedOverdueAt time.Duration // when another replica last took care of our most overdue timer
+	progress             uint64        // grows whenever a waiting request may get further
 }
 
 // NewTimers returns an empty set of timers. Tick loads those of the state.
@@ -102,8 +102,8 @@ func (ts *Timers) ClocksSettled(now time.Duration) bool {
 	return ts.clocksHaveAgreed || now >= ts.agreementDeadline || ts.clock.wallClock == nil
 }
 
-// NoteReading records that the clock of a peer was read, for which requests may be waiting.
-func (ts *Timers) NoteReading() { ts.progress++ }
+// NoteClockReading records that the clock of a peer was read, for which requests may be waiting.
+func (ts *Timers) NoteClockReading() { ts.progress++ }
 
 // NoteUpToDate records that this replica has executed all writes that were committed before the given time.
 func (ts *Timers) NoteUpToDate(at time.Duration) { ts.upToDateAt = max(ts.upToDateAt, at) }

@@ -48,7 +48,7 @@ func BenchmarkExecuted(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
-				if _, err := w.Serve(emptyState{}, share.Budget{}); err != nil {
+				if _, err := w.Serve(emptyState{}, share.TurnBudget{}); err != nil {
 					b.Fatal(err)
 				}
 				slot := epaxos.Slot(0)
@@ -56,7 +56,7 @@ func BenchmarkExecuted(b *testing.B) {
 					slot++
 					changes := []execution.Change{{Key: "key", Kind: execution.ChangePut, Value: value}}
 					w.NoteExecuted(epaxos.ReplicaID(1+slot%3), slot/3+1, changes)
-					if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
+					if responses, err := w.Serve(emptyState{}, share.TurnBudget{}); err != nil || len(responses) > 0 {
 						b.Fatal(err)
 					}
 				}
@@ -88,12 +88,12 @@ func BenchmarkPoll(b *testing.B) {
 		if err := w.Open(Poll{ID: id, From: "k", End: "k\x00", Token: &token}); err != nil {
 			b.Fatal(err)
 		}
-		if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
+		if responses, err := w.Serve(emptyState{}, share.TurnBudget{}); err != nil || len(responses) > 0 {
 			b.Fatal(err)
 		}
 		executes("other")
 		executes("k")
-		responses, err := w.Serve(emptyState{}, share.Budget{})
+		responses, err := w.Serve(emptyState{}, share.TurnBudget{})
 		if err != nil || len(responses) != 1 {
 			b.Fatal(err, len(responses))
 		}
@@ -116,7 +116,7 @@ func BenchmarkLatePoll(b *testing.B) {
 				if err := w.Open(pollOf(1, "v", "w")); err != nil {
 					b.Fatal(err)
 				}
-				if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
+				if responses, err := w.Serve(emptyState{}, share.TurnBudget{}); err != nil || len(responses) > 0 {
 					b.Fatal(err, len(responses))
 				}
 				w.Expire(1)

@@ -311,7 +311,7 @@ func (r *modelReplica) install(from *modelReplica) {
 }
 
 func (r *modelReplica) serve() {
-	responses, err := r.watches.Serve(r, share.Budget{})
+	responses, err := r.watches.Serve(r, share.TurnBudget{})
 	require.NoError(r.model.t, err)
 	for _, a := range responses {
 		result, err := wire.DecodeWatchResult(a.Result)

@@ -46,8 +46,8 @@ type entry struct {
 	changesEnd uint32 // end of its changes in segment.changes; they start at the end of the previous entry
 }
 
-// search returns the number of entries before a position.
-func (s *segment) search(position uint64) int {
+// entriesBefore returns the number of entries before a position.
+func (s *segment) entriesBefore(position uint64) int {
 	return int(min(max(position, s.firstPosition)-s.firstPosition, uint64(len(s.entries))))
 }
 
@@ -198,10 +198,10 @@ func (r *Recent) truncate() {
 	}
 }
 
-// locate returns the position at which to start a search for instances that are not in a set. It returns false if some
+// searchStartFor returns the position at which to start a search for instances that are not in a set. It returns false if some
 // of them precede the recent changes. We can use a binary search, because the instances that were executed before a
 // segment are a subset of those before the next one.
-func (r *Recent) locate(delivered *wire.InstanceSet) (position uint64, ok bool) {
+func (r *Recent) searchStartFor(delivered *wire.InstanceSet) (position uint64, ok bool) {
 	beyond := sort.Search(len(r.segments), func(i int) bool { return !delivered.Covers(&r.segments[i].executedBefore) })
 	if beyond == 0 {
 		return 0, false
@@ -234,7 +234,7 @@ func (r *Recent) executedBefore(position uint64) wire.InstanceSet {
 	}
 	s := &r.segments[r.segmentOf(position)]
 	set := s.executedBefore.Clone()
-	for i := range s.search(position) {
+	for i := range s.entriesBefore(position) {
 		set.Add(s.entries[i].replica, s.entries[i].slot)
 	}
 	return set
@@ -247,7 +247,7 @@ type entryVisitor func(position uint64, id epaxos.InstanceID, changes []executio
 func (r *Recent) visit(from, to uint64, f entryVisitor) {
 	for i := r.segmentOf(from); i < len(r.segments); i++ {
 		s := &r.segments[i]
-		for k := s.search(from); k < len(s.entries); k++ {
+		for k := s.entriesBefore(from); k < len(s.entries); k++ {
 			if position := s.firstPosition + uint64(k); position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
 				return
 			}

@@ -83,14 +83,14 @@ func (b *responseBuilder) build() pollOutcome {
 		}
 	}
 	if p.position == 0 {
-		position, ok := recent.locate(&token.Delivered)
+		position, ok := recent.searchStartFor(&token.Delivered)
 		if !ok {
-			return b.readFiles()
+			return b.passPollToFiles()
 		}
 		p.position = position
 	}
 	if p.position < recent.segments[0].firstPosition {
-		return b.readFiles()
+		return b.passPollToFiles()
 	}
 	outcome := b.addChanges(recent.nextPosition)
 	if b.metHiddenChange { // it was purged, or is older than the right of the user (rule H17)
@@ -99,8 +99,8 @@ func (b *responseBuilder) build() pollOutcome {
 	return outcome
 }
 
-// readFiles passes a poll whose next changes are not in memory to the files (rule H10).
-func (b *responseBuilder) readFiles() pollOutcome {
+// passPollToFiles passes a poll whose next changes are not in memory to the files (rule H10).
+func (b *responseBuilder) passPollToFiles() pollOutcome {
 	if b.poll.FromFiles == nil {
 		return b.resync()
 	}

@@ -27,7 +27,7 @@ func (r *Recent) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisit
 	sortBudget := changesSortedPerSearchMax
 	for i := r.segmentOf(from); i < len(r.segments) && r.segments[i].firstPosition < to; i++ {
 		s := &r.segments[i]
-		k, m := s.search(from), keyMatcher{segment: s, keyFrom: keyFrom, keyEnd: keyEnd}
+		k, m := s.entriesBefore(from), keyMatcher{segment: s, keyFrom: keyFrom, keyEnd: keyEnd}
 		if s.changesBefore(k) < len(s.indexesByKey) {
 			m.matchMarks = r.markMatches(s.lookup(keyFrom, keyEnd))
 		}

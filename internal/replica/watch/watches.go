@@ -197,7 +197,7 @@ const (
 
 // Serve returns the responses to the polls for which there are changes, within a budget. Only its stopwatch limits the
 // time for searching the recent changes. The caller must call Serve again while HasWork returns true.
-func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, error) {
+func (w *Watches) Serve(applied StateReader, budget share.TurnBudget) ([]Response, error) {
 	w.comparisons = 0
 	if len(w.runnable)+len(w.stalledPolls) == 0 {
 		return nil, nil
@@ -224,7 +224,7 @@ func (w *Watches) Serve(applied StateReader, budget share.Budget) ([]Response, e
 			w.runnable = append(w.runnable, p)
 			continue
 		}
-		budget.Begin()
+		budget.StartStopwatch()
 		b = responseBuilder{recent: &w.recent, state: applied, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := applied.Work()
 		outcome := b.build()

@@ -35,7 +35,7 @@ func putOf(key string, bytes int) []execution.Change {
 
 func serve(t *testing.T, w *Watches) []Response {
 	t.Helper()
-	responses, err := w.Serve(emptyState{}, share.Budget{})
+	responses, err := w.Serve(emptyState{}, share.TurnBudget{})
 	require.NoError(t, err)
 	return responses
 }
@@ -204,7 +204,7 @@ func TestScansWithoutResultsCount(t *testing.T) {
 	for id := range epaxos.ProposalID(10) {
 		require.NoError(t, w.Open(Poll{ID: id, From: "k", WithState: true}))
 	}
-	if responses, err := w.Serve(&tombstoneState{}, share.Budget{}); err != nil || len(responses) != 1 || !w.HasWork() {
+	if responses, err := w.Serve(&tombstoneState{}, share.TurnBudget{}); err != nil || len(responses) != 1 || !w.HasWork() {
 		t.Errorf("%d scans in one turn, want 1: %v", len(responses), err)
 	}
 }
@@ -220,7 +220,7 @@ func TestTimeOfStalledPollsCounts(t *testing.T) {
 		}}))
 	}
 	require.NoError(t, w.Open(Poll{ID: polls, User: "modest"}))
-	budget := share.Budget{Stopwatch: func() time.Duration { return now }, TimeLimit: pollsPerTurn * time.Second}
+	budget := share.TurnBudget{Stopwatch: func() time.Duration { return now }, TimeLimit: pollsPerTurn * time.Second}
 	responses, err := w.Serve(emptyState{}, budget)
 	require.NoError(t, err)
 	require.Len(t, responses, 1, "violation of progress: a poll waits behind those of another user")

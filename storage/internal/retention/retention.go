@@ -65,8 +65,8 @@ func (t *Tracker) Kept() (group uint64) {
 	return t.keptGroup
 }
 
-// CheckKeep returns storage.ErrGone unless the batch with this number can keep the states that it names.
-func (t *Tracker) CheckKeep(number uint64, batch *storage.Batch) error {
+// CheckKeepFrom returns storage.ErrGone unless the batch with this number can keep the states that it names.
+func (t *Tracker) CheckKeepFrom(number uint64, batch *storage.Batch) error {
 	switch {
 	case batch.KeepFrom == 0 || batch.KeepFrom == number:
 		return nil
@@ -102,11 +102,11 @@ func (t *Tracker) Publish(number uint64, batch storage.Batch, generation byte, c
 	t.lastGroup = number
 	t.generation = generation
 	t.checksum = checksum
-	t.heldGroup = batch.Hold.HeldAfter(t.heldGroup, number, batch.Adopt)
+	t.heldGroup = batch.Hold.HeldGroupAfter(t.heldGroup, number, batch.Adopt)
 	if t.heldGroup == number {
 		t.heldChecksum = checksum
 	}
-	t.keptGroup = batch.KeptAfter(t.keptGroup)
+	t.keptGroup = batch.KeptGroupAfter(t.keptGroup)
 	if batch.Adopt {
 		t.adoptedGroup = number
 	}
@@ -131,8 +131,8 @@ func (t *Tracker) raiseFloor() uint64 {
 	return t.floor
 }
 
-// FloorReached reports whether states before a group can no longer be read.
-func (t *Tracker) FloorReached(group uint64) bool {
+// IsFloorAtLeast reports whether states before a group can no longer be read.
+func (t *Tracker) IsFloorAtLeast(group uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.floor >= group

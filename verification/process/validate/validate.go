@@ -28,7 +28,7 @@ func History(operations []lincheck.Operation) (lincheck.Report, error) {
 	report, err := lincheck.CheckOrder(operations)
 	if err := verdictError(report, err); err != nil {
 		// If the search finds the same violation in time, its report contains a picture.
-		if searched, err := lincheck.Check(operations, visualizeTimeout); err == nil && searched.Verdict == lincheck.Illegal {
+		if searched, err := lincheck.Check(operations, visualizeTimeout); err == nil && searched.Verdict == lincheck.NotLinearizable {
 			report = searched
 		}
 		return report, err
@@ -52,7 +52,7 @@ func verdictError(report lincheck.Report, err error) error {
 		return fmt.Errorf("the history cannot be checked: %w", err)
 	case report.Verdict == lincheck.Undecided:
 		return fmt.Errorf("the history of %q could not be decided in %v: %s", report.FailedKey, searchTimeout, report.Detail)
-	case report.Verdict == lincheck.Illegal:
+	case report.Verdict == lincheck.NotLinearizable:
 		return fmt.Errorf("violation of linearizability: %q: %s", report.FailedKey, report.Detail)
 	}
 	return nil

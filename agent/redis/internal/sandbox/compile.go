@@ -128,7 +128,7 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 			functions := w.functionCount
 			w.walk(v.Elem(), depth+1)
 			if w.functionCount > functions {
-				w.closeOnBreak(v)
+				w.forceUpvalueClosing(v)
 			}
 			switch v.Interface().(type) {
 			case *ast.GotoStmt, *ast.LabelStmt:
@@ -155,9 +155,9 @@ func splitLocalFunctions(block []ast.Stmt) (split []ast.Stmt) {
 	return split
 }
 
-// closeOnBreak adds a dummy closure to the body of a loop, which captures a variable. Otherwise, "break" would not
+// forceUpvalueClosing adds a dummy closure to the body of a loop, which captures a variable. Otherwise, "break" would not
 // detach the variables of inner blocks from the stack, and their closures would see other values.
-func (w *rewriter) closeOnBreak(node reflect.Value) {
+func (w *rewriter) forceUpvalueClosing(node reflect.Value) {
 	switch node.Interface().(type) {
 	case *ast.WhileStmt, *ast.RepeatStmt, *ast.NumberForStmt, *ast.GenericForStmt:
 		const name = "(loop)"

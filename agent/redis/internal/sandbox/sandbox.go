@@ -123,11 +123,11 @@ func (vm *Interpreter) finishTable(l *lua.LState) int {
 // Abort stops a script because of a limit or a missing feature of the sandbox. It does not return, and the script
 // cannot catch the error.
 func (vm *Interpreter) Abort(l *lua.LState, reason string) {
-	vm.stop(reason)
+	vm.markAborted(reason)
 	l.RaiseError("%s", reason)
 }
 
-func (vm *Interpreter) stop(reason string) {
+func (vm *Interpreter) markAborted(reason string) {
 	vm.meter.cancel()
 	if vm.abortErr == nil {
 		vm.abortErr = errors.New(reason)
@@ -158,12 +158,12 @@ type Function func(*lua.LState) lua.LValue
 
 // DefineLibrary defines a global table of functions, which scripts cannot change.
 func (vm *Interpreter) DefineLibrary(name string, functions map[string]Function) *lua.LTable {
-	table := vm.constantTable(functions)
+	table := vm.newReadOnlyTable(functions)
 	vm.globals.RawSetString(name, table)
 	return table
 }
 
-func (vm *Interpreter) constantTable(functions map[string]Function) *lua.LTable {
+func (vm *Interpreter) newReadOnlyTable(functions map[string]Function) *lua.LTable {
 	table := vm.state.CreateTable(0, len(functions))
 	vm.defineFunctions(table, functions)
 	vm.readOnlyTables[table] = true
@@ -183,7 +183,7 @@ func (vm *Interpreter) defineFunctions(table *lua.LTable, functions map[string]F
 func (vm *Interpreter) SetStrings(name string, values []string) {
 	table := vm.state.CreateTable(len(values), 0)
 	for _, value := range values {
-		vm.reserveCopies(len(value))
+		vm.reserveStringCopies(len(value))
 		table.Append(lua.LString(value))
 	}
 	vm.globals.RawSetString(name, table)
@@ -194,7 +194,7 @@ func (vm *Interpreter) Run(p *Program) (result lua.LValue, ok bool) {
 	defer func() {
 		// The interpreter can panic while it builds the traceback of another panic, as after an overflow in a tail call.
 		if cause := recover(); cause != nil {
-			vm.stop(fmt.Sprint(cause))
+			vm.markAborted(fmt.Sprint(cause))
 			result, ok = lua.LNil, false
 		}
 	}()
@@ -210,14 +210,14 @@ func (vm *Interpreter) Run(p *Program) (result lua.LValue, ok bool) {
 // newEnvironment returns a read-only view of the globals. A script must not get hold of the one with the hooks, because
 // it could pass them any arguments.
 func (vm *Interpreter) newEnvironment(withHooks bool) *lua.LTable {
-	env := vm.constantTable(nil)
-	env.Metatable = vm.constantTable(map[string]Function{
+	env := vm.newReadOnlyTable(nil)
+	env.Metatable = vm.newReadOnlyTable(map[string]Function{
 		"__newindex": vm.rawSet,
 		"__index": func(l *lua.LState) lua.LValue {
 			value := vm.globals.RawGet(l.Get(2))
 			if value == lua.LNil || !withHooks && strings.HasPrefix(l.ToString(2), "(") {
-				if slices.Contains(missingGlobals, l.ToString(2)) {
-					vm.stop(l.ToString(2) + " is not supported")
+				if slices.Contains(unsupportedGlobals, l.ToString(2)) {
+					vm.markAborted(l.ToString(2) + " is not supported")
 				}
 				l.RaiseError("Script attempted to access nonexistent global variable '%.128s'", l.ToString(2))
 			}
@@ -235,9 +235,9 @@ func (vm *Interpreter) errorValue(err error) lua.LValue {
 	}
 	message := lua.LVAsString(api.Object)
 	if strings.HasSuffix(message, "stack overflow") || strings.HasSuffix(message, "registry overflow") {
-		vm.stop("stack overflow")
+		vm.markAborted("stack overflow")
 	} else if api.Type == lua.ApiErrorPanic {
-		vm.stop(message)
+		vm.markAborted(message)
 	}
 	return api.Object
 }
@@ -251,12 +251,12 @@ func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
 	}
 }
 
-// reserveCopies must be called before a string of this length is created. It reserves memory for the copies that the
+// reserveStringCopies must be called before a string of this length is created. It reserves memory for the copies that the
 // interpreter makes if the string ends up in an error message. Those are short-lived, so only the longest string
 // counts. If there is no room, the next charge stops the script.
-func (vm *Interpreter) reserveCopies(length int) {
+func (vm *Interpreter) reserveStringCopies(length int) {
 	if length > stringBytesMax {
-		vm.stop(fmt.Sprintf("a string can have at most %d MiB", stringBytesMax>>20))
+		vm.markAborted(fmt.Sprintf("a string can have at most %d MiB", stringBytesMax>>20))
 	} else if growth := length - unreservedStringBytes - vm.reservedStringBytes; growth > 0 {
 		growth = max(growth, unreservedStringBytes) // or a growing string would lock the pool for each byte
 		vm.reservedStringBytes += growth
@@ -327,7 +327,7 @@ func (vm *Interpreter) concat(l *lua.LState) lua.LValue {
 	left, right := l.Get(1), l.Get(2)
 	if lua.LVCanConvToString(left) && lua.LVCanConvToString(right) {
 		start, end := Text(left), Text(right)
-		vm.reserveCopies(len(start) + len(end))
+		vm.reserveStringCopies(len(start) + len(end))
 		vm.charge(l, len(start)+len(end))
 		return lua.LString(start + end)
 	}

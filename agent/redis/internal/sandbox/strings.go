@@ -23,7 +23,7 @@ func (vm *Interpreter) newBuilder(l *lua.LState) *meteredBuilder {
 }
 
 func (b *meteredBuilder) add(part string) {
-	b.interp.reserveCopies(b.text.Len() + len(part))
+	b.interp.reserveStringCopies(b.text.Len() + len(part))
 	b.interp.charge(b.state, 2*len(part)+1)
 	b.text.WriteString(part)
 }
@@ -59,10 +59,10 @@ func (vm *Interpreter) patchStrings(library *lua.LTable) {
 	addPrecheck(library, "rep", func(l *lua.LState) {
 		length := int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<28))
 		vm.charge(l, length) // first, so that a string above the budget gets that error
-		vm.reserveCopies(length)
+		vm.reserveStringCopies(length)
 		vm.charge(l, 0) // raises the error if there was no room
 	})
-	methods := vm.constantTable(arithmeticMetamethods())
+	methods := vm.newReadOnlyTable(arithmeticMetamethods())
 	methods.RawSetString("__index", library)
 	vm.state.SetMetatable(lua.LString(""), methods)
 }

@@ -142,7 +142,7 @@ func replaceRevokedCertificate(
 	// Wait for NotBefore. The times in certificates are whole seconds, so the new one is not yet valid in the second of
 	// the removal. It is dated by the cluster, whatever our clock says.
 	time.Sleep(min(time.Until(users[at].NotBefore), time.Second))
-	return bootstrap.ReplaceRevoked(clusterDir, name, users[at].NotBefore)
+	return bootstrap.ReplaceRevokedUserCert(clusterDir, name, users[at].NotBefore)
 }
 
 func accessListCommand(env *cli.Env) *cobra.Command {
@@ -203,7 +203,7 @@ type listedUser struct {
 	QuotaUsed *uint64 `json:"quota_used,omitempty"`
 }
 
-func withUsage(users []clients.User, quotas []clients.QuotaStatus) []listedUser {
+func withQuotaUsage(users []clients.User, quotas []clients.QuotaStatus) []listedUser {
 	listed := make([]listedUser, len(users))
 	for i, u := range users {
 		listed[i].User = u
@@ -219,14 +219,14 @@ func printUsers(c *cli.ClientFlags, users []clients.User, quotas []clients.Quota
 		defer fmt.Fprint(c.Env.Stderr, confirmAdvice)
 	}
 	if c.Output == cli.FormatJSON {
-		return cli.PrintJSON(c.Env.Stdout, withUsage(users, quotas))
+		return cli.PrintJSON(c.Env.Stdout, withQuotaUsage(users, quotas))
 	}
 	return printUserTable(c.Env, users, quotas...)
 }
 
 func printUserTable(env *cli.Env, users []clients.User, quotas ...clients.QuotaStatus) error {
 	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
-	for _, u := range withUsage(users, quotas) {
+	for _, u := range withQuotaUsage(users, quotas) {
 		quota := "-"
 		if u.Quota > 0 {
 			quota = config.Bytes(u.Quota).String()

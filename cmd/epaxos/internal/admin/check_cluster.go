@@ -30,7 +30,7 @@ func checkCluster(replicas []cli.ReplicaStatus, d *api.Diagnosis) []finding {
 			all = append(all, finding{"link", cli.Sanitize(p.Subject + " " + p.Detail), sanitizeAdvice(p.Advice)})
 		}
 	}
-	all = append(all, checkWaiting(replicas)...)
+	all = append(all, checkWaitingReplicas(replicas)...)
 	all = append(all, checkDataComparison(replicas), checkVersions(replicas))
 	return slices.Concat(all, checkFunctions(replicas), checkJournals(replicas), checkFormat(replicas, newest))
 }
@@ -40,7 +40,7 @@ func sanitizeAdvice(advice string) string { return cli.Choose(advice == "", "", 
 
 func checkVersions(replicas []cli.ReplicaStatus) finding {
 	versions := map[string]bool{}
-	for _, s := range cli.Statuses(replicas) {
+	for _, s := range cli.ReachableStatuses(replicas) {
 		versions[s.Version] = true
 	}
 	f := finding{subject: "version", detail: cli.Sanitize(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
@@ -146,7 +146,7 @@ func checkReplica(one *cli.ReplicaStatus, all []cli.ReplicaStatus, d *api.Diagno
 		advice = append(advice, "to examine it, allow UDP from here to "+cli.Sanitize(one.Addr)+", or run this command "+
 			"on another machine")
 	case one.Reachable && one.Status.HangsMS == 0: // otherwise, its status is old
-		advice = append(advice, lesserProblems(one.Status, all, d)...)
+		advice = append(advice, adviceForMinorProblems(one.Status, all, d)...)
 		state := formatState(one.Status)
 		if state == "ok" && len(advice) > 0 {
 			state = "running" // "ok" would contradict the advice
@@ -160,8 +160,8 @@ func checkReplica(one *cli.ReplicaStatus, all []cli.ReplicaStatus, d *api.Diagno
 // clockSkewMax is the largest acceptable difference between clocks. The status may be a second old.
 const clockSkewMax = 5 * time.Second
 
-// lesserProblems returns advice for what is wrong with a replica, but does not decide whether writes work.
-func lesserProblems(s *clients.Status, all []cli.ReplicaStatus, d *api.Diagnosis) (advice []string) {
+// adviceForMinorProblems returns advice for what is wrong with a replica, but does not decide whether writes work.
+func adviceForMinorProblems(s *clients.Status, all []cli.ReplicaStatus, d *api.Diagnosis) (advice []string) {
 	if s.State() == api.StateNoQuorum && d.ProblemOf(s.Replica) == nil {
 		advice = append(advice, "it serves requests again when the other problems are fixed")
 	}

@@ -50,7 +50,7 @@ func entriesAt(ctx context.Context, s *clients.Snapshot, at epaxos.ReplicaID) it
 		defer in.Close()
 		go func() { out.CloseWithError(s.Save(ctx, out, clients.AtReplica(at))) }()
 		errEnough := errors.New("enough")
-		_, err := backup.Check(in, func(part *wire.SnapshotPart) error {
+		_, err := backup.CheckRestorable(in, func(part *wire.SnapshotPart) error {
 			for _, entry := range part.Entries {
 				if !yield(entry, nil) {
 					return errEnough

@@ -24,7 +24,7 @@ import (
 // The replica may be running.
 func checkMachine(ctx context.Context, settings config.Config) []finding {
 	credential, certificate := checkCertificate(settings)
-	all := []finding{certificate, checkDisk(settings), checkSocketBuffers(), checkAddress(settings.Listen)}
+	all := []finding{certificate, checkDiskSyncTime(settings), checkSocketBuffers(), checkListenAddress(settings.Listen)}
 	if credential == nil {
 		return all
 	}
@@ -57,8 +57,8 @@ const (
 	slowSyncThreshold = 10 * time.Millisecond
 )
 
-// checkDisk measures how long a small write to the data directory takes until it is durable.
-func checkDisk(settings config.Config) finding {
+// checkDiskSyncTime measures how long a small write to the data directory takes until it is durable.
+func checkDiskSyncTime(settings config.Config) finding {
 	f := finding{subject: "disk", detail: settings.Dir}
 	file, err := os.CreateTemp(settings.Dir, "check-*")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -113,8 +113,8 @@ func checkSocketBuffers() finding {
 	return f
 }
 
-// checkAddress reports whether the replica can use the address. If the replica is running, it is already using it.
-func checkAddress(address string) finding {
+// checkListenAddress reports whether the replica can use the address. If the replica is running, it is already using it.
+func checkListenAddress(address string) finding {
 	f := finding{subject: "address", detail: address + " is free"}
 	conn, err := net.ListenPacket("udp", address)
 	switch {
@@ -132,7 +132,7 @@ func checkAddress(address string) finding {
 func checkJoinAddress(addr string, results *forming.Results) finding {
 	f := finding{subject: addr}
 	switch d, err := results.Survey[addr], results.Errors[addr]; {
-	case errors.Is(err, dial.ErrClock):
+	case errors.Is(err, dial.ErrCertificateTime):
 		f.detail, f.advice = "a clock is wrong, or a certificate has expired", err.Error()
 	case errors.Is(err, dial.ErrUntrusted):
 		f.detail = "belongs to another cluster or authority"

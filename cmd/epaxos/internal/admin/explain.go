@@ -105,7 +105,7 @@ func (e *explanation) print(env *cli.Env, key string) error {
 		t := cli.NewTable(env.Stdout, "WRITE", "REPLICA", "KEY", "AGE", "STATE")
 		for i := range e.commands {
 			c := &e.commands[i]
-			t.AddRow(cmp.Or(c.ID, "-"), c.Leader, formatSubjectOf(c), formatMicros(c.Micros), e.describeState(c))
+			t.AddRow(cmp.Or(c.ID, "-"), c.Leader, formatKeysOrTask(c), formatMicros(c.Micros), e.describeState(c))
 		}
 		if err := t.Flush(); err != nil {
 			return err

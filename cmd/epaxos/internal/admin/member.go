@@ -90,7 +90,7 @@ func (c *memberChange) withMembers(ctx context.Context, f func(context.Context) 
 
 // refreshStatuses fetches the status of all replicas.
 func (c *memberChange) refreshStatuses(ctx context.Context) error {
-	all, newest, err := cli.FetchMembers(ctx, c.client)
+	all, newest, err := cli.FetchStatusesAndNewest(ctx, c.client)
 	if err != nil {
 		return err
 	}
@@ -184,8 +184,8 @@ func (c *memberChange) progressf(format string, args ...any) {
 	fmt.Fprintf(out, format+"\n", args...)
 }
 
-// finish waits until a replica reports the new epoch, updates the profile and prints the new members.
-func (c *memberChange) finish(ctx context.Context) error {
+// awaitAndReportMembers waits until a replica reports the new epoch, updates the profile and prints the new members.
+func (c *memberChange) awaitAndReportMembers(ctx context.Context) error {
 	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
 		return err
 	}

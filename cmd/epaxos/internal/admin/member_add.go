@@ -35,14 +35,14 @@ If the command is interrupted, run it again.` + cli.ExitHelpSuffix,
 			return err
 		}
 		return c.withMembers(ctx, func(ctx context.Context) error {
-			member, err := c.approve(ctx, args[0], c.client.Admin().AddMember)
+			member, err := c.approveWaitingReplica(ctx, args[0], c.client.Admin().AddMember)
 			if err != nil {
 				return err
 			}
 			_, isVoter, _ := c.members.Find(member.Replica)
 			if isVoter || asLearner {
 				c.progressf("%s is a %s", member.Name, cli.Choose(isVoter, "voter", "learner"))
-				return c.finish(ctx)
+				return c.awaitAndReportMembers(ctx)
 			}
 			return c.promote(ctx, member.Replica)
 		})
@@ -72,7 +72,7 @@ was stolen, use "epaxos member remove" and "epaxos member add" instead.` + cli.E
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			before := c.members.Named(args[0])
-			member, err := c.approve(ctx, args[0], c.client.Admin().ReplaceMember)
+			member, err := c.approveWaitingReplica(ctx, args[0], c.client.Admin().ReplaceMember)
 			if err != nil {
 				return err
 			}
@@ -81,17 +81,17 @@ was stolen, use "epaxos member remove" and "epaxos member add" instead.` + cli.E
 			} else {
 				c.progressf("%s was replaced, and is now replica %d", member.Name, member.Replica)
 			}
-			return c.finish(ctx)
+			return c.awaitAndReportMembers(ctx)
 		})
 	})
 	return cmd
 }
 
-// approve calls AddMember or ReplaceMember, and fetches the resulting members.
-func (c *memberChange) approve(
+// approveWaitingReplica calls AddMember or ReplaceMember, and fetches the resulting members.
+func (c *memberChange) approveWaitingReplica(
 	ctx context.Context, name string, call func(context.Context, string, func(string)) (clients.Member, error),
 ) (clients.Member, error) {
-	member, err := call(ctx, name, c.progressOf(name))
+	member, err := call(ctx, name, c.progressPrinterFor(name))
 	switch { // ExitUnavailable never fits, because an earlier step may have changed the members
 	case err != nil && ctx.Err() != nil:
 		return member, &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: err}
@@ -127,19 +127,19 @@ func (c *memberChange) promote(ctx context.Context, id epaxos.ReplicaID) error {
 	if err := c.awaitRole(ctx, own, clients.RoleVoter); err != nil {
 		return err
 	}
-	return c.finish(ctx)
+	return c.awaitAndReportMembers(ctx)
 }
 
 // awaitRole waits until a replica has its new role and has caught up.
 func (c *memberChange) awaitRole(ctx context.Context, m clients.Member, role clients.Role) error {
-	if err := c.client.Admin().AwaitMember(ctx, m.Replica, role, c.progressOf(m.Name)); err != nil {
+	if err := c.client.Admin().AwaitMember(ctx, m.Replica, role, c.progressPrinterFor(m.Name)); err != nil {
 		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("%s has not caught up: %w", m.Name, err)}
 	}
 	return nil
 }
 
-// progressOf returns a function that prints what a replica is missing. It repeats a text at most every 30 seconds.
-func (c *memberChange) progressOf(name string) func(missing string) {
+// progressPrinterFor returns a function that prints what a replica is missing. It repeats a text at most every 30 seconds.
+func (c *memberChange) progressPrinterFor(name string) func(missing string) {
 	last, printedAt := "", time.Time{}
 	return func(missing string) {
 		if missing != last || time.Since(printedAt) > 30*time.Second {

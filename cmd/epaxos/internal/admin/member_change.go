@@ -55,7 +55,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 			if isVoter && next.F == 0 {
 				c.progressf("the cluster stops if any replica fails now: add one with \"epaxos member add\"")
 			}
-			return c.finish(ctx)
+			return c.awaitAndReportMembers(ctx)
 		})
 	})
 	return cmd
@@ -109,7 +109,7 @@ slowing writes down. Slow quorums have n-f voters, and fast quorums have n-e.` +
 				return err
 			}
 			c.progressf("f=%d, e=%d from epoch %d on", next.F, next.E, c.members.Epoch)
-			return c.finish(ctx)
+			return c.awaitAndReportMembers(ctx)
 		})
 	})
 	return cmd
@@ -135,14 +135,14 @@ it.` + cli.ExitHelpSuffix,
 			next := c.members.Clone()
 			if next.Format >= level {
 				c.progressf("the format level is %d already, the highest that all members support", next.Format)
-				return c.finish(ctx)
+				return c.awaitAndReportMembers(ctx)
 			}
 			next.Format = level
 			if err := c.propose(ctx, next); err != nil {
 				return err
 			}
 			c.progressf("format level %d from epoch %d on", level, c.members.Epoch)
-			return c.finish(ctx)
+			return c.awaitAndReportMembers(ctx)
 		})
 	})
 	return cmd
@@ -181,7 +181,7 @@ with --endpoint.` + cli.ExitHelpSuffix,
 			if addr != m.Addr {
 				c.progressf("to undo this:\n  epaxos member update %s --addr %s", m.Name, m.Addr)
 			}
-			return c.finish(ctx)
+			return c.awaitAndReportMembers(ctx)
 		})
 	})
 	return cmd

@@ -28,7 +28,7 @@ func memberListCommand(env *cli.Env) *cobra.Command {
 	c.AddFlags(cmd, cli.StatusTimeout)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-			all, _, err := cli.FetchMembers(ctx, client)
+			all, _, err := cli.FetchStatusesAndNewest(ctx, client)
 			if err != nil {
 				return err
 			}
@@ -106,9 +106,9 @@ func printMembers(c *cli.ClientFlags, all []cli.ReplicaStatus) error {
 	if diagnosis := cli.Diagnose(all); len(diagnosis.Problems) > 0 {
 		fmt.Fprintf(c.Env.Stdout, "\n%s\n", cli.FormatDiagnosis(&diagnosis))
 	}
-	printWarnings(c.Env, all)
+	printWarningsAndTransfers(c.Env, all)
 	printLaggingVoter(c.Env, all)
-	printWaiting(c.Env.Stdout, all)
+	printWaitingReplicas(c.Env.Stdout, all)
 	return nil
 }
 

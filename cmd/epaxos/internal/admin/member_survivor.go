@@ -24,8 +24,8 @@ The best one is in the latest epoch, and has executed the most commands there. A
 no commands, so it is only chosen if no voter is in its epoch. The exit code is 1 if the cluster
 still has a quorum.`
 
-// candidateJSON is a replica that could continue the cluster.
-type candidateJSON struct {
+// survivorCandidateJSON is a replica that could continue the cluster.
+type survivorCandidateJSON struct {
 	Replica clients.ReplicaID `json:"replica"`
 	Name    string            `json:"name"`
 	Role    clients.Role      `json:"role"`
@@ -34,9 +34,9 @@ type candidateJSON struct {
 
 // survivorJSON is the JSON output of "epaxos member survivor".
 type survivorJSON struct {
-	Best       string          `json:"best"`
-	Candidates []candidateJSON `json:"candidates"` // the best one first
-	Silent     []string        `json:"silent"`     // the members that could not be compared
+	Best       string                  `json:"best"`
+	Candidates []survivorCandidateJSON `json:"candidates"` // the best one first
+	Silent     []string                `json:"silent"`     // the members that could not be compared
 }
 
 func memberSurvivorCommand(env *cli.Env) *cobra.Command {
@@ -46,7 +46,7 @@ func memberSurvivorCommand(env *cli.Env) *cobra.Command {
 		Long:  survivorHelp,
 		Args:  cobra.NoArgs,
 	}, func(ctx context.Context, c *cli.ClientFlags, client *clients.Client, _ []string) error {
-		all, _, err := cli.FetchMembers(ctx, client)
+		all, _, err := cli.FetchStatusesAndNewest(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -65,11 +65,11 @@ func rankSurvivors(all []cli.ReplicaStatus) survivorJSON {
 			ranking.Silent = append(ranking.Silent, one.Name)
 			continue
 		}
-		ranking.Candidates = append(ranking.Candidates, candidateJSON{
+		ranking.Candidates = append(ranking.Candidates, survivorCandidateJSON{
 			Replica: one.Replica, Name: one.Name, Role: one.Status.Role, Position: one.Status.Position(),
 		})
 	}
-	slices.SortStableFunc(ranking.Candidates, func(a, b candidateJSON) int { return b.Compare(a.Position) })
+	slices.SortStableFunc(ranking.Candidates, func(a, b survivorCandidateJSON) int { return b.Compare(a.Position) })
 	ranking.Best = ranking.Candidates[0].Name
 	return ranking
 }

@@ -49,7 +49,7 @@ func readsListCommand(env *cli.Env) *cobra.Command {
 	c.AddFlags(cmd, cli.StatusTimeout)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-			all, newest, err := cli.FetchMembers(ctx, client)
+			all, newest, err := cli.FetchStatusesAndNewest(ctx, client)
 			if err != nil {
 				return err
 			}

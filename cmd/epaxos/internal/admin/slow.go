@@ -153,7 +153,7 @@ func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 		if r.Phase == "" {
 			started = time.Since(r.Began).Truncate(time.Second).String() + " ago"
 		}
-		cells := []any{formatMicros(r.Micros), started, r.replicaList.Replica, formatSubjectOf(&r.CommandInfo)}
+		cells := []any{formatMicros(r.Micros), started, r.replicaList.Replica, formatKeysOrTask(&r.CommandInfo)}
 		for _, phase := range clients.Phases[:4] {
 			cell := "-"
 			if spent, reached := r.Phases[phase]; reached {
@@ -161,7 +161,7 @@ func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 			}
 			cells = append(cells, cell)
 		}
-		t.AddRow(append(cells, slowReason(&r.CommandInfo)+formatOrigin(&r.CommandInfo))...)
+		t.AddRow(append(cells, slowReason(&r.CommandInfo)+formatCallAndRequestID(&r.CommandInfo))...)
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -170,8 +170,8 @@ func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 	return nil
 }
 
-// formatOrigin names the command that a write calls, and its request ID, by which a trace or "epaxos history" finds it.
-func formatOrigin(c *clients.CommandInfo) string {
+// formatCallAndRequestID names the command that a write calls, and its request ID, by which a trace or "epaxos history" finds it.
+func formatCallAndRequestID(c *clients.CommandInfo) string {
 	var parts []string
 	if c.Call != "" {
 		parts = append(parts, "call of "+cli.Sanitize(c.Call))
@@ -211,8 +211,8 @@ func formatMicros(micros int64) string {
 	}
 }
 
-// formatSubjectOf returns the value of the KEY column.
-func formatSubjectOf(c *clients.CommandInfo) string {
+// formatKeysOrTask returns the value of the KEY column.
+func formatKeysOrTask(c *clients.CommandInfo) string {
 	if c.Task != "" && len(c.Keys) == 0 {
 		return "(" + cli.Sanitize(c.Task) + ")"
 	}
@@ -258,7 +258,7 @@ func slowReason(c *clients.CommandInfo) string {
 	case longest == clients.PhaseVotes:
 		return describeVotes(c)
 	case longest == clients.PhaseExecution && len(c.WaitedFor) > 0:
-		return describeWaits(c)
+		return describeDependencyWaits(c)
 	case longest == clients.PhaseExecution:
 		return "saving its commit and executing it"
 	default:
@@ -301,8 +301,8 @@ func describeReaderWait(c *clients.CommandInfo) string {
 		c.AwaitedReader)
 }
 
-// describeWaits describes the commands that a write has waited for.
-func describeWaits(c *clients.CommandInfo) string {
+// describeDependencyWaits describes the commands that a write has waited for.
+func describeDependencyWaits(c *clients.CommandInfo) string {
 	w := &c.WaitedFor[0]
 	waiting := w.ID == c.WaitsFor
 	text := fmt.Sprintf("%s for a write of replica %d", cli.Choose(waiting, "waits", "waited"), w.Leader)

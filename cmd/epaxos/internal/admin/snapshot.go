@@ -173,7 +173,7 @@ if it cannot be restored. FILE can also be a pipe, or - for standard input.`,
 			return fmt.Errorf("read the snapshot: %w", err)
 		}
 		defer in.Close() // read only
-		info, err := backup.Check(progress.Reader(in, "checking the backup", progress.LinePrinter(env.Stderr)), nil)
+		info, err := backup.CheckRestorable(progress.Reader(in, "checking the backup", progress.LinePrinter(env.Stderr)), nil)
 		if err != nil {
 			return fmt.Errorf("read the snapshot %s: %w", args[0], err)
 		}

@@ -75,7 +75,7 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 	if sample == nil {
 		return cli.ErrNoState
 	}
-	up := len(cli.Statuses(all))
+	up := len(cli.ReachableStatuses(all))
 	fmt.Fprintf(env.Stdout, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast%s\n\n",
 		cli.Sanitize(sample.Cluster), up, len(all), sample.SlowQuorum, sample.FastQuorum, formatAnchor(all))
 	t := cli.NewTable(env.Stdout, "REPLICA", "NAME", "ADDRESS", "STATE", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST",
@@ -88,7 +88,7 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		}
 		s := one.Status
 		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led,
-			formatFastShare(s), s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
+			formatFastPathShare(s), s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -104,12 +104,12 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		return err
 	}
 	fmt.Fprintf(env.Stdout, "\n%s\n", cli.FormatDiagnosis(new(cli.Diagnose(all))))
-	printWarnings(env, all)
+	printWarningsAndTransfers(env, all)
 	for _, f := range checkFunctions(all) {
 		fmt.Fprintf(env.Stdout, "\n%s: see its log\n", f.detail)
 	}
 	printLaggingVoter(env, all)
-	printWaiting(env.Stdout, all)
+	printWaitingReplicas(env.Stdout, all)
 	return nil
 }
 
@@ -145,9 +145,9 @@ func formatAnchor(all []cli.ReplicaStatus) string {
 	return ""
 }
 
-// printWarnings prints the warnings of all replicas, and the state transfers to learners. The diagnosis shows the
+// printWarningsAndTransfers prints the warnings of all replicas, and the state transfers to learners. The diagnosis shows the
 // transfers to voters.
-func printWarnings(env *cli.Env, all []cli.ReplicaStatus) {
+func printWarningsAndTransfers(env *cli.Env, all []cli.ReplicaStatus) {
 	for _, one := range all {
 		if !one.Reachable {
 			continue
@@ -222,14 +222,14 @@ func formatRoundTrip(from *server.Status, to epaxos.ReplicaID) string {
 		case peer.RTTMicros == 0:
 			return "?"
 		default:
-			return cli.FormatMillis(time.Duration(peer.RTTMicros)*time.Microsecond) + formatLoss(&peer)
+			return cli.FormatMillis(time.Duration(peer.RTTMicros)*time.Microsecond) + formatPacketLoss(&peer)
 		}
 	}
 	return "-"
 }
 
-// formatLoss describes a lossy path. It returns nothing for a clean one.
-func formatLoss(peer *clients.PeerStatus) string {
+// formatPacketLoss describes a lossy path. It returns nothing for a clean one.
+func formatPacketLoss(peer *clients.PeerStatus) string {
 	const visibleRatio = 0.0005
 	switch {
 	case peer.Connections > 1:
@@ -259,7 +259,7 @@ func formatUptime(s *server.Status) string {
 	return (time.Duration(s.UptimeMS) * time.Millisecond).Truncate(time.Second).String()
 }
 
-func formatFastShare(s *server.Status) string {
+func formatFastPathShare(s *server.Status) string {
 	if s.Fast+s.Slow == 0 {
 		return "-"
 	}

@@ -28,8 +28,8 @@ func TestStatusTable(t *testing.T) {
 		Peers:    []clients.PeerStatus{peer, {Replica: 3, Suspected: true, Up: true}},
 	}
 	fresh := server.Status{Replica: 3, Cluster: "c0ffee", Peers: []clients.PeerStatus{{Replica: 1}, {Replica: 2, Up: true}}}
-	require.Equal(t, " (1.2 % loss, 8 connections)", formatLoss(&clients.PeerStatus{Connections: 8, LossRatio: 0.012}))
-	require.Equal(t, " (0.1 % loss)", formatLoss(&clients.PeerStatus{Connections: 1, LossRatio: 0.001}))
+	require.Equal(t, " (1.2 % loss, 8 connections)", formatPacketLoss(&clients.PeerStatus{Connections: 8, LossRatio: 0.012}))
+	require.Equal(t, " (0.1 % loss)", formatPacketLoss(&clients.PeerStatus{Connections: 1, LossRatio: 0.001}))
 	all := []cli.ReplicaStatus{
 		{Replica: 1, Name: "paris", Addr: "a:1", Reachable: true, Status: &status},
 		{Replica: 2, Addr: "b:1", Error: "deadline"},

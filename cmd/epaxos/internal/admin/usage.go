@@ -112,7 +112,7 @@ func showUsage(ctx context.Context, c *cli.ClientFlags, client *clients.Client, 
 	if c.Output == cli.FormatJSON {
 		return errors.Join(cli.PrintJSON(c.Env.Stdout, result), err)
 	}
-	return errors.Join(printUsage(c.Env.Stdout, &result), err)
+	return errors.Join(printStorageUsage(c.Env.Stdout, &result), err)
 }
 
 // usageCounter adds each key and each change to all of its prefixes.
@@ -225,7 +225,7 @@ func (u *usageCounter) result() usageJSON {
 	return usageJSON{Total: &u.total, Prefixes: rows[:shown], More: len(rows) - shown}
 }
 
-func printUsage(out io.Writer, result *usageJSON) error {
+func printStorageUsage(out io.Writer, result *usageJSON) error {
 	t := cli.NewTable(out, "PREFIX", "KEYS", "BYTES", "CHANGES", "WRITTEN", "WRITER")
 	addRow := func(name string, p *prefixUsage) {
 		t.AddRow(name, p.Keys, formatBytes(p.Bytes), p.Changes, formatBytes(p.WrittenBytes), cli.Sanitize(p.topWriter()))

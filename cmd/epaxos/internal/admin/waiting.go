@@ -10,11 +10,11 @@ import (
 
 // waitingReplicas returns the empty replicas that any member reports.
 func waitingReplicas(members *clients.Members, all []cli.ReplicaStatus) []clients.WaitingReplica {
-	return members.WaitingReplicas(cli.Statuses(all))
+	return members.WaitingReplicas(cli.ReachableStatuses(all))
 }
 
-// checkWaiting returns a finding for each empty replica, with the command that approves it or the reason why none does.
-func checkWaiting(all []cli.ReplicaStatus) (found []finding) {
+// checkWaitingReplicas returns a finding for each empty replica, with the command that approves it or the reason why none does.
+func checkWaitingReplicas(all []cli.ReplicaStatus) (found []finding) {
 	newest := cli.NewestStatus(all)
 	if newest == nil {
 		return nil
@@ -35,9 +35,9 @@ func checkWaiting(all []cli.ReplicaStatus) (found []finding) {
 	return found
 }
 
-// printWaiting prints the findings of checkWaiting.
-func printWaiting(out io.Writer, all []cli.ReplicaStatus) {
-	for _, f := range checkWaiting(all) {
+// printWaitingReplicas prints the findings of checkWaitingReplicas.
+func printWaitingReplicas(out io.Writer, all []cli.ReplicaStatus) {
+	for _, f := range checkWaitingReplicas(all) {
 		fmt.Fprintf(out, "\n%s %s: %s\n", f.subject, f.detail, f.advice)
 	}
 }

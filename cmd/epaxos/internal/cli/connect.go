@@ -23,14 +23,14 @@ import (
 
 // ClientFlags contains the flags of all commands that connect to a cluster.
 type ClientFlags struct {
-	Env           *Env
-	Profile       string
-	Endpoints     []string
-	CA, Cert, Key string
-	Timeout       time.Duration
-	Output        string
-	Formats       []string // possible values of Output; the first is the default
-	requestID     string   // ID of the write; may be empty
+	Env            *Env
+	Profile        string
+	Endpoints      []string
+	CA, Cert, Key  string
+	Timeout        time.Duration
+	Output         string
+	Formats        []string // possible values of Output; the first is the default
+	idempotencyKey string   // ID of the write; may be empty
 
 	Log                 *slog.Logger  // receives the warnings; if it is nil, they are printed
 	DialTimeout         time.Duration // set if Timeout is much longer than connecting may take
@@ -142,7 +142,7 @@ func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.C
 		return err
 	}
 	c.deadline = time.Now().Add(c.Timeout)
-	requestCtx := clients.WithRequestTimeout(c.withRequestID(ctx), c.Timeout)
+	requestCtx := clients.WithRequestTimeout(c.withIdempotencyKey(ctx), c.Timeout)
 	c.Cluster, c.User = access.ClusterName, access.User
 	client, done, err := c.Connect(ctx, access)
 	if err != nil {
@@ -176,7 +176,7 @@ func (c *ClientFlags) Dial(
 ) (*clients.Client, error) {
 	client, err := Dial(ctx, access, options...)
 	if err == nil {
-		go certwatch.Run(client.Done(), access.CheckCertificate, access.Warnings, c.Warn)
+		go certwatch.WarnUntilDone(client.Done(), access.CheckCertificate, access.Warnings, c.Warn)
 	}
 	return client, err
 }
@@ -270,17 +270,17 @@ type ClientFunc func(ctx context.Context, c *ClientFlags, client *clients.Client
 
 // ClientCommand creates a subcommand that connects to the cluster.
 func ClientCommand(env *Env, cmd *cobra.Command, run ClientFunc) *cobra.Command {
-	newClientCommand(env, cmd, run)
+	setUpClientCommand(env, cmd, run)
 	return cmd
 }
 
 // PagedCommand is ClientCommand for one that may need any number of requests, see UseTimeoutPerRequest.
 func PagedCommand(env *Env, cmd *cobra.Command, run ClientFunc) *cobra.Command {
-	newClientCommand(env, cmd, run).UseTimeoutPerRequest(cmd)
+	setUpClientCommand(env, cmd, run).UseTimeoutPerRequest(cmd)
 	return cmd
 }
 
-func newClientCommand(env *Env, cmd *cobra.Command, run ClientFunc) *ClientFlags {
+func setUpClientCommand(env *Env, cmd *cobra.Command, run ClientFunc) *ClientFlags {
 	c := &ClientFlags{Env: env, Formats: AllFormats}
 	if cmd.Long == "" {
 		cmd.Long = cmd.Short + "."
@@ -293,18 +293,18 @@ func newClientCommand(env *Env, cmd *cobra.Command, run ClientFunc) *ClientFlags
 	return c
 }
 
-// AddRequestFlag adds the flag --request, which gives a write a request ID so that it can be repeated safely.
-func (c *ClientFlags) AddRequestFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&c.requestID, "request", "",
+// AddIdempotencyKeyFlag adds the flag --request, which gives a write a request ID so that it can be repeated safely.
+func (c *ClientFlags) AddIdempotencyKeyFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&c.idempotencyKey, "request", "",
 		"idempotency `KEY`: repeating the command with it has no further effect for an hour; see epaxos session")
 }
 
-// withRequestID adds the value of --request to the context. The command must send at most one write with it.
-func (c *ClientFlags) withRequestID(ctx context.Context) context.Context {
-	if c.requestID == "" {
+// withIdempotencyKey adds the value of --request to the context. The command must send at most one write with it.
+func (c *ClientFlags) withIdempotencyKey(ctx context.Context) context.Context {
+	if c.idempotencyKey == "" {
 		return ctx
 	}
-	return clients.WithIdempotencyKey(ctx, c.requestID)
+	return clients.WithIdempotencyKey(ctx, c.idempotencyKey)
 }
 
 var consistencies = map[string]clients.Consistency{

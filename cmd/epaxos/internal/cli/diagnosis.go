@@ -15,10 +15,10 @@ import (
 // serve.
 
 // Diagnose examines the cluster by the statuses of the replicas that have responded.
-func Diagnose(all []ReplicaStatus) api.Diagnosis { return api.Diagnose(Statuses(all)...) }
+func Diagnose(all []ReplicaStatus) api.Diagnosis { return api.Diagnose(ReachableStatuses(all)...) }
 
-// Statuses returns those of the replicas that have responded.
-func Statuses(all []ReplicaStatus) (statuses []*api.Status) {
+// ReachableStatuses returns those of the replicas that have responded.
+func ReachableStatuses(all []ReplicaStatus) (statuses []*api.Status) {
 	for _, one := range all {
 		if one.Reachable {
 			statuses = append(statuses, one.Status)

@@ -19,25 +19,25 @@ type Env struct {
 	Stdout, Stderr    io.Writer
 	LookupEnv         func(name string) (value string, found bool)
 	Environ           []string      // all variables, as "NAME=value"
-	ShellStdin        io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
+	ShellChildStdin   io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
 	SharedClient      *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
 	CompletionTimeout time.Duration // timeout of completions
 	OwnsProcess       bool          // whether the command may execute the program again; false in tests
 
-	Commands []commands.Command // those of the application that has built this program
+	TypedCommands []commands.Command // those of the application that has built this program
 }
 
-// Machine returns the state machine of this program.
-func (env *Env) Machine() execution.StateMachine {
-	if len(env.Commands) == 0 {
+// StateMachine returns the state machine of this program.
+func (env *Env) StateMachine() execution.StateMachine {
+	if len(env.TypedCommands) == 0 {
 		return kv.Machine{}
 	}
-	return commands.Machine(env.Commands...)
+	return commands.Machine(env.TypedCommands...)
 }
 
-// CommandNames returns the name of each of Commands.
-func (env *Env) CommandNames() (names []string) {
-	for _, command := range env.Commands {
+// TypedCommandNames returns the name of each of Commands.
+func (env *Env) TypedCommandNames() (names []string) {
+	for _, command := range env.TypedCommands {
 		names = append(names, command.Name())
 	}
 	return names
@@ -49,7 +49,7 @@ func (env *Env) ChildStdin() io.Reader {
 	if env.SharedClient == nil {
 		return env.Stdin
 	}
-	return env.ShellStdin
+	return env.ShellChildStdin
 }
 
 // ChildStdout returns the output for a program that a command starts. If possible, it is a file, which may be a
@@ -80,13 +80,13 @@ func ProcessEnv() *Env {
 
 // These variables and those of package profile are all that the program knows, besides the settings of a replica.
 const (
-	ConfigEnv    = "EPAXOS_CONFIG"     // the default of --config
-	HistoryEnv   = "EPAXOS_HISTORY"    // the default of --history
-	LockNameEnv  = "EPAXOS_LOCK_NAME"  // set for the command of "epaxos lock"
-	LockTokenEnv = "EPAXOS_LOCK_TOKEN" // likewise
+	ConfigEnv       = "EPAXOS_CONFIG"     // the default of --config
+	ShellHistoryEnv = "EPAXOS_HISTORY"    // the default of --history
+	LockNameEnv     = "EPAXOS_LOCK_NAME"  // set for the command of "epaxos lock"
+	LockTokenEnv    = "EPAXOS_LOCK_TOKEN" // likewise
 )
 
 // UnknownVariables returns the names of the variables that look like ours, but mean nothing.
 func (env *Env) UnknownVariables() []string {
-	return config.UnknownVariables(env.Environ, ProfileEnv, EndpointsEnv, ConfigEnv, HistoryEnv, LockNameEnv, LockTokenEnv)
+	return config.UnknownEnvVariables(env.Environ, ProfileEnv, EndpointsEnv, ConfigEnv, ShellHistoryEnv, LockNameEnv, LockTokenEnv)
 }

@@ -102,14 +102,14 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) (int, erro
 		if isCausedByCluster(e) {
 			text += explainUnserved(failed.Err)
 		}
-		text += adviceFor(e)
+		text += adviceForUnknownOutcome(e)
 	}
 	return failed.Code, errors.New(text)
 }
 
-// adviceFor returns what can be done about an unknown outcome. It never suggests a retry that cannot succeed, or one
+// adviceForUnknownOutcome returns what can be done about an unknown outcome. It never suggests a retry that cannot succeed, or one
 // that could take effect a second time.
-func adviceFor(e *clients.Error) string {
+func adviceForUnknownOutcome(e *clients.Error) string {
 	switch {
 	case e.Outcome != clients.Unknown:
 		return ""

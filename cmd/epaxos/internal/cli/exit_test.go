@@ -86,7 +86,7 @@ func TestPermanentRefusalEndsALoopOfRetries(t *testing.T) {
 	} {
 		err := &clients.Error{Code: code, Outcome: clients.Unknown, Request: keyed}
 		require.Equal(t, want, exitCodeFor(err), code)
-		require.Equal(t, want == ExitOutcomeUnknown, strings.Contains(adviceFor(err), "You can repeat it"), code)
+		require.Equal(t, want == ExitOutcomeUnknown, strings.Contains(adviceForUnknownOutcome(err), "You can repeat it"), code)
 	}
 }
 

@@ -22,20 +22,20 @@ import (
 // A command declares its exceptions with the functions below.
 
 const (
-	emptyAnnotation   = "epaxos-empty"   // of a flag or a command
-	minimumAnnotation = "epaxos-minimum" // of a flag; the default is 0
-	choicesAnnotation = "epaxos-choices" // of a flag
+	allowEmptyAnnotation = "epaxos-empty"   // of a flag or a command
+	minimumAnnotation    = "epaxos-minimum" // of a flag; the default is 0
+	choicesAnnotation    = "epaxos-choices" // of a flag
 )
 
 // AllowEmpty lets flags be empty, because that has a meaning which their help explains.
 func AllowEmpty(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
-		annotate(flags, name, emptyAnnotation, "")
+		annotate(flags, name, allowEmptyAnnotation, "")
 	}
 }
 
 // AllowEmptyArgument lets the first argument of a command be empty. The others always can, because most are values.
-func AllowEmptyArgument(cmd *cobra.Command) { annotateCommand(cmd, emptyAnnotation) }
+func AllowEmptyArgument(cmd *cobra.Command) { annotateCommand(cmd, allowEmptyAnnotation) }
 
 // SetMinimum sets the lowest value of a flag with a number.
 func SetMinimum(flags *pflag.FlagSet, name string, minimum int64) {
@@ -76,7 +76,7 @@ func annotateCommand(cmd *cobra.Command, annotation string) {
 // name of the command once more, because a flag only remembers its last value.
 func checkCommandLine(words []string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
-		if _, allowed := cmd.Annotations[emptyAnnotation]; len(args) > 0 && args[0] == "" && !allowed {
+		if _, allowed := cmd.Annotations[allowEmptyAnnotation]; len(args) > 0 && args[0] == "" && !allowed {
 			return UsageErrorf("the first argument is empty: use %s", cmd.UseLine())
 		}
 		earlier := map[string]string{}
@@ -94,7 +94,7 @@ func checkCommandLine(words []string) cobra.PositionalArgs {
 var leadingZero = regexp.MustCompile(`^[-+]?0[0-9_]`)
 
 func checkValue(f *pflag.Flag, value string) error {
-	if strings.Trim(value, ", ") == "" && f.Annotations[emptyAnnotation] == nil {
+	if strings.Trim(value, ", ") == "" && f.Annotations[allowEmptyAnnotation] == nil {
 		return UsageErrorf("--%s is empty: give it a value, or leave it out", f.Name)
 	}
 	if choices := f.Annotations[choicesAnnotation]; choices != nil && !slices.Contains(choices, value) {

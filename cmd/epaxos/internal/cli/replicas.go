@@ -95,8 +95,8 @@ var ErrNoState error = &ExitError{
 	Code: ExitUnavailable, Err: errors.New("no replica that responds has a state yet: start the others, or wait"),
 }
 
-// FetchMembers fetches the status of all members. The one with the newest epoch is also returned separately.
-func FetchMembers(ctx context.Context, client *clients.Client) ([]ReplicaStatus, *server.Status, error) {
+// FetchStatusesAndNewest fetches the status of all members. The one with the newest epoch is also returned separately.
+func FetchStatusesAndNewest(ctx context.Context, client *clients.Client) ([]ReplicaStatus, *server.Status, error) {
 	all, err := FetchAllStatuses(ctx, client)
 	if err != nil {
 		return nil, nil, err

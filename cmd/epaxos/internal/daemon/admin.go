@@ -46,7 +46,7 @@ func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) 
 		return nil, fmt.Errorf("admin.os_users: %w", err)
 	}
 	a := &adminServer{osUsers: osUsers}
-	a.setWaiting(startingReason)
+	a.setNotReady(startingReason)
 	a.http = newAdminHTTPServer(a)
 	a.http.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		return context.WithValue(ctx, connKey{}, c)
@@ -68,7 +68,7 @@ func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) 
 	return a, nil
 }
 
-func (a *adminServer) setWaiting(reason string) { a.handler.Store(new(admin.WaitingHandler(reason))) }
+func (a *adminServer) setNotReady(reason string) { a.handler.Store(new(admin.WaitingHandler(reason))) }
 
 func (a *adminServer) setReplica(s *server.Server) { a.handler.Store(new(admin.Handler(s, a.options))) }
 
@@ -77,7 +77,7 @@ func (a *adminServer) close() { a.http.Close() } // an error does not affect the
 func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if a.options.Details && !isPublicPath(r.URL.Path) {
 		c, _ := r.Context().Value(connKey{}).(net.Conn)
-		if err := a.osUsers.Check(c); err != nil {
+		if err := a.osUsers.CheckPeer(c); err != nil {
 			http.Error(w, err.Error()+"; set admin.os_users, or use \"epaxos status\"", http.StatusForbidden)
 			return
 		}

@@ -32,20 +32,20 @@ import (
 
 // agentFlags are the flags of "epaxos agent".
 type agentFlags struct {
-	connection   cli.ClientFlags
-	passwordFile string
-	users        []string
-	osUsers      []string
-	httpAddr     string
-	redisAddr    string
-	adminAddr    string
-	redisPrefix  string
-	jobQueues    []string
-	consul       consul.Options
-	listen       listenFlags
-	timeout      time.Duration
-	logFormat    string
-	isDev        bool // whether it is a part of "serve --dev", whose only user is the administrator
+	clusterFlags  cli.ClientFlags
+	passwordFile  string
+	otherUserArgs []string
+	osUsers       []string
+	httpAddr      string
+	redisAddr     string
+	adminAddr     string
+	redisPrefix   string
+	jobQueues     []string
+	consul        consul.Options
+	listen        listenFlags
+	timeout       time.Duration
+	logFormat     string
+	isDev         bool // whether it is a part of "serve --dev", whose only user is the administrator
 }
 
 func agentCommand(env *cli.Env) *cobra.Command {
@@ -69,11 +69,11 @@ Addresses other than loopback require --password-file, and --listen-cert for TLS
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	flags := cmd.Flags()
-	f.connection.AddSourceFlags(flags)
+	f.clusterFlags.AddSourceFlags(flags)
 	flags.StringVar(&f.passwordFile, "password-file", "",
 		"refuse programs without a secret; this `file` contains that of the agent's own user")
 	f.addOSUsersFlag(flags)
-	flags.StringArrayVar(&f.users, "user", nil,
+	flags.StringArrayVar(&f.otherUserArgs, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.httpAddr, "http", "", "serve our own and Consul's HTTP API at this `host:port`")
 	f.addConsulFlags(flags)
@@ -177,7 +177,7 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 		server        protocolServer
 	}{
 		{"our own and Consul's HTTP API", f.httpAddr, newHTTPServer(
-			httpapi.NewHandler(users, httpapi.Options{Commands: env.Commands, Timeout: f.timeout}),
+			httpapi.NewHandler(users, httpapi.Options{Commands: env.TypedCommands, Timeout: f.timeout}),
 			consul.NewHandlerWithOptions(users, f.consul), log)},
 		{"the Redis protocol", f.redisAddr,
 			redis.NewServer(users, redis.Options{Prefix: f.redisPrefix, Timeout: f.timeout, Logger: log})},
@@ -215,7 +215,7 @@ func (f *agentFlags) connect(
 	ctx context.Context, env *cli.Env, log *slog.Logger, monitor *agent.Monitor,
 ) (*agent.Users, error) {
 	c := cli.ClientFlags{Env: env, Log: log, Timeout: f.timeout}
-	c.SetSource(f.connection.Source())
+	c.SetSource(f.clusterFlags.Source())
 	if _, err := c.LoadProfile(); err != nil {
 		return nil, err
 	}
@@ -250,7 +250,7 @@ func restrictToOSUsers(users *agent.Users, allowed osuser.Set, log *slog.Logger)
 	}
 	log = loglimit.New(log)
 	users.RestrictAnonymous(func(c net.Conn) error {
-		err := allowed.Check(c)
+		err := allowed.CheckPeer(c)
 		if err == nil {
 			return nil
 		}
@@ -269,7 +269,7 @@ func (f *agentFlags) readAccounts() (accounts []agent.Account, err error) {
 		}
 		accounts = append(accounts, agent.Account{Secret: secret})
 	}
-	for _, user := range f.users {
+	for _, user := range f.otherUserArgs {
 		profile, file, ok := strings.Cut(user, "=")
 		if !ok || profile == "" {
 			return nil, cli.UsageErrorf(

@@ -85,12 +85,12 @@ func serveDev(ctx context.Context, env *cli.Env, flags *pflag.FlagSet, agent age
 	}
 	settings.Admin.OSUsers = append(settings.Admin.OSUsers, agent.osUsers...)
 	settings.Limits.Memory = LimitMemory(settings.Limits.Memory, env.LookupEnv)
-	_, agent.connection.Profile = bootstrap.DevFiles(dir)
+	_, agent.clusterFlags.Profile = bootstrap.DevFiles(dir)
 	fmt.Fprintf(env.Stdout, "for development only: the data is in %s, and is not replicated\n", dir)
 	if dir == env.DevDir() {
 		fmt.Fprintln(env.Stdout, "try it: epaxos put colour blue")
 	} else {
-		fmt.Fprintf(env.Stdout, "try it: epaxos put colour blue --profile %s\n", agent.connection.Profile)
+		fmt.Fprintf(env.Stdout, "try it: epaxos put colour blue --profile %s\n", agent.clusterFlags.Profile)
 	}
 
 	// The variables of this user may describe another cluster.
@@ -101,7 +101,7 @@ func serveDev(ctx context.Context, env *cli.Env, flags *pflag.FlagSet, agent age
 	agentCtx, stopAgent := cli.CancelOnSignal(ctx)
 	replicaErr := make(chan error, 1)
 	go func() {
-		replicaErr <- serve(replicaCtx, &isolated, settings)
+		replicaErr <- serveReplica(replicaCtx, &isolated, settings)
 		stopAgent()
 	}()
 	agentLog := settings.Log

@@ -66,7 +66,7 @@ replica must never be started again. The error message says what to do.`,
 			err = fmt.Errorf("invalid configuration:\n%w", err)
 		default:
 			settings.Limits.Memory = LimitMemory(settings.Limits.Memory, env.LookupEnv)
-			err = serve(ctx, env, settings)
+			err = serveReplica(ctx, env, settings)
 		}
 		return logErrorAsJSON(env, cmd, settings.Log.Format, err)
 	})
@@ -94,7 +94,7 @@ func logErrorAsJSON(env *cli.Env, cmd *cobra.Command, format string, err error) 
 // ServerConfig converts settings to the configuration of a replica.
 var ServerConfig = hooks.ServerConfig.(func(config.Config) server.Config)
 
-func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
+func serveReplica(ctx context.Context, env *cli.Env, settings config.Config) error {
 	configuration := ServerConfig(settings)
 	configuration.Logger = newLogger(env, settings.Log)
 	configuration.LiveHeapBytes = liveHeapBytes
@@ -112,7 +112,7 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	defer web.close()
 	announce := sync.OnceFunc(func() { fmt.Fprintln(env.Stdout, "the replica is empty, and waits at", settings.Listen) })
 	err = server.Join(ctx, configuration, func(reason string) {
-		web.setWaiting(reason)
+		web.setNotReady(reason)
 		announce()
 	})
 	if ctx.Err() != nil {
@@ -121,8 +121,8 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	}
 	var replica *server.Server
 	if err == nil {
-		web.setWaiting(startingReason)
-		replica, err = server.Open(configuration, env.Machine())
+		web.setNotReady(startingReason)
+		replica, err = server.Open(configuration, env.StateMachine())
 	}
 	if err != nil {
 		return WithAdvice(fmt.Errorf("start the replica: %w", err))
@@ -130,11 +130,11 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	web.setReplica(replica)
 	status := replica.Status()
 	fmt.Fprintf(env.Stdout, "%s, replica %d, listens at %s\n", status.Name, status.Replica, settings.Listen)
-	return WithAdvice(runReplica(ctx, replica, configuration.Logger))
+	return WithAdvice(awaitReplicaStop(ctx, replica, configuration.Logger))
 }
 
-// runReplica returns when a replica has stopped by itself, or has been shut down after the end of ctx.
-func runReplica(ctx context.Context, replica *server.Server, log *slog.Logger) error {
+// awaitReplicaStop returns when a replica has stopped by itself, or has been shut down after the end of ctx.
+func awaitReplicaStop(ctx context.Context, replica *server.Server, log *slog.Logger) error {
 	select {
 	case <-replica.Done():
 		return fmt.Errorf("the replica has stopped: %w", replica.Close())

@@ -32,7 +32,7 @@ commands.Error.
 The flags for reads only apply to a command that writes no key. Any other runs as usual.`
 
 func callCommand(env *cli.Env) *cobra.Command {
-	names := env.CommandNames()
+	names := env.TypedCommandNames()
 	known := cli.Choose(len(names) > 0, "This program has these commands: "+strings.Join(names, ", ")+".",
 		"This program has no commands. Build one with yours, as docs/commands.md shows.")
 	c := newKeyCommand(env, &cobra.Command{
@@ -50,7 +50,7 @@ func callCommand(env *cli.Env) *cobra.Command {
 		if at < 0 {
 			return cli.UsageErrorf("unknown command %q. %s", args[0], known)
 		}
-		command = env.Commands[at]
+		command = env.TypedCommands[at]
 		if len(args) == 2 {
 			arguments, err = readArguments(env, args[1])
 		}
@@ -86,12 +86,12 @@ func readArguments(env *cli.Env, arg string) (arguments []byte, err error) {
 	arguments = []byte(arg)
 	if arg == cli.Stdio {
 		input := cli.DecodeByBOM(env.PromptInput("the JSON"))
-		if arguments, err = io.ReadAll(io.LimitReader(input, scriptBytesMax+1)); err != nil {
+		if arguments, err = io.ReadAll(io.LimitReader(input, txnOrCallBytesMax+1)); err != nil {
 			return nil, fmt.Errorf("read the arguments: %w", err)
 		}
 	}
-	if len(arguments) > scriptBytesMax {
-		return nil, cli.UsageErrorf("the arguments are longer than %d bytes", scriptBytesMax)
+	if len(arguments) > txnOrCallBytesMax {
+		return nil, cli.UsageErrorf("the arguments are longer than %d bytes", txnOrCallBytesMax)
 	}
 	if err := jsonv2.Unmarshal(arguments, new(jsontext.Value)); err != nil {
 		return nil, cli.UsageErrorf(`the arguments: %v; put single quotes around JSON, and double quotes around its `+

@@ -38,7 +38,7 @@ Keys with a lease, such as locks, are left out. See docs/import-export.md.`
 
 type exporter struct {
 	cli.ClientFlags
-	prefix, backup string
+	prefix, backupPath string
 }
 
 func exportCommand(env *cli.Env) *cobra.Command {
@@ -52,21 +52,21 @@ func exportCommand(env *cli.Env) *cobra.Command {
 	addBulkFlags(&e.ClientFlags, cli.MarkReadOnly(cmd))
 	cmd.Flags().StringVar(&e.prefix, "prefix", "", "only export the keys that begin with this `prefix`")
 	cli.AllowEmpty(cmd.Flags(), "prefix")
-	cmd.Flags().StringVar(&e.backup, "backup", "", "read this `file` of \"epaxos snapshot save\", or - for standard input")
+	cmd.Flags().StringVar(&e.backupPath, "backup", "", "read this `file` of \"epaxos snapshot save\", or - for standard input")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		e.WarnAboutPrefix(e.prefix)
-		if e.backup != "" {
+		if e.backupPath != "" {
 			if err := cli.RefuseFlags(cmd.Flags(), "cannot be used with --backup", cli.SourceFlagNames...); err != nil {
 				return err
 			}
-			return e.print(ctx, e.readBackup)
+			return e.writeExport(ctx, e.readBackup)
 		}
 		// A replica has room for few snapshots, so we also release ours after a signal, or if the reader has left.
 		ctx, stop := cli.CancelOnSignal(ctx)
 		defer stop()
 		ctx, restore := signal.NotifyContext(ctx, syscall.SIGPIPE)
 		defer restore()
-		return e.print(ctx, func(ctx context.Context, emit func(record) error) error {
+		return e.writeExport(ctx, func(ctx context.Context, emit func(record) error) error {
 			return e.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 				return e.readCluster(ctx, client, emit)
 			})
@@ -75,9 +75,9 @@ func exportCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// print writes the records to standard output, and their number to standard error. The first line comes before anything
+// writeExport writes the records to standard output, and their number to standard error. The first line comes before anything
 // can fail, so that the failure also shows in a file to which several exports append.
-func (e *exporter) print(ctx context.Context, read recordSource) error {
+func (e *exporter) writeExport(ctx context.Context, read recordSource) error {
 	if err := printMark(e.Env.Stdout, exportBeginMark); err != nil {
 		return err
 	}
@@ -161,13 +161,13 @@ func keepSnapshot(ctx context.Context, snapshot *clients.Snapshot) (release func
 }
 
 func (e *exporter) readBackup(_ context.Context, emit func(record) error) error {
-	in, err := e.Env.Open(e.backup)
+	in, err := e.Env.Open(e.backupPath)
 	if err != nil {
 		return err
 	}
 	defer in.Close() // read only
 	followed := progress.Reader(in, "reading the backup", progress.LinePrinter(e.Env.Stderr))
-	_, err = backup.Check(followed, func(part *wire.SnapshotPart) error {
+	_, err = backup.CheckRestorable(followed, func(part *wire.SnapshotPart) error {
 		for _, entry := range part.Entries {
 			key := string(entry.Key[1:])
 			if epaxos.Space(entry.Key[0]) != epaxos.SpaceState || !strings.HasPrefix(key, e.prefix) {

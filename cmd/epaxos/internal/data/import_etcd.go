@@ -82,9 +82,9 @@ type etcdDump struct {
 
 	// An empty value looks like one that --keys-only has omitted. So entries are held back until one of their range has a
 	// value.
-	hasValues      bool
-	pendingRecords []record
-	pendingBytes   int
+	hasValues        bool
+	heldBackRecords  []record
+	heldBackKeyBytes int
 }
 
 func readEtcd(r *jsonReader) error {
@@ -105,7 +105,7 @@ func (d *etcdDump) readNext() error {
 	if err := json.UnmarshalDecode(d.reader.decoder, &o, json.RejectUnknownMembers(true)); err != nil {
 		return cmp.Or(o.KVs.err, err)
 	}
-	d.reader.hasEntries, d.reader.pendingBytes = true, 0
+	d.reader.hasEntries, d.reader.bytesSinceLastEntry = true, 0
 	count := int(o.Count)
 	hasExpectedCount := count == d.remainingKeyCount || o.KVs.repeatsLastKey && count == d.remainingKeyCount+1
 	switch {
@@ -126,30 +126,30 @@ func (d *etcdDump) readNext() error {
 func (d *etcdDump) add(e *etcdEntry) error {
 	rec := record{key: string(e.Key), value: e.Value, leftOutReason: cli.Choose(e.Lease != 0, reasonLeased, "")}
 	d.lastKey = rec.key
-	d.pendingRecords = append(d.pendingRecords, rec)
-	d.pendingBytes = d.pendingBytes + len(rec.key)
+	d.heldBackRecords = append(d.heldBackRecords, rec)
+	d.heldBackKeyBytes = d.heldBackKeyBytes + len(rec.key)
 	d.hasValues = d.hasValues || e.Value != nil
 	switch {
 	case rec.key == "":
 		return errNoKey
-	case !d.hasValues && (len(d.pendingRecords) > etcdPendingKeysMax || d.pendingBytes > importBytesMax):
+	case !d.hasValues && (len(d.heldBackRecords) > etcdPendingKeysMax || d.heldBackKeyBytes > importBytesInFlightMax):
 		return errEtcdKeysOnly
 	case !d.hasValues:
 		return nil
 	}
-	for _, rec := range d.pendingRecords {
+	for _, rec := range d.heldBackRecords {
 		if err := d.reader.emitRecord(rec); err != nil {
 			return err
 		}
 	}
-	clear(d.pendingRecords)
-	d.pendingRecords, d.pendingBytes = d.pendingRecords[:0], 0
+	clear(d.heldBackRecords)
+	d.heldBackRecords, d.heldBackKeyBytes = d.heldBackRecords[:0], 0
 	return nil
 }
 
 func (d *etcdDump) endRange() error {
 	d.hasValues = false
-	if len(d.pendingRecords) > 0 {
+	if len(d.heldBackRecords) > 0 {
 		return errEtcdKeysOnly
 	}
 	return nil

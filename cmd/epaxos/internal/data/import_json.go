@@ -68,20 +68,20 @@ type jsonReader struct {
 	decoder *jsontext.Decoder // reads from this jsonReader
 	emit    func(record) error
 
-	hasEntries                 bool           // whether it has read a valid entry
-	currentRecord              jsontext.Value // the record that is being decoded, or nil
-	newlineCount, pendingBytes int            // newlines that the decoder has read, and bytes since the last value
+	hasEntries                        bool           // whether it has read a valid entry
+	currentRecord                     jsontext.Value // the record that is being decoded, or nil
+	newlineCount, bytesSinceLastEntry int            // newlines that the decoder has read, and bytes since the last value
 }
 
 var errEntryTooLong = fmt.Errorf("an entry is longer than %d bytes", recordBytesMax)
 
 // Read implements io.Reader for the decoder, which would buffer a value of any size.
 func (r *jsonReader) Read(p []byte) (int, error) {
-	if r.pendingBytes > recordBytesMax {
+	if r.bytesSinceLastEntry > recordBytesMax {
 		return 0, errEntryTooLong
 	}
 	n, err := r.in.Read(p[:min(len(p), 64<<10)])
-	r.newlineCount, r.pendingBytes = r.newlineCount+bytes.Count(p[:n], []byte("\n")), r.pendingBytes+n
+	r.newlineCount, r.bytesSinceLastEntry = r.newlineCount+bytes.Count(p[:n], []byte("\n")), r.bytesSinceLastEntry+n
 	return n, err
 }
 
@@ -117,7 +117,7 @@ func (r *jsonReader) readEntry[E any](use func(*E) error) (err error) {
 	}
 	r.hasEntries = true
 	r.currentRecord = nil
-	r.pendingBytes = 0
+	r.bytesSinceLastEntry = 0
 	return nil
 }
 

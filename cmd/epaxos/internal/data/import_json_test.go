@@ -129,7 +129,7 @@ func TestImportHoldsBackFewKeys(t *testing.T) {
 func export(records []record, err error) string {
 	var out strings.Builder
 	e := exporter{Env: &cli.Env{Stdout: &out, Stderr: io.Discard}}
-	_ = e.print(context.Background(), func(_ context.Context, emit func(record) error) error {
+	_ = e.writeExport(context.Background(), func(_ context.Context, emit func(record) error) error {
 		for _, r := range records {
 			_ = emit(r)
 		}

@@ -147,7 +147,7 @@ func checkRedisSync(info string) error {
 func (s *redisSource) scan(conn redis.Conn, emit func(record) error) error {
 	for cursor := "0"; ; {
 		var keys []string
-		page, err := redis.Values(conn.Do("SCAN", cursor, "MATCH", s.keyPattern, "COUNT", pageKeysMax))
+		page, err := redis.Values(conn.Do("SCAN", cursor, "MATCH", s.keyPattern, "COUNT", redisPageKeysMax))
 		if err == nil {
 			_, err = redis.Scan(page, &cursor, &keys)
 		}
@@ -180,9 +180,9 @@ func (s *redisSource) warnAboutOtherKeys(info string) {
 // redisKeyDenied matches the refusal of a key, but not that of a command.
 var redisKeyDenied = regexp.MustCompile(`^NOPERM .*permissions to access`)
 
-// pipeline sends two commands for each key at once, and passes their replies to visit. These may be a redis.Error.
+// pipelineTwoCommandsPerKey sends two commands for each key at once, and passes their replies to visit. These may be a redis.Error.
 // A key that the user may not read goes to emit instead: SCAN lists those, too.
-func pipeline(
+func pipelineTwoCommandsPerKey(
 	conn redis.Conn, keys []string, commands [2]string, emit func(record) error,
 	visit func(key string, replies [2]any) error,
 ) error {
@@ -221,7 +221,7 @@ func pipeline(
 
 // selectRedisStrings returns the keys whose values we can store, and emits the others without reading their values.
 func selectRedisStrings(conn redis.Conn, keys []string, emit func(record) error) (selected []string, err error) {
-	err = pipeline(conn, keys, [2]string{"TYPE", "STRLEN"}, emit, func(key string, replies [2]any) error {
+	err = pipelineTwoCommandsPerKey(conn, keys, [2]string{"TYPE", "STRLEN"}, emit, func(key string, replies [2]any) error {
 		switch kind, err := redis.String(replies[0], nil); {
 		case err != nil || kind == "none": // it was deleted after the scan
 			return err
@@ -241,7 +241,7 @@ func selectRedisStrings(conn redis.Conn, keys []string, emit func(record) error)
 func readRedisStrings(conn redis.Conn, keys []string, emit func(record) error) error {
 	const ttlNone, ttlNoKey = -1, -2
 	sentAt := time.Now() // replies may wait for long in the socket
-	return pipeline(conn, keys, [2]string{"GET", "PTTL"}, emit, func(key string, replies [2]any) error {
+	return pipelineTwoCommandsPerKey(conn, keys, [2]string{"GET", "PTTL"}, emit, func(key string, replies [2]any) error {
 		ttl, ttlErr := redis.Int64(replies[1], nil)
 		if replies[0] == nil || ttl == ttlNoKey {
 			return nil

@@ -84,7 +84,7 @@ func importRecords(
 			return summary, cmp.Or(context.Cause(ctx), err)
 		case g := <-groups:
 			// A key that appears again waits for its earlier record, so that the order of the source decides.
-			for len(open) == importGroupsMax || openBytes >= importBytesMax || slices.ContainsFunc(g.records, isOpen) {
+			for len(open) == importGroupsInFlightMax || openBytes >= importBytesInFlightMax || slices.ContainsFunc(g.records, isOpen) {
 				finishOldest()
 			}
 			if ctx.Err() != nil {
@@ -178,7 +178,7 @@ func (g *recordGroup) write(ctx context.Context, client *clients.Client, o impor
 		if err := g.checkRights(ctx, client, o); err != nil {
 			return err
 		}
-		return g.compare(ctx, client, o, g.records)
+		return g.compareWithCluster(ctx, client, o, g.records)
 	}
 	newOp := clients.OpPutIfAbsent
 	if o.overwrite {
@@ -208,7 +208,7 @@ func (g *recordGroup) write(ctx context.Context, client *clients.Client, o impor
 	if err != nil {
 		return err
 	}
-	return g.compare(ctx, client, o, existing)
+	return g.compareWithCluster(ctx, client, o, existing)
 }
 
 // checkRights lets the cluster decide whether the user may write the records. The puts are in the Else branch of a
@@ -218,7 +218,7 @@ func (g *recordGroup) checkRights(ctx context.Context, client *clients.Client, o
 	return commitInParts(ctx, client.Txn, g.records, put, func([]record, []clients.Result) error { return nil })
 }
 
-func (g *recordGroup) compare(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
+func (g *recordGroup) compareWithCluster(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
 	return commitInParts(ctx, client.Txn, records, addGet, func(part []record, results []clients.Result) error {
 		if slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted }) {
 			return errValuesOmitted
@@ -227,7 +227,7 @@ func (g *recordGroup) compare(ctx context.Context, client *clients.Client, o imp
 			switch current := &results[i]; {
 			case o.dryRun && (o.overwrite || !current.Found):
 				g.writtenCount++
-			case part[i].isSame(current):
+			case part[i].matchesStoredKey(current):
 				g.unchangedCount++
 			default:
 				g.conflictingKeys = append(g.conflictingKeys, part[i].key)
@@ -237,8 +237,8 @@ func (g *recordGroup) compare(ctx context.Context, client *clients.Client, o imp
 	})
 }
 
-// isSame reports whether the cluster has the value of a record, and keeps it for as long.
-func (r *record) isSame(current *clients.Result) bool {
+// matchesStoredKey reports whether the cluster has the value of a record, and keeps it for as long.
+func (r *record) matchesStoredKey(current *clients.Result) bool {
 	return current.Found && bytes.Equal(current.Value, r.value) && current.Lease.IsZero() &&
 		current.Expires.Sub(r.expires).Abs() <= max(expiryTolerance, r.ttl/ttlToleranceDivisor)
 }

@@ -71,7 +71,7 @@ func TestKeyIsOnlyTheSameWithItsTTL(t *testing.T) {
 		{record{expires: at(time.Hour), ttl: time.Hour}, clients.Result{Expires: at(50 * time.Minute)}, false},
 	} {
 		c.current.Found = true
-		require.Equal(t, c.same, c.source.isSame(&c.current), i)
+		require.Equal(t, c.same, c.source.matchesStoredKey(&c.current), i)
 	}
 }
 
@@ -96,7 +96,7 @@ func BenchmarkImport(b *testing.B) {
 		var next atomic.Int64
 		var senders sync.WaitGroup
 		b.ResetTimer()
-		for range importGroupsMax {
+		for range importGroupsInFlightMax {
 			senders.Go(func() {
 				for end := 0; end < b.N; {
 					end = int(next.Add(groupKeysMax))

@@ -30,7 +30,7 @@ func newKeyCommand(env *cli.Env, cmd *cobra.Command) *keyCommand {
 	cmd.Long += cli.ExitHelpSuffix
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	if name := cmd.Name(); name != "get" && name != "range" {
-		c.AddRequestFlag(cmd)
+		c.AddIdempotencyKeyFlag(cmd)
 	} else {
 		cli.MarkReadOnly(cmd)
 	}
@@ -109,7 +109,7 @@ func putCommand(env *cli.Env) *cobra.Command {
 	c.cmd.Flags().BoolVar(&absent, "if-absent", false, "write only if the key does not exist")
 	c.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
 	c.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
-	value := c.valueArg()
+	value := c.registerValueArg()
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		put := client.Put
 		op := "put"
@@ -141,7 +141,7 @@ func appendCommand(env *cli.Env) *cobra.Command {
 		Example: "  date | epaxos append log",
 		Args:    cobra.RangeArgs(1, 2),
 	})
-	value := c.valueArg()
+	value := c.registerValueArg()
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		result, err := client.Append(ctx, args[0], *value)
 		if err != nil {
@@ -152,9 +152,9 @@ func appendCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// valueArg makes the command read a value from its second argument, or else from standard input, and returns where the
+// registerValueArg makes the command read a value from its second argument, or else from standard input, and returns where the
 // value is stored. The value is read before we connect, because typing it may take longer than the timeout.
-func (c *keyCommand) valueArg() *[]byte {
+func (c *keyCommand) registerValueArg() *[]byte {
 	value := new([]byte)
 	c.validate = func(args []string) (err error) {
 		*value, err = readValue(c.Env, args[1:])
@@ -255,7 +255,7 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 	flags.BoolVar(&absent, "absent", false, "expect that the key does not exist")
 	c.cmd.MarkFlagsMutuallyExclusive("expect", "version", "absent")
 	c.cmd.MarkFlagsOneRequired("expect", "version", "absent")
-	value := c.valueArg()
+	value := c.registerValueArg()
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if flags.Changed("absent") && !absent {
 			return cli.UsageErrorf("--absent=false is not allowed: use --expect or --version")

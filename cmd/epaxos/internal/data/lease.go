@@ -136,12 +136,12 @@ func leaseListCommand(env *cli.Env) *cobra.Command {
 	toJSON := func(s clients.LeaseInfo) sessionInfoJSON {
 		return sessionInfoJSON{s.ID.String(), s.Holder, s.TTL.Seconds(), s.Idle.Seconds(), s.Count}
 	}
-	return listCommand(env, "leases", (*clients.Client).Leases, toJSON, "With -o raw, it prints only the IDs.")
+	return listSessionsOrLeasesCommand(env, "leases", (*clients.Client).Leases, toJSON, "With -o raw, it prints only the IDs.")
 }
 
-// listCommand returns the subcommand "list" of "lease" or "session". what is the plural for the help, and more is
+// listSessionsOrLeasesCommand returns the subcommand "list" of "lease" or "session". what is the plural for the help, and more is
 // appended to the help.
-func listCommand[T any](
+func listSessionsOrLeasesCommand[T any](
 	env *cli.Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error],
 	toJSON func(T) sessionInfoJSON, more string,
 ) *cobra.Command {

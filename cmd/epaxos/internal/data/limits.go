@@ -3,8 +3,8 @@ package data
 import "time"
 
 const (
-	// scriptBytesMax limits the input of txn and call. It is larger than any request that a replica would accept.
-	scriptBytesMax = 8 << 20
+	// txnOrCallBytesMax limits the input of txn and call. It is larger than any request that a replica would accept.
+	txnOrCallBytesMax = 8 << 20
 
 	// recordBytesMax limits the JSON of one key of an import. In the largest valid one, each byte is escaped as six.
 	recordBytesMax = 8 << 20
@@ -12,17 +12,17 @@ const (
 	// request then does not count as wide (rule L10), and delays other clients little.
 	groupKeysMax  = 128
 	groupBytesMax = 24 << 10
-	// importGroupsMax and importBytesMax limit the open requests of an import, and thus its memory. At a round trip of
+	// importGroupsInFlightMax and importBytesInFlightMax limit the open requests of an import, and thus its memory. At a round trip of
 	// 70 ms, they allow 230,000 keys or 60 MB per second.
-	importGroupsMax = 128
-	importBytesMax  = 4 << 20
+	importGroupsInFlightMax = 128
+	importBytesInFlightMax  = 4 << 20
 	// etcdPendingKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.
 	etcdPendingKeysMax = 1 << 16
-	// pageKeysMax is the number of keys that an import reads from Redis at a time.
-	pageKeysMax = 2048
+	// redisPageKeysMax is the number of keys that an import reads from Redis at a time.
+	redisPageKeysMax = 2048
 
 	// bulkTimeout is the default time limit for one request of an export or import. On a slow link, it waits for
-	// importBytesMax of others.
+	// importBytesInFlightMax of others.
 	bulkTimeout = time.Minute
 	// groupDelayMax is how long an import waits for more keys to fill a request.
 	groupDelayMax = 100 * time.Millisecond

@@ -85,7 +85,7 @@ func lockCommand(env *cli.Env) *cobra.Command {
 			return cli.UsageErrorf("no command follows --: leave it out to hold the lock until you interrupt it")
 		}
 		return r.withSession(ctx, func(ctx context.Context, s *recipes.Session) error {
-			return r.lock(ctx, s, args[0], args[1:])
+			return r.runUnderLock(ctx, s, args[0], args[1:])
 		})
 	})
 	return cmd
@@ -122,15 +122,15 @@ func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 	return f(interrupted, session)
 }
 
-// lock acquires the lock, runs the command and releases the lock. Without a command, it prints the token and holds the
+// runUnderLock acquires the lock, runs the command and releases the lock. Without a command, it prints the token and holds the
 // lock until a signal arrives.
-func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
+func (r *lockRunner) runUnderLock(ctx context.Context, s *recipes.Session, name string, command []string) error {
 	lock, err := r.acquire(ctx, s, name)
 	if err != nil {
 		return r.acquireError(ctx, err)
 	}
 	if len(command) == 0 {
-		if err := r.print(&kvjson.Lock{Name: name, Token: lock.Token()}); err != nil {
+		if err := r.printToken(&kvjson.Lock{Name: name, Token: lock.Token()}); err != nil {
 			return err
 		}
 		return r.holdUntilSignal(ctx, lock, lock.Unlock)
@@ -206,7 +206,7 @@ func (r *lockRunner) holdUntilSignal(
 	return err
 }
 
-func (r *lockRunner) print(s *kvjson.Lock) error {
+func (r *lockRunner) printToken(s *kvjson.Lock) error {
 	switch r.Output {
 	case cli.FormatJSON:
 		return cli.PrintJSON(r.Env.Stdout, s)

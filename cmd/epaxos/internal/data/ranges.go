@@ -125,7 +125,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 			done.SetReverse()
 		}
 		paging := pagingOptions{wantsAllPages: all, reverse: reverse}
-		page, err := readPages(span, paging, func(span clients.Span) (clients.Page, error) {
+		page, err := collectPages(span, paging, func(span clients.Span) (clients.Page, error) {
 			page, err := client.Range(ctx, span, options...)
 			if all {
 				done.AddPage(page)
@@ -143,9 +143,9 @@ type pagingOptions struct {
 	reverse       bool
 }
 
-// readPages reads the first page of a range, or combines all its pages. If there is an error, the pages before it are
+// collectPages reads the first page of a range, or combines all its pages. If there is an error, the pages before it are
 // returned.
-func readPages(
+func collectPages(
 	span clients.Span, p pagingOptions, read func(clients.Span) (clients.Page, error),
 ) (clients.Page, error) {
 	whole, err := read(span)
@@ -192,7 +192,7 @@ func (c *keyCommand) printPage(page clients.Page, pairs, reverse bool, opts *rea
 		}
 	}
 	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count),
-		formatNext(s.Next, reverse), s.Replica, opts.describePageSource(page))
+		formatContinuation(s.Next, reverse), s.Replica, opts.describePageSource(page))
 	return err
 }
 
@@ -212,8 +212,8 @@ func rawPage(page clients.Page, pairs bool) []byte {
 	return text
 }
 
-// formatNext returns the words after a number of keys that say where a range continues, if it does.
-func formatNext(next kvjson.Key, reverse bool) string {
+// formatContinuation returns the words after a number of keys that say where a range continues, if it does.
+func formatContinuation(next kvjson.Key, reverse bool) string {
 	if next == "" {
 		return ""
 	}
@@ -296,7 +296,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 func (c *keyCommand) deletePrefix(
 	prefix string, allSteps bool, deleteRange func(clients.Span) (clients.Page, error),
 ) error {
-	page, err := readPages(clients.Prefix(prefix), pagingOptions{wantsAllPages: allSteps}, deleteRange)
+	page, err := collectPages(clients.Prefix(prefix), pagingOptions{wantsAllPages: allSteps}, deleteRange)
 	if err != nil && page.Count > 0 {
 		err = partlyDeletedError(err)
 	} else if page.More() {

@@ -25,7 +25,7 @@ func valueCell(s *kvjson.Result) string {
 	case s.Omitted:
 		return "(too large)"
 	case s.Count != nil:
-		return "(" + formatKeyCount(*s.Count) + formatNext(s.Next, s.Reverse) + ")"
+		return "(" + formatKeyCount(*s.Count) + formatContinuation(s.Next, s.Reverse) + ")"
 	}
 	return printable(s.Value)
 }

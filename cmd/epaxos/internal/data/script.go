@@ -12,29 +12,29 @@ import (
 	"github.com/epaxos/epaxos/internal/strictjson"
 )
 
-// parseScript parses a transaction in JSON or in lines of text. Errors begin with FILE:LINE:COLUMN, like those of
+// parseTxn parses a transaction in JSON or in lines of text. Errors begin with FILE:LINE:COLUMN, like those of
 // compilers.
-func parseScript(name string, content []byte) (kvjson.Txn, error) {
+func parseTxn(name string, content []byte) (kvjson.Txn, error) {
 	var s kvjson.Txn
 	if trimmed := bytes.TrimSpace(content); len(trimmed) > 0 && trimmed[0] == '{' {
-		return parseJSON(name, content)
+		return parseTxnJSON(name, content)
 	}
 	number := 0
 	for line := range strings.Lines(string(content)) {
 		number++
-		if column, err := parseLine(&s, line); err != nil {
+		if column, err := parseTxnLine(&s, line); err != nil {
 			return kvjson.Txn{}, cli.UsageErrorf("%s:%d:%d: %v", name, number, column, err)
 		}
 	}
-	return s, validateScript(name, &s)
+	return s, validateTxn(name, &s)
 }
 
-func parseJSON(name string, content []byte) (kvjson.Txn, error) {
+func parseTxnJSON(name string, content []byte) (kvjson.Txn, error) {
 	var s kvjson.Txn
 	if e, ok := errors.AsType[*strictjson.Error](kvjson.Decode(content, &s)); ok {
 		return kvjson.Txn{}, cli.UsageErrorf("%s:%s: invalid JSON: %v", name, positionOf(content, e.Offset+1), e)
 	}
-	return s, validateScript(name, &s)
+	return s, validateTxn(name, &s)
 }
 
 // positionOf returns the position of a byte as LINE:COLUMN. Both count from 1.
@@ -44,7 +44,7 @@ func positionOf(content []byte, offset int64) string {
 	return fmt.Sprintf("%d:%d", bytes.Count(before, []byte("\n"))+1, max(utf8.RuneCount(before[begin:]), 1))
 }
 
-func validateScript(name string, s *kvjson.Txn) error {
+func validateTxn(name string, s *kvjson.Txn) error {
 	if err := s.Validate(); err != nil {
 		return cli.UsageErrorf("%s: %v", name, err)
 	}

@@ -48,12 +48,12 @@ func TestParseScript(t *testing.T) {
 		{"bytes", `then put a "\xff\x00"`, `{"then": [{"op":"put","key":"a","value_base64":"/wA="}]}`},
 		{"hash inside a word", "then put a b#c", `{"then": [{"op":"put","key":"a","value":"b#c"}]}`},
 	} {
-		lines, err := parseScript("x", []byte(c.lines))
+		lines, err := parseTxn("x", []byte(c.lines))
 		if err != nil {
 			t.Errorf("%s: lines: %v", c.name, err)
 			continue
 		}
-		body, err := parseScript("x", []byte(" \n"+c.json))
+		body, err := parseTxn("x", []byte(" \n"+c.json))
 		if err != nil {
 			t.Errorf("%s: JSON: %v", c.name, err)
 			continue
@@ -119,7 +119,7 @@ func TestParseScriptRefused(t *testing.T) {
 		{`{"then": [{"op": "del-range", "prefix": "a", "limit": 1}]}`, "del-range does not support limit"},
 		{`{"then": [{"op": "put", "key": "a", "value_base64": "?"}]}`, "invalid JSON"},
 	} {
-		s, err := parseScript("x", []byte(c.text))
+		s, err := parseTxn("x", []byte(c.text))
 		if err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%q: %+v, %v, want an error about %q", c.text, s, err, c.says)
 		}
@@ -142,7 +142,7 @@ func TestConditionsTestWhatTheySay(t *testing.T) {
 		}
 	}
 	for text, says := range refused {
-		if s, err := parseScript("x", []byte(text)); err == nil || !strings.Contains(err.Error(), says) {
+		if s, err := parseTxn("x", []byte(text)); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %+v, %v, want an error about %q", text, s, err, says)
 		}
 	}
@@ -162,8 +162,8 @@ func FuzzParseScript(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		hostile.CheckAllocations(t, hostile.AllocFactor, len(content), func() { _, _ = parseScript("x", content) })
-		s, err := parseScript("x", content)
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(content), func() { _, _ = parseTxn("x", content) })
+		s, err := parseTxn("x", content)
 		if err != nil {
 			if _, ok := errors.AsType[*cli.UsageError](err); !ok {
 				t.Errorf("%v is not about usage", err)

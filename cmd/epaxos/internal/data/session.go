@@ -92,7 +92,7 @@ func sessionListCommand(env *cli.Env) *cobra.Command {
 	list := func(c *clients.Client, ctx context.Context) iter.Seq2[clients.SessionInfo, error] {
 		return c.Admin().Sessions(ctx)
 	}
-	return listCommand(env, "sessions", list, toJSON,
+	return listSessionsOrLeasesCommand(env, "sessions", list, toJSON,
 		"Go clients have one each. Leases are listed apart.")
 }
 

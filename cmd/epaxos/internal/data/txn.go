@@ -76,11 +76,11 @@ func txnCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.MaximumNArgs(1), GroupID: cli.GroupData,
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
-	c.AddRequestFlag(cmd)
+	c.AddIdempotencyKeyFlag(cmd)
 	var dry bool
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "check the transaction and print which keys it uses, without running it")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		s, err := readScript(env, args)
+		s, err := readTxn(env, args)
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func txnCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func readScript(env *cli.Env, args []string) (kvjson.Txn, error) {
+func readTxn(env *cli.Env, args []string) (kvjson.Txn, error) {
 	name, in := "<stdin>", io.Reader(nil)
 	if len(args) == 1 && args[0] != "-" {
 		name = args[0]
@@ -107,14 +107,14 @@ func readScript(env *cli.Env, args []string) (kvjson.Txn, error) {
 	} else {
 		in = env.PromptInput("the transaction")
 	}
-	content, err := io.ReadAll(io.LimitReader(cli.DecodeByBOM(in), scriptBytesMax+1))
+	content, err := io.ReadAll(io.LimitReader(cli.DecodeByBOM(in), txnOrCallBytesMax+1))
 	if err != nil {
 		return kvjson.Txn{}, fmt.Errorf("read the transaction: %w", err)
 	}
-	if len(content) > scriptBytesMax {
-		return kvjson.Txn{}, fmt.Errorf("the transaction is longer than %d bytes", scriptBytesMax)
+	if len(content) > txnOrCallBytesMax {
+		return kvjson.Txn{}, fmt.Errorf("the transaction is longer than %d bytes", txnOrCallBytesMax)
 	}
-	return parseScript(name, content)
+	return parseTxn(name, content)
 }
 
 func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s kvjson.Txn) error {

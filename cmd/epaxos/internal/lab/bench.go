@@ -179,7 +179,7 @@ func (b *benchmark) run(ctx context.Context) error {
 	}
 	config := bench.Config{Load: b.spec.Load, Warmup: b.warmup, Duration: b.duration, DrainTimeout: b.Timeout}
 	for i := range b.regions {
-		region, err := b.connect(ctx, access, i)
+		region, err := b.connectRegion(ctx, access, i)
 		if err != nil {
 			return err
 		}
@@ -288,8 +288,8 @@ func regionOf(m *clients.Member) benchRegion {
 	return benchRegion{name: cmp.Or(m.Name, fmt.Sprintf("replica%d", m.Replica)), replica: m.Replica, addr: m.Addr}
 }
 
-// connect creates the clients of a region and waits until they are connected to its replica.
-func (b *benchmark) connect(ctx context.Context, access profile.Profile, index int) (bench.Region, error) {
+// connectRegion creates the clients of a region and waits until they are connected to its replica.
+func (b *benchmark) connectRegion(ctx context.Context, access profile.Profile, index int) (bench.Region, error) {
 	r := b.regions[index]
 	stream := func(purpose uint64) *rand.Rand {
 		return rand.New(rand.NewPCG(b.seed, uint64(index)<<8|purpose))

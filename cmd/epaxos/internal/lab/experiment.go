@@ -40,8 +40,8 @@ them. docs/experiments.md explains the method and the results.`,
 	return cmd
 }
 
-// experimentFlags contains the flags whose text is parsed into experiments.Options.
-type experimentFlags struct {
+// experimentFlagTexts contains the flags whose text is parsed into experiments.Options.
+type experimentFlagTexts struct {
 	mode, replicas, conflicts, zipf, clients string
 }
 
@@ -62,7 +62,7 @@ func (f *outputFlags) define(flags *pflag.FlagSet) {
 type experiment struct {
 	flags     *pflag.FlagSet
 	options   experiments.Options
-	flagTexts experimentFlags
+	flagTexts experimentFlagTexts
 	output    outputFlags
 }
 
@@ -149,7 +149,7 @@ func (e *experiment) run(ctx context.Context, env *cli.Env) error {
 
 const sitesHelp = "`names` of the sites of --rtt to use, separated by commas (default: the first ones)"
 
-func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
+func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlagTexts) {
 	flags.StringVar(&o.Protocols, "protocols", o.Protocols,
 		"list of "+measure.ProtocolSyntax)
 	flags.StringVar(&f.mode, "mode", "sim",
@@ -181,7 +181,7 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 }
 
 // defineSpecificFlags defines the flags that only some experiments have.
-func defineSpecificFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
+func defineSpecificFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlagTexts) {
 	if len(o.ConflictPercents) > 0 {
 		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.ConflictPercents),
 			cli.Choose(len(o.ConflictPercents) == 1, "percentage of requests on one shared key",
@@ -216,7 +216,7 @@ func defineSpecificFlags(flags *pflag.FlagSet, o *experiments.Options, f *experi
 }
 
 // applyMode applies --mode. Some flags are only available in virtual time.
-func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options) error {
+func (f *experimentFlagTexts) applyMode(flags *pflag.FlagSet, o *experiments.Options) error {
 	if o.MustAgree && f.mode != "both" {
 		return errors.New("--check requires --mode both")
 	}
@@ -239,7 +239,7 @@ func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options
 	return nil
 }
 
-func (f *experimentFlags) parseInto(o *experiments.Options) error {
+func (f *experimentFlagTexts) parseInto(o *experiments.Options) error {
 	if o.RepeatCount < 1 || o.RepeatCount > 1000 {
 		return fmt.Errorf("--repeat %d: must be 1 to 1000", o.RepeatCount)
 	}

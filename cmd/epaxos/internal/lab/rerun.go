@@ -18,8 +18,8 @@ import (
 	"github.com/epaxos/epaxos/internal/version"
 )
 
-// recordBytesMax is far more than a run.json with wan.SitesMax sites needs.
-const recordBytesMax = 1 << 20
+// runJSONBytesMax is far more than a run.json with wan.SitesMax sites needs.
+const runJSONBytesMax = 1 << 20
 
 func rerunCommand(env *cli.Env) *cobra.Command {
 	var output outputFlags
@@ -36,7 +36,7 @@ In virtual time, the same version of epaxos produces the same results.`,
 			return cli.UsageErrorf("%v", err)
 		}
 		defer f.Close()
-		e, recorded, err := readRecord(f)
+		e, recorded, err := readRunJSON(f)
 		if err != nil {
 			return cli.UsageErrorf("%s: %v", args[0], err)
 		}
@@ -50,10 +50,10 @@ In virtual time, the same version of epaxos produces the same results.`,
 	return cmd
 }
 
-// readRecord returns the experiment in a run.json, and the version that has run it.
-func readRecord(in io.Reader) (e *experiment, version string, err error) {
+// readRunJSON returns the experiment in a run.json, and the version that has run it.
+func readRunJSON(in io.Reader) (e *experiment, version string, err error) {
 	var r experiments.Record
-	if err := json.UnmarshalRead(io.LimitReader(cli.DecodeByBOM(in), recordBytesMax), &r); err != nil {
+	if err := json.UnmarshalRead(io.LimitReader(cli.DecodeByBOM(in), runJSONBytesMax), &r); err != nil {
 		return nil, "", fmt.Errorf("need the run.json of an experiment: %w", err)
 	}
 	switch {

@@ -29,7 +29,7 @@ var invalidRecords = map[string]string{
 
 func TestReadRecordNamesTheCause(t *testing.T) {
 	for text, want := range invalidRecords {
-		_, _, err := readRecord(strings.NewReader(text))
+		_, _, err := readRunJSON(strings.NewReader(text))
 		require.ErrorContains(t, err, want, text)
 	}
 }
@@ -56,7 +56,7 @@ func TestRecordKeepsAllFlags(t *testing.T) {
 			Command: commandLine("epaxos experiment "+name, flags), RoundTrips: new(rtt.TableOf(*want.options.RoundTrips)),
 		})
 		require.NoError(t, err)
-		got, _, err := readRecord(strings.NewReader("\ufeff" + string(text)))
+		got, _, err := readRunJSON(strings.NewReader("\ufeff" + string(text)))
 		require.NoError(t, err, "seed %d", seed)
 		require.Equal(t, want.options, got.options, "seed %d", seed)
 		require.Equal(t, want.flagTexts, got.flagTexts, "seed %d", seed)
@@ -69,7 +69,7 @@ func FuzzReadRecord(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if e, _, err := readRecord(strings.NewReader(text)); err == nil {
+		if e, _, err := readRunJSON(strings.NewReader(text)); err == nil {
 			require.NoError(t, e.options.RoundTrips.Validate())
 		}
 	})

@@ -50,11 +50,11 @@ func lookUp(name string) (uint32, error) {
 	return uint32(id), err
 }
 
-var errClosed = errors.New("its other end is closed, or not on this machine")
+var errPeerClosedOrRemote = errors.New("its other end is closed, or not on this machine")
 
-// Check returns an error unless the other end of an accepted connection is known to belong to a user in the set. Like
+// CheckPeer returns an error unless the other end of an accepted connection is known to belong to a user in the set. Like
 // tls.Conn, a wrapper of the connection must have the method NetConn.
-func (s Set) Check(c net.Conn) error {
+func (s Set) CheckPeer(c net.Conn) error {
 	if s.everybody {
 		return nil
 	}

@@ -48,15 +48,15 @@ func peerOwner(c net.Conn) (uint32, error) {
 	socket, err := findSocket(peer.AddrPort(), own.AddrPort())
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return 0, errClosed
+		return 0, errPeerClosedOrRemote
 	case err != nil:
 		return 0, fmt.Errorf("ask the kernel through AF_NETLINK: %w", err)
 	case socket.Inode == 0: // no process has it any more, and the kernel may report root as its owner
-		return 0, errClosed
+		return 0, errPeerClosedOrRemote
 	case socket.ID.RemotePort == [2]byte{}: // without a connection, the kernel returns a listener at this port
-		return 0, errClosed
+		return 0, errPeerClosedOrRemote
 	case !isConnected(tcp): // after a reset, its data is still readable, but another user may have got the port
-		return 0, errClosed
+		return 0, errPeerClosedOrRemote
 	}
 	return socket.UID, nil
 }

@@ -45,9 +45,9 @@ func TestOnlyUsersInTheSetAreAllowed(t *testing.T) {
 		t.Run(address, func(t *testing.T) {
 			client, server := connect(t, listen(t, address), nil)
 			require.NoError(t, client.CloseWrite()) // it still waits for a reply
-			require.NoError(t, newSet(t).Check(server))
-			require.NoError(t, newSet(t).Check(tls.Server(server, nil)))
-			require.ErrorContains(t, Set{ids: []uint32{uint32(os.Geteuid() + 1)}}.Check(server), "is not allowed")
+			require.NoError(t, newSet(t).CheckPeer(server))
+			require.NoError(t, newSet(t).CheckPeer(tls.Server(server, nil)))
+			require.ErrorContains(t, Set{ids: []uint32{uint32(os.Geteuid() + 1)}}.CheckPeer(server), "is not allowed")
 		})
 	}
 }
@@ -57,22 +57,22 @@ func TestConnectionsWithoutAnOwnerAreRefused(t *testing.T) {
 	client, server := connect(t, l, nil)
 	client.Close()
 	io.ReadAll(server)
-	require.ErrorIs(t, own.Check(server), errClosed)
-	require.NoError(t, newSet(t, Everybody).Check(server))
+	require.ErrorIs(t, own.CheckPeer(server), errPeerClosedOrRemote)
+	require.NoError(t, newSet(t, Everybody).CheckPeer(server))
 
 	client, server = connect(t, l, nil)
 	client.SetLinger(0)
 	client.Close()
 	io.ReadAll(server)
-	require.ErrorIs(t, own.Check(server), errClosed)
+	require.ErrorIs(t, own.CheckPeer(server), errPeerClosedOrRemote)
 	next := listen(t, client.LocalAddr().String())
-	require.ErrorIs(t, own.Check(server), errClosed, "a listener has the port now")
+	require.ErrorIs(t, own.CheckPeer(server), errPeerClosedOrRemote, "a listener has the port now")
 	next.Close()
 	connect(t, l, client.LocalAddr())
-	require.ErrorIs(t, own.Check(server), errClosed, "another connection has the port now")
+	require.ErrorIs(t, own.CheckPeer(server), errPeerClosedOrRemote, "another connection has the port now")
 
 	pipe, _ := net.Pipe()
-	require.Error(t, own.Check(pipe))
+	require.Error(t, own.CheckPeer(pipe))
 }
 
 func TestNamesAndNumbers(t *testing.T) {
@@ -86,7 +86,7 @@ func BenchmarkCheck(b *testing.B) {
 	_, server := connect(b, l, nil)
 	check := func(b *testing.B) {
 		for b.Loop() {
-			require.NoError(b, own.Check(server))
+			require.NoError(b, own.CheckPeer(server))
 		}
 	}
 	b.Run("alone", check)

@@ -104,8 +104,8 @@ func (c *blockChecker) tableIDs() (ids []uint64) {
 	return ids
 }
 
-// stop ends the checks, once all tables have been verified in another way.
-func (c *blockChecker) stop() { c.isCacheDisabled.Store(true) }
+// disableChecks ends the checks, once all tables have been verified in another way.
+func (c *blockChecker) disableChecks() { c.isCacheDisabled.Store(true) }
 
 // close ends the goroutines of the cache. It may be called several times.
 func (c *blockChecker) close() {

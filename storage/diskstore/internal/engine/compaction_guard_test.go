@@ -115,7 +115,7 @@ func TestKeysStayUnverifiedUntilAStartHasReadThem(t *testing.T) {
 	db = mustOpen(t, o)
 	require.NoFileExists(t, table.NewFilename(0, dir))
 	db = reopen(t, db)
-	require.True(t, db.MayLackTables(), "violation of integrity: the second start trusts the tables")
+	require.True(t, db.MayHaveLostKeys(), "violation of integrity: the second start trusts the tables")
 	must(t, db.NoteKeysVerified())
-	require.False(t, reopen(t, db).MayLackTables())
+	require.False(t, reopen(t, db).MayHaveLostKeys())
 }

@@ -33,7 +33,7 @@ func TestOpenAndCloseDoNotWaitForAFullLevelZero(t *testing.T) {
 	})
 	crashed := db.opts
 	crashed.Dir, crashed.IsNew = t.TempDir(), false
-	crashed.MayFollow = func(_, _ uint64) bool { return true } // so that all logs are replayed
+	crashed.MayBeCommittedAfter = func(_, _ uint64) bool { return true } // so that all logs are replayed
 	must(t, os.CopyFS(crashed.Dir, os.DirFS(db.opts.Dir)))
 	requireReturn(t, "Close waits for a compaction", func() { _ = db.Close() })
 	requireReturn(t, "Open waits for a compaction", func() { mustOpen(t, crashed) })

@@ -36,7 +36,7 @@ func must(t testing.TB, errs ...error) {
 func newDB(t testing.TB) *DB {
 	return mustOpen(t, Options{
 		Dir: t.TempDir(), IsNew: true, MemTableBytes: MemTableBytesMin, Logger: slog.New(slog.DiscardHandler),
-		IsStopping: func() bool { return false }, MayFollow: func(_, _ uint64) bool { return false },
+		IsStopping: func() bool { return false }, MayBeCommittedAfter: func(_, _ uint64) bool { return false },
 	})
 }
 

@@ -30,7 +30,7 @@ func TestOnlyOldTablesAboveTheToleranceGetFillers(t *testing.T) {
 		toleratedBytes int64
 	}{"old": {'s', NewestVersion, 0}, "readable": {'s', 0, 0}, "tolerated": {'s', NewestVersion, 1 << 30}, "foreign": {'m', NewestVersion, 0}} {
 		db.fillers = fillerCursor{}
-		db.NoteReplaced(MemTableBytesMin)
+		db.NoteWritesForFillers(MemTableBytesMin)
 		require.Equal(t, name == "old", db.Fillers(test.prefix, test.floor, test.toleratedBytes) != nil, name)
 	}
 }
@@ -38,9 +38,9 @@ func TestOnlyOldTablesAboveTheToleranceGetFillers(t *testing.T) {
 // Otherwise, the fillers after a large state transfer make Badger block writes.
 func TestLargeChangeCausesOneRoundOfFillers(t *testing.T) {
 	db := dbWithLastLevel(t)
-	db.NoteReplaced(1 << 40)
+	db.NoteWritesForFillers(1 << 40)
 	require.NotEmpty(t, db.Fillers('s', NewestVersion, 0))
-	require.Less(t, db.fillers.dueBytes, int64(db.FileBytes()))
+	require.Less(t, db.fillers.dueBytes, int64(db.TableFileBytes()))
 }
 
 func TestFillersWaitForCompactions(t *testing.T) {
@@ -49,7 +49,7 @@ func TestFillersWaitForCompactions(t *testing.T) {
 	fillLevelZero(t, db, levelZeroLagTables)
 	db.fillers = fillerCursor{dueBytes: 1 << 40}
 	require.Empty(t, db.Fillers('s', NewestVersion, 0), "violation of progress: fillers can make Badger block writes")
-	db.NoteReplaced(memTablesPerStepMax * MemTableBytesMin)
+	db.NoteWritesForFillers(memTablesPerStepMax * MemTableBytesMin)
 	require.NotEmpty(t, db.Fillers('s', NewestVersion, 0), "violation of boundedness: a busy store never writes fillers")
 	require.Zero(t, db.fillers.writtenBytes)
 }

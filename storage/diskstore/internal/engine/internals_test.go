@@ -31,7 +31,7 @@ func TestSlowCompactionRevivesNoKey(t *testing.T) {
 	for i := range dbs {
 		db, blocked := newDB(t), make(chan struct{})
 		db.guard.awaitSpace = sync.OnceFunc(func() { close(blocked); <-resumed })
-		db.DiscardBefore(NewestVersion)
+		db.AllowDiscardBefore(NewestVersion)
 		fill := func(tables int) { // with tables that overlap, so that one compaction takes all
 			for db.badger.Levels()[0].NumTables < tables {
 				commit(t, db, storage.Write{Key: []byte("a"), Value: make([]byte, 100_000)})

@@ -55,7 +55,7 @@ func TestReleaseWaitsForDeletedTables(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, began := &DB{}, time.Now()
 		db.closingIterators.Go(func() { time.Sleep(time.Minute) })
-		_ = db.Release()
+		_ = db.ReleaseAfterFailure()
 		assert.Equal(t, time.Minute, time.Since(began), "violation of durability: the directory is released too early")
 		db.closingIterators.Wait()
 	})

@@ -71,7 +71,7 @@ func removeFlushedLogs(o Options, flushed uint64) error {
 		}
 		logs[i] = scanMemTableLog(data).versions
 	}
-	for _, i := range findFlushedLogs(logs, flushed, o.MayFollow) {
+	for _, i := range findFlushedLogs(logs, flushed, o.MayBeCommittedAfter) {
 		// A killed process may not have synced the record of its last flush.
 		if err = syncFile(dir, badger.ManifestFilename); err == nil {
 			err = os.Remove(filepath.Join(dir, names[i]))

@@ -24,7 +24,7 @@ func Open(o Options) (_ *DB, err error) {
 	}
 	db.wal.dir = db.dir
 	db.guard = newCompactionGuard(o.Dir, db.log, db.awaitSpaceForTable)
-	if err = db.repair(); err == nil {
+	if err = db.checkAndRepair(); err == nil {
 		err = db.openBadger()
 	}
 	switch {
@@ -33,7 +33,7 @@ func Open(o Options) (_ *DB, err error) {
 	case db.badger != nil:
 		return nil, errors.Join(err, db.Close())
 	default:
-		return nil, errors.Join(err, db.Release())
+		return nil, errors.Join(err, db.ReleaseAfterFailure())
 	}
 }
 
@@ -118,12 +118,12 @@ func (db *DB) Close() error {
 		db.blockChecker.close()
 	case <-db.log.failed:
 	}
-	return errors.Join(err, db.log.err(), db.Release())
+	return errors.Join(err, db.log.err(), db.ReleaseAfterFailure())
 }
 
-// Release replaces Close after a failure, when nothing may be written any more. Badger keeps its memory and its lock
+// ReleaseAfterFailure replaces Close after a failure, when nothing may be written any more. Badger keeps its memory and its lock
 // until the process ends.
-func (db *DB) Release() error {
+func (db *DB) ReleaseAfterFailure() error {
 	db.closingIterators.Wait() // they delete tables, which the next start could otherwise use again
 	return errors.Join(db.wal.close(), db.dir.Close())
 }

@@ -24,9 +24,9 @@ type Options struct {
 	// IsStopping reports whether the caller is about to close the database. A compaction then fails instead of waiting for
 	// space. It is called by other goroutines.
 	IsStopping func() bool
-	// MayFollow reports whether a commit in a version may have come after one in the given higher version. Usually,
+	// MayBeCommittedAfter reports whether a commit in a version may have come after one in the given higher version. Usually,
 	// versions ascend.
-	MayFollow func(version, higher uint64) bool
+	MayBeCommittedAfter func(version, higher uint64) bool
 }
 
 func badgerOptions(o Options, log badger.Logger) badger.Options {

@@ -14,9 +14,9 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
-// repair checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
+// checkAndRepair checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
 // problems that would prevent it from starting.
-func (db *DB) repair() error {
+func (db *DB) checkAndRepair() error {
 	o := &db.opts
 	if err := checkBadgerStopped(db.dir); err != nil {
 		return err

@@ -66,7 +66,7 @@ func (db *DB) VerifyTables() error {
 
 // NoteTablesVerified may be called when VerifyTable has succeeded for all tables that Open has found. Reads then no
 // longer verify their blocks.
-func (db *DB) NoteTablesVerified() { db.blockChecker.stop() }
+func (db *DB) NoteTablesVerified() { db.blockChecker.disableChecks() }
 
 func (db *DB) checkKeyRegistry() error {
 	now, err := os.ReadFile(filepath.Join(db.opts.Dir, badger.KeyRegistryFileName))

@@ -17,7 +17,7 @@ import (
 
 const unverifiedFileName = "unverified"
 
-// findUnverifiedCompaction sets mayLackTables. It must precede the deletion of any table.
+// findUnverifiedCompaction sets mayHaveLostKeys. It must precede the deletion of any table.
 func (db *DB) findUnverifiedCompaction() error {
 	dir := db.opts.Dir
 	_, err := os.Stat(filepath.Join(dir, unverifiedFileName))
@@ -30,19 +30,19 @@ func (db *DB) findUnverifiedCompaction() error {
 	if err != nil {
 		return fmt.Errorf("storage: note that the keys must be verified: %w", err)
 	}
-	db.mayLackTables = true
+	db.mayHaveLostKeys = true
 	return nil
 }
 
-// MayLackTables reports whether a compaction may have lost keys. Only the caller can tell, by reading all of them.
-func (db *DB) MayLackTables() bool { return db.mayLackTables }
+// MayHaveLostKeys reports whether a compaction may have lost keys. Only the caller can tell, by reading all of them.
+func (db *DB) MayHaveLostKeys() bool { return db.mayHaveLostKeys }
 
 // NoteKeysVerified must be called when the caller has read all keys, and none is missing.
 func (db *DB) NoteKeysVerified() error {
-	if !db.mayLackTables {
+	if !db.mayHaveLostKeys {
 		return nil
 	}
-	db.mayLackTables = false
+	db.mayHaveLostKeys = false
 	return os.Remove(filepath.Join(db.opts.Dir, unverifiedFileName)) // if a crash undoes this, we only read them again
 }
 

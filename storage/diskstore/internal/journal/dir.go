@@ -50,10 +50,10 @@ type Options struct {
 
 // Usage describes what a journal contains.
 type Usage struct {
-	Bytes    int64
-	Oldest   time.Time // when its oldest file was begun; zero if it has none
-	IsFull   bool      // whether it last deleted a file for lack of space, and not for its age
-	Failures uint64    // appends that were lost
+	Bytes       int64
+	Oldest      time.Time // when its oldest file was begun; zero if it has none
+	IsFull      bool      // whether it last deleted a file for lack of space, and not for its age
+	LostAppends uint64    // appends that were lost
 }
 
 // Dir is an open journal. Append, Keep and Close must not be called concurrently. All other methods can be called from
@@ -93,7 +93,7 @@ func Open(o Options) *Dir {
 	}
 	err := os.MkdirAll(o.Path, 0o700)
 	entries, readErr := os.ReadDir(o.Path)
-	d.report(cmp.Or(err, readErr, segment.SyncDir(filepath.Dir(o.Path))))
+	d.logFileError(cmp.Or(err, readErr, segment.SyncDir(filepath.Dir(o.Path))))
 	for _, e := range entries {
 		info, err := e.Info()
 		for format, files := range map[string]*[]file{changesFormat: &d.changes, valuesFormat: &d.values} {
@@ -115,7 +115,7 @@ func (d *Dir) path(format string, number uint64) string {
 	return filepath.Join(d.options.Path, fmt.Sprintf(format, number))
 }
 
-func (d *Dir) report(err error) {
+func (d *Dir) logFileError(err error) {
 	if err != nil {
 		d.options.Logger.Warn("the journal cannot use its files, so watches and history may have gaps here", "error", err)
 	}
@@ -150,12 +150,12 @@ func (d *Dir) Append(b []byte) {
 		if err == nil {
 			return
 		}
-		d.report(err)
+		d.logFileError(err)
 	}
 	d.endFile()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.usage.Failures++
+	d.usage.LostAppends++
 }
 
 func (d *Dir) write(b []byte, now time.Time) (err error) {
@@ -205,8 +205,8 @@ func (d *Dir) endFile() {
 	}
 }
 
-// Keep implements segment.Options.Keep.
-func (d *Dir) Keep(sequence uint64, path string) bool {
+// TakeValueSegment implements segment.Options.Keep.
+func (d *Dir) TakeValueSegment(sequence uint64, path string) bool {
 	now := time.Now() // its age counts from now, because its values may just have been replaced
 	info, err := os.Stat(path)
 	if d.isShortOfSpace.Load() || err != nil {

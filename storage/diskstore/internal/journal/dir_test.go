@@ -50,7 +50,7 @@ func contents(t *testing.T, d *Dir) (all []string) {
 func keep(t *testing.T, d *Dir, sequence uint64, bytes int) bool {
 	path := filepath.Join(filepath.Dir(d.options.Path), "segment")
 	require.NoError(t, os.WriteFile(path, make([]byte, bytes), 0o600))
-	return d.Keep(sequence, path)
+	return d.TakeValueSegment(sequence, path)
 }
 
 // Rule H12.
@@ -82,7 +82,7 @@ func TestLimits(t *testing.T) {
 	trimTo(time.Now(), 0)
 	d.Append([]byte("lost"))
 	require.False(t, keep(t, d, 10, 400))
-	require.Equal(t, Usage{IsFull: true, Failures: 1}, d.Usage(), "violation of boundedness: it appends to a full disk")
+	require.Equal(t, Usage{IsFull: true, LostAppends: 1}, d.Usage(), "violation of boundedness: it appends to a full disk")
 
 	d.KeepFree(0)
 	trimTo(time.Now(), 0)
@@ -120,7 +120,7 @@ func TestStartsAndFailuresBeginAFile(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	d = open(t, path)
 	d.Append([]byte("f"))
-	require.EqualValues(t, 1, d.Usage().Failures)
+	require.EqualValues(t, 1, d.Usage().LostAppends)
 }
 
 func TestJournalStopsGrowingWhileItCannotDelete(t *testing.T) {

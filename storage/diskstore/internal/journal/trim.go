@@ -22,7 +22,7 @@ func (d *Dir) trimRegularly() {
 		case <-d.sizeExceeded:
 		case <-ticker.C:
 		}
-		d.report(d.trim(time.Now()))
+		d.logFileError(d.trim(time.Now()))
 	}
 }
 
