@@ -19,7 +19,7 @@ type campaign struct {
 	out                io.Writer
 	combination        *combination
 	shared             *testRunner // builds the combination
-	mu                 sync.Mutex  // protects out and results while mutants run
+	mu                 sync.Mutex  // protects out, results and passedControlCount
 	results            []result
 	passedControlCount int // detectors that found nothing in the unchanged code
 }
@@ -33,20 +33,26 @@ type result struct {
 	notes     []string // failures of detectors that are not violations of an invariant
 }
 
-// runMutants runs one mutant on each processor at a time, and sorts the results by name.
-func (c *campaign) runMutants(all []mutant) error {
+// forEachInParallel calls run for all items, with one on each processor at a time.
+func forEachInParallel[T any](items []T, run func(T) error) error {
 	var wg sync.WaitGroup
-	errs, running := make([]error, len(all)), make(chan struct{}, runtime.GOMAXPROCS(0))
-	for i, m := range all {
+	errs, running := make([]error, len(items)), make(chan struct{}, runtime.GOMAXPROCS(0))
+	for i, item := range items {
 		running <- struct{}{}
 		wg.Go(func() {
-			errs[i] = c.runMutant(m)
+			errs[i] = run(item)
 			<-running
 		})
 	}
 	wg.Wait()
-	slices.SortStableFunc(c.results, func(a, b result) int { return strings.Compare(a.mutant.name, b.mutant.name) })
 	return errors.Join(errs...)
+}
+
+// runMutants runs the mutants, and sorts the results by name.
+func (c *campaign) runMutants(all []mutant) error {
+	err := forEachInParallel(all, c.runMutant)
+	slices.SortStableFunc(c.results, func(a, b result) int { return strings.Compare(a.mutant.name, b.mutant.name) })
+	return err
 }
 
 // runMutant plants a bug, and runs its detectors until it has been found.
@@ -126,21 +132,24 @@ func (c *campaign) runControls() error {
 		}
 	}
 	slices.Sort(names)
-	for _, name := range names {
-		o, err := c.shared.run(longest[name], "", 10*c.options.cpuLimit)
-		switch {
-		case err != nil:
-			return err
-		case o.violation != nil:
-			return fmt.Errorf("control: %s fails on the product as it is: violation of %s: %s",
-				name, o.violation.invariant, o.violation.message)
-		case o.failure != "":
-			return fmt.Errorf("control: %s fails on the product as it is: %s", name, o.failure)
-		}
-		c.passedControlCount++
-		fmt.Fprintf(c.out, "%-32s %6.2f s  silent on %d runs of %s\n", "(control)", o.cpuTime.Seconds(),
-			longest[name].runCount, name)
+	return forEachInParallel(names, func(name string) error { return c.runControl(longest[name]) })
+}
+
+func (c *campaign) runControl(d detector) error {
+	o, err := c.shared.run(d, "", 10*c.options.cpuLimit)
+	switch {
+	case err != nil:
+		return err
+	case o.violation != nil:
+		return fmt.Errorf("control: %s fails on the product as it is: violation of %s: %s",
+			d, o.violation.invariant, o.violation.message)
+	case o.failure != "":
+		return fmt.Errorf("control: %s fails on the product as it is: %s", d, o.failure)
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.passedControlCount++
+	fmt.Fprintf(c.out, "%-32s %6.2f s  silent on %d runs of %s\n", "(control)", o.cpuTime.Seconds(), d.runCount, d)
 	return nil
 }
 
