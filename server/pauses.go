@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// This file keeps users from paying for time in which their request did not run (rule U8). If the machine is starved,
-// the system stops a goroutine in the middle of a request, for a thousand times as long as the request takes. With one
-// such pause, a light user would be in debt for seconds.
+// This file keeps light users from paying for time in which their request did not run (rule U8). If the machine is
+// starved, the system stops a goroutine in the middle of a request, for a thousand times as long as the request takes.
+// With one such pause, a light user would be in debt for seconds.
 
 // pauseMin is the shortest pause that a pauseMeter looks for. A shorter one costs a light user little, and each look
 // takes two system calls.
@@ -68,7 +68,7 @@ func (m *pauseMeter) sample(now time.Duration) {
 	}
 }
 
-// subtractPause returns a duration that has ended at the last call of note, minus the pause found there. If the
+// subtractPause returns a duration that has ended at the last call of sample, minus the pause found there. If the
 // duration is passed in several parts, the pause is only subtracted once.
 func (m *pauseMeter) subtractPause(took time.Duration) time.Duration {
 	part := min(m.pauseToSubtract, took)
@@ -89,5 +89,9 @@ func (l *loop) stopwatch() time.Duration {
 
 // charge makes a user pay for a time that has just been measured with stopwatch.
 func (l *loop) charge(user string, took time.Duration) {
-	l.allowance.Charge(user, l.pauses.subtractPause(took))
+	worked := l.pauses.subtractPause(took)
+	l.allowance.Charge(user, worked)
+	if worked < took {
+		l.allowance.ChargePause(user, took-worked)
+	}
 }

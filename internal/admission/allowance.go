@@ -31,7 +31,7 @@ func NewAllowance(isRestricted func(user string) bool) *Allowance {
 func (a *Allowance) UnitsPerStep() int { return a.unitsPerStep }
 func (a *Allowance) Cause() Cause      { return a.cause }
 
-// IsUnlimited reports whether Step has nothing to do while there is no pressure.
+// IsUnlimited reports whether no user is limited. It stays so until there is pressure.
 func (a *Allowance) IsUnlimited() bool { return a.unitsPerStep == AllowanceMax }
 
 // HasSeveralUsers reports whether several users are active. If only one is, long turns of the event loop delay nobody
@@ -51,6 +51,14 @@ func (a *Allowance) Charge(user string, took time.Duration) {
 	one.activeAt = a.lastStepAt
 	if one.isRestricted && a.unitsPerStep < AllowanceMax {
 		one.balance = max(one.balance-took, -a.timeGrantedIn(debtStepsMax))
+	}
+}
+
+// ChargePause makes a heavy user pay for time in which the system has stopped its request. On a starved machine, its
+// allowance could otherwise be all the time that the replica gets. A user with half an allowance left pays nothing.
+func (a *Allowance) ChargePause(user string, pause time.Duration) {
+	if one := a.accounts[user]; one != nil && one.balance < a.timeGrantedIn(1)/2 {
+		a.Charge(user, pause)
 	}
 }
 
@@ -84,8 +92,8 @@ func (a *Allowance) Debtors() (users []string) {
 	return users
 }
 
-// AdaptAndGrantIfDue adapts the allowance to the pressure of the voters, and pays it out, if that is due. The cluster tolerates the
-// loss of f voters. After a long turn, users get the allowance of a single step.
+// AdaptAndGrantIfDue adapts the allowance to the pressure of the voters, and pays it out, if that is due. The
+// cluster tolerates the loss of f voters. After a long turn, users get the allowance of a single step.
 func (a *Allowance) AdaptAndGrantIfDue(now time.Duration, f int, reports func() []PressureReport) (wasDue bool) {
 	if now-a.lastStepAt < StepInterval {
 		return false

@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-// TestOverloadOnAStarvedMachine runs an import on a replica that only gets a fifth of the time. A light user must not be
-// throttled, and so must wait about as long as an administrator.
+// TestOverloadOnAStarvedMachine runs an import on a replica that only gets a twentieth of the time. A light user must
+// not be throttled, and so must wait about as long as an administrator.
 func TestOverloadOnAStarvedMachine(t *testing.T) {
 	if *overloadFlag == 0 {
 		t.Skip("measures time: run it with make campaign NAME=overload")
@@ -35,9 +35,9 @@ func TestOverloadOnAStarvedMachine(t *testing.T) {
 	running.Go(func() { importUntilDone(ctx, profilePath(c, "heavy")) })
 	running.Go(func() {
 		for ctx.Err() == nil {
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(5 * time.Millisecond)
 			assert.NoError(t, r.Pause(t.Context()))
-			time.Sleep(40 * time.Millisecond)
+			time.Sleep(95 * time.Millisecond)
 			assert.NoError(t, r.Resume())
 		}
 	})
