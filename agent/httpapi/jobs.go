@@ -56,19 +56,19 @@ func (r *jobReason) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// takeResponse is the response to job/take.
-type takeResponse struct {
+// taken is the response to job/take.
+type taken struct {
 	Job *kvjson.Job `json:"job,omitempty" doc:"Missing if no job was due."`
 }
 
-// extendResponse is the response to job/extend.
-type extendResponse struct {
+// extended is the response to job/extend.
+type extended struct {
 	Succeeded bool   `json:"succeeded" doc:"False if the attempt was over."`
 	Receipt   string `json:"receipt,omitempty" doc:"The same as in the request."`
 }
 
-// repeatResponse is the response to job/repeat.
-type repeatResponse struct {
+// repeated is the response to job/repeat.
+type repeated struct {
 	Succeeded bool      `json:"succeeded" doc:"False if this period already had its job."`
 	Next      time.Time `json:"next" doc:"When the next period begins."`
 }
@@ -101,7 +101,7 @@ func (in *takeRequest) limits() (limits recipes.JobLimits, err error) {
 	return limits, err
 }
 
-func takeJob(ctx context.Context, r *request, in takeRequest) (out takeResponse, _ error) {
+func takeJob(ctx context.Context, r *request, in takeRequest) (out taken, _ error) {
 	limits, err := in.limits()
 	if err = cmp.Or(err, r.checkRoomForResult()); err != nil {
 		return out, err
@@ -129,22 +129,22 @@ func takeJob(ctx context.Context, r *request, in takeRequest) (out takeResponse,
 }
 
 // attemptResult converts the error of a method of recipes.Job.
-func attemptResult(err error) (succeededResponse, error) {
+func attemptResult(err error) (fenced, error) {
 	if errors.Is(err, recipes.ErrStaleJob) {
-		return succeededResponse{}, nil
+		return fenced{}, nil
 	}
-	return succeededResponse{Succeeded: true}, err
+	return fenced{Succeeded: true}, err
 }
 
-func ackJob(ctx context.Context, r *request, in receiptRequest) (succeededResponse, error) {
+func ackJob(ctx context.Context, r *request, in receiptRequest) (fenced, error) {
 	return attemptResult(in.Receipt.Job.Ack(ctx, r.user.Client))
 }
 
-func failJob(ctx context.Context, r *request, in failRequest) (succeededResponse, error) {
+func failJob(ctx context.Context, r *request, in failRequest) (fenced, error) {
 	return attemptResult(in.Receipt.Job.Fail(ctx, r.user.Client, in.Reason.error))
 }
 
-func retryJob(ctx context.Context, r *request, in retryRequest) (out succeededResponse, _ error) {
+func retryJob(ctx context.Context, r *request, in retryRequest) (out fenced, _ error) {
 	delay, err := durationFromSeconds("delay_s", in.Delay, jobDelayMax)
 	if err != nil && in.Delay != 0 {
 		return out, err
@@ -152,14 +152,14 @@ func retryJob(ctx context.Context, r *request, in retryRequest) (out succeededRe
 	return attemptResult(in.Receipt.Job.Retry(ctx, r.user.Client, delay, in.Reason.error))
 }
 
-func extendJob(ctx context.Context, r *request, in extendRequest) (out extendResponse, _ error) {
+func extendJob(ctx context.Context, r *request, in extendRequest) (out extended, _ error) {
 	timeout, err := durationFromSeconds("timeout_s", in.Timeout, jobDelayMax)
 	if err != nil {
 		return out, err
 	}
 	result, err := attemptResult(in.Receipt.Job.Extend(ctx, r.user.Client, timeout))
 	if result.Succeeded {
-		out = extendResponse{true, in.Receipt.Job.Receipt()}
+		out = extended{true, in.Receipt.Job.Receipt()}
 	}
 	return out, err
 }
@@ -179,7 +179,7 @@ func listFailedJobs(ctx context.Context, r *request, in listFailedRequest) (out 
 	return out, nil
 }
 
-func repeatJob(ctx context.Context, r *request, in repeatRequest) (out repeatResponse, _ error) {
+func repeatJob(ctx context.Context, r *request, in repeatRequest) (out repeated, _ error) {
 	period, err := durationFromSeconds("period_s", in.Period, jobDelayMax)
 	switch {
 	case err != nil:

@@ -36,8 +36,8 @@ type (
 	}
 )
 
-// succeededResponse is the result of an operation that only the holder of a token can do.
-type succeededResponse struct {
+// fenced is the result of an operation that only the holder of a token can do.
+type fenced struct {
 	Succeeded bool `json:"succeeded" doc:"False if the token or the receipt was no longer valid."`
 }
 
@@ -102,17 +102,17 @@ func (r *request) acquire(
 	return token, err
 }
 
-func unlock(ctx context.Context, r *request, in fencingTokenRequest) (out succeededResponse, err error) {
+func unlock(ctx context.Context, r *request, in fencingTokenRequest) (out fenced, err error) {
 	out.Succeeded, err = recipes.UnlockToken(ctx, r.user.Client, in.Name, in.Token)
 	return out, err
 }
 
-func resign(ctx context.Context, r *request, in fencingTokenRequest) (out succeededResponse, err error) {
+func resign(ctx context.Context, r *request, in fencingTokenRequest) (out fenced, err error) {
 	out.Succeeded, err = recipes.ResignToken(ctx, r.user.Client, in.Name, in.Token)
 	return out, err
 }
 
-func proclaim(ctx context.Context, r *request, in proclaimRequest) (out succeededResponse, _ error) {
+func proclaim(ctx context.Context, r *request, in proclaimRequest) (out fenced, _ error) {
 	lease, err := clients.ParseLeaseID(in.Lease)
 	if err != nil {
 		return out, invalidRequest(err)

@@ -138,6 +138,9 @@ func TestOpenAPIAgreesWithTheChecks(t *testing.T) {
 	require.Equal(t, []string{"key", "op"}, fieldsOf("get"))
 	require.Equal(t, []string{"all", "from", "op", "prefix", "to"}, fieldsOf("del-range"))
 	require.Contains(t, document["paths"], "/epaxos/v1/call/pages/visit")
+	// These are the names of Go types, and generated clients export them.
+	require.Subset(t, slices.Collect(maps.Keys(at(document, "components", "schemas").(object))),
+		[]string{"Extended", "Fenced", "Released", "Repeated", "Settled", "Taken"})
 	for name, schema := range at(document, "components", "schemas").(object) {
 		require.Equal(t, true, at(schema, "additionalProperties"), name)
 	}

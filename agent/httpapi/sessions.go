@@ -51,17 +51,17 @@ func closeSession(ctx context.Context, r *request, in session) (out session, _ e
 	return session{Session: in.Session}, r.user.Client.Raw().CloseSession(ctx, id)
 }
 
-// settleResponse is the outcome of a write. To get its result, repeat it with its idempotency key.
-type settleResponse struct {
+// settled is the outcome of a write. To get its result, repeat it with its idempotency key.
+type settled struct {
 	Request string `json:"request"`
 	Outcome string `json:"outcome" enum:"applied,not applied"`
 }
 
-func settle(ctx context.Context, r *request, in settleRequest) (out settleResponse, _ error) {
+func settle(ctx context.Context, r *request, in settleRequest) (out settled, _ error) {
 	id, err := clients.ParseRequestID(in.Request)
 	if err != nil {
 		return out, invalidRequest(err)
 	}
 	resolution, err := r.user.Client.Outcome(ctx, id)
-	return settleResponse{Request: in.Request, Outcome: resolution.Outcome.String()}, err
+	return settled{Request: in.Request, Outcome: resolution.Outcome.String()}, err
 }

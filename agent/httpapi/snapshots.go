@@ -11,8 +11,8 @@ type snapshot struct {
 	Snapshot string `json:"snapshot"`
 }
 
-// releaseResponse is the response to snapshot/release.
-type releaseResponse struct {
+// released is the response to snapshot/release.
+type released struct {
 	Succeeded bool `json:"succeeded" doc:"False if a replica has not responded. It keeps the snapshot until its TTL ends."`
 }
 
@@ -29,16 +29,16 @@ func parseSnapshotID(text string) (clients.SnapshotID, error) {
 	return id, nil
 }
 
-func releaseSnapshot(ctx context.Context, r *request, in snapshot) (releaseResponse, error) {
+func releaseSnapshot(ctx context.Context, r *request, in snapshot) (released, error) {
 	id, err := parseSnapshotID(in.Snapshot)
 	if err != nil {
-		return releaseResponse{}, err
+		return released{}, err
 	}
 	err = r.user.Client.OpenSnapshot(id).Release(ctx)
 	if errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid) || errors.Is(err, clients.ErrLineage) {
-		return releaseResponse{}, err
+		return released{}, err
 	}
-	return releaseResponse{Succeeded: err == nil}, nil // no error, because the other replicas may have dropped it
+	return released{Succeeded: err == nil}, nil // no error, because the other replicas may have dropped it
 }
 
 func createSnapshot(ctx context.Context, r *request, in ttlRequest) (out snapshot, _ error) {
