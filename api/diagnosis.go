@@ -97,7 +97,8 @@ func (c *clusterView) writesWithout(failed *memberView) Writes {
 	return best
 }
 
-// reachableVotes counts the voters that a member reaches, including itself, and those of them that have room for new data.
+// reachableVotes counts the voters that a member reaches, including itself, and those of them that have room for new
+// data.
 func (c *clusterView) reachableVotes(leader, failed *memberView) (votes, votesWithSpace int) {
 	for _, m := range c.members {
 		if m == failed || !m.canVote() || !areLinked(leader, m) {

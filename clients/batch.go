@@ -82,8 +82,8 @@ func (b *Batch) groupIntoRequests() (requests []*batchRequest) {
 	return requests
 }
 
-// sendAndCollectResults sends requests and sets the results of their operations. If a transaction is refused for what it contains,
-// such as a forbidden key, execute returns a request for each of its puts, so that only the cause fails.
+// sendAndCollectResults sends requests and sets the results of their operations. If a transaction is refused for what
+// it contains, such as a forbidden key, it returns a request for each of its puts, so that only the cause fails.
 func (b *Batch) sendAndCollectResults(requests []*batchRequest, results []BatchResult) (again []*batchRequest) {
 	for _, r := range requests {
 		op := b.opOf(r)

@@ -22,8 +22,8 @@ func clockError(agreedMillis uint64, sentAt, receivedAt time.Time) time.Duration
 	return receivedAt.Sub(agreed)
 }
 
-// updateClockError updates Client.ClockError from a response that has just arrived. agreedMillis is the cluster's time in
-// that response, or 0 if it has none, and sentAt is when we sent the request.
+// updateClockError updates Client.ClockError from a response that has just arrived. agreedMillis is the cluster's time
+// in that response, or 0 if it has none, and sentAt is when we sent the request.
 func (p *connPool) updateClockError(agreedMillis uint64, sentAt time.Time) {
 	if agreedMillis != 0 {
 		p.clockError.Store(int64(clockError(agreedMillis, sentAt, time.Now())))

@@ -170,7 +170,7 @@ func (p *connPool) recordLookup(d *dialer, addrs []*net.UDPAddr, err error) {
 
 // recordDialResult records why an address of an endpoint cannot be used, or nil if it is connected.
 func (p *connPool) recordDialResult(d *dialer, addr *net.UDPAddr, err error) {
-	if isPermanentDialError(err) || errors.Is(err, errRevoked) { // an operator has to act, for example replace a certificate
+	if isPermanentDialError(err) || errors.Is(err, errRevoked) { // an operator has to act, for example on a certificate
 		p.log.Warn("cannot connect", "error", d.errorWithEndpoint(err))
 	} else if err != nil {
 		p.log.Debug("cannot connect", "error", d.errorWithEndpoint(err))

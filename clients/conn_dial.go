@@ -76,8 +76,8 @@ func (d *dialer) dialLoop() {
 	}
 }
 
-// dialAndServeAll connects to each address of the endpoint, and serves the connections until all have ended. It reports whether
-// any of them could be used.
+// dialAndServeAll connects to each address of the endpoint, and serves the connections until all have ended. It reports
+// whether any of them could be used.
 func (d *dialer) dialAndServeAll() bool {
 	p := d.pool
 	addrs, err := dial.Lookup(p.ctx, d.endpoint)

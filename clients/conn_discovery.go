@@ -93,8 +93,8 @@ func (p *connPool) removeConn(cn *conn) {
 	p.onChange()
 }
 
-// handleLaterHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
-// found its quorum, that it is catching up or has caught up, or that its slowness or the members have changed.
+// handleLaterHello handles another hello on a connection. It means that the replica is shutting down, that it has lost
+// or found its quorum, that it is catching up or has caught up, or that its slowness or the members have changed.
 func (p *connPool) handleLaterHello(cn *conn, hello *wire.ServerHello) {
 	now, replica := time.Now(), cn.firstHello.Replica
 	reroute := false
@@ -182,8 +182,8 @@ func (p *connPool) stopUsingConns(match func(*conn) bool) (removed []*conn) {
 	return removed
 }
 
-// rerouteFromRemoved moves operations from removed members to other replicas if this is safe. The removed members still respond
-// to the rest. The timer loop closes their connections when nothing is in flight.
+// rerouteFromRemoved moves operations from removed members to other replicas if this is safe. The removed members still
+// respond to the rest. The timer loop closes their connections when nothing is in flight.
 func (p *connPool) rerouteFromRemoved(removed []*conn) {
 	for _, cn := range removed {
 		cn.rerouteOperations()
@@ -257,8 +257,8 @@ func (p *connPool) removeDialer(d *dialer) {
 	p.mu.Unlock()
 }
 
-// closeFormerMemberConns expires the overdue operations on the connections of removed members, and closes the connections
-// that are idle.
+// closeFormerMemberConns expires the overdue operations on the connections of removed members, and closes the
+// connections that are idle.
 func (p *connPool) closeFormerMemberConns(now time.Time, full bool) {
 	p.mu.Lock()
 	draining := slices.Clone(p.formerMemberConns)

@@ -62,9 +62,9 @@ func (rs clusterReports) newest() *wire.ServerHello {
 	return newest.hello
 }
 
-// credibleRevoker returns the name of a replica that revokes a certificate, or "". A removed replica could falsely report that
-// the members are revoked, so a report does not count if more names revoke its author than its target. In a tie, both
-// count.
+// credibleRevoker returns the name of a replica that revokes a certificate, or "". A removed replica could falsely
+// report that the members are revoked, so a report does not count if more names revoke its author than its target. In a
+// tie, both count.
 func (rs clusterReports) credibleRevoker(target certificateID) string {
 	authors := rs.revokersOf(target)
 	for _, author := range authors {

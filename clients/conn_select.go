@@ -198,8 +198,8 @@ func (s *replicaSelector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	s.updateNearerProbeCounts(r)
 }
 
-// updateNearerProbeCounts counts, for each replica, its streak: the probes in a row at which it was clearly nearer than the
-// current one. A probe of another replica extends or ends that replica's streak. A probe of the current replica can
+// updateNearerProbeCounts counts, for each replica, its streak: the probes in a row at which it was clearly nearer than
+// the current one. A probe of another replica extends or ends that replica's streak. A probe of the current replica can
 // only end streaks, so that a fast probe of another replica is not counted twice.
 func (s *replicaSelector) updateNearerProbeCounts(probed *replicaHealth) {
 	current := s.lookup(s.current)

@@ -75,7 +75,8 @@ type Future struct {
 	request          Request
 	kind             wire.RequestKind
 	maintainsSession bool // whether it is a keep-alive or a checkpoint
-	// isMembershipChange is set for a membership change. Since a change names its epoch, at most one copy takes effect (rule M1).
+	// isMembershipChange is set for a membership change. Since a change names its epoch, at most one copy takes effect
+	// (rule M1).
 	isMembershipChange bool
 	deadline           time.Time
 	id                 atomic.Pointer[RequestID] // the request ID; nil if there is none

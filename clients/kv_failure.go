@@ -69,7 +69,8 @@ func failureError(op *wire.Op, result *wire.Result, reply *Reply) *Error {
 	return e
 }
 
-// partlyAppliedError returns an error if a recorded result from below format level 3 shows a transaction applied in part.
+// partlyAppliedError returns an error if a recorded result from below format level 3 shows a transaction applied in
+// part.
 func partlyAppliedError(txn *wire.Op, result *wire.Result, reply *Reply) error {
 	branch := txn.Branch(result.Succeeded)
 	for i := range branch {

@@ -96,7 +96,8 @@ func (u *updateCall) attempt(ctx context.Context) (results []Result, done bool, 
 	return nil, true, err
 }
 
-// readCurrentValues completes u.currentValues. It leaves it nil if a key has changed while the values were read in parts.
+// readCurrentValues completes u.currentValues. It leaves it nil if a key has changed while the values were read in
+// parts.
 func (u *updateCall) readCurrentValues(ctx context.Context) error {
 	if u.currentValues == nil {
 		consistency := SessionConsistent

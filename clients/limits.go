@@ -58,8 +58,8 @@ const (
 	batchBytesMax = 24 << 10
 	// updateKeysMax leaves room in a transaction for two conditions and two operations on each key of an Update.
 	updateKeysMax = wire.OpsMax / 2
-	// undoTxnKeysMax and undoTxnBytesMax limit the requests that an undo takes back in one transaction. undoTxnKeysMax is below the
-	// lowest value of the setting limits.request_keys, so that every cluster accepts it.
+	// undoTxnKeysMax and undoTxnBytesMax limit the requests that an undo takes back in one transaction. undoTxnKeysMax is
+	// below the lowest value of the setting limits.request_keys, so that every cluster accepts it.
 	undoTxnKeysMax  = 200
 	undoTxnBytesMax = 1 << 20
 	// A request above those two limits is taken back in a transaction of its own. undoPartChangesMax and undoPartBytesMax

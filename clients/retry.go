@@ -87,7 +87,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 	switch {
 	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
 		if err.Outcome == Unknown {
-			f.earlierCopyMayApply.Store(true) // the result of a repeated checkpoint is incomplete, see session.execute
+			// The result of a repeated checkpoint is incomplete, see session.executeMaintenanceOp.
+			f.earlierCopyMayApply.Store(true)
 		}
 		if err.Code == CodeTooManyRecords && err.Request.Session == c.SessionID() {
 			c.session.forceCheckpoint() // the request that we settle may be what keeps the records
@@ -115,8 +116,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 	c.retry(f, err)
 }
 
-// decideOutcomeAndRetry determines the outcome of the request from the outcome of one copy, and decides whether to send another
-// copy.
+// decideOutcomeAndRetry determines the outcome of the request from the outcome of one copy, and decides whether to send
+// another copy.
 func (c *Client) decideOutcomeAndRetry(f *Future, err *Error) {
 	isNeverApplied := err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget
 	if isNeverApplied || err.Outcome == Applied {

@@ -204,8 +204,8 @@ func (s *Snapshot) Release(ctx context.Context) error {
 // extendTimeout limits how long to wait for a replica to extend or drop a snapshot.
 const extendTimeout = 2 * time.Second
 
-// setTTLAtVoters requests that all voters keep the snapshot for ttl, or drop it if ttl is 0. It returns the number of voters
-// that have done so, and the joined errors of the other voters.
+// setTTLAtVoters requests that all voters keep the snapshot for ttl, or drop it if ttl is 0. It returns the number of
+// voters that have done so, and the joined errors of the other voters.
 func (s *Snapshot) setTTLAtVoters(ctx context.Context, ttl time.Duration) (extended int, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()

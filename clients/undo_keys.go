@@ -83,9 +83,9 @@ func (keys *undoKeys) noteChange(c *Change, values *undoChange, isSelected bool)
 	return number, true
 }
 
-// adoptReadVersions takes versions from readsBeforeCatchUp in the two cases in which the history does not tell them. The last
-// version of a missing key rises without any change, see missingVersionFloor. And replicas execute adds in different
-// orders, so the last add in a history from several replicas need not have the last version.
+// adoptReadVersions takes versions from readsBeforeCatchUp in the two cases in which the history does not tell them.
+// The last version of a missing key rises without any change, see missingVersionFloor. And replicas execute adds in
+// different orders, so the last add in a history from several replicas need not have the last version.
 func (keys *undoKeys) adoptReadVersions() {
 	for number, reading := range keys.readsBeforeCatchUp {
 		switch k := &keys.byNumber[number]; {

@@ -57,8 +57,8 @@ type laterKeyChanges struct {
 	hasExpired      bool   // whether the value at this position is gone by itself: it has expired, or would have
 }
 
-// undoneAddID names an add whose opposite an undo has written. It includes the key, so that a user who may write one key
-// cannot speak for another.
+// undoneAddID names an add whose opposite an undo has written. It includes the key, so that a user who may write one
+// key cannot speak for another.
 type undoneAddID struct {
 	key uint32
 	id  wire.ChangeID
@@ -135,7 +135,7 @@ func (p *undoPass) planPartUndo(part *undoPart) (d *undoDecision, after map[uint
 			isPartlyUndone = true
 		case part.Obstacle != "":
 			return &undoDecision{keepReason: part.Obstacle}, nil
-		case !p.existsUnexpired(c.Old) && (k.hasExpired || c.Type == EventDelete): // the old value would be gone by now anyway
+		case !p.existsUnexpired(c.Old) && (k.hasExpired || c.Type == EventDelete): // the old value would be gone by now
 			k.hasExpired = true
 		default:
 			op, reason := p.planChangeUndo(c, &k)

@@ -114,8 +114,8 @@ func rangeBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
 	return keys
 }
 
-// nonEmptyRangeBefore is rangeBefore for a declaration, which must not be empty. A page can end at a key that equals its
-// prefix, and the call for the next page then finds no keys.
+// nonEmptyRangeBefore is rangeBefore for a declaration, which must not be empty. A page can end at a key that equals
+// its prefix, and the call for the next page then finds no keys.
 func nonEmptyRangeBefore(mode epaxos.Mode, prefix, end string) epaxos.Access {
 	if end == prefix && end != "" {
 		end += "\x00"

@@ -13,8 +13,8 @@ const (
 	// contentionRoundTrips is how long the command of another leader makes its keys contended, in the longest round trips
 	// to a voter, each with a save. Clients that write a key in a loop then never miss each other.
 	contentionRoundTrips = 8
-	// recentWriteRoundTrips is how long a key stays in the table recentWrites, in the same unit. If two regions write a
-	// key less often than that, their writes seldom conflict.
+	// recentWriteRoundTrips is how long a key stays in the table recentPeerWrites, in the same unit. If two regions write
+	// a key less often than that, their writes seldom conflict.
 	recentWriteRoundTrips = 32
 	// recentWritesMax is the size of the table, which takes 256 KiB.
 	recentWritesMax = 1 << 14

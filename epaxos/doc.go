@@ -15,7 +15,7 @@
 //	save(ready.Records)                                // one group, synced if ready.MustSync
 //	send(ready.Messages)                               // only after the save
 //	executor.Learn(ready.Learned)
-//	executor.Commit(ready.Committed)                   // report executed instances with Executed
+//	executor.Commit(ready.Committed)                   // report executed instances with NoteExecuted
 //
 // The caller must always save before it sends, because quorums rely on votes that survive a crash. To restart a
 // replica, use Restore to replay the records, and then call Restored.

@@ -178,7 +178,8 @@ func (r *Replica) onLateReader(m LateReader) bool {
 	return true
 }
 
-// assumeGrantsWereGiven makes a restarted replica behave as if it had just given a grant to every local reader (rule B7).
+// assumeGrantsWereGiven makes a restarted replica behave as if it had just given a grant to every local reader (rule
+// B7).
 func (r *Replica) assumeGrantsWereGiven() {
 	for column := range r.peers {
 		r.peers[column].grants.givenUntil = r.now + r.timing.ReadGrant
@@ -315,8 +316,8 @@ func (r *Replica) expireReaderWaits() {
 	})
 }
 
-// noteLateReaderCaughtUp lets a local reader that has delayed writes get grants again. Its timely reply to an ordered probe shows
-// that it has worked off its queue (rule B9).
+// noteLateReaderCaughtUp lets a local reader that has delayed writes get grants again. Its timely reply to an ordered
+// probe shows that it has worked off its queue (rule B9).
 func (r *Replica) noteLateReaderCaughtUp(column int, sentAt time.Duration) {
 	if p := &r.peers[column].grants; sentAt >= p.lateSince && r.now-sentAt < r.timing.ReadGrant/2 {
 		p.isLateReader = false

@@ -40,8 +40,8 @@ type probeState struct {
 	arrivedOrLostBefore time.Duration // requests from before this time, and their replies, have arrived or are lost
 }
 
-// hasArrivedOrIsLost reports whether nothing from sentAt or earlier is still in transit to a peer. It also covers the other
-// direction: everything that the peer had sent by the time our messages reached it has arrived here, or is lost.
+// hasArrivedOrIsLost reports whether nothing from sentAt or earlier is still in transit to a peer. It also covers the
+// other direction: everything that the peer had sent by the time our messages reached it has arrived here, or is lost.
 func (r *Replica) hasArrivedOrIsLost(column int, sentAt time.Duration) bool {
 	return r.peers[column].probes.arrivedOrLostBefore > sentAt
 }

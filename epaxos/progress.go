@@ -37,7 +37,8 @@ func (r *Replica) Progress(id InstanceID) (Progress, bool) {
 	return p, true
 }
 
-// UnexecutedConflicts returns the known instances that interfere with a footprint and that this replica has not executed.
+// UnexecutedConflicts returns the known instances that interfere with a footprint and that this replica has not
+// executed.
 func (r *Replica) UnexecutedConflicts(f Footprint) []InstanceID {
 	var all []InstanceID
 	for _, p := range r.index.Above(f, r.appliedPrefix) {

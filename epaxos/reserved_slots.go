@@ -45,8 +45,8 @@ func (r *Replica) NoteConnected(id ReplicaID) {
 	}
 }
 
-// recoverSlotsBeforeRestart recovers the slots that this replica may have forgotten, and the undecided ones before them. Commands
-// that depend on the skipped slots may have to wait for each of them.
+// recoverSlotsBeforeRestart recovers the slots that this replica may have forgotten, and the undecided ones before
+// them. Commands that depend on the skipped slots may have to wait for each of them.
 func (r *Replica) recoverSlotsBeforeRestart() {
 	lastSaved := r.skippedSlot - min(r.skippedSlot, ReservedSlots)
 	for slot := max(lastSaved, r.decidedPrefix[r.column]) + 1; slot <= r.skippedSlot; slot++ {

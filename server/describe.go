@@ -64,8 +64,8 @@ var controlTasks = map[wire.ControlKind]string{
 	wire.ControlPurge:             "a purge of the history",
 }
 
-// nonWriteTaskOf describes a request that is no write of a client, with a text such as "a read". For such a write, it returns
-// "".
+// nonWriteTaskOf describes a request that is no write of a client, with a text such as "a read". For such a write, it
+// returns "".
 func nonWriteTaskOf(request *epaxos.Request, footprint epaxos.Footprint) string {
 	if footprint.ReadsOnly() {
 		return "a read"
@@ -80,8 +80,8 @@ func nonWriteTaskOf(request *epaxos.Request, footprint epaxos.Footprint) string 
 	return cmp.Or(controlTasks[control.Kind], "work of the cluster itself")
 }
 
-// nonWriteTaskOfCommand is nonWriteTaskOf for a whole command. It only looks at the first request, because a control request is always
-// alone in its command.
+// nonWriteTaskOfCommand is nonWriteTaskOf for a whole command. It only looks at the first request, because a control
+// request is always alone in its command.
 func nonWriteTaskOfCommand(command *epaxos.Command) string {
 	if len(command.Requests) == 0 {
 		return ""

@@ -15,7 +15,8 @@ import (
 // dispatchRequests queues new requests, and passes requests to the node until none may start or the turn gets long.
 func (l *loop) dispatchRequests(now time.Duration, arrived []*request) {
 	for _, req := range arrived {
-		if req.costDependsOnSessionSize { // the node puts the keys of a lease into the footprint, and deletes the records of a session
+		if req.costDependsOnSessionSize {
+			// The node puts the keys of a lease into the footprint, and deletes the records of a session.
 			keys, bytes := l.node.LeaseSize(req.Session)
 			req.ticket.Cost = admission.Size{Keys: keys + l.node.RecordsDeletedBy(&req.Request.Request), KeyBytes: bytes}.Cost()
 		}

@@ -161,8 +161,8 @@ func (f *slowFunction) noteEnded() {
 	}
 }
 
-// runReadOnlyCall runs a call that only reads, like state.Query. Its function may hang, and the node does not know of this call,
-// so read itself gives up after calls.RunTimeMax.
+// runReadOnlyCall runs a call that only reads, like state.Query. Its function may hang, and the node does not know of
+// this call, so runReadOnlyCall itself gives up after calls.RunTimeMax.
 func (r *functionRunner) runReadOnlyCall(
 	saved storage.Reader, unsaved state.Unsaved, m *state.Machine, format uint32, req *request,
 ) ([]byte, error) {

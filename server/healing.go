@@ -118,8 +118,8 @@ func (s *Server) candidateStatuses() (all []api.WaitingReplica) {
 	return all
 }
 
-// replaceSilentMembers proposes the changes that replace silent members, until ctx ends. All voters do this, and all but one of their
-// changes for an epoch have no effect (rule M1).
+// replaceSilentMembers proposes the changes that replace silent members, until ctx ends. All voters do this, and all
+// but one of their changes for an epoch have no effect (rule M1).
 func (s *Server) replaceSilentMembers(ctx context.Context) {
 	for sleepAbout(ctx, s.config.Timing.Suspect, nil) {
 		h := s.healer()
@@ -159,7 +159,8 @@ func (s *Server) isReady() bool {
 	return status.NotReady() == "" && status.NotCaughtUp() == ""
 }
 
-// proposeMemberChange proposes a change and waits for its result. If it fails, the next round of heal decides again.
+// proposeMemberChange proposes a change and waits for its result. If it fails, the next round of replaceSilentMembers
+// decides again.
 func (s *Server) proposeMemberChange(ctx context.Context, change *forming.Change) {
 	const timeout = 10 * time.Second
 	done := make(chan struct{})

@@ -24,7 +24,7 @@ type instruments struct {
 	throttleCount   prometheus.Counter
 	allowance       prometheus.Gauge
 	pressureGauges  *prometheus.GaugeVec // for each cause, such as a full disk: 1 if it slows users down
-	pressureByCause []prometheus.Gauge   // the gauges of pressure, for all causes but admission.NoPressure
+	pressureByCause []prometheus.Gauge   // those of pressureGauges, for all causes but admission.NoPressure
 }
 
 func newInstruments() instruments {

@@ -10,9 +10,9 @@ import "github.com/epaxos/epaxos/internal/wire"
 // With the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
 const isolatedAfterFactor = 5
 
-// refuseRequestsNeedingQuorum refuses the requests that a node which is isolated or catching up cannot refuse itself. These are the
-// open commands that only read, and the requests that wait in the queue. The latter would never reach the node: a user
-// may only have so many requests in flight, and those cannot end without a quorum.
+// refuseRequestsNeedingQuorum refuses the requests that a node which is isolated or catching up cannot refuse itself.
+// These are the open commands that only read, and the requests that wait in the queue. The latter would never reach the
+// node: a user may only have so many requests in flight, and those cannot end without a quorum.
 func (l *loop) refuseRequestsNeedingQuorum() {
 	refusal := l.node.IsolatedOrCatchingUpErr()
 	if refusal == nil || l.node.DiskFull() != nil {

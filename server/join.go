@@ -122,8 +122,8 @@ type waitingReplica struct {
 	saveErr error // after an error, nothing more is saved
 }
 
-// announceUntilMember announces the replica and looks for members that include it, until ctx ends. It looks at once if a member has
-// dialed it.
+// announceUntilMember announces the replica and looks for members that include it, until ctx ends. It looks at once if
+// a member has dialed it.
 func (w *waitingReplica) announceUntilMember(ctx context.Context, sender forming.RPCSender, peerDialed <-chan struct{}) {
 	self := forming.Candidate{
 		Name: w.credential.Name.Replica, Incarnation: w.incarnation, Addr: w.config.Advertise,
@@ -169,7 +169,8 @@ func sleepAbout(ctx context.Context, average time.Duration, wake <-chan struct{}
 	}
 }
 
-// updateRecord changes the record and saves it. It ends the waiting if the replica has become a member, or if the disk fails.
+// updateRecord changes the record and saves it. It ends the waiting if the replica has become a member, or if the disk
+// fails.
 func (w *waitingReplica) updateRecord(change func(forming.Record) (forming.Record, error)) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -73,8 +73,8 @@ type memoryLimits struct {
 	handshakeBytes       int // only huge certificates get near it
 }
 
-// heapPressureThreshold returns the live heap above which restricted users are slowed down: two thirds of the memory. The parts of
-// memoryLimits add up to less. The last third is for Badger, the queues to the peers, and garbage.
+// heapPressureThreshold returns the live heap above which restricted users are slowed down: two thirds of the memory.
+// The parts of memoryLimits add up to less. The last third is for Badger, the queues to the peers, and garbage.
 func heapPressureThreshold(memoryBytes int64) int64 { return memoryBytes / 3 * 2 }
 
 func (m memoryLimits) sum() int {

@@ -122,7 +122,8 @@ func (l *loop) redirectsClients() bool {
 	return role == replica.Joining || role == replica.Removed || l.published.draining.Load()
 }
 
-// announceHealthToClients notifies the clients whether this replica is catching up, is cut off from a quorum, or is slow.
+// announceHealthToClients notifies the clients whether this replica is catching up, is cut off from a quorum, or is
+// slow.
 func (l *loop) announceHealthToClients() {
 	current := &l.publishedMembers
 	if l.outbox.host == nil {
@@ -194,8 +195,8 @@ func (l *loop) checkShutdownAfterRemoval(now time.Duration) error {
 	return nil
 }
 
-// handleRejectedAsNonMember implements transport.Config.OnRejectedAsNonMember. If a member says that this replica was removed, it informs
-// the node. It ignores members that merely do not know this replica yet.
+// handleRejectedAsNonMember implements transport.Config.OnRejectedAsNonMember. If a member says that this replica was
+// removed, it informs the node. It ignores members that merely do not know this replica yet.
 func (s *Server) handleRejectedAsNonMember(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
 		s.inbox.runOnLoop(func(l *loop) {

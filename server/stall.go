@@ -13,8 +13,8 @@ type stallMeter struct {
 	longStallCount int           // stalls that have confirmed that the replica is slow
 }
 
-// reportStallToNode tells the node how long a turn took until its sync ended, or how late a tick was if that is longer, and
-// updates longStallCount. It skips turns that saved nothing.
+// reportStallToNode tells the node how long a turn took until its sync ended, or how late a tick was if that is longer,
+// and updates longStallCount. It skips turns that saved nothing.
 func (l *loop) reportStallToNode(began, saved time.Duration) {
 	meter, group := &l.stallMeter, l.store.LastGroup()
 	if group == meter.lastLogGroup {

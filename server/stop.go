@@ -113,8 +113,8 @@ func (l *loop) endLoop(fault error, mode stopMode) error {
 	return fault
 }
 
-// markDirIfUnusable retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be
-// used again. It also marks a superseded one. It returns fault, joined with any error of the retirement.
+// markDirIfUnusable retires the directory if fault means lost, damaged or diverged data, so that the directory cannot
+// be used again. It also marks a superseded one. It returns fault, joined with any error of the retirement.
 func (c *Config) markDirIfUnusable(fault error) error {
 	if errors.Is(fault, ErrSuperseded) {
 		return errors.Join(fault, markSuperseded(c.Dir, fault))

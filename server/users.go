@@ -110,7 +110,8 @@ func (in *inbox) enqueueRightsRead(req *request, user string) {
 	in.enqueue(req)
 }
 
-// enqueueAfterRightsCatchUp submits a command once this replica has executed all changes of rights that were acknowledged before.
+// enqueueAfterRightsCatchUp submits a command once this replica has executed all changes of rights that were
+// acknowledged before.
 func (in *inbox) enqueueAfterRightsCatchUp(req *request) {
 	done := func(reply wire.ClientResponse, err error) {
 		if err != nil {

@@ -15,8 +15,8 @@ import (
 const (
 	watchWaitDefault = 10 * time.Second
 	watchWaitMax     = 30 * time.Second
-	// pollMemoryPerRequestByte estimates the memory of a decoded poll, as a multiple of the size of its request. We reserve this
-	// much for its user.
+	// pollMemoryPerRequestByte estimates the memory of a decoded poll, as a multiple of the size of its request. We
+	// reserve this much for its user.
 	pollMemoryPerRequestByte = 10
 )
 
@@ -64,8 +64,8 @@ func (l *loop) startPoll(now time.Duration, req *request) error {
 	return l.node.Watch(now, *req.poll)
 }
 
-// endExpiredPoll responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
-// whether there were changes.
+// endExpiredPoll responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot
+// tell whether there were changes.
 func (l *loop) endExpiredPoll(req *request) {
 	result := l.node.ExpirePoll(req.Proposal)
 	if result == nil {

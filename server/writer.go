@@ -36,8 +36,8 @@ func (w *diskWriter) start(write func()) {
 	w.writes <- write
 }
 
-// pollOrAwaitEnd reports whether the running write has ended, before a turn that processes frameBytes. It waits for the end if
-// the write is so slow that the loop must not continue beside it.
+// pollOrAwaitEnd reports whether the running write has ended, before a turn that processes frameBytes. It waits for the
+// end if the write is so slow that the loop must not continue beside it.
 func (w *diskWriter) pollOrAwaitEnd(now time.Duration, frameBytes int) bool {
 	w.frameBytesDuringWrite += frameBytes
 	if w.frameBytesDuringWrite >= inputDuringSaveBytesMax || now-w.beganAt >= runDuringSaveTimeMax {

@@ -75,8 +75,8 @@ func (b Batch) Clone() Batch {
 	return c
 }
 
-// HeldGroupAfter returns the group whose state is held after a batch with this action, or 0. held is the group that was held
-// before, number is the group of the batch, and adopt is Batch.Adopt.
+// HeldGroupAfter returns the group whose state is held after a batch with this action, or 0. held is the group that was
+// held before, number is the group of the batch, and adopt is Batch.Adopt.
 func (a HoldAction) HeldGroupAfter(held, number uint64, adopt bool) uint64 {
 	switch {
 	case a == HoldThis:

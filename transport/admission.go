@@ -20,8 +20,8 @@ import (
 var errTooManyHandshakes = fmt.Errorf("too many handshakes at the same time: %w",
 	tls.AlertError(clientproto.HandshakeAborted&0xff))
 
-// handshakeAdmission limits the connections that no other limit counts yet. It prevents strangers from using up our memory, and
-// a single address from using up the limit for all.
+// handshakeAdmission limits the connections that no other limit counts yet. It prevents strangers from using up our
+// memory, and a single address from using up the limit for all.
 type handshakeAdmission struct {
 	mu                   sync.Mutex
 	verifiedHandshakes   handshakeCounter
@@ -46,8 +46,8 @@ type handshakeCounter struct {
 
 type sourceHandshakes struct {
 	count int
-	// A handshake takes one of these semaphores before that of the same name in admission. So only one handshake of each
-	// source waits there.
+	// A handshake takes one of these semaphores before that of the same name in handshakeAdmission. So only one handshake
+	// of each source waits there.
 	startSemaphore, chainVerifySemaphore, leafVerifySemaphore chan struct{}
 }
 
@@ -67,8 +67,9 @@ type handshakeSlot struct {
 
 type slotKey struct{}
 
-// newHandshakeAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones must verify
-// it first, which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
+// newHandshakeAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones
+// must verify it first, which takes a round trip. Thus the limit for verified callers cannot be used up with forged
+// addresses.
 func newHandshakeAdmission(handshakesMax int) *handshakeAdmission {
 	unverified := handshakesMax / 5
 	return &handshakeAdmission{

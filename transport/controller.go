@@ -16,8 +16,8 @@ const (
 	// queueDelayMin is the smallest rise of the round trip that we blame on a full link. The scheduler or the garbage
 	// collector may cause a smaller one. On long paths, a quarter of the round trip applies instead.
 	queueDelayMin = 10 * time.Millisecond
-	// randomLossMemoryPackets is for how many sent packets we remember a loss that came without a rise in delay. During that
-	// time, we assume that random loss keeps the congestion window small, so that more lanes help.
+	// randomLossMemoryPackets is for how many sent packets we remember a loss that came without a rise in delay. During
+	// that time, we assume that random loss keeps the congestion window small, so that more lanes help.
 	randomLossMemoryPackets = 10_000
 	// overflowPacketsMin is the number of lost packets in one interval from which we consider the link full, provided that
 	// the round trip was raised at each of these losses.
@@ -61,7 +61,7 @@ type laneControl struct {
 
 	recentPacketsSent, recentPacketsLost float64 // numbers of packets, in which earlier ones count less; see lossDecay
 	recentBytesOut, recentBytesIn        float64 // the same for pathSample.bytesOut and bytesIn
-	randomLossPacketsLeft                uint64  // counts down from randomLossMemoryPackets after a loss without a rise in delay
+	randomLossPacketsLeft                uint64  // from randomLossMemoryPackets down, after a loss without more delay
 	quietIntervals                       int
 
 	previousBytesOut       uint64 // of the last sample

@@ -42,8 +42,8 @@
 // member with this ID. So two members may have the same name and address while one replaces the other.
 //
 // If the caller isn't a member, the connection is closed with a code and a reason, which are passed to
-// Config.OnRejectedAsNonMember on the other side. CloseNotMember is returned to a joining replica until the members have learned
-// of it, and CloseRemoved to a removed one, including the epoch.
+// Config.OnRejectedAsNonMember on the other side. CloseNotMember is returned to a joining replica until the members
+// have learned of it, and CloseRemoved to a removed one, including the epoch.
 //
 // Connections outlive the certificates with which they began. They only end if their authority is no longer trusted
 // (trust.go).

@@ -36,8 +36,8 @@ func (p *peer) exemptNextConnFrom(addr net.Addr) {
 	}
 }
 
-// isExemptFromGuard reports whether an accepted connection has no guard, because exemptExpectedPeers has expected a member at
-// its address.
+// isExemptFromGuard reports whether an accepted connection has no guard, because exemptExpectedPeers has expected a
+// member at its address.
 func isExemptFromGuard(conn *quic.Conn) bool { return conn.QlogTrace() == nil }
 
 // confirmExemption reports whether an exempt connection comes from a member, and then expects another one.

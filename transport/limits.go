@@ -14,8 +14,8 @@ const (
 
 	// handshakeInterval is the least mean time between key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
-	// handshakeBackoffMax limits the time that awaitKeyExchangeTurn adds to handshakeInterval if the processors are busy. Without a
-	// limit, a pause of the whole process would delay the next handshake by as much again.
+	// handshakeBackoffMax limits the time that awaitKeyExchangeTurn adds to handshakeInterval if the processors are busy.
+	// Without a limit, a pause of the whole process would delay the next handshake by as much again.
 	handshakeBackoffMax = 100 * time.Millisecond
 	// handshakeWaitMax is how long a handshake may wait for one step. Its caller is about to give up by then.
 	handshakeWaitMax = handshakeIdleTimeout / 2
@@ -45,8 +45,8 @@ const (
 	// packetNumberMax is more than an honest caller sends in decades. Each packet can raise the number by 2^31, and
 	// quic-go panics when it acknowledges 2^62.
 	packetNumberMax = 1 << 50
-	// unackedPacketAgeMax limits how long packets may be in flight without any sample of the round trip. At a round trip of
-	// about 40 minutes, the pacer divides by zero.
+	// unackedPacketAgeMax limits how long packets may be in flight without any sample of the round trip. At a round trip
+	// of about 40 minutes, the pacer divides by zero.
 	unackedPacketAgeMax = 5 * time.Minute
 	// rttMax limits how late we notice that age. We check it when a packet arrives, and a caller may be silent for about
 	// 25 round trips.

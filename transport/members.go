@@ -27,8 +27,8 @@ func (h *Host) Members() *identity.Members { return h.peerTable.Load().members }
 // member may still be running.
 //
 // An error is returned if the members belong to another cluster or to an older epoch. This replica doesn't have to be
-// one of them. Its connections are then rejected, which Config.OnRejectedAsNonMember reports, until the members have learned that
-// it was added.
+// one of them. Its connections are then rejected, which Config.OnRejectedAsNonMember reports, until the members have
+// learned that it was added.
 func (h *Host) SetMembers(members *identity.Members) error {
 	if members == nil {
 		return errors.New("transport: no members")

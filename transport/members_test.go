@@ -32,7 +32,8 @@ func (tc *testCluster) membersOfEpoch(epoch epaxos.Epoch, ids ...epaxos.ReplicaI
 	return members.WithEpoch(epoch, 0)
 }
 
-// withMembers returns a change that starts a replica with the given members and records the calls of OnRejectedAsNonMember.
+// withMembers returns a change that starts a replica with the given members and records the calls of
+// OnRejectedAsNonMember.
 func withMembers(members *identity.Members, notMemberErrs chan<- string) func(*Config) {
 	return func(c *Config) {
 		c.Members = members
@@ -270,8 +271,8 @@ func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 	}
 }
 
-// TestHelloOfAnUnknownReplica checks that OnUnknownCaller is called for a replica that was never a member, since its hello
-// may contain a newer membership. It must not be called for a removed replica.
+// TestHelloOfAnUnknownReplica checks that OnUnknownCaller is called for a replica that was never a member, since its
+// hello may contain a newer membership. It must not be called for a removed replica.
 func TestHelloOfAnUnknownReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 3)

@@ -28,7 +28,8 @@ type receiver struct {
 	reassembler   reassembler
 }
 
-// serveIncomingLane answers the hello of a lane, and receives its frames. It returns the reason for closing the connection.
+// serveIncomingLane answers the hello of a lane, and receives its frames. It returns the reason for closing the
+// connection.
 func (p *peer) serveIncomingLane(conn *quic.Conn, g incomingHello) error {
 	var r *receiver
 	var err error
@@ -56,8 +57,8 @@ func (p *peer) serveIncomingLane(conn *quic.Conn, g incomingHello) error {
 	return err
 }
 
-// beginIncomingLaneGroup ends the previous lane group of the peer. Either the peer was restarted, or it has noticed before us that
-// the previous group is broken.
+// beginIncomingLaneGroup ends the previous lane group of the peer. Either the peer was restarted, or it has noticed
+// before us that the previous group is broken.
 //
 // It waits until the previous group delivers no more frames. Barriers rely on this, and so does rule S8: our hello
 // must cover all frames from the previous process of the peer.

@@ -19,8 +19,8 @@ func (h *Host) watchConnTrust(conn *quic.Conn) {
 	context.AfterFunc(conn.Context(), func() { h.checkedTrustVersions.Delete(conn) })
 }
 
-// reloadCredentialLoop reloads the credential, and closes the connections of peers and clients whose authority is no longer
-// trusted. If the other side has a new certificate by now, it connects again at once.
+// reloadCredentialLoop reloads the credential, and closes the connections of peers and clients whose authority is no
+// longer trusted. If the other side has a new certificate by now, it connects again at once.
 func (h *Host) reloadCredentialLoop() {
 	ticker := time.NewTicker(reloadInterval)
 	defer ticker.Stop()

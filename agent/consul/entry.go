@@ -26,8 +26,8 @@ const reservedPrefix = ".consul/"
 // header.
 const headerMagic = "\xff\xffconsul"
 
-// everLockedValueMin lets one comparison tell whether a key has ever been locked. Stored values with a LockIndex above 0
-// sort at or after it, and all other values with a header before it.
+// everLockedValueMin lets one comparison tell whether a key has ever been locked. Stored values with a LockIndex above
+// 0 sort at or after it, and all other values with a header before it.
 var everLockedValueMin = binary.BigEndian.AppendUint64([]byte(headerMagic), 1)
 
 // header is what Consul stores besides the value. We omit it if it is zero, so that other clients of the cluster can
@@ -45,8 +45,8 @@ type entry struct {
 	key         string
 	value       []byte
 	modifyIndex uint64 // ModifyIndex; 0 if the key does not exist
-	// holderExpired is set if the holder has ended since the key was written. This counts as a change, so index is one
-	// more than the version. The next write must skip that version.
+	// holderExpired is set if the holder has ended since the key was written. This counts as a change, so modifyIndex is
+	// one more than the version. The next write must skip that version.
 	holderExpired bool
 }
 

@@ -51,8 +51,8 @@ func (h *Handler) resumeSessions(user *agent.User, span *clients.Span) error {
 	return nil
 }
 
-// startRenewingSession begins to renew the leases of a session after a delay, until the session ends or the user is closed. It
-// returns false if the user has no memory for this.
+// startRenewingSession begins to renew the leases of a session after a delay, until the session ends or the user is
+// closed. It returns false if the user has no memory for this.
 func (h *Handler) startRenewingSession(user *agent.User, id, delayLease clients.LeaseID, after time.Duration) bool {
 	reserved, client := h.memoryPool.NewReservation(user.Name), user.PriorityClient
 	if !reserved.TryGrow(sessionRenewalBytes) {

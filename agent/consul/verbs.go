@@ -14,7 +14,7 @@ import (
 // stagedEntry is an entry with the changes that a transaction has made so far.
 type stagedEntry struct {
 	entry
-	putIndex int // if index is uncommittedIndex: the position of its put in transaction.writes
+	putIndex int // if modifyIndex is uncommittedIndex: the position of its put in txnAttempt.clusterOps
 }
 
 // uncommittedIndex is the index of a staged entry that has been written. The cluster chooses the real one.
@@ -26,7 +26,8 @@ func (t *txnAttempt) readIntoReadSet(key string) clients.Result {
 	return t.fetchedKeys[key]
 }
 
-// stagedEntryOf returns a key as the earlier operations of the transaction have left it. It reads the key on its first use.
+// stagedEntryOf returns a key as the earlier operations of the transaction have left it. It reads the key on its first
+// use.
 func (t *txnAttempt) stagedEntryOf(key string) *stagedEntry {
 	d := t.stagedEntries[key]
 	if d != nil {
@@ -197,8 +198,8 @@ func (t *txnAttempt) treeGrowthBytes(d *stagedEntry) int {
 	return growth
 }
 
-// applyTree adds get-tree or delete-tree to t.writes as range operations, which the cluster executes after the earlier
-// writes. A deletion also drops the staged entries in the tree.
+// applyTree adds get-tree or delete-tree to t.clusterOps as range operations, which the cluster executes after the
+// earlier writes. A deletion also drops the staged entries in the tree.
 func (t *txnAttempt) applyTree(op *kvOp) {
 	if op.Verb == "get-tree" {
 		for key, d := range t.stagedEntries {

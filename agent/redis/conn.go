@@ -39,7 +39,7 @@ type conn struct {
 	out      encoder
 
 	user                 *userState
-	assignedToUser       bool      // whether Server.sockets counts the connection for user
+	assignedToUser       bool      // whether Server.connShares counts the connection for user
 	errNoAuth            respError // why the client needs a secret; empty if it needs none
 	mustLogIn            bool      // whether it needs a secret, and has not sent one
 	unauthenticatedBytes int       // bytes received while mustLogIn was set
@@ -189,9 +189,10 @@ func (c *conn) gatherDeadline() (deadline time.Time, waits bool) {
 	return now.Add(inputPollTimeout), len(c.pendingInvocations) > 0 && c.lastReadFilledBuffer
 }
 
-// executeAndReadAhead is like executePending. If the client has sent more without waiting for the replies, it reads that
-// into p. Such a client serves many tasks, whose next commands arrive just after the replies. They would miss the next
-// batch and wait twice as long. So that batch waits until it is nearly as large as this one, for a part of its time.
+// executeAndReadAhead is like executePending. If the client has sent more without waiting for the replies, it reads
+// that into p. Such a client serves many tasks, whose next commands arrive just after the replies. They would miss the
+// next batch and wait twice as long. So that batch waits until it is nearly as large as this one, for a part of its
+// time.
 func (c *conn) executeAndReadAhead(p []byte) (n int) {
 	began, invocationCount := time.Now(), len(c.pendingInvocations)
 	c.executePendingNoFlush()

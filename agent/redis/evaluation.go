@@ -144,7 +144,8 @@ func (e *evaluation) runInvocation(j *job, inv *invocation, budget int) error {
 	return v.err
 }
 
-// checkWatchedKeys reports whether a watched key has changed. For remote keys and for last versions, the commit checks this.
+// checkWatchedKeys reports whether a watched key has changed. For remote keys and for last versions, the commit checks
+// this.
 func (e *evaluation) checkWatchedKeys(watched map[string]watchedKey) bool {
 	for key, w := range watched {
 		if e.batch.declaredLocalKeys[key] {

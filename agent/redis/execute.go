@@ -42,8 +42,8 @@ func errorReply(err error) respError {
 	}
 }
 
-// isRefusedForContent reports whether a batch had no effect because of something that it contains, such as a forbidden key, or
-// because of its size. A part of it may succeed.
+// isRefusedForContent reports whether a batch had no effect because of something that it contains, such as a forbidden
+// key, or because of its size. A part of it may succeed.
 func isRefusedForContent(err error) bool {
 	for _, refusal := range []error{
 		errMustSplitBatch,
@@ -80,8 +80,8 @@ func (c *conn) flush() (ok bool) {
 	return ok
 }
 
-// executePendingNoFlush executes the pending commands, and leaves it to the caller to flush the last replies. It tries all of
-// them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
+// executePendingNoFlush executes the pending commands, and leaves it to the caller to flush the last replies. It tries
+// all of them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
 func (c *conn) executePendingNoFlush() {
 	invocations, parsedBytes := c.pendingInvocations, c.workMemory.Bytes()
 	c.pendingInvocations = nil
@@ -116,8 +116,8 @@ func (c *conn) executePendingNoFlush() {
 	}
 }
 
-// leadingInvocations returns the length of the longest prefix in which at most limit invocations use the cluster, and their
-// number.
+// leadingInvocations returns the length of the longest prefix in which at most limit invocations use the cluster, and
+// their number.
 func leadingInvocations(invocations []invocation, limit int) (length, count int) {
 	for i := range invocations {
 		if invocations[i].usesCluster() {

@@ -42,8 +42,8 @@ func (c *takeContention) noteTake(asked, lost int, took time.Duration) {
 // listSize returns how many jobs to list in order to choose some.
 func (c *takeContention) listSize(wanted int) int { return max(int(c.choiceWindowJobs), wanted) }
 
-// canReuseList reports whether the taker can choose from the rest of its last list: enough jobs are left, and it is not too
-// old.
+// canReuseList reports whether the taker can choose from the rest of its last list: enough jobs are left, and it is not
+// too old.
 func (c *takeContention) canReuseList(left, wanted int, age time.Duration) bool {
 	return left >= max(int(c.choiceWindowJobs)/2, wanted) && age < listAgeRoundTripsMax*c.lastTakeDuration
 }

@@ -59,7 +59,7 @@ func (q *JobQueue) Key(id string, due time.Time) string {
 	return wire.JobKey{Queue: q.name, Folder: wire.JobsWaiting, Time: roundedUp, ID: id}.String()
 }
 
-// reservedNamePattern matches the names whose keys would lie among the jobs of another queue, see span.
+// reservedNamePattern matches the names whose keys would lie among the jobs of another queue, see folderSpan.
 var reservedNamePattern = regexp.MustCompile(`/(waiting|failed)/\d`)
 
 // Validate returns ErrName if the name of the queue is empty, or has a digit after /waiting/ or /failed/.
@@ -74,7 +74,8 @@ func (q *JobQueue) Validate() error {
 	return nil
 }
 
-// folderSpan contains the jobs in a folder. Their keys continue with a digit, unlike those of a queue such as NAME/failed.
+// folderSpan contains the jobs in a folder. Their keys continue with a digit, unlike those of a queue such as
+// NAME/failed.
 func (q *JobQueue) folderSpan(folder string) clients.Span {
 	return clients.Span{From: q.name + folder + "0", End: q.name + folder + string('9'+1)}
 }

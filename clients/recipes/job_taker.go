@@ -21,8 +21,8 @@ import (
 // Only the last stage needs a round trip between regions, and only it decides who gets a job. If no job is due, the
 // taker watches the queue.
 //
-// Invariant: there is one key in keysBeingTaken for each job that is being taken. As many workers, the first ones, wait for
-// these takes. They get no ErrEmpty, and cause no further take.
+// Invariant: there is one key in keysBeingTaken for each job that is being taken. As many workers, the first ones, wait
+// for these takes. They get no ErrEmpty, and cause no further take.
 
 // taker has a goroutine while a worker waits or a take is in flight. Only that uses its fields.
 type taker struct {
@@ -165,8 +165,9 @@ func (t *taker) runRound(ctx context.Context) error {
 
 // listDueJobs finds the oldest jobs that are due, except for those that it is taking.
 //
-// A session read may wait for the takes of other takers. So list first tries a stale read if the previous list has led
-// to a take. Only a session read can show that no job is due, because it includes those that the client has enqueued.
+// A session read may wait for the takes of other takers. So listDueJobs first tries a stale read if the previous list
+// has led to a take. Only a session read can show that no job is due, because it includes those that the client has
+// enqueued.
 func (t *taker) listDueJobs(ctx context.Context, wanted int) error {
 	if t.hasTakenFromList {
 		t.hasTakenFromList = false

@@ -42,8 +42,8 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 	return l, nil
 }
 
-// watchForKeyLoss closes Lost if somebody deletes or overwrites the holder's key. If ctx ends first, it gives the unused
-// lossSignal back to the session.
+// watchForKeyLoss closes Lost if somebody deletes or overwrites the holder's key. If ctx ends first, it gives the
+// unused lossSignal back to the session.
 func (l *Lock) watchForKeyLoss(ctx context.Context) {
 	a := l.acquisition
 	if !a.awaitKeyLoss(ctx) {
@@ -76,8 +76,8 @@ func (a *acquisition) awaitKeyLoss(ctx context.Context) bool {
 	return false
 }
 
-// deleteLeftoverExtraKeys deletes the keys that belong to a lost lock, such as the value of a leader, unless there is a new
-// holder. That wakes the observers of an election.
+// deleteLeftoverExtraKeys deletes the keys that belong to a lost lock, such as the value of a leader, unless there is a
+// new holder. That wakes the observers of an election.
 func (a *acquisition) deleteLeftoverExtraKeys(ctx context.Context) {
 	for _, p := range a.extraKeys {
 		t := txn{conditions: []clients.Compare{clients.Absent(a.holderKey)}, then: []clients.Op{clients.OpDelete(p.key)}}

@@ -136,11 +136,11 @@ func (s *Session) leasedPut(key string, value []byte) clients.Op {
 	return clients.OpPut(key, value, clients.WithLease(s.lease.ID()))
 }
 
-// cleanUpInBackground removes the keys of a failed attempt in the background. end is the last error of the attempt, and t is the
-// transaction that removes the keys. If end contains a write with an unknown outcome, cleanUpInBackground first makes sure that
-// this write can no longer take effect. It stops when the lease ends, because the keys are then deleted anyway. It
-// returns the error for the caller: the cause of ctx if ctx has ended, and otherwise end. If the write has no request
-// ID, it ends the session instead, and returns the session's error.
+// cleanUpInBackground removes the keys of a failed attempt in the background. end is the last error of the attempt, and
+// t is the transaction that removes the keys. If end contains a write with an unknown outcome, cleanUpInBackground
+// first makes sure that this write can no longer take effect. It stops when the lease ends, because the keys are then
+// deleted anyway. It returns the error for the caller: the cause of ctx if ctx has ended, and otherwise end. If the
+// write has no request ID, it ends the session instead, and returns the session's error.
 func (s *Session) cleanUpInBackground(ctx context.Context, end error, t txn) error {
 	if errors.Is(end, errNoRequestID) {
 		s.markLost(end) // at once, because the outcome cannot be found
@@ -178,8 +178,8 @@ func (s *Session) abandonLease(cause error) {
 	}
 }
 
-// revokeInBackground revokes the lease of a lost session in the background. If this fails, the lease expires, because it is no
-// longer kept alive.
+// revokeInBackground revokes the lease of a lost session in the background. If this fails, the lease expires, because
+// it is no longer kept alive.
 func (s *Session) revokeInBackground() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

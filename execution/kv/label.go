@@ -56,8 +56,8 @@ func (e *executor) applyMark(mark *wire.UndoMark) {
 	e.view.Label(e.label)
 }
 
-// labelDeletedRangeKey labels the next key that the delete of a range removes. Unlike in write, a lock does not make the
-// change final. So an undo also brings back the locks and the running jobs that were deleted with their prefix.
+// labelDeletedRangeKey labels the next key that the delete of a range removes. Unlike in write, a lock does not make
+// the change final. So an undo also brings back the locks and the running jobs that were deleted with their prefix.
 func (e *executor) labelDeletedRangeKey() {
 	if e.hasPartPerDeletedKey {
 		e.label.Part++

@@ -96,8 +96,8 @@ func (s *State) datedRights(u *wire.User) (rights []wire.DatedRight, err error) 
 	return rights, nil
 }
 
-// recordDatesOfRights records which prefixes a user gains in an instance. An administrator sees all changes, because it could
-// read them in a backup anyway.
+// recordDatesOfRights records which prefixes a user gains in an instance. An administrator sees all changes, because it
+// could read them in a backup anyway.
 func (s *State) recordDatesOfRights(id epaxos.InstanceID, before, after *wire.User) error {
 	s.visibilities = nil
 	if s.formatLevel < wire.FormatOfUndo {

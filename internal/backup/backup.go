@@ -46,7 +46,7 @@ type Info struct {
 	Bytes     uint64 // size of these keys and their values
 	Digest    string // the SHA-256 at the end of the file, in hexadecimal
 
-	// Check sets these.
+	// CheckRestorable sets these.
 	HasNonKVValues  bool // whether it has values that the key-value machine has not written
 	needsConversion bool // whether replicas can only read it after convert
 }

@@ -16,8 +16,8 @@ import (
 // ErrNotRestorable means that a backup has its checksums, but that replicas of this version could not use its content.
 var ErrNotRestorable = errors.New("this version cannot restore it; use the one that has saved it")
 
-// CheckRestorable decides whether a backup can be restored. Besides what Read does, it decodes the entries, and accepts the
-// earlier formats that convert knows. visit, which may be nil, gets the parts in today's format.
+// CheckRestorable decides whether a backup can be restored. Besides what Read does, it decodes the entries, and accepts
+// the earlier formats that convert knows. visit, which may be nil, gets the parts in today's format.
 //
 // A backup does not name its state machine. If all values begin with a version, they must be those of the key-value
 // machine. Otherwise, it sets Info.HasNonKVValues, and only checks the entries of the service.

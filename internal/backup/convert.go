@@ -227,7 +227,7 @@ func (c *converter) convertOfB62f05fd(e wire.SnapshotEntry) wire.SnapshotEntry {
 			var n int
 			fields[i], n = binary.Uvarint(e.Value[min(end, len(e.Value)):])
 			if n <= 0 {
-				return e // Check refuses it
+				return e // CheckRestorable refuses it
 			}
 			end += n
 		}
@@ -240,7 +240,7 @@ func (c *converter) convertOfB62f05fd(e wire.SnapshotEntry) wire.SnapshotEntry {
 	case space == epaxos.SpaceTimers:
 		t, err := wire.DecodeTimer(e.Value)
 		if err != nil {
-			return e // Check refuses it
+			return e // CheckRestorable refuses it
 		}
 		left := t.StartUnixMillis
 		t.StartUnixMillis = 0 // without two clocks, the TTL begins again

@@ -13,7 +13,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Prepared is a backup that has passed Check, in a file that has today's format and can be read once for each replica.
+// Prepared is a backup that has passed CheckRestorable, in a file that has today's format and can be read once for each
+// replica.
 type Prepared struct {
 	Info
 	Path   string
@@ -21,9 +22,9 @@ type Prepared struct {
 	report func(line string)
 }
 
-// Prepare calls Check for the backup in a stream, or at a path if the stream is nil. If necessary, it makes a private
-// copy in os.TempDir, which Close removes. The same backup always gives the same digest. report receives lines about
-// the progress.
+// Prepare calls CheckRestorable for the backup in a stream, or at a path if the stream is nil. If necessary, it makes a
+// private copy in os.TempDir, which Close removes. The same backup always gives the same digest. report receives lines
+// about the progress.
 func Prepare(
 	ctx context.Context, path string, in io.Reader, report func(line string), visit func(*wire.SnapshotPart) error,
 ) (*Prepared, error) {

@@ -304,8 +304,8 @@ func NewUser(dir, user string) (file string, made bool, err error) {
 	return file, err == nil, err
 }
 
-// ReplaceRevokedUserCert replaces the key and the certificate that NewUser has created, if the certificate became valid before
-// notBefore. The new one becomes valid at notBefore. It reports whether it has replaced them.
+// ReplaceRevokedUserCert replaces the key and the certificate that NewUser has created, if the certificate became valid
+// before notBefore. The new one becomes valid at notBefore. It reports whether it has replaced them.
 func ReplaceRevokedUserCert(dir, user string, notBefore time.Time) (replaced bool, err error) {
 	nodeDir := filepath.Join(dir, user)
 	old, err := identity.LoadFiles(identity.FilesIn(nodeDir))

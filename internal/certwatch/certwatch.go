@@ -13,8 +13,8 @@ var CheckInterval = 10 * time.Second
 // Check reads certificates again. It returns when the first of them expires, and what an operator should fix.
 type Check func() (expiry time.Time, warnings []string)
 
-// WarnUntilDone repeats a check until done is closed, and calls warn for each warning that the previous check did not return. The
-// caller has already reported those in known.
+// WarnUntilDone repeats a check until done is closed, and calls warn for each warning that the previous check did not
+// return. The caller has already reported those in known.
 func WarnUntilDone(done <-chan struct{}, check Check, known []string, warn func(string)) {
 	for {
 		select {

@@ -111,8 +111,8 @@ func (w *Writer[Op]) AreClaimsIgnored() bool {
 	return false
 }
 
-// WaitBeforeRetry waits for a quarter of the time for which the same claim has blocked us. So if its owner is far away or has
-// crashed, we ask less and less often.
+// WaitBeforeRetry waits for a quarter of the time for which the same claim has blocked us. So if its owner is far away
+// or has crashed, we ask less and less often.
 func (w *Writer[Op]) WaitBeforeRetry(ctx context.Context) {
 	var blockedFor time.Duration
 	for _, k := range w.busyKeys {

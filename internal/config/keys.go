@@ -29,8 +29,8 @@ func (k Key) Env() string {
 	return "EPAXOS_" + strings.ToUpper(strings.ReplaceAll(k.Name, ".", "_"))
 }
 
-// UnknownEnvVariables returns the variables of an environment ("NAME=value") that begin with EPAXOS in any case, but are
-// not settings. It ignores the ones in others, and variables that Kubernetes sets for a service named epaxos.
+// UnknownEnvVariables returns the variables of an environment ("NAME=value") that begin with EPAXOS in any case, but
+// are not settings. It ignores the ones in others, and variables that Kubernetes sets for a service named epaxos.
 func UnknownEnvVariables(environ []string, others ...string) (names []string) {
 	for _, variable := range environ {
 		name, _, _ := strings.Cut(variable, "=")

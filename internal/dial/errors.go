@@ -17,8 +17,8 @@ import (
 var (
 	ErrNoResponse = errors.New("no response")
 	ErrBusy       = errors.New("the replica has too many handshakes in progress, or is stopping")
-	// ErrUntrusted means that one end has rejected the certificate of the other, and ErrCertificateTime that it has only done so
-	// because of the time on its clock.
+	// ErrUntrusted means that one end has rejected the certificate of the other, and ErrCertificateTime that it has only
+	// done so because of the time on its clock.
 	ErrUntrusted       = errors.New("a certificate was rejected")
 	ErrCertificateTime = errors.New("a certificate was rejected because of the time")
 )

@@ -39,7 +39,7 @@ func ApprovalCommand(m *wire.Members, name string) string {
 }
 
 // Announce asks the replicas at the join addresses for their descriptions, and announces a candidate to the voters of
-// their cluster. It returns the descriptions that Record.Adopt may use, and what the candidate waits for.
+// their cluster. It returns the descriptions that Record.JoinIfListed may use, and what the candidate waits for.
 func (c RPCSender) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
 	began := time.Now()
 	first := c.SendToAll(ctx, join, &Request{Kind: KindDescribe})

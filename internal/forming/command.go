@@ -85,7 +85,8 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 	return nil, false, fmt.Errorf("%w: %s: %w", ErrIncomplete, cmp.Or(state, "no replica was asked"), context.Cause(ctx))
 }
 
-// stepAwaitingReadiness waits for the members that do not serve requests yet, so that the operator's next command finds them all.
+// stepAwaitingReadiness waits for the members that do not serve requests yet, so that the operator's next command finds
+// them all.
 func stepAwaitingReadiness(s Survey) step {
 	addrs := filter(s.addrs(), func(addr string) bool { return s[addr].Replica != 0 && !s[addr].Ready })
 	if len(addrs) > 0 {

@@ -68,7 +68,7 @@ func (h *Healer) CheckCandidate(c *Candidate) error {
 	return nil
 }
 
-// HasWork reports whether Next may return a change.
+// HasWork reports whether NextChange may return a change.
 func (h *Healer) HasWork() bool {
 	replaces := func(learner wire.Member) bool { return h.voterIndex(learner.Name) >= 0 }
 	return slices.ContainsFunc(h.Members.Learners, replaces) || slices.ContainsFunc(h.Candidates, h.mayAutoApprove)
@@ -90,8 +90,8 @@ type Change struct {
 	Reason  string
 }
 
-// NextChange returns the change that this member should propose, or nil (rules J7 and J8). The survey must be the result of
-// asking at the addresses of all members.
+// NextChange returns the change that this member should propose, or nil (rules J7 and J8). The survey must be the
+// result of asking at the addresses of all members.
 func (h *Healer) NextChange(s Survey) *Change {
 	for _, learner := range h.Members.Learners {
 		i := h.voterIndex(learner.Name)
@@ -130,9 +130,9 @@ func (s Survey) descriptionOf(m wire.Member) *Description {
 	return nil
 }
 
-// respondsAtOtherAddr reports whether a member responds at addr, while its recorded address is another one that nobody has
-// configured: it was only taken from the source of its packets. That happens behind a NAT, where a replica can fail to
-// find itself in its join list.
+// respondsAtOtherAddr reports whether a member responds at addr, while its recorded address is another one that nobody
+// has configured: it was only taken from the source of its packets. That happens behind a NAT, where a replica can fail
+// to find itself in its join list.
 func (s Survey) respondsAtOtherAddr(addr string, m wire.Member) bool {
 	d := s[addr]
 	return addr != m.Addr && d != nil && d.Incarnation == m.Incarnation && d.Advertise == "" &&

@@ -67,8 +67,8 @@ var errTwoPlans = errors.New("a disk was exchanged while the cluster was formed,
 	"Start all replicas of --join. If a quorum of them works, empty the directories of the others. If none " +
 	"has ever worked, empty all directories and form the cluster again")
 
-// JoinIfListed returns the record of the replica with an incarnation after it has read the description of another one. It
-// becomes a member if it is among the members there (rule J5). An error says why it must not, although it is.
+// JoinIfListed returns the record of the replica with an incarnation after it has read the description of another one.
+// It becomes a member if it is among the members there (rule J5). An error says why it must not, although it is.
 func (r Record) JoinIfListed(incarnation uint64, d *Description) (Record, error) {
 	if r.Replica != 0 || d.Members == nil {
 		return r, nil

@@ -22,7 +22,7 @@ func certIssuedAt(qc *quic.Conn) uint64 {
 }
 
 // authorize returns an error if the client must not be served. The connection must already be in Gateway.conns, so
-// that Disconnect finds it if the rights change after this check.
+// that DisconnectUnauthorized finds it if the rights change after this check.
 func (c *conn) authorize(deadline time.Time) error {
 	if c.gateway.config.Authorize == nil {
 		return nil
@@ -37,9 +37,9 @@ func (c *conn) authorize(deadline time.Time) error {
 	}
 }
 
-// DisconnectUnauthorized ends the connections for whose certificates check returns an error. Responses that the proposer gives
-// after the call are not sent on these connections. Their clients connect again, and Config.Authorize decides.
-// Disconnect does not block.
+// DisconnectUnauthorized ends the connections for whose certificates check returns an error. Responses that the
+// proposer gives after the call are not sent on these connections. Their clients connect again, and Config.Authorize
+// decides. DisconnectUnauthorized does not block.
 func (g *Gateway) DisconnectUnauthorized(check func(user string, issued uint64) error) {
 	for _, c := range g.connList() {
 		if err := check(c.user.name, c.certIssuedAt); err != nil {

@@ -33,9 +33,11 @@ type Config struct {
 	IsCongested func() bool
 	// AgreedTime returns the time by the clocks of a majority of the voters, for hellos and responses. Nil means unknown.
 	AgreedTime func() (now time.Time, ok bool)
-	// OnRequestRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
+	// OnRequestRefused is called for each request that the gateway rejects because of a limit or while draining. It may be
+	// nil.
 	OnRequestRefused func(wire.Code)
-	// OnConnAdmitted is called when a connection begins to count for ConnsMax, which lasts until it has ended. It may be nil.
+	// OnConnAdmitted is called when a connection begins to count for ConnsMax, which lasts until it has ended. It may be
+	// nil.
 	OnConnAdmitted func(*quic.Conn)
 	Log            *slog.Logger
 

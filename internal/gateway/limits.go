@@ -32,14 +32,15 @@ const (
 	// 100 KiB of operations can take 4 MiB. More slots would not help, because the event loop alone executes what they
 	// decode.
 	decodeSlotsMax = 4
-	// queueDelayCheckRequestsMin is the number of open requests below which checkQueueDelay never refuses, so that the service time
-	// is still measured after an overload.
+	// queueDelayCheckRequestsMin is the number of open requests below which checkQueueDelay never refuses, so that the
+	// service time is still measured after an overload.
 	queueDelayCheckRequestsMin = 32
 )
 
 // These keep a distant or silent client from delaying a shutdown.
 const (
-	// drainRoundTripMax limits how long Drain waits for the requests that a client has sent before it learned of the shutdown.
+	// drainRoundTripMax limits how long Drain waits for the requests that a client has sent before it learned of the
+	// shutdown.
 	drainRoundTripMax = 2 * time.Second
 	// lingerTimeout limits how long Close waits until a client has read all responses.
 	lingerTimeout = 500 * time.Millisecond

@@ -153,7 +153,8 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	return nil
 }
 
-// isKeepAliveOrCheckpoint reports whether a request is a keep-alive or a checkpoint. These do not wait behind other requests.
+// isKeepAliveOrCheckpoint reports whether a request is a keep-alive or a checkpoint. These do not wait behind other
+// requests.
 func isKeepAliveOrCheckpoint(r *wire.ClientRequest) bool {
 	if r.Kind != wire.RequestSession {
 		return false

@@ -9,7 +9,8 @@ var (
 	// NodeSettings is a func(*server.Config) replica.Config. It returns the limits and periods that a server gives its
 	// node, so that experiments in virtual time use the same ones.
 	NodeSettings any
-	// SetNodeConfigAdapter is a func(*server.Config, func(*replica.Config)). The function can change the configuration of the
-	// replica, which is required for experiments with other protocols (decision "Other protocols on the same replica").
+	// SetNodeConfigAdapter is a func(*server.Config, func(*replica.Config)). The function can change the configuration of
+	// the replica, which is required for experiments with other protocols (decision "Other protocols on the same
+	// replica").
 	SetNodeConfigAdapter any
 )

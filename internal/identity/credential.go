@@ -125,8 +125,8 @@ func (c *Credential) reloadedMaterial() *keyMaterial {
 	return c.current.Load()
 }
 
-// UseAgreedTime makes handshakes check certificates against another time than that of this machine, while there is one. It
-// must be called before the first handshake.
+// UseAgreedTime makes handshakes check certificates against another time than that of this machine, while there is one.
+// It must be called before the first handshake.
 func (c *Credential) UseAgreedTime(agreedTime func() (time.Time, bool)) { c.agreedTime = agreedTime }
 
 // Certificate returns the certificate that is in use.

@@ -16,7 +16,7 @@ import (
 // Verdict is the result of Check.
 type Verdict uint8
 
-// These are the verdicts. Undecided means that the time limit expired, and Illegal that the history is not
+// These are the verdicts. Undecided means that the time limit expired, and NotLinearizable that the history is not
 // linearizable.
 const (
 	Undecided Verdict = iota

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// ErrorFromRecovered describes a recovered value, and where the panic began. The deferred function that has recovered must call it.
-// The text is for people: it differs between programs.
+// ErrorFromRecovered describes a recovered value, and where the panic began. The deferred function that has recovered
+// must call it. The text is for people: it differs between programs.
 func ErrorFromRecovered(recovered any) error {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers[:])])

@@ -34,7 +34,8 @@ func (n *Node) proposeAnchoringIfDue() {
 	})
 }
 
-// formatForAnchoring returns the lowest format level at which all replicas understand this choice of the anchor and its deputies.
+// formatForAnchoring returns the lowest format level at which all replicas understand this choice of the anchor and its
+// deputies.
 func formatForAnchoring(a *epaxos.Anchoring) uint32 {
 	if a.Anchor != 0 && len(a.Deputies) == 0 {
 		return wire.FormatMin

@@ -35,9 +35,9 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 	}
 }
 
-// postponesStateSave reports whether the changed keys are saved later than usual. There are two reasons. During a transfer
-// or a backup, the store keeps each saved version of a key, and their size is limited (rule M17). And saving keys takes
-// a second sync, for which the votes would wait on a slow disk.
+// postponesStateSave reports whether the changed keys are saved later than usual. There are two reasons. During a
+// transfer or a backup, the store keeps each saved version of a key, and their size is limited (rule M17). And saving
+// keys takes a second sync, for which the votes would wait on a slow disk.
 func (n *Node) postponesStateSave() bool {
 	const delayFactor, versionsUsedMin = 5, 1.0 / 16
 	freesSpace := n.compactor.plan != nil || n.diskLevel != spaceAmple

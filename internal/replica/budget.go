@@ -72,8 +72,8 @@ func (b *turnBudget) subtractElapsed() time.Duration {
 	return took
 }
 
-// estimatedSaveTime estimates how long it takes to save the pending writes. A save serves many commands, so each pays for what
-// it adds to this estimate.
+// estimatedSaveTime estimates how long it takes to save the pending writes. A save serves many commands, so each pays
+// for what it adds to this estimate.
 func (n *Node) estimatedSaveTime() time.Duration {
 	return admission.WriteTime(n.state.PendingCount(), n.state.PendingBytes())
 }

@@ -174,8 +174,8 @@ func (n *Node) hasTooMuchUnsaved() bool {
 	return bytes >= n.config.UnsavedBytesMax || n.state.UnsavedCount() >= n.config.UnsavedWritesMax
 }
 
-// needsImmediateSave reports whether the state must be saved right after a command, which may be nil: it ends the epoch (rule
-// M3), or is a snapshot (rule Q6).
+// needsImmediateSave reports whether the state must be saved right after a command, which may be nil: it ends the epoch
+// (rule M3), or is a snapshot (rule Q6).
 func needsImmediateSave(v *graph.Vertex) bool {
 	if v == nil || !v.Command.Footprint.IsControl() {
 		return false

@@ -102,8 +102,8 @@ func (n *Node) quorumRepliedWithin(d time.Duration) bool {
 	return replied >= n.peers.QuorumSize
 }
 
-// abortQueuedIfRefusing aborts the polls and the requests in the queue of the core, if this replica is cut off or far behind.
-// serveReads aborts the reads, and proposeWaiting the other requests.
+// abortQueuedIfRefusing aborts the polls and the requests in the queue of the core, if this replica is cut off or far
+// behind. serveReads aborts the reads, and proposeWaiting the other requests.
 func (n *Node) abortQueuedIfRefusing(answers []Answer) []Answer {
 	if n.IsolatedOrCatchingUpErr() == nil || !n.isVoter() {
 		return answers

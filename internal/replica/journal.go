@@ -92,8 +92,8 @@ func (n *Node) keepsJournal() bool {
 	return n.config.Journal.Files != nil && n.config.Machine.IsWatchable()
 }
 
-// journalUnixMillis returns the agreed time, or else that of this replica's clock. If that is behind the journal, the time
-// stands still, because history skips all that precedes an old block (rule H13).
+// journalUnixMillis returns the agreed time, or else that of this replica's clock. If that is behind the journal, the
+// time stands still, because history skips all that precedes an old block (rule H13).
 func (n *Node) journalUnixMillis() uint64 {
 	unixMillis := uint64(n.timeOfDay().Milliseconds())
 	if _, isAgreed := n.clock.Now(n.now); !isAgreed {

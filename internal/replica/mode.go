@@ -75,7 +75,7 @@ func (n *Node) checkMayPropose() error {
 	switch {
 	case !n.isVoter():
 		return ErrNotVoter
-	case n.IsolatedOrCatchingUpErr() != nil && !n.isDiskFull(): // a full disk also isolates a replica, so it is the better reason
+	case n.IsolatedOrCatchingUpErr() != nil && !n.isDiskFull(): // a full disk also isolates, and is the better reason
 		return n.IsolatedOrCatchingUpErr()
 	case n.onProbation():
 		return ErrProbation
@@ -112,7 +112,8 @@ func (n *Node) checkMayServeRead(r *Request) error {
 	}
 }
 
-// IsolatedOrCatchingUpErr returns ErrIsolated or ErrCatchingUp if requests must not wait at this replica, and otherwise nil.
+// IsolatedOrCatchingUpErr returns ErrIsolated or ErrCatchingUp if requests must not wait at this replica, and otherwise
+// nil.
 func (n *Node) IsolatedOrCatchingUpErr() error {
 	switch {
 	case n.Isolated():

@@ -219,9 +219,9 @@ func (n *Node) maybeEndProbation() {
 	n.passSuspicionsToCore()
 }
 
-// VotersYetToConfirmCopy returns the voters whose hellos are still needed because this replica's files may be a copy. Any of
-// them may be the only one that knows a vote of the original, and that may have voted in a later epoch than the copy
-// has reached.
+// VotersYetToConfirmCopy returns the voters whose hellos are still needed because this replica's files may be a copy.
+// Any of them may be the only one that knows a vote of the original, and that may have voted in a later epoch than the
+// copy has reached.
 func (n *Node) VotersYetToConfirmCopy() (awaited []wire.Member) {
 	if n.config.ConfirmCopy == nil || n.probationOver {
 		return nil

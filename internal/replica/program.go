@@ -56,8 +56,8 @@ func (n *Node) checkProgram() error {
 	return nil
 }
 
-// proposeMachineName proposes to name the state machine in a state that lacks its name, at most once. The plain key-value
-// store needs none. Replicas with different machines refuse each other, so a quorum has this one.
+// proposeMachineName proposes to name the state machine in a state that lacks its name, at most once. The plain
+// key-value store needs none. Replicas with different machines refuse each other, so a quorum has this one.
 func (n *Node) proposeMachineName() {
 	own := &n.ownProgram.offered
 	isPlain := own.Machine == wire.KeyValueMachine && len(own.Commands) == 0
@@ -79,8 +79,8 @@ func (n *Node) changeProgram(next *wire.Program) error {
 	return n.checkProgram()
 }
 
-// ClusterProgram returns the state machine and the commands of the cluster, as far as this replica has executed. The result
-// must not be modified, and is the same pointer until there is a change.
+// ClusterProgram returns the state machine and the commands of the cluster, as far as this replica has executed. The
+// result must not be modified, and is the same pointer until there is a change.
 func (n *Node) ClusterProgram() *wire.Program {
 	p, err := n.state.Program()
 	if err != nil {

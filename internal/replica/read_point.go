@@ -15,8 +15,8 @@ import (
 // both fails if one changes meanwhile. It then tries again, or becomes a command (rules Q1 to Q3 and Q10 in
 // docs/internals/protocol).
 
-// requestReadPointOrPropose requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
-// succeed, it proposes the read as a command instead, and returns the error of Propose.
+// requestReadPointOrPropose requests a read point for a linearizable read, and returns true. If that has failed too
+// often or cannot succeed, it proposes the read as a command instead, and returns the error of Propose.
 func (n *Node) requestReadPointOrPropose(r *pendingRead) (waits bool, err error) {
 	n.beginReadAttempt(r)
 	if !r.wasDeniedAtStart && n.needsCommand(r) {
@@ -33,7 +33,8 @@ func (n *Node) requestReadPointOrPropose(r *pendingRead) (waits bool, err error)
 	return true, nil
 }
 
-// beginReadAttempt prepares a linearizable read for a new attempt. It must be called before the read requests a read point.
+// beginReadAttempt prepares a linearizable read for a new attempt. It must be called before the read requests a read
+// point.
 func (n *Node) beginReadAttempt(r *pendingRead) {
 	r.hasReadPoint = false
 	r.invalidated = false
@@ -108,8 +109,8 @@ func (n *Node) hasNewConflicts(r *pendingRead) bool {
 	return r.executedAtStart == nil || !r.executedAtStart.CoversAll(n.epaxos.Conflicts(r.Footprint))
 }
 
-// hasReadAttemptFailed reports whether the current attempt of a read has failed. ready is the result of prepareRead. A read that
-// is denied shows no state, so it only has to wait for its read point.
+// hasReadAttemptFailed reports whether the current attempt of a read has failed. ready is the result of prepareRead. A
+// read that is denied shows no state, so it only has to wait for its read point.
 func (n *Node) hasReadAttemptFailed(r *pendingRead, ready bool) bool {
 	hasFailed := ready && (r.invalidated || n.hasNewConflicts(r))
 	// A read of several keys that is invalidated becomes a command anyway, so it need not wait until it is ready.

@@ -128,7 +128,8 @@ func (n *Node) Progress(id epaxos.InstanceID) (Progress, bool) {
 	return Progress{p, n.graph.Delay(id)}, known
 }
 
-// UnexecutedConflicts returns the known commands that interfere with a footprint and that this replica has not executed.
+// UnexecutedConflicts returns the known commands that interfere with a footprint and that this replica has not
+// executed.
 func (n *Node) UnexecutedConflicts(f epaxos.Footprint) []epaxos.InstanceID {
 	if !n.isVoter() {
 		return nil
@@ -148,7 +149,8 @@ func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
 // valid until Execute is called.
 func (n *Node) Proposed() []epaxos.Proposed { return n.proposedInstances }
 
-// WouldWaitForKeys reports whether a request would wait for others on the same keys. The arguments are those of Propose.
+// WouldWaitForKeys reports whether a request would wait for others on the same keys. The arguments are those of
+// Propose.
 func (n *Node) WouldWaitForKeys(r *Request) bool {
 	if n.isVoter() && n.epaxos.WouldQueueOrForward(&r.Request, r.Footprint) {
 		return true

@@ -49,9 +49,9 @@ func (n *Node) NoteLineages(now time.Duration, reports []LineageReport) {
 	n.maybeEndProbation()
 }
 
-// isFromMemberOf reports whether the report comes from one of the members. After a restore, a member only keeps its name. After
-// force-new-cluster, it also keeps its incarnation, so we compare that, too: a replica whose disk was replaced has
-// another one.
+// isFromMemberOf reports whether the report comes from one of the members. After a restore, a member only keeps its
+// name. After force-new-cluster, it also keeps its incarnation, so we compare that, too: a replica whose disk was
+// replaced has another one.
 func (r *LineageReport) isFromMemberOf(members *wire.Members) bool {
 	return r.IssuedAt >= members.NotBefore(r.Name) && slices.ContainsFunc(members.All(), func(m wire.Member) bool {
 		return m.Name == r.Name && (!r.Forced || m.Incarnation == r.Incarnation)

@@ -44,7 +44,7 @@ func (n *Node) initWatches() {
 	n.watches = watch.New(cmp.Or(w.RecentBytes, RecentBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.journal.Options = journal.Options{Exclude: n.config.Journal.Exclude, BlockBytes: n.config.Journal.BlockBytes}
 	if files := n.config.Journal.Files; files != nil {
-		n.journal.Restart(0, wire.JournalMark{UnixMillis: journal.LastMillis(files)}) // keeps unixMillis from going back
+		n.journal.Restart(0, wire.JournalMark{UnixMillis: journal.LastMillis(files)}) // keeps the time from going back
 	}
 }
 

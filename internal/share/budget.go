@@ -2,8 +2,8 @@ package share
 
 import "time"
 
-// TurnBudget divides the work of one turn between users whose requests wait in one queue. A user may spend as much as is
-// left of two budgets, and at least a sixteenth of one. So nobody waits behind the backlog of another user, and a
+// TurnBudget divides the work of one turn between users whose requests wait in one queue. A user may spend as much as
+// is left of two budgets, and at least a sixteenth of one. So nobody waits behind the backlog of another user, and a
 // turn takes less than two budgets and these sixteenths. Backlogs that follow each other get one budget, a half, a
 // quarter and so on. If n users alternate, each gets 2/(n+1).
 //

@@ -1,8 +1,8 @@
 // Package share divides the resources of a replica between its users (rule U7 of docs/internals/protocol).
 //
-// A Pool divides what users hold, such as connections or bytes of memory. A Queue and a Budget divide time.
+// A Pool divides what users hold, such as connections or bytes of memory. A Queue and a TurnBudget divide time.
 // docs/limits.md lists the resources. The types are not safe for concurrent use. They are deterministic, except for a
-// Budget with a stopwatch.
+// TurnBudget with a stopwatch.
 package share
 
 import "fmt"

@@ -21,8 +21,8 @@ type JournalHead struct {
 	LineageID     epaxos.LineageID
 	Before, After JournalMark
 	Excluded      []string // prefixes of keys that have changed, but have no entries
-	// RecordIndex lists the records of the body. For a JournalEntry, it has the length of its key plus one, the key, and the
-	// length of the record. For a JournalRequest, it has 0 and that length. The lengths are varints.
+	// RecordIndex lists the records of the body. For a JournalEntry, it has the length of its key plus one, the key, and
+	// the length of the record. For a JournalRequest, it has 0 and that length. The lengths are varints.
 	RecordIndex []byte
 }
 

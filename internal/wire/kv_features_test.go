@@ -28,7 +28,8 @@ func TestNewestFeatureIsFoundInEachPartOfATransaction(t *testing.T) {
 
 // A new field of a request needs a level. This test fails until it has a row in features, or a reason to have none.
 func TestEachFieldOfARequestHasALevel(t *testing.T) {
-	const ofFormatMin = "Kind Key Value Delta Compares Then Else End Limit Options Folders Lease Expiry Rank NoValue " +
+	const ofFormatMin = "Kind Key Value Delta Compares Then Else End Limit Options Folders Lease Expiry ClaimRank " +
+		"OmitValueIfCompareFails " +
 		"TTLMillis AtUnixMillis Keep Target Relation Version Number TTL " +
 		"Ending Place Steps Digest Result Refusal Text NeededBytes"
 	newer := map[string]Feature{

@@ -34,8 +34,8 @@ func (id ChangeID) IsZero() bool { return id.Instance.IsZero() }
 // IsUndo reports whether a transaction takes changes back.
 func (op *Op) IsUndo() bool { return len(op.Marks) > 0 && !op.Marks[0].Undoes.IsZero() }
 
-// WithoutUndoHints returns an operation that has the same effect below FormatOfUndo: it has no parts, and its keys are no
-// locks. Batches and the agent add these by themselves, and must keep working until the level is raised.
+// WithoutUndoHints returns an operation that has the same effect below FormatOfUndo: it has no parts, and its keys are
+// no locks. Batches and the agent add these by themselves, and must keep working until the level is raised.
 func (op Op) WithoutUndoHints() Op {
 	if !op.IsUndo() {
 		op.Marks = nil

@@ -81,9 +81,9 @@ func (r *Result) FailedOp(txn *Op) (op *Op, i int) {
 	return &branch[r.Count-1], int(r.Count - 1)
 }
 
-// FailureInTxn returns why an operation of a transaction has not done what it was asked to, or OpOK. A false condition is no
-// failure, nor is a read that is cut short, or a claim, which is only a hint. The delete of a range with a limit asks
-// for a page.
+// FailureInTxn returns why an operation of a transaction has not done what it was asked to, or OpOK. A false condition
+// is no failure, nor is a read that is cut short, or a claim, which is only a hint. The delete of a range with a limit
+// asks for a page.
 func (op *Op) FailureInTxn(r *Result) OpStatus {
 	switch {
 	case op.Kind == OpClaim || op.Kind == OpRelease || r.Status == OpCompareFailed:

@@ -39,7 +39,8 @@ const AllCertificates = math.MaxUint64
 // HasNoRights reports whether the user is no administrator and has no prefixes, like an unknown or removed user.
 func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
 
-// RefusesCertificate reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked or unconfirmed.
+// RefusesCertificate reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked or
+// unconfirmed.
 func (u *User) RefusesCertificate(issued uint64) bool {
 	return issued != 0 && issued < max(u.NotBefore, u.UnconfirmedBefore)
 }

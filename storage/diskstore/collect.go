@@ -16,8 +16,9 @@ type collectedPrefix struct {
 	copiedBytes     int64 // valueLog.copiedBytes when the prefix was complete
 }
 
-// prefixDeletionsMax returns how many of valueLog.collectedPrefixes the save of a batch is allowed to delete. The number
-// is small, so that a save rarely waits for the removal of files. It still keeps up, because a save adds at most one.
+// prefixDeletionsMax returns how many of valueLog.collectedPrefixes the save of a batch is allowed to delete. The
+// number is small, so that a save rarely waits for the removal of files. It still keeps up, because a save adds at most
+// one.
 func prefixDeletionsMax(batch *storage.Batch) int {
 	if batch.CollectEagerly {
 		return 8
@@ -37,8 +38,8 @@ func (s *Store) firstValueRecordAfter(batch *storage.Batch) uint64 {
 	return first
 }
 
-// collectValueLogGarbage deletes the oldest part of the value log if more than half of it is garbage. Values that are still
-// needed are copied to the end. It must be called before other goroutines learn of the group that was just saved,
+// collectValueLogGarbage deletes the oldest part of the value log if more than half of it is garbage. Values that are
+// still needed are copied to the end. It must be called before other goroutines learn of the group that was just saved,
 // because it writes the new pointers in the Badger version of this group. With CollectEagerly, it already starts when a
 // ninth of the value log is garbage.
 func (s *Store) collectValueLogGarbage(number uint64, batch *storage.Batch) error {
@@ -86,9 +87,9 @@ type valueCollectionBudget struct {
 	work  int // its time, as the number of bytes that could be copied instead
 }
 
-// collectBudget returns how much collectValueLogGarbage is allowed to do after the save of a batch. The budget grows with the
-// large values of this batch, so a writer does not wait longer because of what others have stored. If the old values
-// take much more work for each byte than the new ones, the step ends early, and garbage piles up for a while.
+// collectBudget returns how much collectValueLogGarbage is allowed to do after the save of a batch. The budget grows
+// with the large values of this batch, so a writer does not wait longer because of what others have stored. If the old
+// values take much more work for each byte than the new ones, the step ends early, and garbage piles up for a while.
 func (s *Store) collectBudget(batch *storage.Batch) valueCollectionBudget {
 	// bytesFactor * workFactor must exceed the highest collectWork for one byte, which is 14.5 with execution.KeyBytesMax.
 	// Otherwise, a writer who always chooses the other kind of values than those being collected could let the log grow

@@ -149,7 +149,7 @@ func TestFullRunListKeepsTheLongestRuns(t *testing.T) {
 	for i := range 200 {
 		key := fmt.Sprintf("%04d%04000d", i, 0)
 		l = l.union(deletedRunList{{"z" + key, "z" + key + "z", 64}}).without([]recentPut{{key: "m" + key}})
-		scan.runFrom, scan.position, scan.runEntries = []byte("z"+key), []byte("z"+key+"z"), 64
+		scan.runFrom, scan.position, scan.deletedRunEntries = []byte("z"+key), []byte("z"+key+"z"), 64
 		scan.endRun()
 		require.LessOrEqual(t, max(l.bytes(), scan.foundRuns.bytes()), runListBytesMax+100, "violation of boundedness")
 	}

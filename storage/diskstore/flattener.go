@@ -44,8 +44,8 @@ func (f *flattener) toleratedTableBytes(liveBytes int64) int64 {
 	return 2 * liveBytes
 }
 
-// noteStateSizeChange records a change of the state that has written badgerBytes to Badger. before and after are the sizes of the
-// keys and values there.
+// noteStateSizeChange records a change of the state that has written badgerBytes to Badger. before and after are the
+// sizes of the keys and values there.
 func (f *flattener) noteStateSizeChange(group uint64, badgerBytes int, before, after int64) {
 	f.peakBytes = max(f.peakBytes, before, after)
 	if badgerBytes > 0 { // otherwise, the caller only reports garbage, which before includes
@@ -60,8 +60,8 @@ func (f *flattener) noteStateSizeChange(group uint64, badgerBytes int, before, a
 	}
 }
 
-// noteBatchLoad counts a saved batch as write load, which postpones flattening. badgerBytes of it went to Badger. While new
-// data is refused, only these count: writes to the log and of large values free no garbage in Badger, so if they
+// noteBatchLoad counts a saved batch as write load, which postpones flattening. badgerBytes of it went to Badger. While
+// new data is refused, only these count: writes to the log and of large values free no garbage in Badger, so if they
 // postponed flattening, the disk would stay full.
 func (f *flattener) noteBatchLoad(batchBytes, badgerBytes int) {
 	if f.collectsEagerly {

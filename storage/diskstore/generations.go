@@ -29,7 +29,8 @@ func (g *generationsToDelete) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// generationDeleteStep is one step of deleting a stale generation. Pass it to advancePast when its deletions are committed.
+// generationDeleteStep is one step of deleting a stale generation. Pass it to advancePast when its deletions are
+// committed.
 type generationDeleteStep struct {
 	generation byte
 	deletions  []storage.Write
@@ -44,7 +45,8 @@ func (g *generationsToDelete) advancePast(s generationDeleteStep) {
 	}
 }
 
-// nextGenerationDeleteStep returns the deletions of up to generationDeleteKeysMax stale keys, which take at most spare bytes in a transaction.
+// nextGenerationDeleteStep returns the deletions of up to generationDeleteKeysMax stale keys, which take at most spare
+// bytes in a transaction.
 func (s *Store) nextGenerationDeleteStep(spare int) (result generationDeleteStep, err error) {
 	generation, found := s.generationsToDelete.first()
 	result = generationDeleteStep{generation: generation, nextKey: s.generationsToDelete.nextKey}

@@ -23,13 +23,14 @@ type commitAttempt struct {
 	undone bool
 }
 
-// isUndoVersion reports whether undoInterruptedChange writes in this version. Attempts have even steps, and their undos odd ones.
+// isUndoVersion reports whether undoInterruptedChange writes in this version. Attempts have even steps, and their undos
+// odd ones.
 func isUndoVersion(version uint64) bool {
 	return version%2 == 1 && version != lastVersion(version>>stepBits)
 }
 
-// mayBeCommittedAfter is engine.Options.MayBeCommittedAfter. Versions ascend, with one exception: after an undo, Stage writes in the
-// last version of the previous group.
+// mayBeCommittedAfter is engine.Options.MayBeCommittedAfter. Versions ascend, with one exception: after an undo, Stage
+// writes in the last version of the previous group.
 //
 // A start may still replay a flushed log of the newest version. This revives no key of the state. It can revive an old
 // stagedRecord, which a newer one hides, or a key of a dropped transfer, which the checksum of the transfer that reuses
@@ -67,8 +68,8 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 	return commitAttempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
 }
 
-// commitFirstPartsIfLarge commits the first parts of entries that exceed bytesMax. It returns the rest, which the caller must
-// commit with the meta record.
+// commitFirstPartsIfLarge commits the first parts of entries that exceed bytesMax. It returns the rest, which the
+// caller must commit with the meta record.
 func (s *Store) commitFirstPartsIfLarge(number uint64, entries []storage.Write, bytesMax int) (rest []storage.Write, err error) {
 	if txnBytes(entries) <= bytesMax {
 		return entries, nil
@@ -82,12 +83,14 @@ func (s *Store) commitFirstPartsIfLarge(number uint64, entries []storage.Write, 
 
 // beginMultiTxnChange records that the changes of a group need several transactions, and returns their version.
 func (s *Store) beginMultiTxnChange(number uint64) (version uint64, err error) {
-	s.nextCommitAttempt = commitAttempt{group: number, step: s.nextCommitAttempt.step} // clears undone, which an earlier attempt may have set
+	// This clears undone, which an earlier attempt may have set.
+	s.nextCommitAttempt = commitAttempt{group: number, step: s.nextCommitAttempt.step}
 	version = versionOf(number, s.nextCommitAttempt.step)
 	return version, s.commit(version, s.nextCommitAttempt.entries())
 }
 
-// undoInterruptedChange undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
+// undoInterruptedChange undoes a large change that was interrupted. It can be interrupted as well, and is then
+// repeated.
 func (s *Store) undoInterruptedChange() error {
 	value, found, err := s.db.Get(engine.NewestVersion, []byte{prefixCommitAttempt})
 	if err != nil || !found {

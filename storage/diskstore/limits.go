@@ -36,10 +36,11 @@ const (
 	// flattenRounds is the number of times that we flatten. One round is not enough: on its way to the last level, the
 	// spanning table may be split, and then no longer overlaps all tables there.
 	flattenRounds = 2
-	// generationDeleteKeysMax is the number of keys of a stale generation that each Save deletes. This takes little time, and a
-	// million keys are gone after four thousand groups.
+	// generationDeleteKeysMax is the number of keys of a stale generation that each Save deletes. This takes little time,
+	// and a million keys are gone after four thousand groups.
 	generationDeleteKeysMax = 256
-	// generationDeleteEntriesMax limits the entries that a Save reads to find those keys, including deleted keys and old versions.
+	// generationDeleteEntriesMax limits the entries that a Save reads to find those keys, including deleted keys and old
+	// versions.
 	generationDeleteEntriesMax = 16 * generationDeleteKeysMax
 )
 
@@ -48,10 +49,11 @@ const (
 	// collectWorkMin is the least work (see collectWork) that each change of the state spends on collecting values while
 	// the value log has too much garbage.
 	collectWorkMin = 256 << 10
-	// waitingCopySegmentsMax roughly limits, in segments, the live values that collectValueLogGarbage has copied, but whose
-	// originals cannot be deleted yet because an old state needs them. At the limit, collectValueLogGarbage pauses, since further
-	// copies would take space and count as changes since that state. Only the copied bytes count, and not the dead values
-	// that it has skipped. Otherwise, if some old state were always pinned, collecting would be slower than writing.
+	// waitingCopySegmentsMax roughly limits, in segments, the live values that collectValueLogGarbage has copied, but
+	// whose originals cannot be deleted yet because an old state needs them. At the limit, collectValueLogGarbage pauses,
+	// since further copies would take space and count as changes since that state. Only the copied bytes count, and not
+	// the dead values that it has skipped. Otherwise, if some old state were always pinned, collecting would be slower
+	// than writing.
 	waitingCopySegmentsMax = 8
 )
 
@@ -78,12 +80,13 @@ const (
 
 // Deleted runs.
 const (
-	// runListBytesMax limits a deletedRunList, in which each run takes deletedRunBytes and its bounds. That is about 4,000 runs
-	// with short keys. It is small because each change copies the list, and a snapshot keeps the copy that it began with.
+	// runListBytesMax limits a deletedRunList, in which each run takes deletedRunBytes and its bounds. That is about 4,000
+	// runs with short keys. It is small because each change copies the list, and a snapshot keeps the copy that it began
+	// with.
 	runListBytesMax = 256 << 10
 	deletedRunBytes = 40
-	// recentPutsBytesMax limits the keys that deletedRunCache remembers, each of which takes recentPutBytes and its length.
-	// A scan can still share its runs if about 10,000 keys were put since its state.
+	// recentPutsBytesMax limits the keys that deletedRunCache remembers, each of which takes recentPutBytes and its
+	// length. A scan can still share its runs if about 10,000 keys were put since its state.
 	recentPutsBytesMax = 1 << 20
 	recentPutBytes     = 32
 

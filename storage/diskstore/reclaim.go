@@ -55,8 +55,8 @@ func (s *Store) lacksRoomForKeptVersions() bool {
 	return hasManyNewWrites && s.bytesAboveReserve() <= int64(s.flattenBytesMax()+s.keptVersionBytesMax())
 }
 
-// keptVersionBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries take more
-// in a table than in a batch. Most versions may be gone already, and a run only writes what Badger has.
+// keptVersionBytesMax returns the space for the old versions that the states after dueGroup may need. Short entries
+// take more in a table than in a batch. Most versions may be gone already, and a run only writes what Badger has.
 func (s *Store) keptVersionBytesMax() uint64 {
 	storedBytes := s.actualTableBytes() + (engine.MemTableCount+1)*s.opts.MemTableBytes
 	return 2 * uint64(min(s.flattener.bytesSinceDue, storedBytes))
@@ -93,7 +93,8 @@ func (s *Store) ReclaimWaitsFor() (group uint64) {
 	return 0
 }
 
-// writeSpanningDeletionsIfDue commits the deletions that make the next Flatten rewrite all tables, if Reclaim has asked for them.
+// writeSpanningDeletionsIfDue commits the deletions that make the next Flatten rewrite all tables, if Reclaim has asked
+// for them.
 func (s *Store) writeSpanningDeletionsIfDue(number uint64) error {
 	f := &s.flattener
 	if !f.needsSpanningTable {
@@ -114,8 +115,8 @@ func (s *Store) writeSpanningDeletionsIfDue(number uint64) error {
 	return nil
 }
 
-// commitFillersIfDue commits the next fillers, if more than half of the oldest tables is garbage. Readers see them as the
-// deletions of keys that never existed.
+// commitFillersIfDue commits the next fillers, if more than half of the oldest tables is garbage. Readers see them as
+// the deletions of keys that never existed.
 func (s *Store) commitFillersIfDue(number uint64) error {
 	fillers := s.db.Fillers(prefixState, lastVersion(s.retention.Floor()), s.tableBytesTolerated())
 	if len(fillers) == 0 || s.checkSpace(s.opts.FreeReserveBytes, int(s.opts.MemTableBytes)) != nil {

@@ -185,7 +185,7 @@ func (r *reverseScanner) extendRun(key []byte) {
 	if len(r.deletedRunEnd) == 0 {
 		r.deletedRunEnd = append(append(r.deletedRunEnd, key...), 0)
 	}
-	r.runEntries += r.current.costInEntries
+	r.deletedRunEntries += r.current.costInEntries
 	r.end = append(r.end[:0], key...)
 	if i, isKnown := findRun(r.knownRuns, key); isKnown {
 		r.end = append(r.end[:0], r.knownRuns[i].from...)

@@ -26,20 +26,20 @@ type scanner struct {
 	values    valueReader
 	state     storedValueGetter
 	knownRuns deletedRunList
-	// reopenIterator replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
-	// flush, so each slow scan would otherwise hold its own.
+	// reopenIterator replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed
+	// after their flush, so each slow scan would otherwise hold its own.
 	reopenIterator func() error
 
 	result           storage.ScanResult // a seek counts as entriesPerSeek entries
 	yieldErr         error              // the first error of Yield
 	position         []byte             // all keys before it are done; only in ascending order
-	entryCountAtOpen int                // result.EntryCount at the last call of reopen
+	entryCountAtOpen int                // result.EntryCount at the last call of reopenIterator
 
-	runFrom        []byte // no key exists in [runFrom, position); only in ascending order
-	runEntries     int    // the entries that this run would have saved: deleted keys, other versions and seeks
-	runSeeks       int    // the seeks within this run
-	foundRuns      deletedRunList
-	foundRunsBytes int
+	runFrom           []byte // no key exists in [runFrom, position); only in ascending order
+	deletedRunEntries int    // what a scan can skip if it knows this run: deleted keys, other versions and seeks
+	runSeeks          int    // the seeks within this run
+	foundRuns         deletedRunList
+	foundRunsBytes    int
 }
 
 // storedValueGetter reads single keys of the state that is being scanned.
@@ -94,7 +94,7 @@ func (s *scanner) beginSeek() error {
 func (s *scanner) countSeekInRun() {
 	s.runSeeks++
 	if s.runSeeks > 1 {
-		s.runEntries += entriesPerSeek
+		s.deletedRunEntries += entriesPerSeek
 	}
 }
 
@@ -116,7 +116,7 @@ func (s *scanner) visitUntilSeek(visit storage.Visitor) (needsSeek bool, err err
 		s.countEntries(entries)
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
-			s.runEntries += entries
+			s.deletedRunEntries += entries
 			versions++
 			return seekIf(versions >= seekVersionsMin)
 		case s.isBeyondRange(key):
@@ -136,7 +136,7 @@ func (s *scanner) visitUntilSeek(visit storage.Visitor) (needsSeek bool, err err
 			if !isNewer { // after a newer version, that of the state may follow
 				s.position = append(s.position, 0)
 			}
-			s.runEntries += entries
+			s.deletedRunEntries += entries
 			_, isKnown := findRun(s.knownRuns, s.position) // do not seek earlier, because a run between two puts may be empty
 			return seekIf(isKnown)
 		}
@@ -193,8 +193,8 @@ func (s *scanner) endRun() { s.rememberRun(s.runFrom, s.position) }
 
 // rememberRun adds the current run to foundRuns, if it is worth a seek. No key may exist in [from, to).
 func (s *scanner) rememberRun(from, to []byte) {
-	if s.runEntries >= deletedRunEntriesMin && bytes.Compare(from, to) < 0 {
-		run := deletedRun{string(from), string(to), s.runEntries}
+	if s.deletedRunEntries >= deletedRunEntriesMin && bytes.Compare(from, to) < 0 {
+		run := deletedRun{string(from), string(to), s.deletedRunEntries}
 		s.foundRuns = append(s.foundRuns, run)
 		s.foundRunsBytes += run.bytes()
 		if s.foundRunsBytes > runListBytesMax {
@@ -202,5 +202,5 @@ func (s *scanner) rememberRun(from, to []byte) {
 			s.foundRunsBytes = s.foundRuns.bytes()
 		}
 	}
-	s.runEntries, s.runSeeks = 0, 0
+	s.deletedRunEntries, s.runSeeks = 0, 0
 }

@@ -14,7 +14,7 @@ import (
 
 // savedSummaries is the record with the summaries.
 type savedSummaries struct {
-	lastStateChangeGroup uint64 // meta.appliedGroup at this save; older programs update meta without the summaries
+	lastStateChangeGroup uint64 // that of meta at this save; older programs update meta without the summaries
 	state, held          summary
 }
 

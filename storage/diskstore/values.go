@@ -26,8 +26,8 @@ func isLargeValue(w *storage.Write) bool { return len(w.Value) >= largeValueByte
 // keys.
 type valueLog struct {
 	log *segment.Log
-	// recordWorkMax limits the collectWork of a record with several values. collectValueLogGarbage takes whole records, but each
-	// record needs a sync, so they must not be small either.
+	// recordWorkMax limits the collectWork of a record with several values. collectValueLogGarbage takes whole records,
+	// but each record needs a sync, so they must not be small either.
 	recordWorkMax       int
 	waitingCopyBytesMax int64 // limit for copied values whose originals an old state still needs
 

@@ -23,8 +23,8 @@ type Options struct {
 }
 
 // Store is a deterministic storage.Store without a disk, for simulations. It can also simulate crashes and disk
-// failures. In addition to Save, there is Begin, which writes a batch, and Sync, which makes it durable. This allows a
-// crash to happen in between. A batch cannot be read before Sync.
+// failures. In addition to Save, there is WriteUnsynced, which writes a batch, and Sync, which makes it durable. This
+// allows a crash to happen in between. A batch cannot be read before Sync.
 //
 // Other goroutines may only use Versions, LastGroup, Usage, Scrub and the reads of Staging.
 type Store struct {
@@ -316,8 +316,8 @@ func (s *Store) Clone() *Store {
 	return c
 }
 
-// FailNextSave makes the next call to Save or Begin return err. The store can no longer be used after that, as after
-// a failed sync.
+// FailNextSave makes the next call to Save or WriteUnsynced return err. The store can no longer be used after that, as
+// after a failed sync.
 func (s *Store) FailNextSave(err error) {
 	if err == nil {
 		err = errors.New("injected failure")

@@ -25,8 +25,8 @@ func (s *Store) discardOldValues(floor uint64) {
 	s.oldValues = slices.Delete(s.oldValues, 0, keep)
 }
 
-// inheritAfterRestart initializes the store as the successor of another one. The held and kept states are still available, but
-// pinned ones are not.
+// inheritAfterRestart initializes the store as the successor of another one. The held and kept states are still
+// available, but pinned ones are not.
 func (s *Store) inheritAfterRestart(old *Store) {
 	s.heldChecksum = old.heldChecksum
 	s.heldBytes = old.heldBytes

@@ -19,8 +19,8 @@
 #define openCommitters(S) (hasOpenQuorum(S) -> S & ~(rule(P7_ordinary) -> NAMED : only(0)) : 0)
 
 /* P4, P9 */
-#define lacksAtMostOneAnchorOrDeputy(S) (!ANCHOR || anchorLeads || count[S & NAMED] >= F - 1 || !rule(P9_fast))
-#define isFast(S) (has(S, leader) && count[S] >= N - E - !rule(P4_quorum) && lacksAtMostOneAnchorOrDeputy(S) || openCommitters(S))
+#define lacksAtMostOne(S) (!ANCHOR || anchorLeads || count[S & NAMED] >= F - 1 || !rule(P9_fast))
+#define isFast(S) (has(S, leader) && count[S] >= N - E - !rule(P4_quorum) && lacksAtMostOne(S) || openCommitters(S))
 
 /* P8, P9 */
 #define hasAnchor(S) (!ANCHOR || has(S, 0) || !rule(P9_sure))

@@ -59,7 +59,7 @@ func (r *Reservation) set(reserved int) {
 	r.bytes = reserved
 }
 
-// Fits reports whether Take would succeed now.
+// Fits reports whether TryGrow would succeed now.
 func (r *Reservation) Fits(n int) bool {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()

@@ -70,7 +70,7 @@ func (r *SharedClient) Client() (*clients.Client, error) {
 	return client, err
 }
 
-// ReleaseWatch must be called once for each result of Reserve.
+// ReleaseWatch must be called once for each result of ReserveWatch.
 func (r *SharedClient) ReleaseWatch() {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()

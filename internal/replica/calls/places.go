@@ -28,7 +28,8 @@ type placeList struct {
 	lastNumber  uint64   // the number of the newest place that there has been
 }
 
-// placeCallID returns the number that identifies the place of a call at its leader. It is never 0, which means no place.
+// placeCallID returns the number that identifies the place of a call at its leader. It is never 0, which means no
+// place.
 func placeCallID(id epaxos.ProposalID) uint64 { return uint64(id) + 1 }
 
 func (l *placeList) isEmpty() bool { return len(l.oldestFirst) == 0 }

@@ -127,8 +127,8 @@ func (t *Tracker) endRun(now time.Duration, r *run, result wire.Effects) {
 	t.config.Charge(r.user, now-r.beganAt)
 }
 
-// countRuns returns how many slow functions of a command run, and how many of them are overdue.
-func (t *Tracker) countRuns(command string) (all, overdue int) {
+// countSlowRuns returns how many slow functions of a command run, and how many of them are overdue.
+func (t *Tracker) countSlowRuns(command string) (all, overdue int) {
 	for _, r := range t.slowRuns {
 		if r.command != command {
 			continue
@@ -143,13 +143,13 @@ func (t *Tracker) countRuns(command string) (all, overdue int) {
 
 // allRunsAreOverdue reports whether all runs that a command may have are overdue.
 func (t *Tracker) allRunsAreOverdue(command string) bool {
-	_, overdue := t.countRuns(command)
+	_, overdue := t.countSlowRuns(command)
 	return overdue >= SlowRunsMax
 }
 
 // mustAwaitRun reports whether a command has as many runs as it may, and one of them will end or be overdue soon.
 func (t *Tracker) mustAwaitRun(command string) bool {
-	all, overdue := t.countRuns(command)
+	all, overdue := t.countSlowRuns(command)
 	return all >= SlowRunsMax && overdue < all
 }
 

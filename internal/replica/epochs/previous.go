@@ -81,9 +81,9 @@ func (e *Previous) Answer(now time.Duration, p *peers.Peer, m epaxos.Message) {
 	}
 }
 
-// asFetchOrProbe converts a message of an ended epoch into a Fetch, because the only response that is still allowed is the
-// decision (rule C2). It returns nil if the message needs no such response. A probe is returned as it is, because the
-// peer needs the reply to fetch more (rule L14).
+// asFetchOrProbe converts a message of an ended epoch into a Fetch, because the only response that is still allowed is
+// the decision (rule C2). It returns nil if the message needs no such response. A probe is returned as it is, because
+// the peer needs the reply to fetch more (rule L14).
 func asFetchOrProbe(m epaxos.Message) epaxos.Message {
 	switch m := m.(type) {
 	case epaxos.Fetch, epaxos.Probe:
@@ -116,9 +116,9 @@ func (e *Previous) QueryVoters(now time.Duration) {
 	}
 }
 
-// ReleaseIfUnneeded drops the decisions when all members of their epoch have left it, or when the commands of the current epoch
-// need the memory (rule M16). Once that epoch has lasted for previousEpochRetention, it drops them in any case, and the
-// removed members too.
+// ReleaseIfUnneeded drops the decisions when all members of their epoch have left it, or when the commands of the
+// current epoch need the memory (rule M16). Once that epoch has lasted for previousEpochRetention, it drops them in any
+// case, and the removed members too.
 func (e *Previous) ReleaseIfUnneeded(epochAge time.Duration, needsMemory bool) {
 	behind := slices.ContainsFunc(e.peers.All, func(p *peers.Peer) bool {
 		return p.WasMemberOfPreviousEpoch && p.Replica != e.peers.Self && p.Epoch < e.peers.Epoch

@@ -29,7 +29,7 @@ func (r *Reader) event(key []byte, kind execution.ChangeKind, value []byte) (exe
 	return e, ok
 }
 
-// Watch answers a poll with a token that Has accepts. The result is a resync if the files lack the next change.
+// Watch answers a poll with a token that CanContinue accepts. The result is a resync if the files lack the next change.
 func (r *Reader) Watch(request *wire.WatchRequest, token wire.WatchToken) wire.WatchResult {
 	result := wire.WatchResult{More: true}
 	p := pageLimiter{countMax: wire.WatchEventsMax, bytesMax: request.PageBytes()}

@@ -29,8 +29,8 @@ type Reader struct {
 	OnDamage   func(error)       // is told why a read has found a gap, if a file is the reason; may be nil
 }
 
-// CanContinue reports whether the files can continue a token. That is only false if the token ends in the middle of an instance
-// that is not in the files yet.
+// CanContinue reports whether the files can continue a token. That is only false if the token ends in the middle of an
+// instance that is not in the files yet.
 func (r *Reader) CanContinue(token *wire.WatchToken) bool {
 	return token.Partial == nil || r.End.Executed.Has(partialID(token))
 }

@@ -228,9 +228,9 @@ func (ps *Set) TakePositions() []wire.PeerLogPosition {
 	return positions
 }
 
-// LiveVotersBeforeSelf returns the number of live voters before this one. Voters use it to take turns at work that only one of them
-// has to do. A voter that is behind does not count as live, because it cannot propose this work, and may stay behind
-// for any time (rule M16).
+// LiveVotersBeforeSelf returns the number of live voters before this one. Voters use it to take turns at work that only
+// one of them has to do. A voter that is behind does not count as live, because it cannot propose this work, and may
+// stay behind for any time (rule M16).
 func (ps *Set) LiveVotersBeforeSelf() (rank int) {
 	for _, id := range ps.Voters {
 		if id == ps.Self {
@@ -267,8 +267,8 @@ func (ps *Set) TrackQuorum(now time.Duration, joining bool) {
 	}
 }
 
-// DropMessagesToLatePeers removes the commands and decisions for peers that are not about to begin this epoch, which has lasted
-// for epochAge. These peers would drop them anyway, and need the bandwidth for a state transfer.
+// DropMessagesToLatePeers removes the commands and decisions for peers that are not about to begin this epoch, which
+// has lasted for epochAge. These peers would drop them anyway, and need the bandwidth for a state transfer.
 func (ps *Set) DropMessagesToLatePeers(messages []epaxos.Envelope, epochAge time.Duration) []epaxos.Envelope {
 	behind := func(p *Peer) bool {
 		isInEarlierEpoch := p.IsVoter && p.Replica != ps.Self && p.Epoch < ps.Epoch

@@ -75,7 +75,7 @@ type sweeper struct {
 	floors        [256]seenFloor // by shard
 }
 
-// seenFloor is the floor of a shard, and when this replica first saw it.
+// seenFloor is the time up to which the records of a shard are swept, and when this replica first saw that time.
 type seenFloor struct {
 	unixMillis uint64
 	at         time.Duration

@@ -41,7 +41,7 @@ func (r *Receiver) OnStateChunk(now time.Duration, p *peers.Peer, m epaxos.State
 	buffered := 0
 	for i := range r.chunks {
 		c := &r.chunks[i]
-		if haveSameStart(c, &m) {
+		if isSameChunkPosition(c, &m) {
 			return
 		}
 		buffered += chunkBytes(c)

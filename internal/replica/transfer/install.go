@@ -30,9 +30,9 @@ type Received struct {
 	HasWrites   bool
 }
 
-// Install ends a transfer that HasCompleteState. It checks the state and whether this replica still needs it, and calls save,
-// which must write the batch to the store (rule M10). current are the members of this replica's epoch. If the state
-// cannot be used, Install aborts the transfer and returns nil. After an error, the transfer remains complete.
+// Install ends a transfer that HasCompleteState. It checks the state and whether this replica still needs it, and calls
+// save, which must write the batch to the store (rule M10). current are the members of this replica's epoch. If the
+// state cannot be used, Install aborts the transfer and returns nil. After an error, the transfer remains complete.
 func (r *Receiver) Install(now time.Duration, current *wire.Members, save func(*Received) error) (*Received, error) {
 	if r.abortIfSourceIsGone(now) { // the last chunk may have come before the next tick
 		return nil, nil

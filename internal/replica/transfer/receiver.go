@@ -302,8 +302,8 @@ func (r *Receiver) hasStateOf(id epaxos.ReplicaID) bool {
 	return r.origin != nil && r.origin.Replica == id
 }
 
-// retryChunkOrSwitchSource asks again for the next chunk. If the source has been silent for too long, it is replaced with another
-// one. The source must be a peer.
+// retryChunkOrSwitchSource asks again for the next chunk. If the source has been silent for too long, it is replaced
+// with another one. The source must be a peer.
 func (r *Receiver) retryChunkOrSwitchSource(now time.Duration) {
 	p := r.Peers.Find(r.source)
 	limit := sourceTimeout

@@ -91,8 +91,8 @@ func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.S
 	}
 }
 
-// learnerMustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by installing
-// the state it would give up the votes or the initial state that the voters of this epoch need to begin it.
+// learnerMustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by
+// installing the state it would give up the votes or the initial state that the voters of this epoch need to begin it.
 func (s *Sender) learnerMustWait(p *destination, m *epaxos.StateRequest) bool {
 	mayHaveVoted := !p.IsVoter && m.Epoch > 0 && m.SinceGroup == 0
 	return mayHaveVoted && !s.Peers.QuorumHasBegunEpoch()
@@ -218,7 +218,7 @@ func (s *Sender) servePeer(now time.Duration, p *destination) {
 // beginRead begins to read the next chunk for a peer, unless we have it, or an earlier read is still running.
 func (s *Sender) beginRead(now time.Duration, p *destination) {
 	o := &p.outgoing
-	if o.isReading() || o.read != nil && haveSameStart(&o.read.chunk, &o.next) {
+	if o.isReading() || o.read != nil && isSameChunkPosition(&o.read.chunk, &o.next) {
 		return
 	}
 	r := &chunkRead{chunk: o.next, beganAt: now}

@@ -77,7 +77,7 @@ func chunkBytes(c *epaxos.StateChunk) int {
 	return size
 }
 
-// haveSameStart reports whether two chunks begin at the same key of the same changes.
-func haveSameStart(a, b *epaxos.StateChunk) bool {
+// isSameChunkPosition reports whether two chunks begin at the same key of the same changes.
+func isSameChunkPosition(a, b *epaxos.StateChunk) bool {
 	return a.SinceGroup == b.SinceGroup && a.AtGroup == b.AtGroup && bytes.Equal(a.AfterKey, b.AfterKey)
 }

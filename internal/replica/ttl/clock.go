@@ -97,8 +97,8 @@ func (c *AgreedClock) TTLStart(now, arrivedAt, sentAt time.Duration) (start time
 	}
 }
 
-// ClientClockCorrection returns what must be added to the times of a client that has sent a request at sentAt on its clock. It is
-// 0 unless this clock is wrong.
+// ClientClockCorrection returns what must be added to the times of a client that has sent a request at sentAt on its
+// clock. It is 0 unless this clock is wrong.
 func (c *AgreedClock) ClientClockCorrection(now, arrivedAt, sentAt time.Duration) time.Duration {
 	earliest, latest, ok := c.Bounds(now)
 	isPlausible := earliest-(now-arrivedAt)-ClockTolerance <= sentAt && sentAt <= latest+ClockTolerance

@@ -9,9 +9,9 @@ import (
 // A key stays in the state until a command deletes it, which can be a while after its TTL has ended. A request must not
 // see it in that time. This file finds such overdue keys among those of a request, and has them deleted first.
 
-// BatchOverdueKeys reports whether a request must wait, because one of its keys was overdue when it arrived, or may have
-// been (rule E8). It adds these keys to batches, as far as there is room, and the caller must then call ProposeBatches.
-// An error is final.
+// BatchOverdueKeys reports whether a request must wait, because one of its keys was overdue when it arrived, or may
+// have been (rule E8). It adds these keys to batches, as far as there is room, and the caller must then call
+// ProposeBatches. An error is final.
 func (ts *Timers) BatchOverdueKeys(now, arrivedAt time.Duration, f epaxos.Footprint) (waits bool, err error) {
 	ts.noteAgreement(now)
 	settled := ts.ClocksSettled(now)

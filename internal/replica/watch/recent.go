@@ -198,9 +198,9 @@ func (r *Recent) truncate() {
 	}
 }
 
-// searchStartFor returns the position at which to start a search for instances that are not in a set. It returns false if some
-// of them precede the recent changes. We can use a binary search, because the instances that were executed before a
-// segment are a subset of those before the next one.
+// searchStartFor returns the position at which to start a search for instances that are not in a set. It returns false
+// if some of them precede the recent changes. We can use a binary search, because the instances that were executed
+// before a segment are a subset of those before the next one.
 func (r *Recent) searchStartFor(delivered *wire.InstanceSet) (position uint64, ok bool) {
 	beyond := sort.Search(len(r.segments), func(i int) bool { return !delivered.Covers(&r.segments[i].executedBefore) })
 	if beyond == 0 {

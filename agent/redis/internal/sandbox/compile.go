@@ -155,8 +155,8 @@ func splitLocalFunctions(block []ast.Stmt) (split []ast.Stmt) {
 	return split
 }
 
-// forceUpvalueClosing adds a dummy closure to the body of a loop, which captures a variable. Otherwise, "break" would not
-// detach the variables of inner blocks from the stack, and their closures would see other values.
+// forceUpvalueClosing adds a dummy closure to the body of a loop, which captures a variable. Otherwise, "break" would
+// not detach the variables of inner blocks from the stack, and their closures would see other values.
 func (w *rewriter) forceUpvalueClosing(node reflect.Value) {
 	switch node.Interface().(type) {
 	case *ast.WhileStmt, *ast.RepeatStmt, *ast.NumberForStmt, *ast.GenericForStmt:

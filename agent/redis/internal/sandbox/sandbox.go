@@ -251,8 +251,8 @@ func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
 	}
 }
 
-// reserveStringCopies must be called before a string of this length is created. It reserves memory for the copies that the
-// interpreter makes if the string ends up in an error message. Those are short-lived, so only the longest string
+// reserveStringCopies must be called before a string of this length is created. It reserves memory for the copies that
+// the interpreter makes if the string ends up in an error message. Those are short-lived, so only the longest string
 // counts. If there is no room, the next charge stops the script.
 func (vm *Interpreter) reserveStringCopies(length int) {
 	if length > stringBytesMax {

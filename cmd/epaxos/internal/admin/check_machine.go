@@ -113,7 +113,8 @@ func checkSocketBuffers() finding {
 	return f
 }
 
-// checkListenAddress reports whether the replica can use the address. If the replica is running, it is already using it.
+// checkListenAddress reports whether the replica can use the address. If the replica is running, it is already using
+// it.
 func checkListenAddress(address string) finding {
 	f := finding{subject: "address", detail: address + " is free"}
 	conn, err := net.ListenPacket("udp", address)

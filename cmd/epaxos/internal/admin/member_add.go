@@ -138,7 +138,8 @@ func (c *memberChange) awaitRole(ctx context.Context, m clients.Member, role cli
 	return nil
 }
 
-// progressPrinterFor returns a function that prints what a replica is missing. It repeats a text at most every 30 seconds.
+// progressPrinterFor returns a function that prints what a replica is missing. It repeats a text at most every 30
+// seconds.
 func (c *memberChange) progressPrinterFor(name string) func(missing string) {
 	last, printedAt := "", time.Time{}
 	return func(missing string) {

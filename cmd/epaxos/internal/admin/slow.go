@@ -170,7 +170,8 @@ func printSlowWrites(env *cli.Env, all []commandList, rows []slowWrite) error {
 	return nil
 }
 
-// formatCallAndRequestID names the command that a write calls, and its request ID, by which a trace or "epaxos history" finds it.
+// formatCallAndRequestID names the command that a write calls, and its request ID, by which a trace or "epaxos history"
+// finds it.
 func formatCallAndRequestID(c *clients.CommandInfo) string {
 	var parts []string
 	if c.Call != "" {

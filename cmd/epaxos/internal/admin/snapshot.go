@@ -152,7 +152,7 @@ func saveSnapshot(
 	if err := file.Commit(); err != nil {
 		return info, err
 	}
-	// We do not use Check, because the replicas may be newer than this program.
+	// We do not use CheckRestorable, because the replicas may be newer than this program.
 	return backup.Read(path, progress.LinePrinter(env.Stderr), nil)
 }
 
@@ -195,7 +195,7 @@ type backupJSON struct {
 	Keys      uint64           `json:"keys"`
 	Bytes     uint64           `json:"bytes"`
 
-	OtherMachine bool `json:"other_state_machine,omitempty"`
+	OtherStateMachine bool `json:"other_state_machine,omitempty"`
 }
 
 func printBackup(env *cli.Env, output, file string, info backup.Info) error {
@@ -203,7 +203,7 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
 		LineageID: info.Members.LineageID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
-		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherMachine: info.HasNonKVValues,
+		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherStateMachine: info.HasNonKVValues,
 	}
 	if output == cli.FormatJSON {
 		return cli.PrintJSON(env.Stdout, s)
@@ -214,7 +214,7 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	}
 	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, lineage %v, epoch %d\n", file, s.Keys,
 		formatBytes(s.Bytes), created, s.Cluster, s.LineageID, s.Epoch)
-	if s.OtherMachine {
+	if s.OtherStateMachine {
 		fmt.Fprintln(env.Stdout, "its values are of another state machine: only replicas with that one can restore it")
 	}
 	return nil

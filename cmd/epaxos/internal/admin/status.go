@@ -145,8 +145,8 @@ func formatAnchor(all []cli.ReplicaStatus) string {
 	return ""
 }
 
-// printWarningsAndTransfers prints the warnings of all replicas, and the state transfers to learners. The diagnosis shows the
-// transfers to voters.
+// printWarningsAndTransfers prints the warnings of all replicas, and the state transfers to learners. The diagnosis
+// shows the transfers to voters.
 func printWarningsAndTransfers(env *cli.Env, all []cli.ReplicaStatus) {
 	for _, one := range all {
 		if !one.Reachable {

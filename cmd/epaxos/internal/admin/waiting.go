@@ -13,7 +13,8 @@ func waitingReplicas(members *clients.Members, all []cli.ReplicaStatus) []client
 	return members.WaitingReplicas(cli.ReachableStatuses(all))
 }
 
-// checkWaitingReplicas returns a finding for each empty replica, with the command that approves it or the reason why none does.
+// checkWaitingReplicas returns a finding for each empty replica, with the command that approves it or the reason why
+// none does.
 func checkWaitingReplicas(all []cli.ReplicaStatus) (found []finding) {
 	newest := cli.NewestStatus(all)
 	if newest == nil {

@@ -35,7 +35,7 @@ func (env *Env) StateMachine() execution.StateMachine {
 	return commands.Machine(env.TypedCommands...)
 }
 
-// TypedCommandNames returns the name of each of Commands.
+// TypedCommandNames returns the name of each of TypedCommands.
 func (env *Env) TypedCommandNames() (names []string) {
 	for _, command := range env.TypedCommands {
 		names = append(names, command.Name())

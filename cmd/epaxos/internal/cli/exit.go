@@ -107,8 +107,8 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) (int, erro
 	return failed.Code, errors.New(text)
 }
 
-// adviceForUnknownOutcome returns what can be done about an unknown outcome. It never suggests a retry that cannot succeed, or one
-// that could take effect a second time.
+// adviceForUnknownOutcome returns what can be done about an unknown outcome. It never suggests a retry that cannot
+// succeed, or one that could take effect a second time.
 func adviceForUnknownOutcome(e *clients.Error) string {
 	switch {
 	case e.Outcome != clients.Unknown:

@@ -75,8 +75,8 @@ func exportCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// writeExport writes the records to standard output, and their number to standard error. The first line comes before anything
-// can fail, so that the failure also shows in a file to which several exports append.
+// writeExport writes the records to standard output, and their number to standard error. The first line comes before
+// anything can fail, so that the failure also shows in a file to which several exports append.
 func (e *exporter) writeExport(ctx context.Context, read recordSource) error {
 	if err := printMark(e.Env.Stdout, exportBeginMark); err != nil {
 		return err

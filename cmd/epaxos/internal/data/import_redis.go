@@ -180,8 +180,8 @@ func (s *redisSource) warnAboutOtherKeys(info string) {
 // redisKeyDenied matches the refusal of a key, but not that of a command.
 var redisKeyDenied = regexp.MustCompile(`^NOPERM .*permissions to access`)
 
-// pipelineTwoCommandsPerKey sends two commands for each key at once, and passes their replies to visit. These may be a redis.Error.
-// A key that the user may not read goes to emit instead: SCAN lists those, too.
+// pipelineTwoCommandsPerKey sends two commands for each key at once, and passes their replies to visit. These may be a
+// redis.Error. A key that the user may not read goes to emit instead: SCAN lists those, too.
 func pipelineTwoCommandsPerKey(
 	conn redis.Conn, keys []string, commands [2]string, emit func(record) error,
 	visit func(key string, replies [2]any) error,

@@ -26,9 +26,9 @@ type importOptions struct {
 
 // recordGroup contains consecutive records of the source.
 type recordGroup struct {
-	records        []record // those to write
-	skippedRecords []record // those that are left out, or have expired
-	bytes          int
+	records          []record // those to write
+	leftOutOrExpired []record // those that are left out, or have expired
+	bytes            int
 
 	// These are valid once done is closed.
 	done                                            chan struct{}
@@ -65,7 +65,7 @@ func importRecords(
 		if g.err != nil {
 			cancel(g.err)
 		}
-		done.Add(len(g.records) + len(g.skippedRecords))
+		done.Add(len(g.records) + len(g.leftOutOrExpired))
 	}
 	isOpen := func(r record) bool { return openKeys[r.key] }
 	for ctx.Err() == nil {
@@ -113,7 +113,7 @@ func readGroups(ctx context.Context, read recordSource, prefix string, groups ch
 	var mu sync.Mutex // protects g, and keeps the groups in order
 	g := new(recordGroup)
 	send := func() error {
-		if len(g.records)+len(g.skippedRecords) == 0 {
+		if len(g.records)+len(g.leftOutOrExpired) == 0 {
 			return nil
 		}
 		select {
@@ -140,17 +140,17 @@ func readGroups(ctx context.Context, read recordSource, prefix string, groups ch
 			r.value = nil
 		}
 		size := len(r.key) + len(r.value)
-		if len(g.records)+len(g.skippedRecords) == groupKeysMax || g.bytes > 0 && g.bytes+size > groupBytesMax {
+		if len(g.records)+len(g.leftOutOrExpired) == groupKeysMax || g.bytes > 0 && g.bytes+size > groupBytesMax {
 			if err := send(); err != nil {
 				return err
 			}
 		}
-		if len(g.records)+len(g.skippedRecords) == 0 {
+		if len(g.records)+len(g.leftOutOrExpired) == 0 {
 			timer.Reset(groupDelayMax)
 		}
 		g.bytes += size
 		if r.leftOutReason != "" || !r.expires.IsZero() && time.Until(r.expires) <= 0 {
-			g.skippedRecords = append(g.skippedRecords, r)
+			g.leftOutOrExpired = append(g.leftOutOrExpired, r)
 		} else {
 			g.records = append(g.records, r)
 		}
@@ -247,7 +247,7 @@ func (s *importSummary) add(g *recordGroup) {
 	s.WrittenKeys = s.WrittenKeys + g.writtenCount
 	s.UnchangedKeys = s.UnchangedKeys + g.unchangedCount
 	s.MaybeWrittenKeys = s.MaybeWrittenKeys + g.maybeWrittenCount
-	for _, r := range g.skippedRecords {
+	for _, r := range g.leftOutOrExpired {
 		if r.leftOutReason == "" {
 			s.ExpiredKeys++
 		} else {

@@ -152,8 +152,8 @@ func appendCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// registerValueArg makes the command read a value from its second argument, or else from standard input, and returns where the
-// value is stored. The value is read before we connect, because typing it may take longer than the timeout.
+// registerValueArg makes the command read a value from its second argument, or else from standard input, and returns
+// where the value is stored. The value is read before we connect, because typing it may take longer than the timeout.
 func (c *keyCommand) registerValueArg() *[]byte {
 	value := new([]byte)
 	c.validate = func(args []string) (err error) {

@@ -139,8 +139,8 @@ func leaseListCommand(env *cli.Env) *cobra.Command {
 	return listSessionsOrLeasesCommand(env, "leases", (*clients.Client).Leases, toJSON, "With -o raw, it prints only the IDs.")
 }
 
-// listSessionsOrLeasesCommand returns the subcommand "list" of "lease" or "session". what is the plural for the help, and more is
-// appended to the help.
+// listSessionsOrLeasesCommand returns the subcommand "list" of "lease" or "session". what is the plural for the help,
+// and more is appended to the help.
 func listSessionsOrLeasesCommand[T any](
 	env *cli.Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error],
 	toJSON func(T) sessionInfoJSON, more string,

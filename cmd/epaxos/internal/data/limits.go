@@ -12,8 +12,8 @@ const (
 	// request then does not count as wide (rule L10), and delays other clients little.
 	groupKeysMax  = 128
 	groupBytesMax = 24 << 10
-	// importGroupsInFlightMax and importBytesInFlightMax limit the open requests of an import, and thus its memory. At a round trip of
-	// 70 ms, they allow 230,000 keys or 60 MB per second.
+	// importGroupsInFlightMax and importBytesInFlightMax limit the open requests of an import, and thus its memory. At a
+	// round trip of 70 ms, they allow 230,000 keys or 60 MB per second.
 	importGroupsInFlightMax = 128
 	importBytesInFlightMax  = 4 << 20
 	// etcdPendingKeysMax limits the keys without a value at the start of a dump of etcd, which an import must hold back.

@@ -122,8 +122,8 @@ func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 	return f(interrupted, session)
 }
 
-// runUnderLock acquires the lock, runs the command and releases the lock. Without a command, it prints the token and holds the
-// lock until a signal arrives.
+// runUnderLock acquires the lock, runs the command and releases the lock. Without a command, it prints the token and
+// holds the lock until a signal arrives.
 func (r *lockRunner) runUnderLock(ctx context.Context, s *recipes.Session, name string, command []string) error {
 	lock, err := r.acquire(ctx, s, name)
 	if err != nil {

@@ -143,8 +143,8 @@ type pagingOptions struct {
 	reverse       bool
 }
 
-// collectPages reads the first page of a range, or combines all its pages. If there is an error, the pages before it are
-// returned.
+// collectPages reads the first page of a range, or combines all its pages. If there is an error, the pages before it
+// are returned.
 func collectPages(
 	span clients.Span, p pagingOptions, read func(clients.Span) (clients.Page, error),
 ) (clients.Page, error) {

@@ -24,8 +24,8 @@ func syntaxErrorf(word int, format string, args ...any) error {
 	return &syntaxError{word, fmt.Sprintf(format, args...)}
 }
 
-// parseTxnLine adds the condition or operation in a line to s. If it fails, column is the position of the error, counted
-// from 1.
+// parseTxnLine adds the condition or operation in a line to s. If it fails, column is the position of the error,
+// counted from 1.
 func parseTxnLine(s *kvjson.Txn, line string) (column int, err error) {
 	words, columns, err := splitWords(line)
 	if err == nil && len(words) > 0 {

@@ -52,8 +52,8 @@ func lookUp(name string) (uint32, error) {
 
 var errPeerClosedOrRemote = errors.New("its other end is closed, or not on this machine")
 
-// CheckPeer returns an error unless the other end of an accepted connection is known to belong to a user in the set. Like
-// tls.Conn, a wrapper of the connection must have the method NetConn.
+// CheckPeer returns an error unless the other end of an accepted connection is known to belong to a user in the set.
+// Like tls.Conn, a wrapper of the connection must have the method NetConn.
 func (s Set) CheckPeer(c net.Conn) error {
 	if s.everybody {
 		return nil

@@ -24,7 +24,8 @@ type fillerCursor struct {
 	lastFilledTableKey []byte // the first key of the last table that has got fillers
 }
 
-// NoteWritesForFillers must be called with the size of the writes that can turn data into garbage. Fillers keep pace with them.
+// NoteWritesForFillers must be called with the size of the writes that can turn data into garbage. Fillers keep pace
+// with them.
 func (db *DB) NoteWritesForFillers(bytes int) {
 	db.fillers.dueBytes += oldBytesPerWrittenByte * int64(bytes)
 	db.fillers.writtenBytes += int64(bytes)

@@ -121,8 +121,8 @@ func (db *DB) Close() error {
 	return errors.Join(err, db.log.err(), db.ReleaseAfterFailure())
 }
 
-// ReleaseAfterFailure replaces Close after a failure, when nothing may be written any more. Badger keeps its memory and its lock
-// until the process ends.
+// ReleaseAfterFailure replaces Close after a failure, when nothing may be written any more. Badger keeps its memory and
+// its lock until the process ends.
 func (db *DB) ReleaseAfterFailure() error {
 	db.closingIterators.Wait() // they delete tables, which the next start could otherwise use again
 	return errors.Join(db.wal.close(), db.dir.Close())

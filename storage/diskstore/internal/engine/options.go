@@ -24,8 +24,8 @@ type Options struct {
 	// IsStopping reports whether the caller is about to close the database. A compaction then fails instead of waiting for
 	// space. It is called by other goroutines.
 	IsStopping func() bool
-	// MayBeCommittedAfter reports whether a commit in a version may have come after one in the given higher version. Usually,
-	// versions ascend.
+	// MayBeCommittedAfter reports whether a commit in a version may have come after one in the given higher version.
+	// Usually, versions ascend.
 	MayBeCommittedAfter func(version, higher uint64) bool
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore/internal/files"
 )
 
-// checkAndRepair checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
-// problems that would prevent it from starting.
+// checkAndRepair checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes
+// harmless problems that would prevent it from starting.
 func (db *DB) checkAndRepair() error {
 	o := &db.opts
 	if err := checkBadgerStopped(db.dir); err != nil {
@@ -78,8 +78,8 @@ func (db *DB) checkReserve() error {
 	return files.RequireSpace(db.opts.Dir, free, db.opts.FreeReserveBytes)
 }
 
-// checkBadgerStopped returns an error if Badger holds its own lock, which is on the directory itself. After Release,
-// Badger may still flush and compact, so we must not change its files.
+// checkBadgerStopped returns an error if Badger holds its own lock, which is on the directory itself. After
+// ReleaseAfterFailure, Badger may still flush and compact, so we must not change its files.
 func checkBadgerStopped(dir *os.File) error {
 	err := files.Lock(dir)
 	if err == nil {

@@ -56,8 +56,8 @@ type Usage struct {
 	LostAppends uint64    // appends that were lost
 }
 
-// Dir is an open journal. Append, Keep and Close must not be called concurrently. All other methods can be called from
-// any goroutine.
+// Dir is an open journal. Append, TakeValueSegment and Close must not be called concurrently. All other methods can be
+// called from any goroutine.
 type Dir struct {
 	options        Options
 	freeBytesMin   atomic.Uint64
@@ -205,7 +205,7 @@ func (d *Dir) endFile() {
 	}
 }
 
-// TakeValueSegment implements segment.Options.Keep.
+// TakeValueSegment implements segment.Options.TakeDroppedSegment.
 func (d *Dir) TakeValueSegment(sequence uint64, path string) bool {
 	now := time.Now() // its age counts from now, because its values may just have been replaced
 	info, err := os.Stat(path)
@@ -219,7 +219,7 @@ func (d *Dir) TakeValueSegment(sequence uint64, path string) bool {
 	return true
 }
 
-// ReadAt is segment.Log.ReadAt for the segments that Keep has taken.
+// ReadAt is segment.Log.ReadAt for the segments that TakeValueSegment has taken.
 func (d *Dir) ReadAt(b []byte, from segment.Location) error {
 	f, err := os.Open(d.path(valuesFormat, from.Segment))
 	if err != nil {
