@@ -151,7 +151,7 @@ func (c *sizedCluster) command(t *testing.T, args ...string) cluster.CommandResu
 
 // count counts the keys with a prefix. flags are those of the command.
 func (c *sizedCluster) count(t *testing.T, prefix string, flags ...string) int {
-	args := append([]string{"range", "--prefix", prefix, "--count-only", "--all", "-o", "raw"}, flags...)
+	args := append([]string{"range", "--prefix", prefix, "--count-only", "-o", "raw"}, flags...)
 	var count int
 	_, err := fmt.Sscan(c.command(t, args...).Stdout, &count)
 	require.NoError(t, err)

@@ -165,8 +165,8 @@ func TerminationSignals() []os.Signal {
 	return signals
 }
 
-// CancelOnSignal returns a context that the first signal cancels. This allows a command to delete unfinished files. A
-// second signal ends the process immediately.
+// CancelOnSignal returns a context that the first signal cancels. This allows a command to say what it has done, or to
+// delete unfinished files. A second signal ends the process immediately.
 func CancelOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(ctx, TerminationSignals()...)
 	context.AfterFunc(ctx, stop)

@@ -20,7 +20,8 @@ Keys are in the order of their bytes. An empty TO means that the range has no en
 
 A response can only contain so much. If there is more, the last line shows the next key.
 With --all, the command reads everything, but in several steps: later keys can be newer.
-Use --snapshot to read everything from one moment.
+--count-only does the same, unless you set --limit. Use --snapshot to read everything from
+one moment.
 
 With --reverse, it begins with the greatest key. FROM is still below TO, and the last line
 shows the TO of the next page. To continue within a prefix, pass the prefix as FROM.
@@ -90,7 +91,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	flags.register(&c.ClientFlags, c.cmd)
 	cli.AllowEmptyArgument(c.cmd)
 	opts.register(c.cmd)
-	c.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
+	c.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is as many as fit into a response")
 	c.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
 	c.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
 	c.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
@@ -124,14 +125,17 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 			options = append(options, clients.Reverse())
 			done.SetReverse()
 		}
-		paging := pagingOptions{wantsAllPages: all, reverse: reverse}
+		paging := pagingOptions{wantsAllPages: all || count && limit == 0, reverse: reverse}
 		page, err := collectPages(span, paging, func(span clients.Span) (clients.Page, error) {
 			page, err := client.Range(ctx, span, options...)
-			if all {
+			if paging.wantsAllPages {
 				done.AddPage(page)
 			}
 			return page, err
 		})
+		if err == nil && page.More() && page.Count != limit && c.Output != cli.FormatJSON {
+			defer c.Warn("the range has more keys than fit into a response: add --all to read them")
+		}
 		return errors.Join(c.printPage(page, !count, reverse, &opts), err)
 	}
 	return c.cmd
@@ -259,23 +263,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	}
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if prefixed() {
-			allSteps := !c.cmd.Flags().Changed("request") // a request ID is for one write
-			began, deleted := time.Now(), 0
-			var requests []clients.RequestID
-			done := c.Env.NewSpanProgress(ctx, client, clients.Prefix(flags.prefix))
-			defer done.Stop()
-			err := c.deletePrefix(flags.prefix, allSteps, func(span clients.Span) (clients.Page, error) {
-				step := client.Begin(ctx, clients.OpDeleteRange(span))
-				result, err := step.Wait()
-				deleted += result.Page.Count
-				requests = append(requests, step.RequestID())
-				done.AddPage(result.Page)
-				return result.Page, err
-			})
-			if deleted > 0 && c.Output == cli.FormatTable {
-				printUndoHint(&c.ClientFlags, client, flags.prefix, began, requests)
-			}
-			return err
+			return c.deletePrefixWithHint(ctx, client, flags.prefix)
 		}
 		del, op := client.Delete, "del"
 		if previous {
@@ -291,6 +279,30 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		return failUnless(result.Found)
 	}
 	return c.cmd
+}
+
+// deletePrefixWithHint deletes all keys with a prefix. Even after Ctrl-C, it says how many are gone, and how to get them
+// back.
+func (c *keyCommand) deletePrefixWithHint(ctx context.Context, client *clients.Client, prefix string) error {
+	ctx, stop := cli.CancelOnSignal(ctx)
+	defer stop()
+	allSteps := !c.cmd.Flags().Changed("request") // a request ID is for one write
+	began, deleted := time.Now(), 0
+	var requests []clients.RequestID
+	done := c.Env.NewSpanProgress(ctx, client, clients.Prefix(prefix))
+	defer done.Stop()
+	err := c.deletePrefix(prefix, allSteps, func(span clients.Span) (clients.Page, error) {
+		step := client.Begin(ctx, clients.OpDeleteRange(span))
+		result, err := step.Wait()
+		deleted += result.Page.Count
+		requests = append(requests, step.RequestID())
+		done.AddPage(result.Page)
+		return result.Page, err
+	})
+	if deleted > 0 && c.Output == cli.FormatTable {
+		printUndoHint(&c.ClientFlags, client, prefix, began, requests)
+	}
+	return err
 }
 
 func (c *keyCommand) deletePrefix(

@@ -85,6 +85,8 @@ func (u *undoFlags) run(ctx context.Context, f *selectionFlags, client *clients.
 }
 
 func applyUndo(ctx context.Context, c *cli.ClientFlags, undo *clients.Undo) error {
+	ctx, stop := cli.CancelOnSignal(ctx) // so that we can say what was written
+	defer stop()
 	done := progress.NewKeyMeter(progress.LinePrinter(c.Env.Stderr))
 	err := undo.Apply(ctx, done.Add)
 	left, printErr := printUndo(c, undo, int(done.WorkDone()))
