@@ -175,7 +175,8 @@ func (a Admin) proposeChange(ctx context.Context, next *wire.Members) (r changeR
 	defer cancel()
 	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: next})
 	f := &Future{
-		client: a.client, ctx: requestCtx, request: Request{Payload: payload}, kind: wire.RequestControl, isMembershipChange: true,
+		client: a.client, ctx: requestCtx, request: Request{Payload: payload}, kind: wire.RequestControl,
+		isMembershipChange: true,
 	}
 	f.start()
 	reply, err := f.Wait()

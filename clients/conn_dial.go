@@ -249,7 +249,8 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 		return nil, fmt.Errorf("wait for responses: %w", err)
 	}
 	return &conn{
-		pool: p, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, firstHello: hello, helloRTT: rtt,
+		pool: p, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint,
+		firstHello: hello, helloRTT: rtt,
 		certificate: certificateIDOf(quicConn.ConnectionState().TLS.PeerCertificates[0]),
 		wake:        make(chan struct{}, 1), done: make(chan struct{}),
 		inFlight: make(map[uint64]attempt), hedgedAttempts: make(map[uint64]attempt),
@@ -276,7 +277,8 @@ func explainHelloError(err error) error {
 
 // isPermanentDialError reports whether the next attempt is going to fail for the same reason.
 func isPermanentDialError(err error) bool {
-	for _, cause := range []error{errWrongCluster, errOldLineage, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrCertificateTime} {
+	causes := []error{errWrongCluster, errOldLineage, wire.ErrMalformed, dial.ErrUntrusted, dial.ErrCertificateTime}
+	for _, cause := range causes {
 		if errors.Is(err, cause) {
 			return true
 		}

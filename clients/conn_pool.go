@@ -186,7 +186,8 @@ func (p *connPool) hasUntriedVoters(tried []ReplicaID) (connected, exist bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	isUntried := func(m wire.MemberInfo) bool { return m.Role == wire.RoleVoter && !slices.Contains(tried, m.Replica) }
-	return p.selector.bestUntriedVoter(tried, 0, time.Now()) != 0, p.epoch == 0 || slices.ContainsFunc(p.members, isUntried)
+	connected = p.selector.bestUntriedVoter(tried, 0, time.Now()) != 0
+	return connected, p.epoch == 0 || slices.ContainsFunc(p.members, isUntried)
 }
 
 // lineage returns the newest known lineage of the cluster.

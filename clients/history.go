@@ -180,7 +180,9 @@ func (h *historyReader) nextPage(ctx context.Context) (changes []Change, more bo
 // hasFillableGap reports whether a page has a gap that another voter may be able to fill.
 func hasFillableGap(page *wire.HistoryResult) bool { return page.Gap != nil && !page.Gap.IsHidden }
 
-func (h *historyReader) fetchPage(ctx context.Context, at ReplicaID) (result wire.HistoryResult, reply Reply, err error) {
+func (h *historyReader) fetchPage(
+	ctx context.Context, at ReplicaID,
+) (result wire.HistoryResult, reply Reply, err error) {
 	request := Request{
 		Payload: wire.AppendHistoryRequest(nil, &h.request), ReadOnly: true,
 		Replica: at, Operation: "history", Key: h.span.From,

@@ -89,7 +89,8 @@ func (w *undoWriter) add(ctx context.Context, d *undoDecision) {
 		isBusy = isBusy || w.history.keys.byNumber[c.KeyNumber].changedDuringUndo
 	}
 	t := &w.nextTxn
-	if t.changeCount+len(d.part.Changes) > undoTxnKeysMax || t.bytes+bytes > undoTxnBytesMax || t.hasKeysChangedMeanwhile != isBusy {
+	if t.changeCount+len(d.part.Changes) > undoTxnKeysMax || t.bytes+bytes > undoTxnBytesMax ||
+		t.hasKeysChangedMeanwhile != isBusy {
 		w.send(ctx)
 	}
 	t.decisions, t.hasKeysChangedMeanwhile = append(t.decisions, d), isBusy

@@ -20,7 +20,8 @@ func (s *Server) submitHistory(req *request, r *gateway.Request) error {
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	req.history = &replica.HistoryRequest{Request: request, User: r.User, DeletesJournal: r.Kind == wire.RequestPurgeHistory}
+	isPurge := r.Kind == wire.RequestPurgeHistory
+	req.history = &replica.HistoryRequest{Request: request, User: r.User, DeletesJournal: isPurge}
 	return s.enqueuePoll(req, r)
 }
 

@@ -124,7 +124,9 @@ type waitingReplica struct {
 
 // announceUntilMember announces the replica and looks for members that include it, until ctx ends. It looks at once if
 // a member has dialed it.
-func (w *waitingReplica) announceUntilMember(ctx context.Context, sender forming.RPCSender, peerDialed <-chan struct{}) {
+func (w *waitingReplica) announceUntilMember(
+	ctx context.Context, sender forming.RPCSender, peerDialed <-chan struct{},
+) {
 	self := forming.Candidate{
 		Name: w.credential.Name.Replica, Incarnation: w.incarnation, Addr: w.config.Advertise,
 		AutoReplace: w.config.AutoReplace, FormatMax: w.config.formatMax(),
@@ -223,7 +225,9 @@ func (w *waitingReplica) serveRPC(rpc *transport.IncomingRPC) error {
 	case request.Plan != nil && request.Plan.Admin != admin:
 		return errors.New("the plan of the cluster does not name its administrator: run this version of epaxos")
 	case request.Kind == forming.KindActivate:
-		return w.updateRecord(func(r forming.Record) (forming.Record, error) { return r.Activate(w.incarnation, request.Plan) })
+		return w.updateRecord(func(r forming.Record) (forming.Record, error) {
+			return r.Activate(w.incarnation, request.Plan)
+		})
 	case request.Kind != forming.KindPrepare:
 		return nil
 	}

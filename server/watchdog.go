@@ -50,5 +50,6 @@ func (s *Server) runWatchdog(ctx context.Context) {
 }
 
 func logHang(log *slog.Logger, age time.Duration) {
-	log.Error(hangWarning, "for", age.Round(time.Second), "stack", stacksIn((*loop).run), "writer", stacksIn((*diskWriter).run))
+	log.Error(hangWarning, "for", age.Round(time.Second),
+		"stack", stacksIn((*loop).run), "writer", stacksIn((*diskWriter).run))
 }

@@ -58,7 +58,11 @@ func (a *handshakeAdmission) paceLaterSteps(ctx context.Context, s *handshakeSlo
 
 // awaitKeyExchangeTurn waits until a handshake may start its key exchange.
 func (a *handshakeAdmission) awaitKeyExchangeTurn(ctx context.Context, s *handshakeSlot) error {
-	return runInTurn(ctx, func() error { a.awaitHandshakeInterval(); return nil }, s.source.startSemaphore, a.startSemaphore)
+	await := func() error {
+		a.awaitHandshakeInterval()
+		return nil
+	}
+	return runInTurn(ctx, await, s.source.startSemaphore, a.startSemaphore)
 }
 
 // awaitHandshakeInterval limits the rate of key exchanges. The caller must hold a.startSemaphore.

@@ -97,7 +97,9 @@ func serveTxn(ctx context.Context, r *request) (any, error) {
 
 // clientOptionsForOps sets r.mayWrite from some validated operations, and returns the context and the read option for
 // sending them. It refuses the options of a read if they may write.
-func (r *request) clientOptionsForOps(ctx context.Context, ops ...kvjson.Op) (context.Context, clients.ReadOption, error) {
+func (r *request) clientOptionsForOps(
+	ctx context.Context, ops ...kvjson.Op,
+) (context.Context, clients.ReadOption, error) {
 	r.mayWrite = slices.ContainsFunc(ops, func(s kvjson.Op) bool { return !kvjson.OpKinds[s.Name].ReadsOnly })
 	ctx, option, err := r.clientOptions(ctx)
 	switch {

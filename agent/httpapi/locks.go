@@ -47,7 +47,8 @@ func (all operations) addLocks() {
 	all.add("election/campaign", "Become the leader, publish a value, and return the fencing token", campaign)
 	all.add("election/proclaim", "Change the value of the leader", proclaim)
 	all.add("election/resign", "End the term of the leader", resign)
-	all.add("election/leader", "Return the token and the value of the leader; the token is 0 if there is none", readElectionLeader)
+	all.add("election/leader", "Return the token and the value of the leader; the token is 0 if there is none",
+		readElectionLeader)
 }
 
 func lock(ctx context.Context, r *request, in lockRequest) (out kvjson.Lock, err error) {

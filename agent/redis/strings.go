@@ -35,7 +35,8 @@ func getDel(r request) invocation {
 }
 
 func getSet(r request) invocation {
-	return singleOpInvocation(op{kind: opPut, key: r.clusterKeyOfArg(1), value: []byte(r.args[2]), needsOldValue: true}, valueOf)
+	put := op{kind: opPut, key: r.clusterKeyOfArg(1), value: []byte(r.args[2]), needsOldValue: true}
+	return singleOpInvocation(put, valueOf)
 }
 
 func set(r request) invocation {

@@ -50,8 +50,9 @@ type entry struct {
 
 func (b *batch) newView(snapshot map[string]clients.Result) *view {
 	return &view{
-		snapshot: snapshot, declaredKeys: b.declaredKeys, totalKeyCost: b.declaredKeysCost, forbidsGuesses: b.forbidsGuessesAndClaims,
-		entries: map[string]*entry{}, previousEntries: map[string]entry{},
+		snapshot: snapshot, declaredKeys: b.declaredKeys, totalKeyCost: b.declaredKeysCost,
+		forbidsGuesses: b.forbidsGuessesAndClaims,
+		entries:        map[string]*entry{}, previousEntries: map[string]entry{},
 	}
 }
 

@@ -66,7 +66,8 @@ func keyTime(key string) time.Time {
 // unindexedKeys iterates over the keys of a queue's jobs that the index lacks.
 func (q *JobQueue) unindexedKeys(ctx context.Context, client *clients.Client) iter.Seq2[clients.Pair, error] {
 	return func(yield func(clients.Pair, error) bool) {
-		for pair, err := range client.Scan(ctx, q.folderSpan(wire.JobsWaiting), clients.KeysOnly(), clients.SessionConsistent) {
+		waiting := q.folderSpan(wire.JobsWaiting)
+		for pair, err := range client.Scan(ctx, waiting, clients.KeysOnly(), clients.SessionConsistent) {
 			if pair.Due.IsZero() && !yield(pair, err) {
 				return
 			}

@@ -76,7 +76,8 @@ func (n *Node) releasePreviousEpoch() {
 	if n.role == Removed && !n.onProbation() {
 		n.previousEpoch.QueryVoters(n.now)
 	}
-	n.previousEpoch.ReleaseIfUnneeded(n.now-n.startedAt, n.retainedBytes() > n.renewal.TotalBytesMax(n.pressure.isMemoryShort()))
+	n.previousEpoch.ReleaseIfUnneeded(n.now-n.startedAt,
+		n.retainedBytes() > n.renewal.TotalBytesMax(n.pressure.isMemoryShort()))
 	if n.holdsEpochStartState && n.peers.AllVotersHaveBegunEpoch() && n.mayDoMaintenance() {
 		n.holdsEpochStartState, n.unsaved.holdAction = false, storage.HoldNone
 		n.unsaved.markDirty(n.now)

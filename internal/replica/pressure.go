@@ -52,7 +52,8 @@ func (n *Node) Pressures() []admission.PressureReport {
 	reports := []admission.PressureReport{{Voter: n.config.ID, Cause: n.ownPressure(), IsSelf: true}}
 	for _, p := range n.peers.All {
 		if n.isVoter() && n.isOtherVoter(p) && !p.Suspected {
-			reports = append(reports, admission.PressureReport{Voter: p.Replica, Cause: admission.Cause(n.epaxos.Pressure(p.Replica))})
+			cause := admission.Cause(n.epaxos.Pressure(p.Replica))
+			reports = append(reports, admission.PressureReport{Voter: p.Replica, Cause: cause})
 		}
 	}
 	return reports

@@ -84,7 +84,8 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.LogPosition().Group
-	if h.ReceiverLogPosition.Group > last && h.ReceiverLogPosition.Signature == n.signPosition(h.ReceiverLogPosition.Group) {
+	if h.ReceiverLogPosition.Group > last &&
+		h.ReceiverLogPosition.Signature == n.signPosition(h.ReceiverLogPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
 			h.Replica, h.ReceiverLogPosition.Group, last, ErrDataLost)
 	}

@@ -173,7 +173,8 @@ func parseMeta(b []byte) (m meta, err error) {
 	m.generation = b[1]
 	b = b[2:]
 	for _, n := range [...]*uint64{
-		&m.firstGroup, &m.lastStateChangeGroup, &m.heldGroup, &m.values.firstRecord, &m.values.lastRecord, &m.values.liveBytes,
+		&m.firstGroup, &m.lastStateChangeGroup, &m.heldGroup,
+		&m.values.firstRecord, &m.values.lastRecord, &m.values.liveBytes,
 	} {
 		*n, b = binary.BigEndian.Uint64(b), b[8:]
 	}

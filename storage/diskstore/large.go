@@ -70,7 +70,9 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 
 // commitFirstPartsIfLarge commits the first parts of entries that exceed bytesMax. It returns the rest, which the
 // caller must commit with the meta record.
-func (s *Store) commitFirstPartsIfLarge(number uint64, entries []storage.Write, bytesMax int) (rest []storage.Write, err error) {
+func (s *Store) commitFirstPartsIfLarge(
+	number uint64, entries []storage.Write, bytesMax int,
+) (rest []storage.Write, err error) {
 	if txnBytes(entries) <= bytesMax {
 		return entries, nil
 	}

@@ -79,7 +79,8 @@ func (s *Store) start() error {
 		}
 	}
 	for _, step := range []func() error{
-		s.loadMeta, s.openLog, s.undoInterruptedChange, s.loadStaged, s.openValues, s.findGenerationsToDelete, s.measureFreeBytes,
+		s.loadMeta, s.openLog, s.undoInterruptedChange, s.loadStaged, s.openValues, s.findGenerationsToDelete,
+		s.measureFreeBytes,
 		s.detectCopy,
 	} {
 		if err := step(); err != nil {

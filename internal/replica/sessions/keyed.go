@@ -29,8 +29,9 @@ const (
 )
 
 // ErrTooManyKeyedRecords means that the records of a user's idempotency keys are too large.
-var ErrTooManyKeyedRecords = wire.Refuse(wire.CodeQuota, "the results of its idempotency keys have reached their limit, and "+
-	"each is kept for an hour: repeat this write later with the same key, and use sessions for so many writes")
+var ErrTooManyKeyedRecords = wire.Refuse(wire.CodeQuota,
+	"the results of its idempotency keys have reached their limit, and "+
+		"each is kept for an hour: repeat this write later with the same key, and use sessions for so many writes")
 
 // admitKeyed is AdmitRecord for a request with an idempotency key.
 func (t *Tracker) admitKeyed(r *epaxos.Request) error {

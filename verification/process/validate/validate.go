@@ -28,7 +28,8 @@ func History(operations []lincheck.Operation) (lincheck.Report, error) {
 	report, err := lincheck.CheckOrder(operations)
 	if err := verdictError(report, err); err != nil {
 		// If the search finds the same violation in time, its report contains a picture.
-		if searched, err := lincheck.Check(operations, visualizeTimeout); err == nil && searched.Verdict == lincheck.NotLinearizable {
+		searched, searchErr := lincheck.Check(operations, visualizeTimeout)
+		if searchErr == nil && searched.Verdict == lincheck.NotLinearizable {
 			report = searched
 		}
 		return report, err

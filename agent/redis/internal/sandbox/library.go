@@ -10,7 +10,8 @@ import (
 )
 
 // unsupportedGlobals are the globals that Redis provides and the sandbox does not.
-var unsupportedGlobals = strings.Fields("cmsgpack struct coroutine load loadstring collectgarbage gcinfo getfenv setfenv")
+var unsupportedGlobals = strings.Fields(
+	"cmsgpack struct coroutine load loadstring collectgarbage gcinfo getfenv setfenv")
 
 // parameterKinds says which arguments of a library function are converted to a number (n) or a string (s). The last
 // letter also applies to further arguments.

@@ -88,7 +88,8 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		}
 		s := one.Status
 		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led,
-			formatFastPathShare(s), s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
+			formatFastPathShare(s), s.Forwarded, s.Pending+s.InFlight+s.Queued,
+			formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -88,5 +88,6 @@ const (
 
 // UnknownVariables returns the names of the variables that look like ours, but mean nothing.
 func (env *Env) UnknownVariables() []string {
-	return config.UnknownEnvVariables(env.Environ, ProfileEnv, EndpointsEnv, ConfigEnv, ShellHistoryEnv, LockNameEnv, LockTokenEnv)
+	return config.UnknownEnvVariables(env.Environ,
+		ProfileEnv, EndpointsEnv, ConfigEnv, ShellHistoryEnv, LockNameEnv, LockTokenEnv)
 }

@@ -67,7 +67,8 @@ func (r *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, 
 	if err != nil {
 		return r.acquireError(ctx, err)
 	}
-	if err := r.printToken(&kvjson.Lock{Name: name, Token: leadership.Token(), Value: kvjson.NewValue(value)}); err != nil {
+	lock := kvjson.Lock{Name: name, Token: leadership.Token(), Value: kvjson.NewValue(value)}
+	if err := r.printToken(&lock); err != nil {
 		return err
 	}
 	return r.holdUntilSignal(ctx, leadership, leadership.Resign)

@@ -52,7 +52,8 @@ func exportCommand(env *cli.Env) *cobra.Command {
 	addBulkFlags(&e.ClientFlags, cli.MarkReadOnly(cmd))
 	cmd.Flags().StringVar(&e.prefix, "prefix", "", "only export the keys that begin with this `prefix`")
 	cli.AllowEmpty(cmd.Flags(), "prefix")
-	cmd.Flags().StringVar(&e.backupPath, "backup", "", "read this `file` of \"epaxos snapshot save\", or - for standard input")
+	cmd.Flags().StringVar(&e.backupPath, "backup", "",
+		"read this `file` of \"epaxos snapshot save\", or - for standard input")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		e.WarnAboutPrefix(e.prefix)
 		if e.backupPath != "" {

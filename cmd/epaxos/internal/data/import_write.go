@@ -84,7 +84,8 @@ func importRecords(
 			return summary, cmp.Or(context.Cause(ctx), err)
 		case g := <-groups:
 			// A key that appears again waits for its earlier record, so that the order of the source decides.
-			for len(open) == importGroupsInFlightMax || openBytes >= importBytesInFlightMax || slices.ContainsFunc(g.records, isOpen) {
+			for len(open) == importGroupsInFlightMax || openBytes >= importBytesInFlightMax ||
+				slices.ContainsFunc(g.records, isOpen) {
 				finishOldest()
 			}
 			if ctx.Err() != nil {
@@ -218,7 +219,9 @@ func (g *recordGroup) checkRights(ctx context.Context, client *clients.Client, o
 	return commitInParts(ctx, client.Txn, g.records, put, func([]record, []clients.Result) error { return nil })
 }
 
-func (g *recordGroup) compareWithCluster(ctx context.Context, client *clients.Client, o importOptions, records []record) error {
+func (g *recordGroup) compareWithCluster(
+	ctx context.Context, client *clients.Client, o importOptions, records []record,
+) error {
 	return commitInParts(ctx, client.Txn, records, addGet, func(part []record, results []clients.Result) error {
 		if slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted }) {
 			return errValuesOmitted

@@ -136,7 +136,8 @@ func leaseListCommand(env *cli.Env) *cobra.Command {
 	toJSON := func(s clients.LeaseInfo) sessionInfoJSON {
 		return sessionInfoJSON{s.ID.String(), s.Holder, s.TTL.Seconds(), s.Idle.Seconds(), s.Count}
 	}
-	return listSessionsOrLeasesCommand(env, "leases", (*clients.Client).Leases, toJSON, "With -o raw, it prints only the IDs.")
+	return listSessionsOrLeasesCommand(env, "leases", (*clients.Client).Leases, toJSON,
+		"With -o raw, it prints only the IDs.")
 }
 
 // listSessionsOrLeasesCommand returns the subcommand "list" of "lease" or "session". what is the plural for the help,

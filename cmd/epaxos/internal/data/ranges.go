@@ -91,7 +91,8 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	flags.register(&c.ClientFlags, c.cmd)
 	cli.AllowEmptyArgument(c.cmd)
 	opts.register(c.cmd)
-	c.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is as many as fit into a response")
+	c.cmd.Flags().IntVar(&limit, "limit", 0,
+		"maximum `number` of keys; with --all, per step; 0 is as many as fit into a response")
 	c.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
 	c.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
 	c.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
@@ -281,8 +282,8 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// deletePrefixWithHint deletes all keys with a prefix. Even after Ctrl-C, it says how many are gone, and how to get them
-// back.
+// deletePrefixWithHint deletes all keys with a prefix. Even after Ctrl-C, it says how many are gone, and how to get
+// them back.
 func (c *keyCommand) deletePrefixWithHint(ctx context.Context, client *clients.Client, prefix string) error {
 	ctx, stop := cli.CancelOnSignal(ctx)
 	defer stop()
