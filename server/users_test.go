@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -20,7 +21,10 @@ import (
 func TestPermissionsCoverEveryRequest(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 3)
+	c := newCluster(t, 3)
+	// On a busy machine, the voters would choose an anchor. That begins an epoch, which resets executedCount.
+	c.Configure = func(config *server.Config) { config.Limits.Homes = 0 }
+	c.StartAll()
 	admin := c.Dial(ctx)
 	file, created, err := bootstrap.NewUser(c.Dir, "shop")
 	if err != nil || !created {

@@ -225,8 +225,10 @@ func TestOnlyHeavyUsersPayForPauses(t *testing.T) {
 	for step := range 100 {
 		allowance.AdaptAndGrantIfDue(time.Duration(step)*admission.StepInterval, 1, reports(backlog))
 		allowance.Charge("light", admission.TimePerUnit)
-		allowance.Charge("heavy", time.Duration(allowance.UnitsPerStep())*admission.TimePerUnit)
+		allowance.Charge("heavy", 0)
 	}
+	const savedSteps = 5
+	allowance.Charge("heavy", time.Duration(savedSteps*admission.AllowanceMin)*admission.TimePerUnit)
 	require.Equal(t, admission.AllowanceMin, allowance.UnitsPerStep())
 	allowance.Charge("new", admission.TimePerUnit)
 	require.Empty(t, allowance.Debtors())
