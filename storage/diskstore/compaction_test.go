@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore/internal/engine"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // These tests force Badger to compact all tables, and check what is left.
@@ -315,6 +316,57 @@ func TestOnlyStagingFollowsAnUndo(t *testing.T) {
 			require.Equal(t, version == staged && higher == undo, mayBeCommittedAfter(version, higher), "violation of durability")
 		}
 	}
+}
+
+func TestStagingDoesNotRewriteEarlierKeys(t *testing.T) {
+	longtest.Only(t, "stages 320 MiB")
+	const stagingCount, keysPerStaging, valueBytes = 80, 4096, 1 << 10
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1}
+	must(t, Create(o))
+	b := mustOpen(t, o)
+	stage := func(first, end int) {
+		for staging := first; staging < end; staging++ {
+			writes := make([]storage.Write, keysPerStaging)
+			for i := range writes {
+				writes[i] = storage.Write{Key: fmt.Appendf(nil, "%02d/%04d", staging, i), Value: make([]byte, valueBytes)}
+			}
+			must(t, b.Stage(writes, nil))
+		}
+	}
+	stage(0, stagingCount/2)
+	// Level 0 is compacted into the last level, and rewrites it, until that is large enough for another level above it.
+	lastLevel := b.badger().Opts().MaxLevels - 1
+	tables := poll.Until(t, "a level above the last one", func() ([]badger.TableInfo, bool) {
+		tables := b.badger().Tables()
+		return tables, slices.ContainsFunc(tables, func(table badger.TableInfo) bool { return table.Level == lastLevel-1 })
+	})
+	tables = slices.DeleteFunc(tables, func(table badger.TableInfo) bool { return table.Level != lastLevel })
+	stage(stagingCount/2, stagingCount)
+	require.Contains(t, b.db.TableIDs(), tables[len(tables)/2].ID)
+
+	must(t, b.Save(storage.Batch{Adopt: true}), b.Close())
+	b = mustOpen(t, o)
+	keyCount := 0
+	must(t, storage.ScanValues(b, nil, nil, func(_, _ []byte) error {
+		keyCount++
+		return nil
+	}))
+	require.Equal(t, stagingCount*keysPerStaging, keyCount)
+}
+
+func TestTableEndsDoNotPileUpAboveAKeptState(t *testing.T) {
+	b := testStore(t, 1)
+	pinned := b.Pin()
+	var versions []uint64
+	for range 3 {
+		must(t, b.Save(storage.Batch{}), b.commitTableEndIfDue(engine.TableEndIntervalBytes))
+		versions = append(versions, b.stagedState.tableEndVersion)
+	}
+	require.Len(t, slices.Compact(versions), 1)
+
+	b.Unpin(pinned)
+	must(t, b.Save(storage.Batch{}), b.commitTableEndIfDue(engine.TableEndIntervalBytes))
+	require.Equal(t, b.stagingVersion(), b.stagedState.tableEndVersion)
 }
 
 func TestFailedCompactionLosesNothing(t *testing.T) {

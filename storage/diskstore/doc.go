@@ -32,7 +32,7 @@
 //	                   is a deletion with padding, or a filler, see engine.DB.Fillers
 //	n sequence         what is staged: in which generation, and a note
 //	l                  a change that needs several transactions; see large.go
-//	r, t               only deletions, see engine.DB.SpanningDeletions
+//	r, t               only deletions, see engine.DB.SpanningDeletions and TableEnd
 //	0 number           the number of the newest transaction, which package engine adds
 //
 // # Crashes

@@ -76,6 +76,10 @@ type stagedState struct {
 	// Only the goroutine that saves uses these.
 	total      summary // summary of the staged keys
 	highestKey []byte  // the greatest stored key of the staged state
+
+	// See commitTableEndIfDue.
+	bytesSinceTableEnd int
+	tableEndVersion    uint64
 }
 
 // add accounts for a new staged key.
@@ -162,6 +166,9 @@ func (s *Store) stage(writes []storage.Write, note []byte) error {
 	r.note = append([]byte{}, note...)
 	entries, err := s.encodeStaged(r.generation, writes)
 	if err == nil {
+		err = s.commitTableEndIfDue(txnBytes(entries))
+	}
+	if err == nil {
 		entries, err = s.commitAllButLast(s.stagingVersion(), entries, s.BatchBytesMax()/2)
 	}
 	if err == nil {
@@ -171,6 +178,20 @@ func (s *Store) stage(writes []storage.Write, note []byte) error {
 		s.stagedState.set(r)
 	}
 	return err
+}
+
+// commitTableEndIfDue keeps the staged keys, which ascend, out of the tables with our own records (engine.DB.TableEnd).
+func (s *Store) commitTableEndIfDue(newBytes int) error {
+	staged := &s.stagedState
+	staged.bytesSinceTableEnd += newBytes
+	// A table has all versions of a key that a reader may still need, so it would grow with each further one.
+	isLastOneKept := staged.tableEndVersion > lastVersion(s.retention.Floor())
+	wouldPileUp := isLastOneKept && staged.tableEndVersion != s.stagingVersion()
+	if staged.bytesSinceTableEnd < engine.TableEndIntervalBytes || wouldPileUp {
+		return nil
+	}
+	staged.bytesSinceTableEnd, staged.tableEndVersion = 0, s.stagingVersion()
+	return s.commitAll(staged.tableEndVersion, s.db.TableEnd(prefixState))
 }
 
 // stagingVersion returns the version for commits that belong to no group. It is the highest one of the newest group, so
