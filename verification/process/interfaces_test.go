@@ -146,16 +146,22 @@ func connectAgent(t testing.TB, profile string) agentClient {
 }
 
 func (a agentClient) send(method, path string, body []byte) error {
+	return errOf(a.fetch(method, path, body))
+}
+
+// fetch returns the body of a response with the status 200.
+func (a agentClient) fetch(method, path string, body []byte) ([]byte, error) {
 	request := orExit(http.NewRequest(method, "http://"+a.httpAddr+path, bytes.NewReader(body)))
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer response.Body.Close()
-	if text, err := io.ReadAll(response.Body); err != nil || response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s %s (%v)", path, response.Status, text, err)
+	text, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s %s (%v)", path, response.Status, text, err)
 	}
-	return nil
+	return text, nil
 }
 
 // fields is the body of a request to our HTTP API.

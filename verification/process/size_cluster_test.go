@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -126,6 +127,18 @@ func (c *sizedCluster) putAll(t *testing.T, count int, put func(i int) clients.O
 	}
 	writers.Wait()
 	require.NoError(t, errors.Join(errs...))
+}
+
+// readTables reads the tables of all replicas, so that the system caches them if it has the memory.
+func (c *sizedCluster) readTables(t *testing.T) {
+	paths, err := filepath.Glob(filepath.Join(c.dir, "cluster", "*", "data", "*.sst"))
+	require.NoError(t, err)
+	require.NotEmpty(t, paths)
+	for _, path := range paths {
+		if file, err := os.Open(path); err == nil { // otherwise, a compaction has deleted it
+			require.NoError(t, errors.Join(errOf(io.Copy(io.Discard, file)), file.Close()))
+		}
+	}
 }
 
 // addVoter lets an empty replica join, and waits until it votes.

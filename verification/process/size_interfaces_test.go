@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math"
 	"testing"
@@ -64,7 +65,7 @@ func timedOperations(t *testing.T, c *sizedCluster) []timedOperation {
 		{"count", "command", func(_, prefix string) error { return command("range", "--prefix", prefix, "--count-only") }},
 
 		{"history", "Go", func(key, _ string) error { return readHistory(ctx, client, key) }},
-		{"history", "HTTP", func(key, _ string) error { return agent.post("history", fields{"key": key}) }},
+		{"history", "HTTP", func(key, _ string) error { return agent.readHistory(key) }},
 		{"history", "command", func(key, _ string) error {
 			if err := errOf(client.Put(ctx, key, sizedValue())); err != nil { // the command fails without a change
 				return err
@@ -81,6 +82,24 @@ func readHistory(ctx context.Context, client *clients.Client, key string) error 
 		}
 	}
 	return nil
+}
+
+// readHistory reads all pages, as the other interfaces do.
+func (a agentClient) readHistory(key string) error {
+	for request := (fields{"key": key}); ; {
+		text, err := a.fetch("POST", "/epaxos/v1/history", orExit(json.Marshal(request)))
+		if err != nil {
+			return err
+		}
+		var page struct {
+			More  bool
+			Token string
+		}
+		if err := json.Unmarshal(text, &page); err != nil || !page.More {
+			return err
+		}
+		request["token"] = page.Token
+	}
 }
 
 // medianTime repeats an operation for about a second, but at least three times.

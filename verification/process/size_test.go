@@ -162,7 +162,7 @@ func medianOf[T cmp.Ordered](values []T) T {
 }
 
 func (d *sizeDrill) compareRates(t *testing.T) {
-	d.compare(t, "gets per second", func(c *sizedCluster) float64 {
+	getRate := func(c *sizedCluster) float64 {
 		return c.rate(t, 192, 2*time.Second, func(client *clients.Client) error {
 			result, err := client.Get(t.Context(), c.randomKey())
 			if err == nil && len(result.Value) != sizeValueBytes {
@@ -170,7 +170,10 @@ func (d *sizeDrill) compareRates(t *testing.T) {
 			}
 			return err
 		})
-	})
+	}
+	d.compare(t, "gets per second, with what the system has cached", getRate)
+	d.large.readTables(t)
+	d.compare(t, "gets per second, after all tables were read", getRate)
 	d.compare(t, "ranges of 100 keys per second", func(c *sizedCluster) float64 {
 		return c.rate(t, 15, 2*time.Second, func(client *clients.Client) error {
 			span := clients.Span{From: c.randomKey(), End: clients.Prefix(sizePrefix).End}
