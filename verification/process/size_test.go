@@ -53,7 +53,7 @@ type sizeDrill struct {
 // -size-dir, later runs can choose steps with -run.
 func TestSize(t *testing.T) {
 	if *sizeKeysFlag == 0 {
-		t.Skip("takes an hour for 50 million keys: run it with make drill KEYS=50000000")
+		t.Skip("takes two hours for 50 million keys: run it with make drill KEYS=50000000")
 	}
 	require.NotEqual(t, referenceKeys, *sizeKeysFlag, "that is the size of the other cluster")
 	d := &sizeDrill{t: t, dir: *sizeDirFlag}
