@@ -89,9 +89,5 @@ func (l *loop) stopwatch() time.Duration {
 
 // charge makes a user pay for a time that has just been measured with stopwatch.
 func (l *loop) charge(user string, took time.Duration) {
-	worked := l.pauses.subtractPause(took)
-	l.allowance.Charge(user, worked)
-	if worked < took {
-		l.allowance.ChargePause(user, took-worked)
-	}
+	l.allowance.Charge(user, l.pauses.subtractPause(took))
 }

@@ -219,21 +219,3 @@ func TestRequestAboveTheWindowStartsAlone(t *testing.T) {
 	started, _ = queue.Pop()
 	require.Same(t, large, started)
 }
-
-func TestOnlyHeavyUsersPayForPauses(t *testing.T) {
-	allowance := admission.NewAllowance(func(string) bool { return true })
-	for step := range 100 {
-		allowance.AdaptAndGrantIfDue(time.Duration(step)*admission.StepInterval, 1, reports(backlog))
-		allowance.Charge("light", admission.TimePerUnit)
-		allowance.Charge("heavy", 0)
-	}
-	const savedSteps = 5
-	allowance.Charge("heavy", time.Duration(savedSteps*admission.AllowanceMin)*admission.TimePerUnit)
-	require.Equal(t, admission.AllowanceMin, allowance.UnitsPerStep())
-	allowance.Charge("new", admission.TimePerUnit)
-	require.Empty(t, allowance.Debtors())
-	for _, name := range []string{"light", "heavy", "new"} {
-		allowance.ChargePause(name, time.Second)
-	}
-	require.Equal(t, []string{"heavy"}, allowance.Debtors())
-}

@@ -54,14 +54,6 @@ func (a *Allowance) Charge(user string, took time.Duration) {
 	}
 }
 
-// ChargePause makes a heavy user pay for time in which the system has stopped its request. On a starved machine, its
-// allowance could otherwise be all the time that the replica gets. A user with half an allowance left pays nothing.
-func (a *Allowance) ChargePause(user string, pause time.Duration) {
-	if one := a.accounts[user]; one != nil && one.balance < a.timeGrantedIn(1)/2 {
-		a.Charge(user, pause)
-	}
-}
-
 func (a *Allowance) chargeEstimate(user string, cost int) {
 	a.Charge(user, time.Duration(cost)*TimePerUnit)
 }
