@@ -136,7 +136,7 @@ func TestFlippedBits(t *testing.T) {
 				if f.outcome == harmless {
 					t.Logf("harmless: bit %d of byte %d of %s", f.bit, f.offset, f.file)
 				}
-				require.NoError(t, os.RemoveAll(damaged))
+				removeCopy(t, damaged)
 			}
 			for _, line := range slices.Sorted(func(yield func(string) bool) {
 				for what, n := range table {

@@ -3,6 +3,7 @@ package diskstore_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/storage/storetest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 const (
@@ -45,6 +47,15 @@ func createStore(t *testing.T, o diskstore.Options) *diskstore.Store {
 	return openStore(t, o)
 }
 
+// removeCopy removes a result of copyDir. If its store has stopped for damage, Badger may still be flushing a table.
+func removeCopy(t *testing.T, dir string) {
+	t.Helper()
+	poll.Until(t, "the copy to be removed", func() (string, bool) {
+		err := os.RemoveAll(dir)
+		return fmt.Sprint(err), err == nil
+	})
+}
+
 // copyDir copies a data directory, as if its process had been killed. This works because other readers also see what
 // was written to mapped files. However, a copy takes time, so it has to be repeated if a flush or compaction has
 // happened in the meantime.
@@ -52,6 +63,7 @@ func copyDir(t *testing.T, from string) string {
 	t.Helper()
 	for {
 		to := filepath.Join(t.TempDir(), "copy")
+		t.Cleanup(func() { removeCopy(t, to) })
 		before := readListing(t, from)
 		for _, log := range []string{"log", "values"} {
 			require.NoError(t, os.MkdirAll(filepath.Join(to, log), 0o700))
