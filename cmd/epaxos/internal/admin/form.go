@@ -87,8 +87,11 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 	o.Progress = func(text string) { fmt.Fprintln(out, cli.Sanitize(text)) }
 	result, err := server.Form(ctx, o)
 	if errors.Is(err, server.ErrIncomplete) {
-		return &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("%w\nWhat to do: start these replicas, or "+
-			"look at their logs. Then run the command again", err)}
+		advice := "start these replicas, or look at their logs. Then run the command again"
+		if errors.Is(ctx.Err(), context.Canceled) {
+			advice = "run the command again"
+		}
+		return &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("%w\nWhat to do: %s", err, advice)}
 	}
 	if err != nil {
 		return err

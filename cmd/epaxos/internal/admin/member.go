@@ -74,6 +74,8 @@ func (c *memberChange) withMembers(ctx context.Context, f func(context.Context) 
 	if err := c.applyQuorumFlags(&clients.Members{}); err != nil { // check them before anything waits or changes
 		return err
 	}
+	ctx, stop := cli.CancelOnSignal(ctx) // so that the command says whether the members have changed
+	defer stop()
 	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 		c.client = client
 		if err := c.refreshStatuses(ctx); err != nil {

@@ -94,7 +94,8 @@ func (c *memberChange) approveWaitingReplica(
 	member, err := call(ctx, name, c.progressPrinterFor(name))
 	switch { // ExitUnavailable never fits, because an earlier step may have changed the members
 	case err != nil && ctx.Err() != nil:
-		return member, &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: err}
+		return member, &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("%w\nThe replica may be a learner "+
+			"already, and then continues to copy the state. To finish, run the command again", err)}
 	case err != nil:
 		return member, &cli.ExitError{Code: cli.ExitFailed, Err: err}
 	}
