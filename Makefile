@@ -37,7 +37,7 @@ check: ## run the linters, and check go.mod
 test: ## run the quick tests
 	$(GO) test ./...
 
-long: ## run all tests, including the slower ones, in about three minutes
+long: ## run all tests, including the slower ones, in up to ten minutes
 	.ci/run test
 
 race: ## run the tests with the race detector
