@@ -227,6 +227,7 @@ func appendRequests(buf []byte, batch []outgoingRequest, lineage epaxos.LineageI
 			request.Kind = b.future.kind
 			request.TimeoutMicros = uint64(left.Microseconds())
 			request.Payload = b.future.request.Payload
+			request.BackupChecksum = b.future.request.backupChecksum
 			b.future.fillHeader(&request, lineage)
 			if request.Kind == wire.RequestCommand {
 				request.UnixMillis = uint64(max(now.UnixMilli(), 0))

@@ -47,6 +47,8 @@ const (
 
 	CodeResultPurged = Code(wire.CodeResultPurged) // an earlier copy was applied, and a purge has removed its result
 
+	CodeWrongBackup = Code(wire.CodeWrongBackup) // the entries of a backup do not have the checksum of the state
+
 	CodeCanceled Code = 128 // the caller's context was cancelled
 	CodeClosed   Code = 129 // the client was closed
 	CodeProtocol Code = 130 // the response is malformed

@@ -40,6 +40,8 @@ type Request struct {
 	Operation, Key string
 
 	tooLargeErr error // set instead of Payload for an operation that exceeds a limit
+
+	backupChecksum uint64 // see wire.ClientRequest.BackupChecksum
 }
 
 // Reply is the response of the state machine.

@@ -94,7 +94,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 			c.session.forceCheckpoint() // the request that we settle may be what keeps the records
 		}
 		err.Outcome = NotApplied
-		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeLineage && err.Code != CodeForbidden
+		isFinal := err.Code == CodeLineage || err.Code == CodeForbidden || err.Code == CodeWrongBackup
+		err.Retryable = !err.Is(ErrInvalid) && !isFinal
 	case f.isIdempotent():
 		c.decideOutcomeAndRetry(f, err)
 	}

@@ -126,6 +126,9 @@ func (s *Snapshot) Query(ctx context.Context, payload []byte) (Reply, error) {
 // Save writes the state of the snapshot to w as a backup, which `epaxos snapshot verify` and `restore` can read. It
 // works for any state machine. The snapshot is kept as long as Save is running. If a replica fails, Save continues at
 // another one. The only useful option is AtReplica, which makes Save read from a single replica.
+//
+// Save fails with CodeWrongBackup if the entries do not have the checksum of the state. What it has written then lacks
+// the end of a backup, so it can neither be verified nor restored.
 func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -155,6 +158,7 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 			return protocolError(reply.Replica, errors.New("an empty part of a snapshot"))
 		}
 		request.Payload = part.Entries[len(part.Entries)-1].Key
+		request.backupChecksum += backup.EntriesChecksum(part.Entries)
 	}
 }
 

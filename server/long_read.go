@@ -157,6 +157,7 @@ func (q *longReadPool) takeTimeSpent() map[string]time.Duration {
 func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientResponse) {
 	began := l.stopwatch()
 	snapshot, savedBefore := a.Snapshot, l.longReads.nodeSavedBytes.Load()
+	stateChecksum := a.SnapshotChecksum
 	findsPauses := l.shouldMeasurePauses() && req.Command == "" // the function of a command reads in another goroutine
 	one := &longRead{req: req, isAdmin: l.published.isAdmin(req.ticket.User)}
 	one.run = func(unsaved state.Unsaved) time.Duration {
@@ -172,7 +173,7 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		if findsPauses {
 			reader.measurePauses()
 		}
-		result, err := l.executeLongRead(reader, unsaved, req)
+		result, err := l.executeLongRead(reader, stateChecksum, unsaved, req)
 		snapshot.Close()
 		reply.Result = result
 		if err != nil {
@@ -191,9 +192,11 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 	l.charge(req.ticket.User, l.stopwatch()-began)
 }
 
-func (l *loop) executeLongRead(saved storage.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
+func (l *loop) executeLongRead(
+	saved storage.Reader, stateChecksum uint64, unsaved state.Unsaved, req *request,
+) ([]byte, error) {
 	if req.isSnapshotPart {
-		return l.readSnapshotPart(saved, req.Payload)
+		return l.readSnapshotPart(saved, stateChecksum, req)
 	}
 	format := l.published.status.Load().Members.Format
 	if req.Command != "" {
@@ -205,7 +208,7 @@ func (l *loop) executeLongRead(saved storage.Reader, unsaved state.Unsaved, req 
 // longReadError converts the error of a long read to the error for the client.
 func longReadError(err error, req *request) error {
 	switch {
-	case errors.Is(err, state.Failed):
+	case errors.Is(err, state.Failed), errors.Is(err, errBackupChecksum):
 		return err
 	case errors.Is(err, errClientNotReading):
 		return req.abortReason()

@@ -45,6 +45,8 @@ type request struct {
 	ticket   admission.Ticket
 	progress writeProgress
 
+	backupChecksum uint64 // see wire.ClientRequest.BackupChecksum
+
 	isSnapshotPart           bool // whether it reads the part of a snapshot after the key in Payload
 	costDependsOnSessionSize bool // whether its cost depends on the size of its session or lease
 	hasCaughtUpWithRights    bool // whether enqueueAfterRightsCatchUp has run for it

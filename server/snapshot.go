@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/admission"
+	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -16,7 +17,7 @@ import (
 
 // The requests that name a snapshot: to keep it longer, and to read a part of it for a backup (rules Q5 and Q6). A
 // backup can be far larger than a response, so a client asks for one part after another, each time with the last key
-// that it has. The replica keeps nothing between two parts.
+// that it has, and the checksum of its entries so far. The replica keeps nothing between two parts.
 
 // parseSnapshotID decodes a snapshot ID and returns the instance that created the snapshot. It fails if the snapshot
 // belongs to another lineage.
@@ -62,6 +63,7 @@ func (s *Server) submitSnapshotPart(req *request, r *gateway.Request) (err error
 	req.kind = kindRead
 	req.Consistency = wire.SnapshotConsistency
 	req.isSnapshotPart = true
+	req.backupChecksum = r.BackupChecksum
 	req.ticket = cheapestTicket(r.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
 	return nil
@@ -73,9 +75,13 @@ const snapshotPartBytes = 384 << 10
 
 var errPartFull = errors.New("the part is full")
 
-// readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information
-// about the cluster.
-func (l *loop) readSnapshotPart(state storage.Reader, after []byte) ([]byte, error) {
+var errBackupChecksum = wire.Refuse(wire.CodeWrongBackup, "its entries do not have the checksum of the state, so a "+
+	"replica that has sent them has wrong data: run `epaxos check`, and save the backup from another replica")
+
+// readSnapshotPart returns the encoded part of a state that follows the key of a request. The first part also contains
+// information about the cluster. The last part is only returned if the whole backup has stateChecksum (rule S13).
+func (l *loop) readSnapshotPart(state storage.Reader, stateChecksum uint64, req *request) ([]byte, error) {
+	after := req.Payload
 	part, bytes := wire.SnapshotPart{Last: true}, 0
 	var from []byte
 	if len(after) > 0 {
@@ -99,6 +105,11 @@ func (l *loop) readSnapshotPart(state storage.Reader, after []byte) ([]byte, err
 	})
 	if err != nil && !errors.Is(err, errPartFull) {
 		return nil, err
+	}
+	knowsEarlierParts := len(after) == 0 || req.backupChecksum != 0
+	if part.Last && knowsEarlierParts && req.backupChecksum+backup.EntriesChecksum(part.Entries) != stateChecksum {
+		l.stateVerifier.request("a backup")
+		return nil, errBackupChecksum
 	}
 	return wire.AppendSnapshotPart(nil, &part), nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/progress"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // A snapshot file consists of a line with the format and the time, the parts, and the end. Each part has a length and
@@ -72,6 +73,14 @@ func (i *Info) addPart(p *wire.SnapshotPart, last []byte) (newest []byte, err er
 		last = e.Key
 	}
 	return last, nil
+}
+
+// EntriesChecksum returns what entries add to the checksum of a state (rule S10).
+func EntriesChecksum(entries []wire.SnapshotEntry) (checksum uint64) {
+	for _, e := range entries {
+		checksum += storage.EntryHash(e.Key, e.Value)
+	}
+	return checksum
 }
 
 // Writer writes a backup.

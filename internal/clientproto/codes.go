@@ -26,6 +26,7 @@ var codeTexts = map[wire.Code]string{
 	wire.CodeIsolated:        "no quorum",
 	wire.CodeFailed:          "failed",
 	wire.CodeResultPurged:    "result purged",
+	wire.CodeWrongBackup:     "wrong backup",
 }
 
 // CodeText describes why a replica has not served a request, in errors and in the labels of metrics.

@@ -40,6 +40,8 @@ type Answer struct {
 	Snapshot    storage.Snapshot
 	Unsaved     state.Unsaved
 	SnapshotErr error
+	// SnapshotChecksum is set for a read of a snapshot. It is the checksum that the store has saved for that state.
+	SnapshotChecksum uint64
 	// Read, if set, returns the result of a poll from the journal's files. It must run outside of the turn.
 	Read func() ([]byte, error)
 

@@ -31,6 +31,7 @@ func TestFalsePeerReportsAreHarmless(t *testing.T) {
 		}
 		c.nodes[0].Deliver(c.now, 3, wire.FrameHeader{}, []epaxos.Message{
 			epaxos.Ended{Epoch: math.MaxUint32}, epaxos.StateRequest{Epoch: math.MaxUint32},
+			epaxos.StateRequest{Epoch: 1, AtGroup: 1, WrongCopy: true},
 		})
 		c.runFor(20 * time.Second)
 		id := c.put(0, "a", name)

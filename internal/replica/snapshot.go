@@ -74,6 +74,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 		if answer.SnapshotErr != nil {
 			break
 		}
+		answer.SnapshotChecksum = n.snapshots.StateChecksum(r.Snapshot)
 		answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group)
 		if answer.SnapshotErr != nil {
 			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {

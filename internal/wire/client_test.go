@@ -105,12 +105,13 @@ var clientRequestCodec = codec[ClientRequest]{
 		}},
 		{"of a later version", ClientRequest{ID: 1, Kind: 200, Payload: []byte{}}},
 		{"with the time", ClientRequest{ID: 6, Kind: RequestCommand, UnixMillis: 1_800_000_000_000}},
+		{"of a backup", ClientRequest{ID: 7, Kind: RequestSnapshotPart, Payload: []byte("key"), BackupChecksum: 1 << 60}},
 	},
-	omitsLastField: func(r ClientRequest) bool { return r.UnixMillis == 0 },
+	omitsLastField: func(r ClientRequest) bool { return r.BackupChecksum == 0 },
 	generate: func(t *rapid.T) ClientRequest {
 		return ClientRequest{
-			UnixMillis: rapid.Uint64().Draw(t, "time"),
-			ID:         drawNumber(t, 0, math.MaxUint64), Kind: RequestKind(drawNumber(t, 1, math.MaxUint8)),
+			UnixMillis: rapid.Uint64().Draw(t, "time"), BackupChecksum: rapid.Uint64().Draw(t, "checksum"),
+			ID: drawNumber(t, 0, math.MaxUint64), Kind: RequestKind(drawNumber(t, 1, math.MaxUint8)),
 			TimeoutMicros: drawNumber(t, 0, math.MaxUint64), Session: drawSession(t),
 			Number: drawNumber(t, 0, math.MaxUint64), Payload: drawBytes(t),
 			Consistency: Consistency(drawNumber(t, 0, math.MaxUint8)), Token: drawBytes(t),

@@ -25,10 +25,12 @@ var stateRequestCodec = messageCodec("state_request",
 			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), SinceGroup: drawNumber(t, 0, math.MaxUint64),
 			AtGroup: drawNumber(t, 0, math.MaxUint64), AfterKey: drawBytes(t),
 			AnyBase: rapid.Bool().Draw(t, "any base"), Repeat: rapid.Bool().Draw(t, "repeat"),
+			WrongCopy: rapid.Bool().Draw(t, "wrong copy"),
 		}
 	},
 	messageSample{"the first", epaxos.StateRequest{}},
 	messageSample{"another", epaxos.StateRequest{Epoch: 3, SinceGroup: 70, AtGroup: 300, AfterKey: []byte("key"), Repeat: true}},
+	messageSample{"a wrong copy", epaxos.StateRequest{Epoch: 3, AtGroup: 300, AfterKey: []byte("key"), WrongCopy: true}},
 )
 
 var stateChunkCodec = messageCodec("state_chunk",

@@ -10,7 +10,7 @@ import (
 
 func TestUnknownFieldsOfClientsAreLimited(t *testing.T) {
 	decodeWithZeros := func(count uint32) error {
-		body := AppendClientRequest(nil, &ClientRequest{ID: 1, Kind: RequestPing, Consistency: Stale, UnixMillis: 1})
+		body := AppendClientRequest(nil, &ClientRequest{ID: 1, Kind: RequestPing, Consistency: Stale, BackupChecksum: 1})
 		body[0]++ // one more field
 		body = binary.BigEndian.AppendUint32(append(body, msgpcode.Array32), count)
 		_, err := DecodeClientRequest(append(body, make([]byte, count)...))

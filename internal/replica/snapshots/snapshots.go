@@ -100,6 +100,7 @@ type snapshot struct {
 	footprint         epaxos.Footprint // of its command; replicas may differ in all other keys
 	hiddenFrom        []string         // users who have gained a right since
 	logGroup          uint64
+	stateChecksum     uint64 // of the whole state at logGroup
 	ttl               time.Duration
 	expiresAt         time.Duration
 	savedBytesAtPin   uint64 // Registry.savedBytes when the snapshot was made
@@ -135,6 +136,11 @@ func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, foun
 		return 0, "", false
 	}
 	return r.pinnedSnapshots[i].logGroup, r.pinnedSnapshots[i].user.Name, true
+}
+
+// StateChecksum returns the checksum of the whole state that a snapshot pins. The snapshot must be pinned.
+func (r *Registry) StateChecksum(id epaxos.InstanceID) uint64 {
+	return r.pinnedSnapshots[r.find(id)].stateChecksum
 }
 
 // CheckContains returns an error unless a pinned snapshot contains the keys of a read for its user. An empty footprint
@@ -324,6 +330,7 @@ func (r *Registry) PinPending(now time.Duration) {
 			continue
 		}
 		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
+		s.stateChecksum = r.store.Checksum()
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
 		s.meterReadingAtPin = r.meterOf(&s).Reading()
 		r.pinnedSnapshots = append(r.pinnedSnapshots, s)

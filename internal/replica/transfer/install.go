@@ -15,10 +15,13 @@ import (
 
 // The end of a transfer. Much can have changed while it ran, so we check that this replica still needs the state, and
 // that the members in it fit. The store then installs it at once, and only if the result has the checksum of the
-// source. If it has not, the next transfer copies the whole state.
+// source. If it has not, we tell the source, and the next transfer copies the whole state from another one.
 
-// Errors that wrap errNotInstallable explain why a received state cannot be used.
-var errNotInstallable = errors.New("the received state cannot be installed")
+// Errors that wrap one of these explain why a received state cannot be used.
+var (
+	errNotInstallable = errors.New("the received state cannot be installed")
+	errWrongCopy      = errors.New("the received state is not the one that its source has described")
+)
 
 // Received is a state that has been received completely and has passed the checks.
 type Received struct {
@@ -42,7 +45,8 @@ func (r *Receiver) Install(now time.Duration, current *wire.Members, save func(*
 		err = r.saveReceived(s, save)
 	}
 	switch {
-	case errors.Is(err, storage.ErrChecksum):
+	case errors.Is(err, storage.ErrChecksum), errors.Is(err, errWrongCopy):
+		r.reportWrongCopy()
 		r.needsFullState = true
 		fallthrough
 	case errors.Is(err, errNotInstallable), errors.Is(err, storage.ErrBatchTooLarge):
@@ -56,6 +60,15 @@ func (r *Receiver) Install(now time.Duration, current *wire.Members, save func(*
 		r.progressAt = now
 	}
 	return s, nil
+}
+
+// reportWrongCopy tells the source that its state may be damaged (rule S13). The other fields acknowledge the last
+// chunk, so the request has no effect on a source that does not know the report.
+func (r *Receiver) reportWrongCopy() {
+	r.Replica.Send(r.source, epaxos.StateRequest{
+		Epoch: r.stateEpoch(), SinceGroup: r.progress.SinceGroup, AtGroup: r.progress.Origin.Group,
+		AfterKey: r.progress.LastKey, WrongCopy: true,
+	})
 }
 
 // describeReceived describes the state of a complete transfer, if it can be installed.
@@ -106,7 +119,7 @@ func (r *Receiver) receivedMembers(current *wire.Members) (wire.Members, error) 
 		err = members.Validate()
 	}
 	if err != nil {
-		return members, fmt.Errorf("%w: its members: %w", errNotInstallable, err)
+		return members, fmt.Errorf("%w: its members: %w", errWrongCopy, err)
 	}
 	return members, nil
 }
@@ -122,7 +135,7 @@ func (r *Receiver) checkInstallable(members *wire.Members, lineage epaxos.Lineag
 			errNotInstallable, members.LineageID, lineage)
 	case members.Epoch != r.progress.Epoch:
 		return fmt.Errorf("%w: it must belong to epoch %d, but belongs to epoch %d",
-			errNotInstallable, r.progress.Epoch, members.Epoch)
+			errWrongCopy, r.progress.Epoch, members.Epoch)
 	case members.Epoch < r.stateEpoch(), members.Epoch == r.stateEpoch() && !learns:
 		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d",
 			errNotInstallable, members.Epoch, r.stateEpoch())

@@ -70,13 +70,16 @@ type sentChunk struct {
 	bytes   int
 }
 
-// OnStateRequest begins a transfer, makes room in its window, or goes back to a chunk that was lost.
+// OnStateRequest begins a transfer, makes room in its window, goes back to a chunk that was lost, or passes on the
+// report of a wrong copy.
 func (s *Sender) OnStateRequest(now time.Duration, from *peers.Peer, m *epaxos.StateRequest) {
 	p := s.bases.destinations.of(from)
 	o := &p.outgoing
 	o.lastRequestAt = now
 	isReadingFirstChunk := o.isReading() && o.next.AfterKey == nil
 	switch {
+	case m.WrongCopy:
+		s.config.OnWrongCopy(p.Replica)
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
 	case m.Repeat && m.AtGroup == 0 && isReadingFirstChunk: // keep reading: choosing a newer state would start over
 	case m.AtGroup == 0 && s.learnerMustWait(p, m): // ignore the request; the learner repeats it

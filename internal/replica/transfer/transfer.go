@@ -54,6 +54,9 @@ type Config struct {
 	// can take seconds to read, because the store must skip old versions and unchanged or deleted keys. If InBackground
 	// is nil, Serve reads the chunks itself.
 	InBackground func(read, done func())
+	// OnWrongCopy is called when a peer reports that it has received a wrong copy from us. The report may be false, so the
+	// replica must verify its state, and only stop if that fails (rule S13). It may be nil.
+	OnWrongCopy func(receiver epaxos.ReplicaID)
 }
 
 func (c Config) withDefaults() Config {
@@ -61,6 +64,9 @@ func (c Config) withDefaults() Config {
 	c.BytesPerSecond = cmp.Or(c.BytesPerSecond, transferBytesPerSecond)
 	if c.InBackground == nil {
 		c.InBackground = func(read, done func()) { read(); done() }
+	}
+	if c.OnWrongCopy == nil {
+		c.OnWrongCopy = func(epaxos.ReplicaID) {}
 	}
 	return c
 }
