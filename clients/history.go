@@ -32,7 +32,7 @@ type Change struct {
 	User    string    // empty if a TTL or a lease has expired
 	Request string    // is the same for all changes of one request, such as a transaction
 	// Command is the name of a typed command, or one such as put, txn, del-range, undo, ttl-end and lease-end. Like
-	// Sender, it is empty for a change that a replica of format level 3 has recorded.
+	// Sender, it is empty for a change that the cluster has made at format level 3.
 	Command string
 	Sender  string // the client and the number of its request, see Selection.Sender
 	Version uint64 // of the key after the change; 0 for EventAdd

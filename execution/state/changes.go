@@ -24,6 +24,7 @@ type Source struct {
 type Origin struct {
 	Source
 	execution.Label
+	IsUnlabeled  bool // whether the format level is so old that history must leave out the label and the sender (rule H16)
 	HasOld       bool
 	IsOldUnsaved bool   // whether the key was written since the last TakeWrites; if so, Old is the whole value
 	Old          []byte // at least the head of the value
@@ -66,7 +67,7 @@ func (v *view) recordChange(change execution.Change, merged []byte) error {
 			return err
 		}
 		s.origins = append(s.origins, Origin{
-			Source: s.changeSource, Label: v.label, Merged: merged,
+			Source: s.changeSource, Label: v.label, IsUnlabeled: s.formatLevel < wire.FormatOfUndo, Merged: merged,
 			HasOld: old.found, IsOldUnsaved: old.dirty, Old: old.value, OldSize: old.valueSize,
 		})
 	}

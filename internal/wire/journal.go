@@ -65,7 +65,7 @@ func SenderOf(session epaxos.SessionID) uint64 {
 
 // Part is the place of a change among those that an undo must take back together.
 type Part struct {
-	Size    uint32 // of all these changes, also of excluded keys; 0 in the files of format level 3
+	Size    uint32 // of all these changes, also of excluded keys; 0 for a change at format level 3
 	Offset  uint32 // how many of them precede this one
 	IsFinal bool   // whether no undo may take them back
 	Undoes  ChangeID

@@ -13,12 +13,12 @@ import (
 // and useLevel4 in ./writer.
 
 func (c *cluster) checkLevel4(t *testing.T, f fixture) {
-	admin := c.dialFirst(t, "client.yaml")
+	admin := c.dial(t, "client.yaml")
 	checkHistory(t, f, admin, "marked", 3)
 
 	require.Empty(t, oldValues(t, admin, "hidden/purged"))
 	require.Equal(t, []string{"secret"}, oldValues(t, admin, "hidden/earlier"))
-	require.Empty(t, oldValues(t, c.dialFirst(t, "newcomer.yaml"), "hidden/earlier"), "it was gone before the right")
+	require.Empty(t, oldValues(t, c.dial(t, "newcomer.yaml"), "hidden/earlier"), "it was gone before the right")
 
 	for _, key := range []string{"marked/final", "redis/0/lock", "replay/bill", "replay/lock"} {
 		require.Equal(t, []clients.UndoAction{clients.UndoSkip}, plannedActions(t, admin, key, clients.Selection{}), key)

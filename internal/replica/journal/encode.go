@@ -97,16 +97,18 @@ func (b *batch) excludes(key string) bool {
 // addRequest adds the record of a request.
 func (b *batch) addRequest(id epaxos.InstanceID, o *state.Origin) {
 	r := o.Request
-	command := cmp.Or(wire.CommandName(o.CommandID), o.Command)
 	record := wire.JournalRequest{Replica: id.Replica, Slot: id.Slot, Source: wire.Source{
 		RequestIndex: o.Index,
 		UnixMicros:   cmp.Or(r.UnixMicros, 1000*r.UnixMillis, 1000*b.nowMillis),
 		IsUndated:    r.UnixMillis == 0,
 		User:         r.User,
 		Cause:        o.Cause,
-		Command:      command[:min(len(command), wire.NameBytesMax)],
 	}}
-	if o.Cause == wire.CauseRequest {
+	if !o.IsUnlabeled {
+		command := cmp.Or(wire.CommandName(o.CommandID), o.Command)
+		record.Command = command[:min(len(command), wire.NameBytesMax)]
+	}
+	if !o.IsUnlabeled && o.Cause == wire.CauseRequest {
 		if r.Session != b.session {
 			b.session, b.senderHash = r.Session, wire.SenderOf(r.Session)
 		}
@@ -123,6 +125,9 @@ func (b *batch) addEntry(in *instance, index int, part wire.Part) {
 	e := wire.JournalEntry{
 		Index: uint32(index), Kind: uint8(c.Kind), Value: wire.JournalValue{Data: c.Value}, Merged: o.Merged, Part: part,
 		HasOld: o.HasOld, Old: wire.JournalValue{Data: o.Old, IsHead: len(o.Old) < o.OldSize},
+	}
+	if o.IsUnlabeled {
+		e.Part = wire.Part{}
 	}
 	if e.Old.IsHead {
 		e.Old.Reference = b.referrer.Before(storeKey(c.Key))
