@@ -187,6 +187,7 @@ fi
 if has purge-history; then
   write_marks
   api job/fail "$(begin_job explained 3600 | jq '{receipt, reason: "no such address"}')"
+  api job/repeat "{\"queue\": \"recurring\", \"id\": \"1\", \"period_s\": $((366 * 86400)), \"value\": \"job of recurring\"}" >recurring.json
   epaxos history --prefix marked/ -o json | jq -s 'sort_by(.key)' >marked.json
 fi
 if [[ -z $only ]]; then
@@ -211,4 +212,8 @@ if [[ -z $only ]]; then # the program replays the logs, and the fixture keeps th
 fi
 rm -r cluster
 [[ -n $only ]] || mv "$work/crashed" cluster
+if [[ -z $only ]]; then
+  epaxos init --dir five --replicas 5 --base-port 4700
+  epaxos deputies five >deputies.json 2>>"$work/log"
+fi
 zip -q -9 -r -X "$archive" .

@@ -16,6 +16,9 @@
 //	                  before a3e9f351 only have a waiting job
 //	marked.json       the changes under marked/: a final request, and an undo. Only fixtures from format level 4 on have
 //	                  these, a purge, a right with a date, a key that is a lock, a job with a reason, and reverse scans
+//	recurring.json    the answer to the request for a recurring job. Only fixtures from 82c05b3e on have this and the next
+//	five/             a second cluster, with five voters, after a crash of all while they were writing one key through
+//	                  their anchor and its deputy; deputies.json names these two, and counts the acknowledged writes
 //
 // The programs whose directories need not open only have a backup, and the content that they support.
 //

@@ -35,6 +35,7 @@ var digests = map[string]string{
 	"level-3":  "88b061506be02511",
 	"a3e9f351": "42be2107523e67fc",
 	"level-4":  "8bcb5f7485b4e6ae",
+	"82c05b3e": "d70e8cb8ca63af70",
 }
 
 func TestMain(m *testing.M) {

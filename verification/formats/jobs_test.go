@@ -61,6 +61,16 @@ func checkJobs(t *testing.T, f fixture, client *clients.Client) {
 	require.Empty(t, jobs.failed("exhausted"))
 }
 
+// checkRecurringJob checks that the period which has got its job from the old program gets no second one.
+func checkRecurringJob(t *testing.T, f fixture, client *clients.Client) {
+	const period = 366 * 24 * time.Hour
+	end := recorded[struct{ Next time.Time }](t, f, "recurring.json").Next
+	added, next, err := recipes.NewJobQueue("recurring").EnqueueForPeriod(t.Context(), client, "1", period, []byte("later"))
+	require.NoError(t, err)
+	require.Equal(t, next.After(end), added, "only a later period gets another job")
+	oldJobs{t: t, client: client}.take("recurring", 1)
+}
+
 func (j oldJobs) fromReceipt(queue string) *recipes.Job {
 	job, err := recipes.ParseReceipt(j.attempts[queue].Receipt)
 	require.NoError(j.t, err, queue)

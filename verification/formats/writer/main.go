@@ -1,9 +1,11 @@
-// Writer is the program that create.sh runs: epaxos with the commands of package stock, and one more subcommand.
+// Writer is the program that create.sh runs: epaxos with the commands of package stock, and two more subcommands.
 //
 //	writer crash PID1 PID2
+//	writer deputies DIR
 //
-// It sends requests for keys under replay/, and kills replicas 1 and 2 before they save the effects. That leaves about
-// 100 ms, so the machine must be idle. TestLogsHaveUnexecutedRequests fails if it was too slow.
+// deputies.go describes the second. The first sends requests for keys under replay/, and kills replicas 1 and 2 before
+// they save the effects. That leaves about 100 ms, so the machine must be idle. TestLogsHaveUnexecutedRequests fails if
+// it was too slow.
 package main
 
 import (
@@ -30,6 +32,9 @@ var (
 )
 
 func main() {
+	if len(os.Args) == 3 && os.Args[1] == "deputies" {
+		crashWithDeputies(os.Args[2])
+	}
 	if len(os.Args) != 4 || os.Args[1] != "crash" {
 		program.Main(stock.All...)
 	}
