@@ -89,6 +89,9 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 			return FormResult{}, err
 		}
 		defer file.Close()
+		if file.IsStale {
+			command.Progress(file.StaleWarning())
+		}
 		if file.HasNonKVValues {
 			command.Progress("the backup is not of the key-value machine: the replicas need the one that has written it")
 		}

@@ -47,9 +47,25 @@ type Info struct {
 	Bytes     uint64 // size of these keys and their values
 	Digest    string // the SHA-256 at the end of the file, in hexadecimal
 
+	IsStale   bool      // whether no quorum has confirmed the state, so that it may lack acknowledged writes
+	StateTime time.Time // the time that a stale state is from; zero if that is unknown
+
 	// CheckRestorable sets these.
 	HasNonKVValues  bool // whether it has values that the key-value machine has not written
 	needsConversion bool // whether replicas can only read it after convert
+}
+
+// StaleWarning returns the sentence that a user must see before relying on a stale backup, or "" for any other.
+func (i *Info) StaleWarning() string {
+	if !i.IsStale {
+		return ""
+	}
+	from := "an unknown time"
+	if !i.StateTime.IsZero() {
+		from = i.StateTime.Format(time.DateTime) + " UTC"
+	}
+	return "the backup may be stale: it was saved without a quorum, so it may lack acknowledged writes. Its state is " +
+		"from " + from
 }
 
 // addPart counts a part and its keys, which must ascend after last, the greatest key so far. It returns the new
@@ -59,7 +75,10 @@ func (i *Info) addPart(p *wire.SnapshotPart, last []byte) (newest []byte, err er
 		return nil, fmt.Errorf("%w: part %d is in the wrong place", ErrDamaged, i.PartCount+1)
 	}
 	if p.Header != nil {
-		i.Cluster, i.Members = p.Header.Cluster, p.Header.Members
+		i.Cluster, i.Members, i.IsStale = p.Header.Cluster, p.Header.Members, p.Header.IsStale
+		if millis := p.Header.StateUnixMillis; millis > 0 {
+			i.StateTime = time.UnixMilli(int64(millis)).UTC()
+		}
 	}
 	i.PartCount++
 	for _, e := range p.Entries {

@@ -47,6 +47,24 @@ func testSnapshot(tb testing.TB) []byte {
 	return content
 }
 
+func TestStaleBackupSaysFromWhenItIs(t *testing.T) {
+	warningOf := func(isStale bool, millis uint64) string {
+		var file bytes.Buffer
+		w := NewWriter(&file)
+		header := &wire.SnapshotHeader{IsStale: isStale, StateUnixMillis: millis, Members: wire.Members{
+			Epoch: 3, Format: 2, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 5}},
+		}}
+		_, err := w.Add(wire.AppendSnapshotPart(nil, &wire.SnapshotPart{Header: header, Last: true}))
+		require.NoError(t, errors.Join(err, w.Finish()))
+		info, err := CheckRestorable(&file, nil)
+		require.NoError(t, err)
+		return info.StaleWarning()
+	}
+	require.Empty(t, warningOf(false, 0))
+	require.Contains(t, warningOf(true, 0), "from an unknown time")
+	require.Contains(t, warningOf(true, 1e12), "from 2001-09-09 01:46:40 UTC")
+}
+
 // Read must detect each changed bit, and each missing part at the end.
 func TestReadDetectsDamage(t *testing.T) {
 	content := testSnapshot(t)

@@ -35,6 +35,11 @@ type SnapshotPart struct {
 type SnapshotHeader struct {
 	Cluster [16]byte
 	Members Members // the members at the time of the snapshot
+
+	// IsStale is set if no quorum has confirmed the state, so that it may lack acknowledged writes. StateUnixMillis is
+	// then the time that the state is from, or 0 if that is unknown. Programs that lack these fields refuse such a header.
+	IsStale         bool
+	StateUnixMillis uint64
 }
 
 // SnapshotEntry is a key and its value. The first byte of the key is its space.
@@ -106,6 +111,10 @@ func (c *coder) snapshotHeader(h *SnapshotHeader) {
 	defer c.end(c.begin("header"))
 	c.id("cluster", &h.Cluster)
 	c.members(&h.Members)
+	if c.hasOptional(2, h.IsStale || h.StateUnixMillis > 0) {
+		c.bool("stale", &h.IsStale)
+		c.uint("state time", &h.StateUnixMillis)
+	}
 }
 
 func (c *coder) snapshotEntry(e *SnapshotEntry) {

@@ -125,6 +125,9 @@ var snapshotPartCodec = codec[SnapshotPart]{
 			Entries: []SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("b")}, {Key: []byte("\x00c")}},
 		}},
 		{"last", SnapshotPart{Last: true}},
+		{"stale", SnapshotPart{
+			Header: &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: sampleMembers, IsStale: true, StateUnixMillis: 1 << 40},
+		}},
 	},
 	generate: func(t *rapid.T) SnapshotPart {
 		p := SnapshotPart{Last: rapid.Bool().Draw(t, "last")}
@@ -132,6 +135,9 @@ var snapshotPartCodec = codec[SnapshotPart]{
 			p.Header = &SnapshotHeader{
 				Cluster: [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "cluster")),
 				Members: drawMembers(t),
+			}
+			if p.Header.IsStale = rapid.Bool().Draw(t, "stale"); p.Header.IsStale {
+				p.Header.StateUnixMillis = rapid.Uint64().Draw(t, "state time")
 			}
 		}
 		p.Entries = drawList(t, 4, func(t *rapid.T) SnapshotEntry {

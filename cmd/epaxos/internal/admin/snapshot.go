@@ -196,6 +196,9 @@ type backupJSON struct {
 	Bytes     uint64           `json:"bytes"`
 
 	OtherStateMachine bool `json:"other_state_machine,omitempty"`
+
+	Stale     bool      `json:"stale,omitempty"`     // whether it may lack acknowledged writes
+	StateTime time.Time `json:"state_time,omitzero"` // from when a stale one is, if that is known
 }
 
 func printBackup(env *cli.Env, output, file string, info backup.Info) error {
@@ -204,6 +207,7 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 		LineageID: info.Members.LineageID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
 		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherStateMachine: info.HasNonKVValues,
+		Stale: info.IsStale, StateTime: info.StateTime,
 	}
 	if output == cli.FormatJSON {
 		return cli.PrintJSON(env.Stdout, s)
@@ -214,6 +218,9 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	}
 	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, lineage %v, epoch %d\n", file, s.Keys,
 		formatBytes(s.Bytes), created, s.Cluster, s.LineageID, s.Epoch)
+	if s.Stale {
+		fmt.Fprintln(env.Stdout, info.StaleWarning())
+	}
 	if s.OtherStateMachine {
 		fmt.Fprintln(env.Stdout, "its values are of another state machine: only replicas with that one can restore it")
 	}
