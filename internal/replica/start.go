@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/replica/epochs"
 	"github.com/epaxos/epaxos/internal/replica/sessions"
@@ -21,10 +22,17 @@ import (
 
 // New creates a node and replays the log into a new core.
 func New(config Config) (*Node, error) {
-	if _, forcing, err := config.Store.Get(controlKey(forcingKey)); forcing || err != nil {
-		return nil, cmp.Or(err, ErrForceInterrupted)
+	if err := checkNotHalfForced(config.Store); err != nil {
+		return nil, err
 	}
 	return open(config)
+}
+
+func checkNotHalfForced(store storage.Store) error {
+	if _, forcing, err := store.Get(controlKey(forcingKey)); forcing || err != nil {
+		return cmp.Or(err, ErrForceInterrupted)
+	}
+	return nil
 }
 
 func open(config Config) (*Node, error) {
@@ -82,25 +90,7 @@ func (n *Node) replay() error {
 	if !n.isVoter() {
 		return n.replayRecords()
 	}
-	floor := make(epaxos.Dependencies, n.membership.N())
-	var rest []epaxos.InstanceID
-	err := scanGroups(n.config.Store, func(_ uint64, _ int, g *wire.Group) error {
-		if len(g.ComponentRest) > 0 {
-			rest = g.ComponentRest
-		}
-		for _, id := range g.Executed {
-			n.graph.RestoreExecuted(id) // ignores other epochs
-		}
-		if g.Truncated == nil || g.Epoch != n.members.Epoch {
-			return nil
-		}
-		if len(g.Truncated) != len(floor) || len(g.ExecutedPrefix) != len(floor) {
-			return fmt.Errorf("it was saved with %d voters, but there are %d now", len(g.Truncated), len(floor))
-		}
-		n.graph.RestorePrefix(g.ExecutedPrefix)
-		floor.Raise(g.Truncated)
-		return nil
-	})
+	floor, rest, err := restoreMarks(n.config.Store, n.membership, n.graph)
 	if err != nil {
 		return err
 	}
@@ -128,6 +118,32 @@ func (n *Node) replay() error {
 		_, err = n.Execute(0)
 	}
 	return err
+}
+
+// restoreMarks passes the executed marks of an epoch to its graph. It returns the slots up to which the log is
+// truncated, and the rest of a component that is partly executed.
+func restoreMarks(
+	store storage.Store, m epaxos.Membership, into *graph.Graph,
+) (floor epaxos.Dependencies, rest []epaxos.InstanceID, err error) {
+	floor = make(epaxos.Dependencies, m.N())
+	err = scanGroups(store, func(_ uint64, _ int, g *wire.Group) error {
+		if len(g.ComponentRest) > 0 {
+			rest = g.ComponentRest
+		}
+		for _, id := range g.Executed {
+			into.RestoreExecuted(id) // ignores other epochs
+		}
+		if g.Truncated == nil || g.Epoch != m.Epoch {
+			return nil
+		}
+		if len(g.Truncated) != len(floor) || len(g.ExecutedPrefix) != len(floor) {
+			return fmt.Errorf("it was saved with %d voters, but there are %d now", len(g.Truncated), len(floor))
+		}
+		into.RestorePrefix(g.ExecutedPrefix)
+		floor.Raise(g.Truncated)
+		return nil
+	})
+	return floor, rest, err
 }
 
 // replayRecords restores the records of the core and the log positions of the peers. Records of earlier epochs are

@@ -1,162 +1,207 @@
 package sim
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
+	"fmt"
+	"maps"
 	"math/rand/v2"
-	"time"
+	"slices"
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/replica"
-	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// After a run, an operator begins new lineages from a disk that has missed the rest of it: by force, and twice as from
-// a backup. No version may occur again, and the old replicas must stop when they hear of it (rules J9 and J11).
+// A few times during the faults, we copy some disks, as if all other machines had been destroyed at that instant. The
+// run continues, and so shows the real order and the real results of all commands. At its end, we merge the copies in
+// every order, and disaster_checks.go compares the result with the run (section Z of docs/internals/protocol).
 
-// survivor is a copy of a host's disk from the middle of a run.
-type survivor struct {
-	host  int
-	store *memstore.Store
-	rand  *rand.Rand
+const (
+	disastersPerRun   = 3
+	survivingDisksMax = 4 // which have 24 orders
+)
+
+// MergeCases counts the merges, and those with each of the cases that make them difficult.
+type MergeCases struct {
+	Total              int
+	IncomparableVoters int // each of two voters has executed a command that the other has not
+	BlockedCommits     int // a committed write is left out
+	DifferentEpochs    int
+	LearnerAhead       int // the result is the state of a learner, although there is a voter of its epoch
+	OldCopies          int // a disk is from an earlier instant
+	EpochEnds          int // the merge executes the end of the epoch
+	Refused            int // a learner cannot be compared with the other disks
 }
 
-// scheduleDisaster copies a random disk at a random time.
-func (sim *simulator) scheduleDisaster() {
-	r := randomStream(sim.options.Seed, streamPlan, 3)
-	i := r.IntN(len(sim.hosts))
-	sim.schedule(randomDuration(r, 0, sim.options.FaultDuration), func() {
-		if h := sim.hosts[i]; sim.options.protocol == nil && h.isVoter() && h.wipeFault == nil {
-			sim.survivor = &survivor{host: i, store: h.disk.Store.Clone(), rand: r}
-			sim.survivor.store.SetFull(false)
-		}
-	})
+func (c *MergeCases) add(o MergeCases) {
+	c.Total += o.Total
+	c.IncomparableVoters += o.IncomparableVoters
+	c.BlockedCommits += o.BlockedCommits
+	c.DifferentEpochs += o.DifferentEpochs
+	c.LearnerAhead += o.LearnerAhead
+	c.OldCopies += o.OldCopies
+	c.EpochEnds += o.EpochEnds
+	c.Refused += o.Refused
 }
 
-func (sim *simulator) checkDisaster() {
-	s := sim.survivor
-	if s == nil || sim.err != nil {
+// disaster contains the disks that are left at one instant.
+type disaster struct {
+	disks      []*survivingDisk
+	hasOldCopy bool
+	rand       *rand.Rand
+}
+
+// survivingDisk is a copy of a disk, with what the checker has seen it save.
+type survivingDisk struct {
+	host     int
+	store    *memstore.Store
+	epoch    epaxos.Epoch // 0 without a state
+	isVoter  bool
+	executed []epaxos.InstanceID                 // in this epoch
+	records  map[epaxos.InstanceID]epaxos.Record // the newest of each instance
+}
+
+func (sim *simulator) scheduleDisasters() {
+	if sim.options.protocol != nil {
 		return
 	}
-	var highest uint64
-	for _, h := range sim.hosts {
-		_, most := versionRange(h.disk.Store)
-		highest = max(highest, most)
-	}
-	var lineage epaxos.LineageID
-	backup := s.store.Clone()
-	for i, begin := range []func(*memstore.Store, epaxos.LineageID) (*memstore.Store, error){sim.force, restore, restore} {
-		lineage = epaxos.NewLineageID(startOfRun+sim.now+time.Duration(i)*time.Second, 0, s.rand.Uint64())
-		store, err := begin(backup.Clone(), lineage)
-		if errors.Is(err, replica.ErrNoSurvivor) {
-			return
-		} else if err != nil {
-			sim.failf("integrity", "begin a lineage with the disk of r%d: %v", replicaOf(s.host), err)
-			return
-		}
-		least, most := versionRange(store)
-		if least <= highest || most >= 1<<53 {
-			sim.failf("linearizability", "lineage %d has the versions %d to %d, after %d", i+2, least, most, highest)
-		}
-		highest = most
-	}
-	sim.checkSuperseded(lineage)
-}
-
-// force continues with the survivor alone. The first attempt may crash in any of its saves.
-func (sim *simulator) force(store *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
-	s := sim.survivor
-	config := replica.Config{
-		ID: replicaOf(s.host), Incarnation: incarnation(s.host), Members: sim.hosts[s.host].initialMembers,
-		Machine: state.NewMachine(sim.newMachine(0)), Budgets: sim.setup.budgets,
-		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
-			return epaxos.New(epaxos.Config{
-				ID: replicaOf(s.host), Membership: sim.setup.withFirstAnchor(m), Index: deps.New(m.N()), Limits: sim.setup.limits,
-				Timing: sim.setup.timing, Rand: s.rand,
-			})
-		},
-	}
-	for savesLeft := s.rand.IntN(6); ; savesLeft = -1 {
-		config.Store = &crashingStore{store, savesLeft}
-		survivor, err := replica.OpenSurvivor(config)
-		if err == nil {
-			_, err = survivor.ForceNewEpoch(lineage)
-		}
-		if err != nil && !errors.Is(err, errCrash) {
-			return nil, err
-		}
-		store = store.Crash(false)
-		config.Store = store
-		_, startErr := replica.New(config)
-		if err == nil {
-			return store, startErr
-		}
-		if savesLeft > 0 && !errors.Is(startErr, replica.ErrForceInterrupted) {
-			sim.failf("order", "r%d starts with the versions of two lineages: %v", config.ID, startErr)
-		}
+	r := randomStream(sim.options.Seed, streamPlan, 4)
+	for range disastersPerRun {
+		// This does not use schedule, whose counter seeds a part of the run.
+		sim.queue.Add(randomDuration(r, 0, sim.options.FaultDuration), func() { sim.copySurvivingDisks(r) })
 	}
 }
 
-// crashingStore fails after some saves, or never if savesLeft is negative.
-type crashingStore struct {
-	*memstore.Store
-	savesLeft int
-}
-
-func (s *crashingStore) Save(b storage.Batch) error {
-	s.savesLeft--
-	if s.savesLeft == -1 {
-		return errCrash
+// copySurvivingDisks copies the disks of a minority of the voters, or of two of three or four, and of other hosts.
+func (sim *simulator) copySurvivingDisks(r *rand.Rand) {
+	newest := sim.checker.newestEpoch().members
+	votersLeft := r.IntN(max(2, (newest.N()-1)/2) + 1)
+	if votersLeft == 0 && r.IntN(4) > 0 {
+		votersLeft = 2
 	}
-	return s.Store.Save(b)
-}
-
-// restore writes the state of a store to a new one.
-func restore(backup *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
-	store := memstore.New(memstore.Options{})
-	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), lineage,
-		replica.FirstAccess{Admin: wire.FirstUser})
-	err := storage.ScanValues(backup, nil, nil, func(key, value []byte) error {
-		return first.Add(bytes.Clone(key), bytes.Clone(value))
-	})
-	return store, errors.Join(err, first.Finish())
-}
-
-// versionRange returns the lowest and the highest version of all keys, including those that never existed.
-func versionRange(store *memstore.Store) (least, most uint64) {
-	version := func(value []byte) uint64 { return binary.BigEndian.Uint64(value) << 4 >> 4 } // without the flags
-	if floor, found, _ := store.Get([]byte{byte(epaxos.SpaceTombstones)}); found {
-		least = version(floor)
-	}
-	_ = storage.ScanValues(store, nil, nil, func(key, value []byte) error { // never fails in memory
-		if space := epaxos.Space(key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
-			least, most = min(least, version(value)), max(most, version(value))
-		}
-		return nil
-	})
-	return least, most
-}
-
-// checkSuperseded tells each running voter of the survivor's lineage. It must stop if and only if the survivor is still
-// a member.
-func (sim *simulator) checkSuperseded(lineage epaxos.LineageID) {
-	from := sim.survivor.host
-	_, _, isMember := sim.checker.newestEpoch().wireMembers.Find(replicaOf(from))
-	for i, h := range sim.hosts {
-		if i == from || !sim.isCurrentVoter(i) {
+	d := &disaster{rand: r}
+	for _, i := range r.Perm(len(sim.hosts)) {
+		h := sim.hosts[i]
+		wasMember := sim.checker.newestEpoch().usedIDs[replicaOf(i)]
+		isIntact := wasMember && h.wipeFault == nil && h.corruptFault == nil
+		votes := sim.checker.isVoter(i, newest.Epoch)
+		if !isIntact || votes && votersLeft == 0 || len(d.disks) == survivingDisksMax {
 			continue
 		}
-		now := sim.localTime(i)
-		h.node.NoteLineages(now, []replica.LineageReport{{Incarnation: incarnation(from), Lineage: lineage, Forced: true}})
-		if _, err := h.node.Save(now); errors.Is(err, replica.ErrSuperseded) != isMember {
-			sim.failf("linearizability", "r%d hears of a later lineage from r%d (member: %v): %v", replicaOf(i),
-				replicaOf(from), isMember, err)
+		if votes {
+			votersLeft--
 		}
+		d.disks = append(d.disks, sim.copyDisk(i))
+	}
+	if len(d.disks) == 0 {
+		return
+	}
+	if len(sim.disasters) > 0 && len(d.disks) < survivingDisksMax && r.IntN(4) == 0 {
+		d.disks = append(d.disks, sim.disasters[len(sim.disasters)-1].disks[0])
+		d.hasOldCopy = true
+	}
+	sim.disasters = append(sim.disasters, d)
+}
+
+func (sim *simulator) copyDisk(i int) *survivingDisk {
+	c := &sim.checker
+	d := &survivingDisk{host: i, store: sim.hosts[i].disk.Store.Clone(), epoch: c.diskEpoch[i]}
+	d.store.SetFull(false)
+	if d.isVoter = c.isVoter(i, d.epoch); d.isVoter {
+		d.executed = slices.Clone(c.effects.forHost(i).order)
+		d.records = maps.Clone(c.durableRecords[i])
+	}
+	return d
+}
+
+func (sim *simulator) checkDisasters() {
+	for _, d := range sim.disasters {
+		if sim.err == nil {
+			sim.checkDisaster(d)
+		}
+	}
+}
+
+// checkDisaster checks the merge of the disks in one order, and that all other orders have the same result.
+func (sim *simulator) checkDisaster(d *disaster) {
+	first := sim.merge(d.disks, d.rand)
+	sim.failOn(sim.checkMerge(d, first))
+	forEachOrder(d.disks, 0, func() {
+		if sim.err != nil {
+			return
+		}
+		if other := sim.merge(d.disks, d.rand); other.summary() != first.summary() {
+			sim.failf("order", "merging %v gives %s, and merging %v gives %s", first.names, first.summary(), other.names,
+				other.summary())
+		}
+	})
+}
+
+// forEachOrder calls visit for each order of the disks from an index on.
+func forEachOrder(disks []*survivingDisk, from int, visit func()) {
+	if from == len(disks) {
+		visit()
+	}
+	for i := from; i < len(disks); i++ {
+		disks[from], disks[i] = disks[i], disks[from]
+		forEachOrder(disks, from+1, visit)
+		disks[from], disks[i] = disks[i], disks[from]
+	}
+}
+
+// mergeOutcome is the result of one merge.
+type mergeOutcome struct {
+	*replica.Merged // nil after an error
+	err             error
+	names           []string
+	source          *survivingDisk // the disk whose store has the result
+	base            *observedOrder // of the last voter that the merge has started; nil if there is none
+}
+
+// summary describes all that must not depend on the order of the disks.
+func (o *mergeOutcome) summary() string {
+	if o.err != nil {
+		return fmt.Sprintf("an error (a refusal: %v)", errors.Is(o.err, replica.ErrCannotMerge))
+	}
+	return fmt.Sprintf("the state %x of epoch %d, without %d writes", o.Store.Checksum(), o.Members.Epoch, len(o.LeftOut))
+}
+
+// merge merges copies of the disks.
+func (sim *simulator) merge(disks []*survivingDisk, r *rand.Rand) *mergeOutcome {
+	o := &mergeOutcome{}
+	var copies []replica.Disk
+	for _, d := range disks {
+		order := &observedOrder{sim: sim, onStart: func(started *observedOrder) { o.base = started }}
+		config := sim.configOfCopy(d, r)
+		config.UnsavedBytesMax = sim.setup.saveBytes
+		config.WrapCore = order.wrap
+		config.Machine = state.NewMachine(&observedMachine{sim.newMachine(d.host), order})
+		name := fmt.Sprintf("r%d at group %d", config.ID, d.store.LastGroup())
+		o.names = append(o.names, name)
+		copies = append(copies, replica.Disk{Name: name, Config: config})
+	}
+	o.Merged, o.err = replica.Merge(copies)
+	for i := range copies {
+		if o.err == nil && copies[i].Config.Store == o.Store {
+			o.source = disks[i]
+		}
+	}
+	return o
+}
+
+// configOfCopy returns the configuration of a node with a new copy of a disk.
+func (sim *simulator) configOfCopy(d *survivingDisk, r *rand.Rand) replica.Config {
+	id := replicaOf(d.host)
+	return replica.Config{
+		ID: id, Incarnation: incarnation(d.host), Members: sim.hosts[d.host].initialMembers, Store: d.store.Clone(),
+		Machine: state.NewMachine(sim.newMachine(d.host)), Budgets: sim.setup.budgets,
+		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
+			return epaxos.New(epaxos.Config{
+				ID: id, Membership: sim.setup.withFirstAnchor(m), Index: deps.New(m.N()), Limits: sim.setup.limits,
+				Timing: sim.setup.timing, Rand: r,
+			})
+		},
 	}
 }

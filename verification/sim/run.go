@@ -41,7 +41,8 @@ func (sim *simulator) run() {
 	sim.startTenants()
 	sim.scheduleFaults()
 	sim.scheduleMachinePauses()
-	sim.scheduleDisaster()
+	sim.scheduleSurvivor()
+	sim.scheduleDisasters()
 	sim.scheduleCopies()
 	sim.runUntil(sim.options.FaultDuration)
 	sim.healAndFinish()
@@ -54,7 +55,8 @@ func (sim *simulator) healAndFinish() {
 	sim.watchingDone = true
 	sim.checkBecomesIdle()
 	sim.checkFinalState()
-	sim.checkDisaster()
+	sim.checkDisasters()
+	sim.checkLineages()
 }
 
 // runUntilDone runs until all requests are finished, or reports a violation if that takes too long.

@@ -99,6 +99,10 @@ func TestSeeds(t *testing.T) {
 		min(u.ForgottenCommits, u.ForgottenAnchorCommits, u.DeputyCommits, u.LoneDeputyCommits, u.LastReservedSlots) == 0 {
 		t.Errorf("the runs miss a case in which replicas act before a sync: %+v", u)
 	}
+	if m := s.total.Merges; s.total.Seeds >= 300 && *replicas == 0 &&
+		min(m.IncomparableVoters, m.BlockedCommits, m.DifferentEpochs, m.LearnerAhead, m.OldCopies) == 0 {
+		t.Errorf("the runs miss a case of merging disks: %+v", m)
+	}
 	for kind, n := range s.total.Faults {
 		runsMin := 200
 		if sim.FaultKind(kind) == sim.CrashInstall {

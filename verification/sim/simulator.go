@@ -69,7 +69,8 @@ type simulator struct {
 	requestsLeft      int  // requests that no client has sent yet
 	tenantActionsLeft int
 	observedVersions  map[string][]observedVersion // by key: the versions that clients have seen
-	survivor          *survivor                    // see disaster.go; may be nil
+	survivor          *survivor                    // see lineages.go; may be nil
+	disasters         []*disaster
 	report            Report
 	hash              fingerprint
 	traceLines        []string   // the trace, with Options.Trace

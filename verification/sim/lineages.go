@@ -1,0 +1,162 @@
+package sim
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/epaxos/epaxos/deps"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
+)
+
+// After a run, an operator begins new lineages from a disk that has missed the rest of it: by force, and twice as from
+// a backup. No version may occur again, and the old replicas must stop when they hear of it (rules J9 and J11).
+
+// survivor is a copy of a host's disk from the middle of a run.
+type survivor struct {
+	host  int
+	store *memstore.Store
+	rand  *rand.Rand
+}
+
+// scheduleSurvivor copies a random disk at a random time.
+func (sim *simulator) scheduleSurvivor() {
+	r := randomStream(sim.options.Seed, streamPlan, 3)
+	i := r.IntN(len(sim.hosts))
+	sim.schedule(randomDuration(r, 0, sim.options.FaultDuration), func() {
+		if h := sim.hosts[i]; sim.options.protocol == nil && h.isVoter() && h.wipeFault == nil {
+			sim.survivor = &survivor{host: i, store: h.disk.Store.Clone(), rand: r}
+			sim.survivor.store.SetFull(false)
+		}
+	})
+}
+
+func (sim *simulator) checkLineages() {
+	s := sim.survivor
+	if s == nil || sim.err != nil {
+		return
+	}
+	var highest uint64
+	for _, h := range sim.hosts {
+		_, most := versionRange(h.disk.Store)
+		highest = max(highest, most)
+	}
+	var lineage epaxos.LineageID
+	backup := s.store.Clone()
+	for i, begin := range []func(*memstore.Store, epaxos.LineageID) (*memstore.Store, error){sim.force, restore, restore} {
+		lineage = epaxos.NewLineageID(startOfRun+sim.now+time.Duration(i)*time.Second, 0, s.rand.Uint64())
+		store, err := begin(backup.Clone(), lineage)
+		if errors.Is(err, replica.ErrNoSurvivor) {
+			return
+		} else if err != nil {
+			sim.failf("integrity", "begin a lineage with the disk of r%d: %v", replicaOf(s.host), err)
+			return
+		}
+		least, most := versionRange(store)
+		if least <= highest || most >= 1<<53 {
+			sim.failf("linearizability", "lineage %d has the versions %d to %d, after %d", i+2, least, most, highest)
+		}
+		highest = most
+	}
+	sim.checkSuperseded(lineage)
+}
+
+// force continues with the survivor alone. The first attempt may crash in any of its saves.
+func (sim *simulator) force(store *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
+	s := sim.survivor
+	config := replica.Config{
+		ID: replicaOf(s.host), Incarnation: incarnation(s.host), Members: sim.hosts[s.host].initialMembers,
+		Machine: state.NewMachine(sim.newMachine(0)), Budgets: sim.setup.budgets,
+		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
+			return epaxos.New(epaxos.Config{
+				ID: replicaOf(s.host), Membership: sim.setup.withFirstAnchor(m), Index: deps.New(m.N()), Limits: sim.setup.limits,
+				Timing: sim.setup.timing, Rand: s.rand,
+			})
+		},
+	}
+	for savesLeft := s.rand.IntN(6); ; savesLeft = -1 {
+		config.Store = &crashingStore{store, savesLeft}
+		survivor, err := replica.OpenSurvivor(config)
+		if err == nil {
+			_, err = survivor.ForceNewEpoch(lineage)
+		}
+		if err != nil && !errors.Is(err, errCrash) {
+			return nil, err
+		}
+		store = store.Crash(false)
+		config.Store = store
+		_, startErr := replica.New(config)
+		if err == nil {
+			return store, startErr
+		}
+		if savesLeft > 0 && !errors.Is(startErr, replica.ErrForceInterrupted) {
+			sim.failf("order", "r%d starts with the versions of two lineages: %v", config.ID, startErr)
+		}
+	}
+}
+
+// crashingStore fails after some saves, or never if savesLeft is negative.
+type crashingStore struct {
+	*memstore.Store
+	savesLeft int
+}
+
+func (s *crashingStore) Save(b storage.Batch) error {
+	s.savesLeft--
+	if s.savesLeft == -1 {
+		return errCrash
+	}
+	return s.Store.Save(b)
+}
+
+// restore writes the state of a store to a new one.
+func restore(backup *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
+	store := memstore.New(memstore.Options{})
+	first := replica.NewFirstState(store, state.NewMachine(kv.Machine{}), lineage,
+		replica.FirstAccess{Admin: wire.FirstUser})
+	err := storage.ScanValues(backup, nil, nil, func(key, value []byte) error {
+		return first.Add(bytes.Clone(key), bytes.Clone(value))
+	})
+	return store, errors.Join(err, first.Finish())
+}
+
+// versionRange returns the lowest and the highest version of all keys, including those that never existed.
+func versionRange(store *memstore.Store) (least, most uint64) {
+	version := func(value []byte) uint64 { return binary.BigEndian.Uint64(value) << 4 >> 4 } // without the flags
+	if floor, found, _ := store.Get([]byte{byte(epaxos.SpaceTombstones)}); found {
+		least = version(floor)
+	}
+	_ = storage.ScanValues(store, nil, nil, func(key, value []byte) error { // never fails in memory
+		if space := epaxos.Space(key[0]); space == epaxos.SpaceState || space == epaxos.SpaceTombstones {
+			least, most = min(least, version(value)), max(most, version(value))
+		}
+		return nil
+	})
+	return least, most
+}
+
+// checkSuperseded tells each running voter of the survivor's lineage. It must stop if and only if the survivor is still
+// a member.
+func (sim *simulator) checkSuperseded(lineage epaxos.LineageID) {
+	from := sim.survivor.host
+	_, _, isMember := sim.checker.newestEpoch().wireMembers.Find(replicaOf(from))
+	for i, h := range sim.hosts {
+		if i == from || !sim.isCurrentVoter(i) {
+			continue
+		}
+		now := sim.localTime(i)
+		h.node.NoteLineages(now, []replica.LineageReport{{Incarnation: incarnation(from), Lineage: lineage, Forced: true}})
+		if _, err := h.node.Save(now); errors.Is(err, replica.ErrSuperseded) != isMember {
+			sim.failf("linearizability", "r%d hears of a later lineage from r%d (member: %v): %v", replicaOf(i),
+				replicaOf(from), isMember, err)
+		}
+	}
+}
