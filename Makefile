@@ -84,8 +84,8 @@ size_drill = -run 'TestSize/($(STEPS))' -args -size-keys=$(KEYS) $(if $(DIR),-si
 journey: ## form, heal, grow, upgrade and restore a cluster under load: 2 minutes; needs openssl, and root or "unshare -r"
 	.ci/must-test $(GO) test -count=1 -v -run TestJourney ./verification/process -args -journey $(test_flags)
 
-upgrade: ## upgrade three replicas of commit a3e9f351 under load, with old and new clients; needs the history of git
-	.ci/must-test $(GO) test -count=1 -v -run TestUpgrade ./verification/upgrade -args -from=a3e9f351
+upgrade: ## upgrade three replicas of commit 82c05b3e under load, with old and new clients; needs the history of git
+	.ci/must-test $(GO) test -count=1 -v -run TestUpgrade ./verification/upgrade -args -from=82c05b3e
 
 chart: ## install the Helm chart on a real control plane, with pods as processes; needs root: see verification/kubernetes
 	.ci/must-test $(GO) test -count=1 -timeout 30m -v -exec 'unshare --net --pid --kill-child --mount-proc' \

@@ -85,7 +85,7 @@ type Status struct {
 	// QuietVoters contains the voters that have not reported their progress lately. A voter that is connected is quiet
 	// while it cannot vote, for example because its disk is full.
 	QuietVoters []ReplicaID `json:"quiet_voters,omitempty"`
-	// Diagnosis says whether writes work, as far as this replica knows. Older programs send none.
+	// Diagnosis says whether writes work, as far as this replica knows.
 	Diagnosis Diagnosis `json:"diagnosis,omitzero"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`

@@ -16,7 +16,7 @@ var ErrUnconfirmed = errors.New("has not confirmed the purge")
 
 // PurgeKey erases the past of a key. Nobody can read or undo its changes so far, and watches that still need them get
 // EventResync. No later backup has its earlier values, nor its name if it is deleted. Its current value stays. Only
-// administrators can call it, and it needs format level 4.
+// administrators can call it.
 //
 // The cluster does not know which recorded results are about the key. So it removes all that have data, of all users
 // who may read the key. A later retry of such a request gets CodeResultPurged, and does not take effect again.

@@ -17,12 +17,3 @@ func (p *connPool) updateFormatLevel() {
 	}
 	p.formatLevel.Store(lowest)
 }
-
-// encodeOp returns the payload of an operation. If the cluster's format level is too low for the marks that help an
-// undo (see undo_marks.go), it leaves them out.
-func (c *Client) encodeOp(op *wire.Op) []byte {
-	if c.FormatLevel() < wire.FormatOfUndo {
-		op = new(op.WithoutUndoHints())
-	}
-	return wire.AppendOp(nil, op)
-}

@@ -177,7 +177,7 @@ func (c *Client) execute(
 func (c *Client) requestFor(op *wire.Op, readOnly bool) Request {
 	request := Request{ReadOnly: readOnly, tooLargeErr: op.CheckLimits()}
 	if request.tooLargeErr == nil {
-		request.Payload = c.encodeOp(op)
+		request.Payload = wire.AppendOp(nil, op)
 	}
 	if c.observer != nil {
 		request.Operation, request.Key = operationNames[op.Kind], string(firstKey(op))

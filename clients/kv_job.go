@@ -8,7 +8,7 @@ import (
 )
 
 // The operations from which recipes.JobQueue is built. Applications use that type instead. Their keys must be those of
-// jobs, see docs/jobs.md, and they need format level 4.
+// jobs, see docs/jobs.md.
 
 var (
 	// ErrJobExists means that nothing was written, because a job with the same ID and due time, but another payload,

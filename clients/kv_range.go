@@ -77,13 +77,13 @@ func FirstKeyPerFolder(prefix, separator string) RangeOption {
 // CountOnly returns only the number of keys, in Page.Count.
 func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options |= wire.RangeCount }) }
 
-// WithTTLs also returns when each key expires, and whether it has a lease. It needs format level 4.
+// WithTTLs also returns when each key expires, and whether it has a lease.
 func WithTTLs() RangeOption { return opOption(func(op *wire.Op) { op.Options |= wire.RangeTTLs }) }
 
 // Reverse reads the keys in descending order. The span stays the same, with From below End. With Limit(10), a page has
 // the ten greatest keys, such as the newest entries of a feed.
 //
-// It needs format level 4, and cannot be combined with FirstKeyPerFolder.
+// It cannot be combined with FirstKeyPerFolder.
 func Reverse() RangeOption { return opOption(func(op *wire.Op) { op.Reverse = true }) }
 
 func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOption) wire.Op {

@@ -34,7 +34,7 @@ func CompareValue(key string, relation Relation, value []byte) Compare {
 
 // CompareNumber compares the decimal value of a key, for example of a counter or a balance. A key that does not exist
 // counts as 0. If the value is not a whole number, such as 9.50, the transaction fails with ErrWrongType, and neither
-// branch runs. Below format level 4, only NotEqual is true for such a value.
+// branch runs.
 func CompareNumber(key string, relation Relation, number int64) Compare {
 	return Compare{wire.Compare{
 		Key: []byte(key), Target: wire.CompareNumber, Relation: wire.CompareRelation(relation), Number: number,

@@ -153,7 +153,7 @@ func (u *Undo) Steps() (steps []UndoStep) {
 // keys has been overwritten since the plan, or keeps changing.
 //
 // progress may be nil, or gets the number of writes of each transaction. After an error, some requests may have been
-// taken back. It is safe to plan and apply the undo again. Apply needs format level 4.
+// taken back. It is safe to plan and apply the undo again.
 func (u *Undo) Apply(ctx context.Context, progress func(keys int)) error {
 	if u.hasBegunApply { // after an error, keys may have versions that the history has not confirmed
 		return invalidError(errors.New("an undo can only be applied once: plan it again"))

@@ -6,7 +6,7 @@ import "github.com/epaxos/epaxos/internal/wire"
 
 // Final makes sure that no undo takes the transaction back. Use it if the caller acts on the result outside the store,
 // for example by printing a serial number on an invoice. The steps of locks and jobs, and all writes of keys with a
-// lease, are final without it. It needs format level 4.
+// lease, are final without it.
 func (t *Txn) Final() *Txn {
 	t.op.Final = true
 	return t
@@ -41,6 +41,5 @@ func (l asLock) applyPut(op *wire.Op) {
 }
 
 // AsLock is for a lock that is a key with a TTL, as in Redis: PutIfAbsent(ctx, key, id, AsLock(WithTTL(ttl))). No undo
-// takes back this put, or any other change of the key until it has lost its TTL. Below format level 4, it only sets the
-// TTL.
+// takes back this put, or any other change of the key until it has lost its TTL.
 func AsLock(ttl PutOption) PutOption { return asLock{ttl} }

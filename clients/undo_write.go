@@ -153,7 +153,7 @@ func (w *undoWriter) awaitOldest() {
 		w.noteWritten(t)
 		return
 	case t.err == nil:
-	case isOversized && errors.Is(t.err, ErrInvalid) && w.client.FormatLevel() >= wire.FormatOfUndo:
+	case isOversized && errors.Is(t.err, ErrInvalid):
 		part := t.decisions[0].part
 		w.refusalByPart[part.Number] = fmt.Sprintf("its request cannot be taken back in one transaction: %v", t.err)
 		w.hasProgressed = true

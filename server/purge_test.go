@@ -14,8 +14,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/internal/bootstrap"
-	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -178,22 +176,4 @@ func TestVoterThatWasDownHidesWhatWasPurged(t *testing.T) {
 	require.Equal(t, clients.EventResync, firstEvent(ctx, t, late, "secret", secret), leak)
 	require.Equal(t, clients.EventPut, firstEvent(ctx, t, late, "secret2", kept))
 	require.Equal(t, []string{"gap"}, historyOf(ctx, t, late, clients.SingleKey("secret")), leak)
-}
-
-// Until the level is raised, an older replica must be able to execute all that a new client sends.
-func TestHintsForAnUndoWaitForTheirFormatLevel(t *testing.T) {
-	t.Parallel()
-	ctx, c := testContext(t), newCluster(t, 1)
-	c.Configure = func(config *server.Config) { config.FormatMax = wire.FormatOfUndo - 1 }
-	empty := c.restartEmpty(0)[0]
-	must(server.Form(ctx, c.formOptions()))(t)
-	empty.Await()
-	client := c.Dial(ctx)
-	lock := clients.AsLock(clients.WithTTL(time.Hour))
-	must(client.Batch(ctx).Add(clients.OpPut("a", nil, lock), clients.OpPut("b", nil, lock)).Do())(t)
-	must(client.Txn(ctx).ThenSeparately(clients.OpPut("c", nil)).Commit())(t)
-	_, err := client.Txn(ctx).Then(clients.OpPut("d", nil)).Final().Commit()
-	require.ErrorContains(t, err, "a final transaction needs format level 4")
-	require.ErrorContains(t, client.Admin().PurgeKey(ctx, "a"), "a purge needs format level 4")
-	require.ErrorContains(t, must(client.PlanUndo(ctx, clients.Span{}, clients.Selection{}))(t).Apply(ctx, nil), "an undo needs format level 4")
 }

@@ -8,45 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/commands"
-	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/server"
 )
-
-// Rule X20. A call that only reads has another path than one that writes.
-func TestReverseRangesWaitForTheirFormatLevel(t *testing.T) {
-	t.Parallel()
-	newest := func(tx *commands.Tx, prefix string) (string, error) {
-		for key := range tx.ScanReverse(prefix) {
-			return key, nil
-		}
-		return "", nil
-	}
-	reads, writes := commands.Define("reads", commands.ReadPrefix, newest), commands.Define("writes", commands.WritePrefix, newest)
-	final := commands.Define("final", commands.WritePrefix, func(tx *commands.Tx, _ string) (int, error) {
-		tx.Final()
-		return 0, nil
-	})
-	ctx, c := testContext(t), newCluster(t, 1)
-	c.Machine = commands.Machine(reads, writes, final)
-	c.Configure = func(config *server.Config) { config.FormatMax = wire.FormatOfReverse - 1 }
-	empty := c.restartEmpty(0)[0]
-	must(server.Form(ctx, c.formOptions()))(t)
-	empty.Await()
-	client := c.Dial(ctx)
-
-	const refusal = "a reverse range needs format level 4, but the cluster has level 3"
-	_, err := client.Range(ctx, clients.Prefix("feed/"), clients.Reverse())
-	require.ErrorContains(t, err, refusal)
-	_, err = client.Txn(ctx).Then(clients.OpPut("a", nil)).Else(clients.OpRange(clients.Span{}, clients.Reverse())).Commit()
-	require.ErrorContains(t, err, refusal)
-	_, err = reads.Call(ctx, client, "feed/")
-	require.ErrorContains(t, err, refusal)
-	_, err = writes.Call(ctx, client, "feed/")
-	require.ErrorContains(t, err, refusal)
-	_, err = final.Call(ctx, client, "feed/")
-	require.ErrorContains(t, err, "a final call needs format level 4")
-}
 
 func TestReverseRangesOfSnapshotsAndTransactions(t *testing.T) {
 	t.Parallel()

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // TTLDefault is the default time to live of a session's lease.
@@ -33,11 +32,8 @@ func Observe(ctx context.Context, client *clients.Client, name string) iter.Seq2
 type clientStore struct{ client *clients.Client }
 
 func (c clientStore) commit(ctx context.Context, t txn) (clients.TxnResult, error) {
-	step := c.client.Txn(ctx).If(t.conditions...).Then(t.then...).Else(t.otherwise...)
-	if c.client.FormatLevel() >= wire.FormatOfUndo {
-		step.Final() // some steps, such as taking a ticket, change no key with a lease
-	}
-	return step.Commit()
+	// It is final, because some steps, such as taking a ticket, change no key with a lease.
+	return c.client.Txn(ctx).If(t.conditions...).Then(t.then...).Else(t.otherwise...).Final().Commit()
 }
 
 func (c clientStore) resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error) {

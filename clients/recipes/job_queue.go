@@ -14,8 +14,8 @@ import (
 // The name of a job queue, its keys, and how jobs get into it.
 
 // JobQueue keeps each job until a worker has acknowledged it. If a worker crashes or takes too long, another one gets
-// the job, and the first can no longer acknowledge it. See docs/jobs.md. It needs format level 4, but no session, and
-// is safe for concurrent use.
+// the job, and the first can no longer acknowledge it. See docs/jobs.md. It needs no session, and is safe
+// for concurrent use.
 //
 //	NAME/waiting/DUE/ATTEMPTS/ID  a job that waits or runs; a running job is due at the end of its timeout
 //	NAME/failed/TIME/ATTEMPTS/ID  a job that has used up its attempts

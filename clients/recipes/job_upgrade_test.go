@@ -1,6 +1,7 @@
 package recipes_test
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 	"time"
@@ -8,48 +9,37 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
-	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// Jobs and workers from before format level 4.
+// machineWithOldJobs stores the jobs whose IDs begin with "old" as a cluster below format level 4 has: without a state.
+type machineWithOldJobs struct{ kv.Machine }
 
-// startBelowJobLevel returns a client of a cluster at the previous format level, and a function that raises the level.
-func startBelowJobLevel(t *testing.T) (client *clients.Client, raise func()) {
-	cluster := servertest.NewCluster(t, 1)
-	access, err := profile.Load(cluster.Profile)
-	require.NoError(t, err)
-	cluster.Configure = func(c *server.Config) { c.FormatMax, c.AdminUser = wire.FormatOfJobs-1, access.User }
-	cluster.Wipe(0)
-	replica := cluster.StartEmpty(0)
-	_, err = server.Form(t.Context(), server.FormOptions{Endpoints: access.Endpoints, TLS: access.TLS})
-	require.NoError(t, err)
-	replica.Await()
-	client, err = clients.Dial(t.Context(), access.Endpoints, clients.WithTLS(access.TLS))
-	require.NoError(t, err)
-	t.Cleanup(func() { client.Close() })
-	return client, func() {
-		cluster.Stop(0)
-		cluster.Configure = nil
-		cluster.Start(0)
-		members, err := client.Admin().Members(t.Context())
-		require.NoError(t, err)
-		next := members.Clone()
-		next.Format = wire.FormatOfJobs
-		_, err = client.Admin().ChangeMembers(t.Context(), members, next)
-		require.NoError(t, err)
+type oldView struct{ execution.View }
+
+func (oldView) FormatLevel() uint32 { return wire.FormatOfJobs - 1 }
+
+func (m machineWithOldJobs) Apply(view execution.View, payload []byte) ([]byte, error) {
+	op, _ := wire.DecodeOp(payload)
+	if len(op.Then) > 0 && op.Then[0].Kind == wire.OpPut && bytes.Contains(op.Then[0].Key, []byte("/0000/old")) {
+		view = oldView{view}
 	}
+	return m.Machine.Apply(view, payload)
 }
 
 func TestJobsFromBeforeTheUpgradeAreTaken(t *testing.T) {
 	longtest.Slow(t)
-	client, raise := startBelowJobLevel(t)
-	f := jobFixture{t, contextWithTimeout(t, time.Minute), client, recipes.NewJobQueue(t.Name())}
+	cluster := servertest.NewCluster(t, 1)
+	cluster.Machine = machineWithOldJobs{}
+	cluster.Start(0)
+	ctx := contextWithTimeout(t, time.Minute)
+	client := cluster.Dial(ctx)
+	f := jobFixture{t, ctx, client, recipes.NewJobQueue(t.Name())}
 	putAll := func(prefix string, count int, due time.Time) {
 		txn := client.Txn(f.ctx)
 		for i := range count {
@@ -60,13 +50,7 @@ func TestJobsFromBeforeTheUpgradeAreTaken(t *testing.T) {
 	}
 	const oldJobs, newJobs = 20, 600
 	putAll("old", oldJobs, time.Time{})
-	putAll("later", 1, time.Now().Add(time.Hour))
-	_, err := f.queue.Take(f.ctx, client, unhurried)
-	require.ErrorContains(t, err, `a job queue needs format level 4, but the cluster has level 3`)
-	_, err = f.queue.Enqueue(f.ctx, client, "refused", time.Time{}, nil)
-	require.ErrorContains(t, err, "epaxos member raise-format")
-
-	raise()
+	putAll("old-later", 1, time.Now().Add(time.Hour))
 	putAll("new", newJobs, time.Time{}) // their keys come first, and fill several pages
 	f.requireCounts(recipes.JobStats{Due: oldJobs + newJobs, Later: 1})
 	require.Len(t, f.waiting(), oldJobs+newJobs+1)
@@ -77,33 +61,4 @@ func TestJobsFromBeforeTheUpgradeAreTaken(t *testing.T) {
 			oldLeft--
 		}
 	}
-}
-
-// takeAsBeforeTheUpgrade is what a worker of format level 3 does, except that it takes the first key at any time.
-func (f jobFixture) takeAsBeforeTheUpgrade(end time.Time) *recipes.Job {
-	page, err := f.client.Range(f.ctx, clients.Prefix(f.Name()+wire.JobsWaiting), clients.Limit(1))
-	require.NoError(f, err)
-	listed := page.Pairs[0]
-	next, _ := wire.ParseJobKey(listed.Key)
-	next.Time = end
-	next.Attempts++
-	result, err := f.client.Txn(f.ctx).
-		If(clients.CompareVersion(listed.Key, clients.Equal, listed.Version), clients.Absent(next.String())).
-		Then(clients.OpPut(next.String(), listed.Value), clients.OpDelete(listed.Key)).
-		Commit()
-	require.NoError(f, err)
-	return &recipes.Job{Key: next.String(), Version: result.Results[0].Version, Payload: listed.Value}
-}
-
-func TestOldAndNewWorkersShareAQueue(t *testing.T) {
-	f := newJobFixture(t)
-	f.enqueue("a", time.Time{})
-	first := f.takeAsBeforeTheUpgrade(time.Now().Add(-time.Second))
-	require.NoError(t, f.take(unhurried, 2).Retry(f.ctx, f.client, 0, fmt.Errorf("a reason")))
-	require.ErrorIs(t, first.Ack(f.ctx, f.client), recipes.ErrStaleJob)
-	third := f.takeAsBeforeTheUpgrade(time.Now().Add(time.Hour))
-	require.Equal(t, "payload", string(third.Payload))
-	f.requireNoneDue()
-	require.NoError(t, third.Ack(f.ctx, f.client))
-	poll.Until(t, "an empty queue", func() (any, bool) { return f.stats(), f.stats() == recipes.JobStats{} })
 }

@@ -86,8 +86,8 @@ func (e *executor) evaluateCondition(c *wire.Compare) (holds bool, status wire.O
 }
 
 // conditionFailure returns the result of a transaction whose condition i could not be evaluated. Below
-// wire.FormatOfStrictConditions, it does not name the condition: sessions record results, so older replicas must
-// compute the same bytes.
+// wire.FormatOfStrictConditions, it does not name the condition: sessions record results, so a replay must compute
+// the same bytes as the program that has executed it before.
 func (e *executor) conditionFailure(status wire.OpStatus, i int) wire.Result {
 	result := wire.Result{Status: status}
 	if e.hasStrictConditions() {

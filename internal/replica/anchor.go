@@ -22,7 +22,7 @@ const anchorKey = "anchor"
 // proposeAnchoringIfDue proposes the anchor and the deputies that the core wants for the next epoch, at most once.
 func (n *Node) proposeAnchoringIfDue() {
 	wanted := n.epaxos.DueAnchoring()
-	if wanted == nil || n.hasProposedAnchor || n.members.Format < formatForAnchoring(wanted) {
+	if wanted == nil || n.hasProposedAnchor || n.members.Format < wire.FormatMin {
 		return
 	}
 	next := n.members.Clone()
@@ -32,15 +32,6 @@ func (n *Node) proposeAnchoringIfDue() {
 		Members:   &next,
 		Anchoring: wanted,
 	})
-}
-
-// formatForAnchoring returns the lowest format level at which all replicas understand this choice of the anchor and its
-// deputies.
-func formatForAnchoring(a *epaxos.Anchoring) uint32 {
-	if a.Anchor != 0 && len(a.Deputies) == 0 {
-		return wire.FormatMin
-	}
-	return wire.FormatOfDeputies
 }
 
 // saveAnchoring executes the part of a valid Reconfigure that names the anchor and its deputies, if it has one.

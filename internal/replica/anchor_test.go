@@ -132,20 +132,6 @@ func TestN9DeputiesAreSavedWithTheAnchor(t *testing.T) {
 	c.wantAnchor(3, 0, "after it was given up")
 }
 
-// Rule P9: a program of level 3 would refuse the Reconfigure, and stay in its epoch.
-func TestN9DeputiesNeedLevel4(t *testing.T) {
-	base := newTestCluster(t, 5)
-	for i := range base.configs {
-		base.configs[i].Members.Format = wire.FormatOfDeputies - 1
-	}
-	c := withAnchors(base)
-	c.keepBusy(5 * time.Second)
-	require.Equal(t, slices.Repeat([]epaxos.Epoch{1}, 5), c.epochs(), "violation of agreement: at level 3")
-	c.reconfigure(0, func(m *wire.Members) { m.Format = wire.FormatOfDeputies })
-	c.keepBusy(5 * time.Second)
-	c.wantAnchor(3, 1, "at level 4")
-}
-
 // keepBusy writes for a time. Only busy replicas measure their round trips.
 func (c *anchoredCluster) keepBusy(d time.Duration) {
 	for range d / (100 * time.Millisecond) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/replica/peers"
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // A replica does not trust its own wall clock. It reads those of the other voters, and uses the time on which a
@@ -96,9 +95,7 @@ func (r *Request) clientSentAt() time.Duration {
 func (n *Node) timestampedRequest(r *waitingRequest) epaxos.Request {
 	request, sentAt := *r.replicatedPart(), r.clientSentAt()
 	request.UnixMillis = 0
-	if n.members.Format >= wire.FormatOfUndo {
-		request.UnixMicros = uint64(n.timeOfDay().Microseconds())
-	}
+	request.UnixMicros = uint64(n.timeOfDay().Microseconds())
 	start, _ := n.clock.TTLStart(n.now, r.expiry.arrivedAt, sentAt)
 	if start == 0 {
 		return request

@@ -115,10 +115,7 @@ func (c *coder) historyChange(h *HistoryChange) {
 	c.text("user", &h.User, NameBytesMax)
 	c.valueDetails(&h.Details)
 	c.pointer("old", &h.Old, (*coder).historyValue)
-	if !c.hasOptional(3, true) { // a replica of format level 3
-		h.UnixMicros = 1000 * unixMillis
-		return
-	}
+	c.require(c.hasOptional(3, true), "source", "it is missing")
 	source := c.begin("source")
 	c.sourceDetails(&h.Source)
 	c.endSkippingNew(source)

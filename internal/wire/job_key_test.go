@@ -24,7 +24,7 @@ func TestJobKeyKeepsItsParts(t *testing.T) {
 	})
 }
 
-// Workers from before format level 4 read keys with this expression, and must see the same jobs.
+// The expression is a second definition of the keys of jobs.
 func FuzzParseJobKey(f *testing.F) {
 	pattern := regexp.MustCompile(`^(?s)(.+?)(/waiting/|/failed/)(\d{8}T\d{6}\.\d{3}Z)/(\d{4})/(.+)$`)
 	for _, key := range []string{

@@ -13,7 +13,7 @@ import (
 
 // Feature is something that a request can use from a format level on.
 type Feature struct {
-	Name  string // the subject of a refusal, such as "a job queue"
+	Name  string // the subject of a refusal, such as "a swap"
 	Level uint32
 
 	// These functions report whether an operation, a step or the effects of a command use the feature. Each is nil if that
@@ -24,23 +24,7 @@ type Feature struct {
 }
 
 // features has a row for all that is newer than FormatMin.
-var features = []Feature{
-	{Name: "a job queue", Level: FormatOfJobs, inOp: func(op Op) bool { return op.Kind.IsForJobs() }},
-	{Name: "an undo", Level: FormatOfUndo, inOp: func(op Op) bool { return op.IsUndo() }},
-	{Name: "a final transaction", Level: FormatOfUndo, inOp: func(op Op) bool { return op.Final }},
-	{Name: "a final call", Level: FormatOfUndo, inEffects: func(e Effects) bool { return e.Final }},
-	{Name: "a transaction with parts", Level: FormatOfUndo, inOp: func(op Op) bool { return len(op.Marks) > 0 }},
-	{Name: "a key that is a lock", Level: FormatOfUndo, inOp: func(op Op) bool { return op.Expiry.IsLock }},
-	{
-		Name: "a reverse range", Level: FormatOfReverse,
-		inOp:   func(op Op) bool { return op.Reverse },
-		inStep: func(step Step) bool { return step.Reverse },
-	},
-	{
-		Name: "an export, or a range with TTLs,", Level: FormatOfRangeTTLs,
-		inOp: func(op Op) bool { return op.Options == RangeTTLs },
-	},
-}
+var features = []Feature{}
 
 // CheckLevel returns an error for users unless a cluster with this format level has the feature.
 func (f Feature) CheckLevel(level uint32) error {

@@ -29,18 +29,10 @@ func TestNewestFeatureIsFoundInEachPartOfATransaction(t *testing.T) {
 // A new field of a request needs a level. This test fails until it has a row in features, or a reason to have none.
 func TestEachFieldOfARequestHasALevel(t *testing.T) {
 	const ofFormatMin = "Kind Key Value Delta Compares Then Else End Limit Options Folders Lease Expiry ClaimRank " +
-		"OmitValueIfCompareFails " +
-		"TTLMillis AtUnixMillis Keep Target Relation Version Number TTL " +
+		"OmitValueIfCompareFails Reverse Final Marks Job " +
+		"TTLMillis AtUnixMillis Keep IsLock Target Relation Version Number TTL " +
 		"Ending Place Steps Digest Result Refusal Text NeededBytes"
-	newer := map[string]Feature{
-		"Op.Reverse":    (&Op{Kind: OpRange, Reverse: true}).NewestFeature(),
-		"Op.Final":      (&Op{Kind: OpTxn, Final: true}).NewestFeature(),
-		"Op.Marks":      (&Op{Kind: OpTxn, Marks: []UndoMark{{}}}).NewestFeature(),
-		"Op.Job":        (&Op{Kind: OpMoveJob, Job: &JobStep{}}).NewestFeature(),
-		"Expiry.IsLock": (&Op{Kind: OpPut, Expiry: Expiry{IsLock: true}}).NewestFeature(),
-		"Step.Reverse":  (&Step{Kind: StepScan, Reverse: true}).NewestFeature(),
-		"Effects.Final": (&Effects{Final: true}).NewestFeature(),
-	}
+	newer := map[string]Feature{} // the NewestFeature of a request with the field, by a name such as "Op.Reverse"
 	for _, value := range []any{Op{}, Expiry{}, Compare{}, Step{}, Effects{}} {
 		for field := range reflect.TypeOf(value).Fields() {
 			if name := reflect.TypeOf(value).Name() + "." + field.Name; !slices.Contains(strings.Fields(ofFormatMin), field.Name) {
@@ -49,9 +41,8 @@ func TestEachFieldOfARequestHasALevel(t *testing.T) {
 			}
 		}
 	}
-	for kind := OpLastVersion + 1; kind <= OpKindMax; kind++ {
+	for kind := OpCheckJob + 1; kind <= OpKindMax; kind++ {
 		require.Error(t, (&Op{Kind: kind}).NewestFeature().CheckLevel(FormatMin), "kind %d", kind)
 	}
-	require.Error(t, (&Op{Kind: OpRange, Options: RangeTTLs}).NewestFeature().CheckLevel(FormatMin))
 	require.Equal(t, CompareLastVersion, CompareTargetMax, "a new target needs a row")
 }

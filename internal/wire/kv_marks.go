@@ -1,8 +1,6 @@
 package wire
 
 import (
-	"slices"
-
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -33,22 +31,6 @@ func (id ChangeID) IsZero() bool { return id.Instance.IsZero() }
 
 // IsUndo reports whether a transaction takes changes back.
 func (op *Op) IsUndo() bool { return len(op.Marks) > 0 && !op.Marks[0].Undoes.IsZero() }
-
-// WithoutUndoHints returns an operation that has the same effect below FormatOfUndo: it has no parts, and its keys are
-// no locks. Batches and the agent add these by themselves, and must keep working until the level is raised.
-func (op Op) WithoutUndoHints() Op {
-	if !op.IsUndo() {
-		op.Marks = nil
-	}
-	op.Expiry.IsLock = false
-	for _, branch := range [...]*[]Op{&op.Then, &op.Else} {
-		*branch = slices.Clone(*branch)
-		for i := range *branch {
-			(*branch)[i].Expiry.IsLock = false
-		}
-	}
-	return op
-}
 
 // marks writes or reads the fields of a transaction that follow its branches.
 func (c *coder) marks(txn *Op) {

@@ -7,16 +7,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // checkUndo takes back requests that a program of format level 3 has recorded. See write_history in create.sh.
 func checkUndo(t *testing.T, admin, clerk *clients.Client) {
 	ctx := t.Context()
-	poll.Until(t, "the client to learn the format level", func() (uint32, bool) {
-		return admin.FormatLevel(), admin.FormatLevel() == wire.Format
-	})
 	deletes, small := clients.Selection{OnlyDeletes: true}, clients.SingleKey("history/small")
 
 	// The files say neither how many keys a request has changed, nor its command.

@@ -35,7 +35,8 @@ func (s *setup) drawAnchor(o *Options, r *rand.Rand) {
 }
 
 func formatAllowsAnchor(format uint32, f int) bool {
-	return format >= wire.FormatOfDeputies || format >= wire.FormatMin && f == 1
+	const firstWithAnchor, firstWithDeputies = 3, 4
+	return format >= firstWithDeputies || format >= firstWithAnchor && f == 1
 }
 
 // withFirstAnchor returns the membership that a core gets.

@@ -262,7 +262,7 @@ func (c *client) readRange() wire.Op {
 	if c.rand.IntN(4) == 0 {
 		op.Options = wire.RangeOptions(1 + c.rand.IntN(2))
 	}
-	op.Reverse = c.valueCount%3 == 2 && c.sim.checker.sessions.format >= wire.FormatOfReverse
+	op.Reverse = c.valueCount%3 == 2
 	return op
 }
 
