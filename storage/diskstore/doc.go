@@ -48,7 +48,8 @@
 // # Damage
 //
 // If data in the directory has been lost or changed, Open or Groups returns ErrDamaged, or else the first read that
-// would depend on it. A replica must not vote before it has read all groups.
+// would depend on it. The store has then failed for good, see failure.go. A replica must not vote before it has read all
+// groups.
 //
 //   - The log detects missing, changed and exchanged records by a chain of checksums.
 //   - The mark detects that the log has lost its last groups. After a power failure, the mark may be older than the
@@ -56,8 +57,8 @@
 //   - Each group contains the newest group that had changed the state before. So we notice if Badger has lost its last
 //     transactions, which it does silently at the first record that does not fit its checksum.
 //   - Transactions are numbered, so we notice if Badger has lost earlier ones with a log or a record of its manifest.
-//   - We verify the manifest and the index of each table before Badger opens them, and each block before Badger first
-//     reads it, because Badger ignores such damage.
+//   - We verify the manifest and the index of each table before Badger opens them, because Badger ignores such damage.
+//     Badger then works with our verified copies of the indexes, and of each block that it reads.
 //   - Reading a value of the state verifies its checksum. The meta record contains the end of the value log.
 //   - Scrub finds damage while the store is running. It also compares all keys with the checksum in the log, which
 //     detects keys that are missing or have an old value. Open does the same for a small directory or a copy.
@@ -66,6 +67,6 @@
 // Store.IsCopy reports a copy of the files, but only the peers know whether it is old, because they remember how long
 // the log was (rule S8 in docs/internals/protocol).
 //
-// Some failures kill the process instead of returning an error. Badger maps its files into memory, so a full disk or a
-// failed read raises SIGBUS. To avoid this, Save requires a reserve of free space, and compactions half of it.
+// Some failures kill the process instead of returning an error. Badger writes its files through mappings, so a full
+// disk raises SIGBUS. To avoid this, Save requires a reserve of free space, and compactions half of it.
 package diskstore

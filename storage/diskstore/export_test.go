@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/table"
 
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -69,4 +70,17 @@ func RememberOnlyLongRuns(b *testing.B) {
 func OpenUnverified(o Options) (*Store, error) {
 	o.opensUnverified = true
 	return Open(o)
+}
+
+// Flatten compacts all tables. It returns early if the store fails.
+func (s *Store) Flatten() { s.db.Flatten(func() bool { return false }) }
+
+// TablePaths returns the files of the tables in use. Badger has our copies of their indexes by then, which it gets with
+// the first read. Until that read, the pages of a table have only just been written, so no disk can have changed them.
+func (s *Store) TablePaths() (paths []string) {
+	for _, id := range s.db.TableIDs() {
+		paths = append(paths, table.NewFilename(id, s.opts.Dir))
+	}
+	_, _, _ = s.db.Get(0, []byte{prefixMeta})
+	return paths
 }

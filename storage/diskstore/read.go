@@ -36,11 +36,11 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	s.keyBuffer = appendStateKey(s.keyBuffer[:0], byte(s.generation.Load()), key)
 	stored, found, err := s.getStoredCached(nil, s.keyBuffer)
 	if err != nil || !found {
-		return nil, 0, false, err
+		return nil, 0, false, s.failIfDamaged(err)
 	}
 	reader := valueReader{log: s.values.log}
 	value, size, err = reader.valuePrefix(s.keyBuffer, stored, n)
-	return value, size, err == nil, err
+	return value, size, err == nil, s.failIfDamaged(err)
 }
 
 // Prefetch puts a key into the cache, so that a Get or Head is fast soon afterwards. Any goroutine may call it. Errors
@@ -76,7 +76,7 @@ func (s *Store) Scan(scan storage.Scan, visit storage.Visitor) (storage.ScanResu
 	}
 	err = scanner.visitRange(visit)
 	s.deletedRuns.add(group, scanner.foundRuns)
-	return scanner.result, err
+	return scanner.result, s.failIfDamaged(err)
 }
 
 // getStored returns what Badger stores for a key. Like a scan, it leaves the cache alone.

@@ -149,7 +149,6 @@ func (s *scrubber) checkNextTable() error {
 		at++
 	}
 	if at == len(ids) || ids[at] > s.cursor.end.tableID {
-		s.store.db.NoteTablesVerified()
 		s.cursor.stage = scrubGroups
 		return nil
 	}

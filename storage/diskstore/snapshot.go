@@ -62,7 +62,7 @@ func (snap *snapshot) getValuePrefix(key []byte, n int) (value []byte, size int,
 	}
 	// Availability must be checked after the read, because versions and values may be discarded while we are reading.
 	if err = cmp.Or(s.retention.CheckAvailable(snap.group), err); err != nil || !found {
-		return nil, 0, false, err
+		return nil, 0, false, s.failIfDamaged(err)
 	}
 	return value, size, true, nil
 }
@@ -106,7 +106,8 @@ func (snap *snapshot) Scan(scan storage.Scan, visit storage.Visitor) (storage.Sc
 			load := e.Load
 			e.Load = func() ([]byte, error) {
 				value, err := load()
-				return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
+				err = cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
+				return value, s.failIfDamaged(err)
 			}
 		}
 		return visit(e)
@@ -116,7 +117,7 @@ func (snap *snapshot) Scan(scan storage.Scan, visit storage.Visitor) (storage.Sc
 	if errors.Is(err, storage.ErrDamaged) {
 		err = cmp.Or(s.retention.CheckAvailable(snap.group), err)
 	}
-	return scanner.result, err
+	return scanner.result, s.failIfDamaged(err)
 }
 
 // getStored returns what Badger stores for a key.

@@ -48,9 +48,9 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 		return visit(w)
 	})
 	if errors.Is(err, storage.ErrDamaged) {
-		return cmp.Or(s.retention.CheckAvailable(at), err)
+		err = cmp.Or(s.retention.CheckAvailable(at), err)
 	}
-	return err
+	return s.failIfDamaged(err)
 }
 
 // newStateIterator returns an iterator over the state at group at, and the prefix of its keys. If since is not 0, it

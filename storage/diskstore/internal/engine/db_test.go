@@ -76,18 +76,25 @@ func fillLevelZero(t *testing.T, db *DB, tables int) {
 	}
 }
 
+// addOverlappingLevel moves the content of a database to the last level, and adds a table that overlaps it to level 0.
+func addOverlappingLevel(t *testing.T, db *DB) *DB {
+	must(t, db.Close())
+	o := db.opts
+	o.IsNew = false
+	raw, err := badger.OpenManaged(badgerOptions(o, nil).WithCompactL0OnClose(true))
+	must(t, err)
+	must(t, raw.Close())
+	db = mustOpen(t, o)
+	commit(t, db, storage.Write{Key: []byte("k")})
+	return reopen(t, db)
+}
+
 // dbWithTwoLevels returns a database with overlapping tables in two levels, and the files of these tables.
 func dbWithTwoLevels(t *testing.T) (db *DB, tables []string) {
 	db = newDB(t)
 	commit(t, db, storage.Write{Key: []byte("k")})
-	must(t, db.Close())
-	raw, err := badger.OpenManaged(badgerOptions(db.opts, nil).WithCompactL0OnClose(true))
-	must(t, err)
-	must(t, raw.Close())
-	db = mustOpen(t, db.opts)
-	commit(t, db, storage.Write{Key: []byte("k")})
-	db = reopen(t, db)
-	tables, err = filepath.Glob(filepath.Join(db.opts.Dir, "*.sst"))
+	db = addOverlappingLevel(t, db)
+	tables, err := filepath.Glob(filepath.Join(db.opts.Dir, "*.sst"))
 	must(t, err)
 	require.Len(t, tables, 2)
 	return db, tables

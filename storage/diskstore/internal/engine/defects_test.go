@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
@@ -24,9 +25,12 @@ func TestBadgerLosesFailedCompaction(t *testing.T) {
 	longtest.Only(t, "builds a program")
 	out, err := exec.Command("go", "run", "./testdata/badgerbug").Output()
 	must(t, err)
-	if string(out) != "compaction: <nil>, get: Key not found\n" {
-		t.Errorf("the program prints %q: if Badger has fixed the bug, delete compaction_guard.go", out)
+	for line := range strings.Lines(string(out)) {
+		if !strings.HasSuffix(line, "compaction: <nil>, keys are lost: true\n") {
+			t.Errorf("the program prints %q: if Badger has fixed the bug, see docs/internals/upstream.md", out)
+		}
 	}
+	require.Equal(t, 2, bytes.Count(out, []byte("\n")))
 }
 
 func TestBadgerRevivesDeletedKeys(t *testing.T) {
@@ -123,11 +127,11 @@ func TestBadgerIgnoresDamageInOlderLogs(t *testing.T) {
 
 func TestBadgerEndsATableAtADamagedBlock(t *testing.T) {
 	db := rawWithKey(t)
-	db.set("z", make([]byte, blockBytes)) // Badger checks the last block when it opens a table
+	db.set("z", make([]byte, blockBytesMax)) // Badger checks the last block when it opens a table
 	must(t, db.Close())
 	db.write("000001.sst", bytes.Replace(db.read("000001.sst"), []byte("the value"), []byte("THE VALUE"), 1))
 	db = openRaw(t, db.options.WithChecksumVerificationMode(options.OnBlockRead))
-	require.False(t, db.has("k"), "replace the blockChecker with the option")
+	require.False(t, db.has("k"), "see \"A damaged block ends its table\" in docs/internals/upstream.md")
 }
 
 func TestBadgerIgnoresADamagedManifest(t *testing.T) {

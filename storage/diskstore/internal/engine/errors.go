@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -13,10 +12,7 @@ import (
 // catchPanic calls into Badger, and turns a panic into ErrDamaged, because some kinds of damage cause one.
 func catchPanic(action string, call func() error) (err error) {
 	defer func() {
-		r := recover()
-		if damage, ok := r.(error); ok && errors.Is(damage, storage.ErrDamaged) { // abandonRead has met a damaged block
-			err = damage
-		} else if r != nil {
+		if r := recover(); r != nil {
 			err = fmt.Errorf("%w: %s: %v", storage.ErrDamaged, action, r)
 		}
 	}()

@@ -58,7 +58,7 @@ func (db *DB) Flatten(isCancelled func() bool) (completed bool) {
 // awaitFlushes waits until all full memory tables have become tables. Flatten only sees those. If the flush of the
 // spanning deletions came later, their table would stay, and so would the garbage below it.
 func (db *DB) awaitFlushes(isCancelled func() bool) {
-	for !isCancelled() && db.log.err() == nil && db.internals.hasFullMemTables() {
+	for !isCancelled() && db.log.err() == nil && db.private.hasFullMemTables() {
 		time.Sleep(flushPollInterval)
 	}
 }

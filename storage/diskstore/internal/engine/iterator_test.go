@@ -14,7 +14,7 @@ import (
 
 // blockIteratorClose makes the Close of the last open iterator hang until unblock is called, like a slow deletion.
 func blockIteratorClose(db *DB) (unblock func()) {
-	mu := privateField[sync.RWMutex](reflect.ValueOf(db.badger).Elem().FieldByName("vlog"), "filesLock")
+	mu := fieldPointer[sync.RWMutex](reflect.ValueOf(db.badger).Elem().FieldByName("vlog"), "filesLock")
 	mu.RLock()
 	return sync.OnceFunc(mu.RUnlock)
 }

@@ -30,9 +30,6 @@ const (
 const (
 	// baseLevelMemTables is the size of the level into which level 0 is compacted, in memory tables.
 	baseLevelMemTables = 8
-	// blockBytes has room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
-	// each key in the index. A flush then grows its buffer to 60 MiB.
-	blockBytes = 32 << 10
 	// largeTablesMemoryMin is the memory from which the size of tables doubles with each level. Badger builds ten or more
 	// at a time, each in a buffer of twice its size. But each small one is an open file, and slows down every scan.
 	largeTablesMemoryMin = 1 << 30
@@ -42,6 +39,24 @@ const (
 	idleBuffersMax = 2
 	// spanningKeyBytes is close to the size of the longest key that Badger accepts, so that few keys fill a memory table.
 	spanningKeyBytes = 60_000
+)
+
+// Blocks and indexes.
+const (
+	// blockBytesMin is the size of blocks with short keys. With half of it, a lookup is hardly faster, but the indexes of
+	// 50 million small keys no longer fit into their share of 1 GiB.
+	blockBytesMin = 8 << 10
+	// blockBytesMax has room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
+	// each key in the index. A flush then grows its buffer to 60 MiB.
+	blockBytesMax = 32 << 10
+	// blockBytesPerKeyByte keeps the keys in the indexes at about 2 % of the tables, for keys of up to 512 bytes.
+	blockBytesPerKeyByte = 64
+	// memoryBytesPerIndexByte gives the indexes an eighth of the memory. They take about a fiftieth of the tables with
+	// short keys, and an eighth with keys of 4 KiB.
+	memoryBytesPerIndexByte = 8
+	// cachedBlocksMax is the number of blocks that the blockReader leaves in the cache. Each is only needed for the moment
+	// in which it is handed over, so this is plenty. Their buffers take 4 MiB.
+	cachedBlocksMax = 128
 )
 
 // Fillers.
@@ -62,7 +77,7 @@ const (
 
 // Times.
 const (
-	// supervisorInterval is the time between two rounds of the supervisor (internals.go). Badger cannot flush four tables
+	// supervisorInterval is the time between two rounds of the supervisor. Badger cannot flush four tables
 	// in this time, which it would need for a merge within level 0.
 	supervisorInterval = 100 * time.Millisecond
 	// flushPollInterval is a small part of the time that a flush takes.

@@ -32,6 +32,7 @@ type Loader struct {
 
 	builder         *table.Builder // nil between two tables
 	key             []byte         // the last key, with its version
+	recentKeys      keySizes
 	tableCount      int
 	lastTableResult chan error // holds the result of the last table, once that is durable
 }
@@ -46,7 +47,6 @@ func (db *DB) NewLoader(version uint64) (*Loader, error) {
 	l := &Loader{db: db, dir: dir, version: version, lastTableResult: make(chan error, 1)}
 	l.options = table.Options{
 		TableSize:          uint64(o.BaseTableSize) * uint64(o.TableSizeMultiplier*o.TableSizeMultiplier),
-		BlockSize:          o.BlockSize,
 		BloomFalsePositive: o.BloomFalsePositive,
 		AllocPool:          z.NewAllocatorPool(2), // one table is built while the previous one is written
 	}
@@ -56,6 +56,7 @@ func (db *DB) NewLoader(version uint64) (*Loader, error) {
 
 // Add adds entries, which are no deletions. Their keys must ascend, also from one call to the next.
 func (l *Loader) Add(entries []storage.Write) error {
+	l.recentKeys.addRecent(entries, l.db.opts.MemTableBytes)
 	for _, e := range entries {
 		key := y.KeyWithTs(e.Key, l.version)
 		if l.key != nil && y.CompareKeys(l.key, key) >= 0 {
@@ -63,6 +64,7 @@ func (l *Loader) Add(entries []storage.Write) error {
 		}
 		l.key = key
 		if l.builder == nil {
+			l.options.BlockSize = l.recentKeys.blockBytes()
 			l.builder = table.NewTableBuilder(l.options)
 		}
 		l.builder.Add(key, y.ValueStruct{Value: e.Value}, 0)
@@ -131,11 +133,7 @@ func (l *Loader) Finish() (*DB, error) {
 	}
 	o := l.db.opts
 	o.IsNew = false
-	db, err := Open(o)
-	if err == nil {
-		db.NoteTablesVerified() // they are as new as those of a compaction
-	}
-	return db, err
+	return Open(o)
 }
 
 // addToManifest moves the tables to the database. After a crash before its last step, Badger deletes them.

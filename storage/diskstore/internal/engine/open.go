@@ -15,7 +15,7 @@ import (
 )
 
 // Open checks, repairs and opens a database. It reads the logs, but only the end of each table. The other blocks are
-// verified when they are first read. It returns storage.ErrDamaged if data has been lost or changed, and
+// verified whenever they are read. It returns storage.ErrDamaged if data has been lost or changed, and
 // storage.ErrNoSpace if the reserve is not free.
 func Open(o Options) (_ *DB, err error) {
 	db := &DB{opts: o, log: newBadgerLogger(o.Logger)}
@@ -23,6 +23,7 @@ func Open(o Options) (_ *DB, err error) {
 		return nil, fmt.Errorf("storage: open the directory of the database: %w", err)
 	}
 	db.wal.dir = db.dir
+	db.tables = &tableCatalog{dir: o.Dir, indexBytesMax: o.indexBytesMax(), log: o.Logger, fail: db.Fail}
 	db.guard = newCompactionGuard(o.Dir, db.log, db.awaitSpaceForTable)
 	if err = db.checkAndRepair(); err == nil {
 		err = db.openBadger()
@@ -63,15 +64,15 @@ func (db *DB) openBadger() error {
 
 // installWorkarounds puts the workarounds in place, and then starts the compactions.
 func (db *DB) installWorkarounds(opened *badger.DB) (err error) {
-	if db.internals, err = findInternals(opened); err == nil {
-		db.blockChecker, err = newBlockChecker(db.internals.tables(), db.log.failWith)
-	}
-	if err != nil {
+	if db.private, err = findPrivateFields(opened); err != nil {
 		return errors.Join(err, opened.Close())
 	}
+	db.tables.attachTo(db.private)
+	installBlockReader(db.private, db.tables, db.Fail)
+	db.chooseBlockBytes(nil)
 	db.badger = opened
 	db.guard.setDB(opened)
-	db.stopSupervisor = db.internals.startSupervisor()
+	db.stopSupervisor = db.startSupervisor()
 	db.setCompactors(compactorCount)
 	return nil
 }
@@ -103,22 +104,29 @@ func openManaged(o badger.Options, log *badgerLogger) (*badger.DB, error) {
 }
 
 // Close flushes the memory tables and closes the database. All iterators must be closed, and Flatten must have
-// returned. Close returns as soon as Badger reports a failure, because a failed flush would be retried forever.
-func (db *DB) Close() error {
+// returned. After a failure, Close does no more than ReleaseAfterFailure, and returns the failure.
+func (db *DB) Close() (err error) {
 	db.closingIterators.Wait()
 	defer db.stopSupervisor() // after a failure, the guard admits no compaction
-	if db.log.err() == nil {
+	if db.Err() == nil {
 		db.setCompactors(0)
 	}
+	if db.Err() == nil {
+		err = db.closeBadger()
+	}
+	return errors.Join(err, db.Err(), db.ReleaseAfterFailure())
+}
+
+// closeBadger returns as soon as Badger reports a failure, because Badger would retry a failed flush forever.
+func (db *DB) closeBadger() error {
 	closed := make(chan error, 1)
 	go func() { closed <- catchPanic("close the database", db.badger.Close) }()
-	var err error
 	select {
-	case err = <-closed:
-		db.blockChecker.close()
-	case <-db.log.failed:
+	case err := <-closed:
+		return err
+	case <-db.Failed():
+		return nil
 	}
-	return errors.Join(err, db.log.err(), db.ReleaseAfterFailure())
 }
 
 // ReleaseAfterFailure replaces Close after a failure, when nothing may be written any more. Badger keeps its memory and

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"log/slog"
+	"math"
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
@@ -29,6 +30,14 @@ type Options struct {
 	MayBeCommittedAfter func(version, higher uint64) bool
 }
 
+// indexBytesMax returns the memory for the verified indexes of the tables.
+func (o Options) indexBytesMax() int64 {
+	if o.MemoryBytes == 0 {
+		return math.MaxInt64
+	}
+	return o.MemoryBytes / memoryBytesPerIndexByte
+}
+
 func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b := badger.DefaultOptions(o.Dir)
 	b.Logger = log
@@ -49,10 +58,9 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b.ValueLogFileSize = max(1<<20, o.MemTableBytes)
 	b.DetectConflicts = false
 	b.MetricsEnabled = false
-	b.BlockSize = blockBytes
-	// Without compression, blocks can be read from the mapped file, and there is no need for a cache.
+	b.BlockSize = blockBytesMax // until chooseBlockBytes knows the keys
 	b.Compression = options.None
-	b.BlockCacheSize = 0
+	b.BlockCacheSize = 1 // no block fits, so the cache only has those of the blockReader
 	b.IndexCacheSize = 0
 	return b
 }

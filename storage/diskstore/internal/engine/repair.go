@@ -60,7 +60,7 @@ func (db *DB) checkAndRepair() error {
 	if err := undoCompaction(*o, db.log); err != nil {
 		return err
 	}
-	flushed, err := verifyTableEnds(*o, db.log)
+	flushed, err := db.loadListedTables()
 	if err != nil {
 		return err
 	}

@@ -39,34 +39,29 @@ func (db *DB) VerifyTable(id uint64) (readBytes int, err error) {
 	if !slices.Contains(db.TableIDs(), id) {
 		return 0, nil
 	}
-	path := table.NewFilename(id, db.opts.Dir)
-	data, err := verifyTable(path)
+	size, err := verifyTable(table.NewFilename(id, db.opts.Dir))
 	if err != nil {
-		err = fmt.Errorf("table %s: %w", filepath.Base(path), err)
+		err = tableError(id, err)
 	}
-	return len(data), err
+	return int(size), err
 }
 
-// VerifyTables verifies all tables that Open has found. Unlike the other checks, it need not be repeated.
+// VerifyTables verifies all tables in use. Unlike the other checks, it need not be repeated.
 func (db *DB) VerifyTables() error {
+	ids := db.TableIDs()
 	// An open iterator keeps the tables from being deleted. Otherwise, one could look cut short.
 	it, err := db.NewIterator(Selection{Version: NewestVersion})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	for _, id := range db.blockChecker.tableIDs() {
+	for _, id := range ids {
 		if _, err := db.VerifyTable(id); err != nil {
 			return err
 		}
 	}
-	db.NoteTablesVerified()
 	return nil
 }
-
-// NoteTablesVerified may be called when VerifyTable has succeeded for all tables that Open has found. Reads then no
-// longer verify their blocks.
-func (db *DB) NoteTablesVerified() { db.blockChecker.disableChecks() }
 
 func (db *DB) checkKeyRegistry() error {
 	now, err := os.ReadFile(filepath.Join(db.opts.Dir, badger.KeyRegistryFileName))

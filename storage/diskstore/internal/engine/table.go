@@ -6,215 +6,224 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"maps"
+	"io"
 	"os"
-	"path/filepath"
-	"slices"
 
-	badger "github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/fb"
-	"github.com/dgraph-io/badger/v4/table"
 
 	"github.com/epaxos/epaxos/storage"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// This file verifies tables. Badger ignores one with a damaged index, and treats a damaged block as the end of its
-// table. Without these checks, keys could disappear, or old values could return, without an error.
+// This file reads and verifies the files of tables. All lengths and counts in them have four bytes.
 //
-// A table consists of blocks, the index, the length of the index (4 bytes), the checksum of the index, and the length
-// of this checksum (4 bytes). A block consists of entries, their checksum, and the length of the checksum (4 bytes).
+//	table     blocks, index, length of the index, checksum of the index, length of that checksum
+//	block     entries, offset of each entry, number of entries, checksum of all that, length of that checksum
+//	entry     bytes that its key shares with the block's first key (2 bytes), further bytes of the key (2), these, value
+//	index     a flatbuffer with the filter, and with the position and the first key of each block
 
-// newestFlushedCommit describes the newest commit in some tables.
-type newestFlushedCommit struct {
-	version uint64
-	commit  uint64 // see commit_numbers.go; 0 if none has a number
+const (
+	// tableTrailerBytesMax is an upper bound for the bytes after the index of a table: a checksum and two lengths.
+	tableTrailerBytesMax = 32
+	entryHeaderBytes     = 4
+	blockLocationBytes   = 12 // the memory for a blockLocation
+)
+
+// tableEnd is the verified index of a table, and what we take from it.
+type tableEnd struct {
+	index      *fb.TableIndex
+	blocks     blockList
+	firstKeys  keySizes // of all blocks
+	firstKey   []byte
+	maxVersion uint64
 }
 
-// verifyTableEnds verifies what Badger reads when it opens the tables in its manifest: the index and the last block of
-// each. That is about a hundredth of their size.
-func verifyTableEnds(o Options, log badger.Logger) (newest newestFlushedCommit, err error) {
-	manifest, err := readManifest(o, log)
-	if err != nil {
-		return newest, err
-	}
-	var reader tableEndReader
-	for _, id := range slices.Sorted(maps.Keys(manifest.Tables)) {
-		path := table.NewFilename(id, o.Dir)
-		marks, err := reader.verify(path)
-		if err != nil {
-			return newest, fmt.Errorf("table %s: %w", filepath.Base(path), err)
+// blockList locates the blocks of a table.
+type blockList []blockLocation
+
+type blockLocation struct {
+	from, bytes uint32
+	// keyChecksum is that of the first key. The block's own checksum would also fit if the disk returned another block.
+	keyChecksum uint32
+}
+
+// blockContent is a verified block.
+type blockContent struct{ entries, offsets []byte }
+
+// readTableEnd verifies the index and the last block of a table, which are what Badger reads when it opens the table.
+func readTableEnd(path string) (end tableEnd, err error) {
+	err = withTableFile(path, func(file io.ReaderAt, size int64) error {
+		if end, err = readIndex(file, size); err == nil {
+			_, err = end.blocks.read(file, len(end.blocks)-1, nil)
 		}
-		newest.version = max(newest.version, marks.version)
-		newest.commit = max(newest.commit, marks.commit)
-	}
-	return newest, nil
-}
-
-// tableEndReader reads the ends of tables, one after another, into the same buffer.
-type tableEndReader struct {
-	file   *os.File
-	size   int64
-	buffer []byte
-}
-
-// tableTrailerBytesMax is an upper bound for the bytes after the index of a table: a checksum and two lengths.
-const tableTrailerBytesMax = 32
-
-// verify verifies the index and the last block of a table.
-func (r *tableEndReader) verify(path string) (marks newestFlushedCommit, err error) {
-	if r.file, err = os.Open(path); err != nil {
-		return marks, tableReadError(err)
-	}
-	defer r.file.Close() // read only
-	info, err := r.file.Stat()
-	if err != nil {
-		return marks, tableReadError(err)
-	}
-	r.size = info.Size()
-	index, err := r.readIndex()
-	if err != nil {
-		return marks, err
-	}
-	var block fb.BlockOffset
-	var lastBlock int
-	var from, size int64
-	err = catchPanic("read the index", func() error {
-		lastBlock = index.OffsetsLength() - 1
-		if lastBlock < 0 {
-			return fmt.Errorf("%w: it has no blocks", storage.ErrDamaged)
-		}
-		index.Offsets(&block, 0)
-		marks = newestFlushedCommit{version: index.MaxVersion(), commit: commitNumberOf(block.KeyBytes())}
-		index.Offsets(&block, lastBlock)
-		from, size = int64(block.Offset()), int64(block.Len())
-		return nil
+		return err
 	})
 	if err != nil {
-		return marks, err
+		return tableEnd{}, err
 	}
-	data, err := r.read(from, size)
-	if err != nil {
-		return marks, err
-	}
-	return marks, verifyBlockData(data, lastBlock)
+	return end, nil
 }
 
-// readIndex returns the verified index, which is valid until the next read.
-func (r *tableEndReader) readIndex() (*fb.TableIndex, error) {
-	trailer, err := r.readLast(tableTrailerBytesMax)
-	if err != nil {
-		return nil, err
+// verifyTable verifies the index and all blocks of a table, and returns its size.
+func verifyTable(path string) (tableBytes int64, err error) {
+	err = withTableFile(path, func(file io.ReaderAt, size int64) error {
+		tableBytes = size
+		return verifyTableContent(file, size)
+	})
+	return tableBytes, err
+}
+
+func verifyTableContent(file io.ReaderAt, size int64) error {
+	end, err := readIndex(file, size)
+	buffer := make([]byte, min(size, blockBytesMax))
+	for i := 0; i < len(end.blocks) && err == nil; i++ {
+		_, err = end.blocks.read(file, i, buffer)
 	}
-	beforeSum, _, ok := cutLastField(trailer)
+	return err
+}
+
+func withTableFile(path string, read func(file io.ReaderAt, size int64) error) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return tableReadError(err)
+	}
+	defer file.Close() // read only
+	info, err := file.Stat()
+	if err != nil {
+		return tableReadError(err)
+	}
+	return read(file, info.Size())
+}
+
+// readIndex reads and verifies the index of a table. The table has at least one block if there is no error.
+func readIndex(file io.ReaderAt, size int64) (end tableEnd, err error) {
+	trailer, err := readAt(file, max(size-tableTrailerBytesMax, 0), min(size, tableTrailerBytesMax), nil)
+	if err != nil {
+		return end, err
+	}
+	beforeSum, sum, ok := cutLastField(trailer, 1)
 	if !ok || len(beforeSum) < 4 {
-		return nil, fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
+		return end, fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
 	}
-	indexBytes := binary.BigEndian.Uint32(beforeSum[len(beforeSum)-4:])
-	end, err := r.readLast(int64(indexBytes) + tableTrailerBytesMax)
+	indexBytes := int64(binary.BigEndian.Uint32(beforeSum[len(beforeSum)-4:]))
+	indexStart := size - int64(4+len(sum)+4) - indexBytes
+	if indexStart < 0 {
+		return end, fmt.Errorf("%w: the index is longer than the file", storage.ErrDamaged)
+	}
+	encoded, err := readAt(file, indexStart, indexBytes, nil)
 	if err != nil {
-		return nil, err
+		return end, err
 	}
-	_, index, err := cutIndex(end)
-	return index, err
+	if !checksumMatches(encoded, sum) {
+		return end, fmt.Errorf("%w: the index does not fit its checksum", storage.ErrDamaged)
+	}
+	err = catchPanic("read the index", func() error { return end.parseIndex(encoded, indexStart) })
+	return end, err
 }
 
-// readLast reads the last bytes of the file, or all if it has fewer.
-func (r *tableEndReader) readLast(bytes int64) ([]byte, error) {
-	bytes = min(bytes, r.size)
-	return r.read(r.size-bytes, bytes)
+// parseIndex decodes an index, whose blocks must follow each other and fill the table's first blocksBytes.
+func (end *tableEnd) parseIndex(encoded []byte, blocksBytes int64) error {
+	end.index = fb.GetRootAsTableIndex(encoded, 0)
+	end.maxVersion = end.index.MaxVersion()
+	count := end.index.OffsetsLength()
+	if count == 0 || count > len(encoded)/4 {
+		return fmt.Errorf("%w: the index has %d blocks", storage.ErrDamaged, count)
+	}
+	end.blocks = make(blockList, count)
+	var entry fb.BlockOffset
+	var next int64
+	for i := range end.blocks {
+		end.index.Offsets(&entry, i)
+		key := entry.KeyBytes()
+		if int64(entry.Offset()) != next || next+int64(entry.Len()) > blocksBytes {
+			return fmt.Errorf("%w: block %d is not where it must be", storage.ErrDamaged, i)
+		}
+		if i == 0 {
+			end.firstKey = key
+		}
+		end.blocks[i] = blockLocation{entry.Offset(), entry.Len(), crc32.Checksum(key, castagnoli)}
+		end.firstKeys.addKey(key, int(entry.Len()))
+		next += int64(entry.Len())
+	}
+	return nil
 }
 
-func (r *tableEndReader) read(from, bytes int64) ([]byte, error) {
-	if from+bytes > r.size {
-		return nil, fmt.Errorf("%w: a block is outside of the file", storage.ErrDamaged)
+// read reads and verifies a block. It uses the buffer if the block fits into it.
+func (blocks blockList) read(file io.ReaderAt, number int, buffer []byte) (content blockContent, err error) {
+	if number >= len(blocks) {
+		return content, fmt.Errorf("%w: the index has no block %d", storage.ErrDamaged, number)
 	}
-	r.buffer = slices.Grow(r.buffer[:0], int(bytes))[:bytes]
-	if _, err := r.file.ReadAt(r.buffer, from); err != nil {
-		return nil, tableReadError(err)
-	}
-	return r.buffer, nil
-}
-
-// tableReadError describes an error of the operating system. Only a missing file is damage.
-func tableReadError(err error) error {
-	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: the file is missing: %w", storage.ErrDamaged, err)
-	}
-	return fmt.Errorf("storage: verify: %w", err)
-}
-
-// verifyTable verifies a table and returns its content.
-func verifyTable(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
+	at := blocks[number]
+	data, err := readAt(file, int64(at.from), int64(at.bytes), buffer)
 	if err != nil {
-		return nil, tableReadError(err)
+		return content, err
 	}
-	return data, verifyTableData(data)
+	data, sum, ok := cutLastField(data, 1)
+	if !ok || !checksumMatches(data, sum) {
+		return content, fmt.Errorf("%w: block %d does not fit its checksum", storage.ErrDamaged, number)
+	}
+	content.entries, content.offsets, ok = cutLastField(data, 4)
+	if !ok || crc32.Checksum(content.firstKey(), castagnoli) != at.keyChecksum {
+		return content, fmt.Errorf("%w: block %d does not begin with its key", storage.ErrDamaged, number)
+	}
+	return content, nil
 }
 
-// verifyTableData verifies the index of a table, and each block in the index.
-func verifyTableData(data []byte) error {
-	blocks, index, err := cutIndex(data)
-	if err != nil {
-		return err
+// firstKey returns the key of the first entry, or nil.
+func (c blockContent) firstKey() []byte {
+	if len(c.entries) < entryHeaderBytes {
+		return nil
 	}
+	keyBytes := int(binary.NativeEndian.Uint16(c.entries[2:]))
+	return c.entries[entryHeaderBytes:min(entryHeaderBytes+keyBytes, len(c.entries))]
+}
+
+// verifySearchResult verifies the keys of a block and of the next block in an index that may be damaged. A binary search
+// only ends at a block after it has compared these two keys. So if they are intact, it has found the right block,
+// whatever other keys it has seen.
+func (blocks blockList) verifySearchResult(index *fb.TableIndex, number int) error {
 	return catchPanic("read the index", func() error {
-		for i := range index.OffsetsLength() {
-			if err := verifyBlock(blocks, index, i); err != nil {
-				return err
+		var entry fb.BlockOffset
+		for i := number; i < min(number+2, len(blocks)); i++ {
+			if !index.Offsets(&entry, i) || crc32.Checksum(entry.KeyBytes(), castagnoli) != blocks[i].keyChecksum {
+				return fmt.Errorf("%w: the index has a wrong key for block %d", storage.ErrDamaged, i)
 			}
 		}
 		return nil
 	})
 }
 
-// cutIndex splits the verified index off a table, or off its end.
-func cutIndex(data []byte) (blocks []byte, index *fb.TableIndex, err error) {
-	rest, sum, ok := cutLastField(data)
-	if !ok {
-		return nil, nil, fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
+// readAt reads a part of a file, into the buffer if the part fits.
+func readAt(file io.ReaderAt, from, size int64, buffer []byte) ([]byte, error) {
+	if size > int64(len(buffer)) {
+		buffer = make([]byte, size)
 	}
-	blocks, encoded, ok := cutLastField(rest)
-	if !ok || !checksumMatches(encoded, sum) {
-		return nil, nil, fmt.Errorf("%w: the index does not fit its checksum", storage.ErrDamaged)
+	data := buffer[:size]
+	if _, err := file.ReadAt(data, from); err != nil {
+		return nil, tableReadError(err)
 	}
-	err = catchPanic("read the index", func() error {
-		index = fb.GetRootAsTableIndex(encoded, 0)
-		return nil
-	})
-	return blocks, index, err
+	return data, nil
 }
 
-// verifyBlock verifies block i of a table that begins with blocks.
-func verifyBlock(blocks []byte, index *fb.TableIndex, i int) error {
-	var at fb.BlockOffset
-	if !index.Offsets(&at, i) {
-		return fmt.Errorf("%w: the index has no block %d", storage.ErrDamaged, i)
+// tableReadError describes an error of the operating system. Only a file that is missing or too short is damage.
+func tableReadError(err error) error {
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("%w: the file is missing: %w", storage.ErrDamaged, err)
+	case errors.Is(err, io.EOF):
+		return fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
 	}
-	from, size := uint64(at.Offset()), uint64(at.Len())
-	if from+size > uint64(len(blocks)) {
-		return fmt.Errorf("%w: block %d is outside of the file", storage.ErrDamaged, i)
-	}
-	return verifyBlockData(blocks[from:from+size], i)
+	return fmt.Errorf("storage: %w", err)
 }
 
-func verifyBlockData(block []byte, i int) error {
-	entries, sum, ok := cutLastField(block)
-	if !ok || !checksumMatches(entries, sum) {
-		return fmt.Errorf("%w: block %d does not fit its checksum", storage.ErrDamaged, i)
-	}
-	return nil
-}
-
-// cutLastField splits off the last field of b. The last four bytes contain its length.
-func cutLastField(b []byte) (rest, field []byte, ok bool) {
+// cutLastField splits off the last field of b. The last four bytes of b are the number of the field's elements.
+func cutLastField(b []byte, elementBytes uint64) (rest, field []byte, ok bool) {
 	if len(b) < 4 {
 		return nil, nil, false
 	}
 	end := len(b) - 4
-	size := uint64(binary.BigEndian.Uint32(b[end:]))
+	size := uint64(binary.BigEndian.Uint32(b[end:])) * elementBytes
 	if size > uint64(end) {
 		return nil, nil, false
 	}
@@ -229,5 +238,6 @@ func checksumMatches(data, encoded []byte) bool {
 	if sum == 0 {
 		return len(encoded) == 0
 	}
-	return bytes.Equal(encoded, binary.AppendUvarint([]byte{2 << 3}, uint64(sum)))
+	var buffer [1 + binary.MaxVarintLen32]byte
+	return bytes.Equal(encoded, binary.AppendUvarint(append(buffer[:0], 2<<3), uint64(sum)))
 }

@@ -4,13 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
+	"os"
 	"testing"
 
 	"github.com/dgraph-io/badger/v4/table"
-	"github.com/dgraph-io/badger/v4/y"
-	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/verification/hostile"
 
@@ -22,12 +20,10 @@ func FuzzVerifyTable(f *testing.F) {
 	db := newDB(f)
 	commit(f, db, storage.Write{Key: []byte("key"), Value: []byte("value")})
 	must(f, db.Close())
-	data, err := verifyTable(table.NewFilename(1, db.opts.Dir))
-	if err != nil {
-		f.Fatalf("a sound table is refused: %v", err)
-	}
-	rest, _, _ := cutLastField(data)
-	blocks, index, _ := cutLastField(rest)
+	data, err := os.ReadFile(table.NewFilename(1, db.opts.Dir))
+	must(f, err, verifyTableContent(bytes.NewReader(data), int64(len(data))))
+	rest, _, _ := cutLastField(data, 1)
+	blocks, index, _ := cutLastField(rest, 1)
 	f.Add(blocks, index, true)
 	f.Add(blocks, index, false)
 	f.Add(blocks[:len(blocks)/2], index, true)
@@ -43,21 +39,10 @@ func FuzzVerifyTable(f *testing.F) {
 			table = binary.BigEndian.AppendUint32(append(table, sum...), uint32(len(sum)))
 		}
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(table), func() {
-			if err := verifyTableData(table); err != nil && !errors.Is(err, storage.ErrDamaged) {
+			err := verifyTableContent(bytes.NewReader(table), int64(len(table)))
+			if err != nil && !errors.Is(err, storage.ErrDamaged) {
 				t.Fatalf("violation of integrity: the error is %v, want ErrDamaged", err)
 			}
 		})
 	})
-}
-
-// Badger builds a table in memory. With blocks of 4 KiB, its index would repeat each of these keys.
-func TestLongKeysDoNotInflateTables(t *testing.T) {
-	const entries, keyBytes, valueBytes = 100, 4096, 1900
-	builder := table.NewTableBuilder(table.Options{BlockSize: badgerOptions(Options{}, nil).BlockSize})
-	defer builder.Close()
-	for i := range entries {
-		key := fmt.Appendf(nil, "%03d%*s", i, keyBytes-3, "")
-		builder.Add(y.KeyWithTs(key, 1), y.ValueStruct{Value: make([]byte, valueBytes)}, 0)
-	}
-	require.Less(t, len(builder.Finish()), entries*(keyBytes+valueBytes)*6/5)
 }

@@ -6,7 +6,7 @@ import (
 	"runtime/debug"
 )
 
-// compactionGuard depends on the texts of Badger's log, and badgerInternals on its fields. A program that embeds us can
+// compactionGuard depends on the texts of Badger's log, and privateFields on its fields. A program that embeds us can
 // select another version without running our tests, and could then lose keys in silence.
 const (
 	badgerModule  = "github.com/dgraph-io/badger/v4"

@@ -1,5 +1,6 @@
-// This program shows that Badger 4.9.6 loses keys without an error if it cannot create the output of a compaction.
-// It prints "compaction: <nil>, get: Key not found". Right would be an error of the compaction, and none of the get.
+// This program shows that Badger 4.9.6 loses keys without an error if it cannot create a table of a compaction. It tries a
+// compaction with one table, and a compaction with many. For both, it prints "compaction: <nil>, keys are lost: true".
+// Right would be an error of the compaction, and no lost key.
 package main
 
 import (
@@ -11,16 +12,28 @@ import (
 )
 
 func main() {
+	for _, keyCount := range []int{1, 3000} {
+		isKeyLost, err := failCompaction(keyCount)
+		fmt.Printf("%d keys: compaction: %v, keys are lost: %v\n", keyCount, err, isKeyLost)
+	}
+}
+
+// failCompaction keeps a compaction from creating its first table. About 60 keys fill a table.
+func failCompaction(keyCount int) (isKeyLost bool, compactionErr error) {
 	dir, err := os.MkdirTemp("", "badger")
 	check(err)
 	defer os.RemoveAll(dir)
-	options := badger.DefaultOptions(dir).WithLogger(nil).WithNumCompactors(0).WithNumLevelZeroTables(1)
-	key := []byte("key")
+	options := badger.DefaultOptions(dir).WithLogger(nil).WithNumCompactors(0).WithNumLevelZeroTables(1).
+		WithBaseTableSize(64 << 10).WithCompression(0)
 
 	for range 2 { // writes 000001.sst and 000002.sst
 		db, err := badger.Open(options)
 		check(err)
-		check(db.Update(func(txn *badger.Txn) error { return txn.Set(key, []byte("value")) }))
+		batch := db.NewWriteBatch()
+		for i := range keyCount {
+			check(batch.Set(fmt.Append(nil, i), make([]byte, 1000)))
+		}
+		check(batch.Flush())
 		check(db.Close())
 	}
 
@@ -29,9 +42,14 @@ func main() {
 	defer db.Close()
 	// Creating the next table fails with EEXIST. EIO, EMFILE, ENOSPC or a failed msync have the same effect.
 	check(os.WriteFile(filepath.Join(dir, "000003.sst"), nil, 0o600))
-	compaction := db.Flatten(1)
-	get := db.View(func(txn *badger.Txn) error { _, err := txn.Get(key); return err })
-	fmt.Printf("compaction: %v, get: %v\n", compaction, get)
+	compactionErr = db.Flatten(1)
+	txn := db.NewTransaction(false)
+	defer txn.Discard()
+	for i := range keyCount {
+		_, err := txn.Get(fmt.Append(nil, i))
+		isKeyLost = isKeyLost || err != nil
+	}
+	return isKeyLost, compactionErr
 }
 
 func check(err error) {

@@ -64,30 +64,16 @@ func TestOpenPostdatesLevelZero(t *testing.T) {
 	db = reopen(t, db)
 	path, old := table.NewFilename(1, db.opts.Dir), time.Unix(1e9, 0)
 	must(t, os.Chtimes(path, old, old))
-	level := reopen(t, db).internals.levels[0]
-	level.mu.RLock()
-	defer level.mu.RUnlock()
-	assert.Negative(t, time.Since((*level.tables)[0].CreatedAt), "violation of durability: Badger may merge an old table")
-}
-
-func TestOtherFieldsOfBadgerAreRefused(t *testing.T) {
-	type level struct {
-		sync.RWMutex
-		tables []int
-	}
-	type controller struct{ levels []*level }
-	for _, db := range []any{&struct{}{}, &struct{ lc *controller }{&controller{[]*level{{tables: []int{1}}}}}} {
-		_, err := findInternals(db)
-		assert.ErrorIs(t, err, errBadgerVersion)
-	}
+	reopen(t, db).private.readLevel(0, func(tables []*table.Table) {
+		assert.Negative(t, time.Since(tables[0].CreatedAt), "violation of durability: Badger may merge an old table")
+	})
 }
 
 // Badger itself only releases buffers after two seconds without a new table.
 func TestIdleBuffersAreReleased(t *testing.T) {
 	db := newDB(t)
-	pool := *privateField[*z.AllocatorPool](reflect.ValueOf(db.badger).Elem(), "allocPool")
-	b, err := findInternals(db.badger)
-	must(t, err)
+	pool := *fieldPointer[*z.AllocatorPool](reflect.ValueOf(db.badger).Elem(), "allocPool")
+	b := db.private
 	for range cap(b.idleBuffers) {
 		pool.Return(z.NewAllocator(1, ""))
 	}
