@@ -176,12 +176,15 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		result, err := l.executeLongRead(reader, stateChecksum, unsaved, req)
 		snapshot.Close()
 		reply.Result = result
-		if err != nil {
+		switch {
+		case err == nil:
+			req.done(reply, nil)
+		case l.store.Err() != nil: // the replica is about to stop, so the client must ask another one
+			req.refuse(fmt.Errorf("%w: %w", ErrStopped, l.store.Err()))
+		default:
 			l.logMachineFailure(req, err)
 			// An error can reveal something about the state, so it comes with a read token, like a result.
 			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, longReadError(err, req))
-		} else {
-			req.done(reply, nil)
 		}
 		return reader.finish()
 	}

@@ -80,6 +80,12 @@ func (s *Server) stopLoop(mode stopMode) {
 	<-s.done
 }
 
+// stopAfterError logs why the replica stops, and ends the loop without saving anything.
+func (l *loop) stopAfterError(fault error) error {
+	l.log.Error("the replica stops", "error", fault)
+	return l.endLoop(fault, stopAbrupt)
+}
+
 // endLoop closes the store, fails all remaining requests, and returns the result of Server.Err. Only with stopClean
 // does it save the changes in memory first, because after an error, nothing may be written to the store.
 func (l *loop) endLoop(fault error, mode stopMode) error {
