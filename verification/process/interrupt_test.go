@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,7 +16,7 @@ import (
 // TestInterruptedMemberAdd checks that Ctrl-C does not hide that the members may have changed.
 func TestInterruptedMemberAdd(t *testing.T) {
 	longtest.Only(t, "starts a process")
-	c := startSizedCluster(t, t.TempDir(), 0)
+	c := startSizedCluster(t, filepath.Join(t.TempDir(), "sized"), binary, 0)
 	add := exec.CommandContext(t.Context(), binary, "member", "add", "tokyo", "--profile", c.ProfilePath())
 	pipe, err := add.StdoutPipe()
 	require.NoError(t, err)

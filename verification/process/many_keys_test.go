@@ -3,6 +3,7 @@ package process
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -17,7 +18,7 @@ import (
 func TestCommandsOnManyPages(t *testing.T) {
 	longtest.Only(t, "writes many keys")
 	const keyCount = 50_000
-	c := startSizedCluster(t, t.TempDir(), keyCount)
+	c := startSizedCluster(t, filepath.Join(t.TempDir(), "sized"), binary, keyCount)
 	c.fill(t)
 	require.Equal(t, keyCount, c.count(t, sizePrefix))
 	require.Contains(t, c.command(t, "range", "--prefix", sizePrefix, "-o", "raw").Stderr, "add --all")

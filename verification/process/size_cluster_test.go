@@ -54,11 +54,20 @@ type sizedCluster struct {
 	memory   memoryPeak
 }
 
+// sizeDir returns the directory for the clusters of a test.
+func sizeDir(t *testing.T) string {
+	if *sizeDirFlag == "" {
+		return t.TempDir()
+	}
+	require.NoError(t, os.MkdirAll(*sizeDirFlag, 0o700))
+	return *sizeDirFlag
+}
+
 // startSizedCluster starts the cluster in a directory. A new one has a single replica, and no keys.
-func startSizedCluster(t *testing.T, dir string, keyCount int) *sizedCluster {
-	c := &sizedCluster{keyCount: keyCount, dir: filepath.Join(dir, fmt.Sprint(keyCount, "-keys"))}
+func startSizedCluster(t *testing.T, dir, program string, keyCount int) *sizedCluster {
+	c := &sizedCluster{keyCount: keyCount, dir: dir}
 	options := cluster.Options{
-		Binary: binary, Dir: c.dir, ReplicaCount: 1,
+		Binary: program, Dir: c.dir, ReplicaCount: 1,
 		Flags: []string{"--limits-memory", fmt.Sprint(sizeMemoryMiB, "MiB"), "--storage-compare-period", "10s"},
 	}
 	err := os.Mkdir(c.dir, 0o700)

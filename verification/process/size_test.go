@@ -2,7 +2,6 @@ package process
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -11,10 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,8 +31,6 @@ var (
 const (
 	// referenceKeys is the size of the cluster with which TestSize compares.
 	referenceKeys = 100_000
-	// sizeRounds is how often a comparison is repeated. The clusters take turns.
-	sizeRounds = 5
 	// partPrefix is that of one key in 256.
 	partPrefix = sizePrefix + "00"
 )
@@ -46,6 +40,7 @@ type sizeDrill struct {
 	t            *testing.T
 	dir          string
 	large, small *sizedCluster
+	clusterPair
 }
 
 // TestSize fills a cluster with small keys in random order, and times what applications and operators do with it. It
@@ -56,13 +51,12 @@ func TestSize(t *testing.T) {
 		t.Skip("takes two hours for 50 million keys: run it with make drill KEYS=50000000")
 	}
 	require.NotEqual(t, referenceKeys, *sizeKeysFlag, "that is the size of the other cluster")
-	d := &sizeDrill{t: t, dir: *sizeDirFlag}
-	if d.dir == "" {
-		d.dir = t.TempDir()
+	d := &sizeDrill{t: t, dir: sizeDir(t)}
+	start := func(keyCount int) *sizedCluster {
+		return startSizedCluster(t, filepath.Join(d.dir, fmt.Sprint(keyCount, "-keys")), binary, keyCount)
 	}
-	require.NoError(t, os.MkdirAll(d.dir, 0o700))
-	d.large = startSizedCluster(t, d.dir, *sizeKeysFlag)
-	d.small = startSizedCluster(t, d.dir, referenceKeys)
+	d.large, d.small = start(*sizeKeysFlag), start(referenceKeys)
+	d.clusterPair = clusterPair{first: d.large, second: d.small, secondName: fmt.Sprint(referenceKeys, " keys")}
 	d.step("fill", d.fill)
 	d.step("join", d.join)
 	d.step("scrub", d.scrub)
@@ -144,66 +138,13 @@ func (d *sizeDrill) scrub(t *testing.T) {
 	require.Regexp(t, `(?m)^data +ok`, check.Stdout)
 }
 
-// compare measures both clusters in turns, and reports the medians and the ratios.
-func (d *sizeDrill) compare(t *testing.T, what string, measure func(*sizedCluster) float64) {
-	t.Helper()
-	var large, small, ratios []float64
-	for round := range sizeRounds {
-		large = append(large, measure(d.large))
-		small = append(small, measure(d.small))
-		ratios = append(ratios, large[round]/small[round])
-	}
-	t.Logf("%s: %.0f, and %.0f with %d keys; ratio %.2f (%.2f-%.2f)", what, medianOf(large), medianOf(small),
-		referenceKeys, medianOf(ratios), slices.Min(ratios), slices.Max(ratios))
-}
-
-func medianOf[T cmp.Ordered](values []T) T {
-	return slices.Sorted(slices.Values(values))[len(values)/2]
-}
-
 func (d *sizeDrill) compareRates(t *testing.T) {
-	getRate := func(c *sizedCluster) float64 {
-		return c.rate(t, 192, 2*time.Second, func(client *clients.Client) error {
-			result, err := client.Get(t.Context(), c.randomKey())
-			if err == nil && len(result.Value) != sizeValueBytes {
-				return fmt.Errorf("a get returns %d bytes", len(result.Value))
-			}
-			return err
-		})
-	}
+	getRate := func(c *sizedCluster) float64 { return c.getRate(t) }
 	d.compare(t, "gets per second, with what the system has cached", getRate)
 	d.large.readTables(t)
 	d.compare(t, "gets per second, after all tables were read", getRate)
-	d.compare(t, "ranges of 100 keys per second", func(c *sizedCluster) float64 {
-		return c.rate(t, 15, 2*time.Second, func(client *clients.Client) error {
-			span := clients.Span{From: c.randomKey(), End: clients.Prefix(sizePrefix).End}
-			return errOf(client.Range(t.Context(), span, clients.Limit(100)))
-		})
-	})
-	// Together, the rounds are long enough to include compactions.
-	d.compare(t, "puts per second", func(c *sizedCluster) float64 {
-		return c.rate(t, 999, 10*time.Second, func(client *clients.Client) error {
-			return errOf(client.Put(t.Context(), c.randomKey(), sizedValue()))
-		})
-	})
-}
-
-// rate returns how often some callers complete an operation in a second. They are spread over the replicas.
-func (c *sizedCluster) rate(t *testing.T, callerCount int, length time.Duration, run func(*clients.Client) error) float64 {
-	var completed atomic.Int64
-	var callers sync.WaitGroup
-	errs, began := make([]error, callerCount), time.Now()
-	for i := range callerCount {
-		callers.Go(func() {
-			for errs[i] == nil && time.Since(began) < length {
-				errs[i] = run(c.clients[i%len(c.clients)])
-				completed.Add(1)
-			}
-		})
-	}
-	callers.Wait()
-	require.NoError(t, cmp.Or(errs...))
-	return float64(completed.Load()) / time.Since(began).Seconds()
+	d.compare(t, "ranges of 100 keys per second", func(c *sizedCluster) float64 { return c.rangeRate(t) })
+	d.compare(t, "puts per second", func(c *sizedCluster) float64 { return c.putRate(t) })
 }
 
 func (d *sizeDrill) compareInterfaces(t *testing.T) {
