@@ -59,6 +59,10 @@ const (
 	copiedWritesBytesMax = 1 << 20
 )
 
+// mergeSurveyTimeout is how long a merge waits for members that may still run. Most are dead, so it usually waits that
+// long. It allows for a handshake and a request across the world, with a lost packet.
+const mergeSurveyTimeout = 2 * time.Second
+
 // memoryLimits divides Config.MemoryBytes. All fields are bytes.
 type memoryLimits struct {
 	retainedCommandBytes int // commands that some voter has not executed (rule M16)

@@ -82,28 +82,16 @@ var errBackupChecksum = wire.Refuse(wire.CodeWrongBackup, "its entries do not ha
 // information about the cluster. The last part is only returned if the whole backup has stateChecksum (rule S13).
 func (l *loop) readSnapshotPart(state storage.Reader, stateChecksum uint64, req *request) ([]byte, error) {
 	after := req.Payload
-	part, bytes := wire.SnapshotPart{Last: true}, 0
-	var from []byte
-	if len(after) > 0 {
-		from = append(slices.Clip(after), 0)
-	} else {
+	var part wire.SnapshotPart
+	if len(after) == 0 {
 		members, err := replica.MembersAt(state, l.dir.Record.Plan.Members.Members)
 		if err != nil {
 			return nil, err
 		}
 		part.Header = &wire.SnapshotHeader{Cluster: l.dir.Identity.Cluster, Members: members}
 	}
-	err := storage.ScanValues(state, from, nil, func(key, value []byte) error {
-		size := len(key) + len(value)
-		if bytes > 0 && bytes+size > snapshotPartBytes {
-			part.Last = false
-			return errPartFull
-		}
-		bytes += size
-		part.Entries = append(part.Entries, wire.SnapshotEntry{Key: slices.Clone(key), Value: slices.Clone(value)})
-		return nil
-	})
-	if err != nil && !errors.Is(err, errPartFull) {
+	var err error
+	if part.Entries, part.Last, err = readSnapshotEntries(state, after); err != nil {
 		return nil, err
 	}
 	knowsEarlierParts := len(after) == 0 || req.backupChecksum != 0
@@ -112,4 +100,26 @@ func (l *loop) readSnapshotPart(state storage.Reader, stateChecksum uint64, req 
 		return nil, errBackupChecksum
 	}
 	return wire.AppendSnapshotPart(nil, &part), nil
+}
+
+// readSnapshotEntries returns the entries of the part that follows a key, or of the first part if the key is empty.
+func readSnapshotEntries(state storage.Reader, after []byte) (entries []wire.SnapshotEntry, isLast bool, err error) {
+	var from []byte
+	if len(after) > 0 {
+		from = append(slices.Clip(after), 0)
+	}
+	bytes := 0
+	err = storage.ScanValues(state, from, nil, func(key, value []byte) error {
+		size := len(key) + len(value)
+		if bytes > 0 && bytes+size > snapshotPartBytes {
+			return errPartFull
+		}
+		bytes += size
+		entries = append(entries, wire.SnapshotEntry{Key: slices.Clone(key), Value: slices.Clone(value)})
+		return nil
+	})
+	if errors.Is(err, errPartFull) {
+		return entries, false, nil
+	}
+	return entries, true, err
 }

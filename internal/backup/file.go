@@ -93,3 +93,23 @@ func RemovePartial(dir string) error {
 	}
 	return err
 }
+
+// CheckOutsideOf returns an error if a directory is one of some data directories, or lies within one. A file that root
+// leaves there can keep the replica from starting.
+func CheckOutsideOf(dataDirs []string, dir string) error {
+	inner, err := os.Stat(dir)
+	for path := dir; err == nil; {
+		for _, dataDir := range dataDirs {
+			if info, err := os.Stat(dataDir); err == nil && os.SameFile(info, inner) {
+				return fmt.Errorf("%s is in the data directory %s, which must stay unchanged", dir, dataDir)
+			}
+		}
+		path += string(filepath.Separator) + ".." // filepath.Join would ignore symbolic links
+		var outer os.FileInfo
+		if outer, err = os.Stat(path); err == nil && os.SameFile(outer, inner) {
+			break
+		}
+		inner = outer
+	}
+	return nil // whoever uses the directory reports why it cannot be read
+}

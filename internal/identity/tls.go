@@ -160,6 +160,25 @@ func (c *Credential) verifyCaller(state tls.ConnectionState) error {
 
 // UserOf returns the user whose certificate a client's configuration presents, and the result of IssuedAt for it.
 func UserOf(config *tls.Config) (user string, issuedAt uint64, err error) {
+	cert, err := clientCertificate(config)
+	if err != nil {
+		return "", 0, err
+	}
+	name, err := NameOf(cert)
+	return name.Client, IssuedAt(cert), err
+}
+
+// ClusterOf returns the cluster of the certificate that a client's configuration presents.
+func ClusterOf(config *tls.Config) (ClusterID, error) {
+	cert, err := clientCertificate(config)
+	if err != nil {
+		return ClusterID{}, err
+	}
+	name, err := NameOf(cert)
+	return name.ClusterID(), err
+}
+
+func clientCertificate(config *tls.Config) (_ *x509.Certificate, err error) {
 	pair := &tls.Certificate{}
 	if config.GetClientCertificate != nil {
 		pair, err = config.GetClientCertificate(&tls.CertificateRequestInfo{})
@@ -167,12 +186,7 @@ func UserOf(config *tls.Config) (user string, issuedAt uint64, err error) {
 		pair = &config.Certificates[0]
 	}
 	if err != nil || len(pair.Certificate) == 0 {
-		return "", 0, cmp.Or(err, errors.New("the TLS configuration has no certificate"))
+		return nil, cmp.Or(err, errors.New("the TLS configuration has no certificate"))
 	}
-	cert, err := x509.ParseCertificate(pair.Certificate[0])
-	if err != nil {
-		return "", 0, err
-	}
-	name, err := NameOf(cert)
-	return name.Client, IssuedAt(cert), err
+	return x509.ParseCertificate(pair.Certificate[0])
 }

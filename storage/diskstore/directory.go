@@ -40,22 +40,27 @@ func lockDir(dir string) (*os.File, error) {
 	if err := engine.CheckVersion(); err != nil { // not only in Open: an empty replica must not become a member first
 		return nil, err
 	}
+	if err := checkRootMayWrite(dir); err != nil {
+		return nil, err
+	}
 	file, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the lock: %w", err)
 	}
-	switch err = files.Lock(file); {
-	case err == nil:
-		err = makePrivate(dir)
-	case errors.Is(err, unix.EWOULDBLOCK):
-		err = fmt.Errorf("storage: another process uses %s; stop it first", dir)
-	default:
-		err = fmt.Errorf("storage: lock %s: %w", dir, err)
+	if err := files.Lock(file); err != nil {
+		return nil, errors.Join(lockError(dir, err), file.Close())
 	}
-	if err != nil {
+	if err := makePrivate(dir); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return file, nil
+}
+
+func lockError(dir string, err error) error {
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return fmt.Errorf("storage: another process uses %s; stop it first", dir)
+	}
+	return fmt.Errorf("storage: lock %s: %w", dir, err)
 }
 
 // Lock locks a directory that Create has initialized, without opening its store, and returns its identity. It fails

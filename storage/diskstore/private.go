@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -36,6 +37,20 @@ func makePrivate(dir string) error {
 	if err != nil {
 		return fmt.Errorf("storage: all users can read the data in %s: %w; give the directory to the user of the "+
 			"replica, or mount it with the mode 0700", dir, err)
+	}
+	return nil
+}
+
+// checkRootMayWrite returns an error if this process runs as root, and another user has last used a data directory.
+// That user could not open the files that root creates. Each start creates the file "inode" anew, so its owner tells.
+func checkRootMayWrite(dir string) error {
+	info, err := os.Stat(filepath.Join(dir, inodeFileName))
+	if err != nil || os.Geteuid() != 0 {
+		return nil //nolint:nilerr // detectCopy handles a missing file
+	}
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Uid != 0 {
+		return fmt.Errorf("storage: %s belongs to the user %d, who could not open the files that root would create: "+
+			"run this as that user, or give all files in the directory to root", dir, stat.Uid)
 	}
 	return nil
 }

@@ -74,3 +74,17 @@ func TestDataIsPrivate(t *testing.T) {
 		}
 	}
 }
+
+func TestRootDoesNotOpenTheDirectoryOfAnotherUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a file away")
+	}
+	o := Options{Dir: t.TempDir(), Identity: Identity{Replica: 1}, FreeReserveBytes: 1 << 20}
+	require.NoError(t, Create(o))
+	require.NoError(t, os.Chown(o.Dir, 65534, 65534))
+	restart(t, o) // a container may run as root on a directory of the host's user
+	require.NoError(t, os.Chown(filepath.Join(o.Dir, inodeFileName), 65534, 65534))
+	_, err := Open(o)
+	require.ErrorContains(t, err, "belongs to the user 65534")
+	require.NoError(t, Duplicate(t.Context(), o.Dir, filepath.Join(t.TempDir(), "duplicate")))
+}

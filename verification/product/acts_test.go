@@ -33,7 +33,7 @@ var acts = []act{
 	{"delete", deletePrefix},
 	{"import", exportAndImport},
 	{"restore", backUpAndRestore},
-	{"force", forceNewCluster},
+	{"merge", mergeAndRestore},
 	{"rights", changeRights},
 	{"quota", fillQuota},
 	{"disk", fillDisks},
@@ -175,18 +175,10 @@ func backUpAndRestore(o *operator, _ *tenant) {
 	var backup string
 	goBack := o.copyMeanwhile(func() { backup = o.backUp() })
 	o.work(o.tenants...)
-	var empty []*servertest.EmptyReplica
 	for i := range replicaCount {
 		o.cluster.Crash(i)
-		o.cluster.Wipe(i)
 	}
-	for i := range replicaCount {
-		empty = append(empty, o.cluster.StartEmpty(i))
-	}
-	o.run("form", "--restore", backup, "--confirm-users")
-	for _, r := range empty {
-		r.Await()
-	}
+	o.restore(backup)
 	for _, t := range o.tenants {
 		t.round.restored = true
 		goBack(t)
@@ -194,27 +186,33 @@ func backUpAndRestore(o *operator, _ *tenant) {
 	o.beginLineage()
 }
 
-// forceNewCluster continues from a replica that has all writes, so none is lost. See also beginLineage.
-func forceNewCluster(o *operator, _ *tenant) {
+// restore empties the directories of all replicas, which must be stopped, and restores a backup there.
+func (o *operator) restore(backup string) {
+	var empty []*servertest.EmptyReplica
+	for i := range replicaCount {
+		o.cluster.Wipe(i)
+		empty = append(empty, o.cluster.StartEmpty(i))
+	}
+	o.run("form", "--restore", backup, "--confirm-users")
+	for _, r := range empty {
+		r.Await()
+	}
+}
+
+// mergeAndRestore merges the directory of a replica that has all writes with that of one that has crashed before the
+// last ones. So no write is lost. See also beginLineage.
+func mergeAndRestore(o *operator, _ *tenant) {
+	order := o.rand.Perm(replicaCount)
+	behind, complete, lost := order[0], order[1], order[2]
+	o.cluster.Crash(behind)
 	o.work(o.tenants...)
-	survivor := o.rand.IntN(replicaCount)
-	o.awaitReplica(o.nameOf(survivor))
-	o.cluster.Stop(survivor)
-	for i := range replicaCount {
-		if i != survivor {
-			o.cluster.Crash(i)
-			o.cluster.Wipe(i)
-		}
-	}
-	o.run("member", "force-new-cluster", "--config", o.cluster.ConfigFile(survivor), "--yes")
-	o.cluster.Start(survivor)
-	for i := range replicaCount {
-		if i != survivor {
-			empty := o.cluster.StartEmpty(i)
-			o.run("member", "add", o.nameOf(i))
-			empty.Await()
-		}
-	}
+	o.awaitReplica(o.nameOf(complete))
+	o.cluster.Stop(complete)
+	o.cluster.Crash(lost)
+	backup := filepath.Join(o.TempDir(), "merged.snapshot")
+	// Leases and jobs are kept alive in the background, so such a write may be in flight, and need --yes.
+	o.run("snapshot", "save", backup, "--dir", o.cluster.Config(behind).Dir, "--dir", o.cluster.Config(complete).Dir, "--yes")
+	o.restore(backup)
 	o.beginLineage()
 }
 

@@ -79,27 +79,52 @@ func emptyReplicaWaits(o *operator) {
 }
 
 func writesAreBlocked(o *operator) {
-	paris, tokyo, lima := o.machines["paris"], o.machines["tokyo"], o.machines["lima"]
-	force := o.step("epaxos member force-new-cluster").on(paris)
-	o.followFails("epaxos member survivor", 1, "has a quorum")
-	force.with("--yes").fails(1, "stop it first")
-	paris.stop()
-	force.with("--yes").fails(1, "has a quorum without paris")
-	paris.start()
-	o.await("epaxos get colour --replica 1 && epaxos get colour --replica 2 && epaxos get colour --replica 3")
+	o.machines["tokyo"].kill()
+	o.machines["lima"].kill()
+	o.step("epaxos check").reaches(1, "writes are blocked")
+	o.expect("epaxos get colour --consistency stale --replica 1", "blue")
+	o.machines["tokyo"].start()
+	o.await("epaxos put shape round")
+}
 
-	tokyo.loseDisk()
-	lima.kill()
-	o.step("epaxos member survivor").reaches(0, "Continue from paris")
+// The learner perth has a write that paris, the only voter that is left, has missed.
+func quorumIsLost(o *operator) {
+	paris, tokyo, lima := o.machines["paris"], o.machines["tokyo"], o.machines["lima"]
+	o.words["/var/lib/epaxos/abandoned"] = "abandoned"
+	perth := o.newMachine("perth", "d.example")
+	o.expect("epaxos certificate issue --dir pki --replica perth")
+	perth.install("perth")
+	perth.start()
+	o.expect("epaxos member add perth --learner")
 	paris.stop()
-	force.fails(1, "it was not compared with", "nothing was changed")
-	force.with("--yes").succeeds("paris is the only member")
-	paris.start()
-	tokyo.start()
-	o.expect("epaxos member add tokyo")
-	o.expect("epaxos get colour", "blue")
-	lima.start()
-	lima.awaitExit(6, "later lineage")
+	o.await("epaxos put shape round")
+	o.await("epaxos get shape --consistency stale --replica 4 --endpoint d.example:7400")
+	perth.stop()
+
+	pack := o.step("(umask 077; tar")
+	for _, m := range []*machine{paris, perth} {
+		pack.on(m).succeeds()
+		o.expect("mv " + m.path("paris.tar") + " " + m.name + ".tar")
+	}
+	o.follow("for name in paris perth")
+	merge := o.step("epaxos snapshot save last.snapshot")
+	merge.with("--yes").fails(1, o.quoted("still has a quorum"))
+	tokyo.loseDisk()
+	merge.reaches(1, o.quoted("still running"))
+	lima.kill()
+	merge.succeeds("the directories of lima, tokyo are missing", "may be stale")
+
+	for _, m := range []*machine{paris, lima} {
+		o.step("mv /var/lib/epaxos/data").on(m).succeeds()
+	}
+	for _, m := range o.all() {
+		m.start()
+	}
+	o.follow("epaxos form --restore", "may be stale", "restored")
+	o.awaitHealth()
+	o.expect("epaxos get shape", "round")
+	perth.start()
+	perth.awaitExit(6, "later lineage")
 }
 
 func writeIsSlow(o *operator) {

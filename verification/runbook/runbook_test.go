@@ -35,6 +35,7 @@ var sections = map[string]func(*operator){
 	"A replica runs on a copy":         runOnACopy,
 	"An empty replica waits":           emptyReplicaWaits,
 	"Writes are blocked":               writesAreBlocked,
+	"The quorum is lost for good":      quorumIsLost,
 	"A write is slow":                  writeIsSlow,
 	"A disk is full":                   diskIsFull,
 	"A replica refuses to start":       replicaRefusesToStart,
@@ -58,7 +59,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// dataDir stands for /var/lib/epaxos, in the directory of each machine.
+// dataDir stands for /var/lib/epaxos/data, in the directory of each machine.
 const dataDir = "data"
 
 // sectionsAtOnce exceeds the number of processors, because the sections mostly wait for timeouts.
@@ -103,7 +104,7 @@ func runSection(t *testing.T, first, s *section) {
 	require.Contains(t, sections, s.title)
 	o := &operator{
 		t: t, first: first, section: first, terminal: &terminal{dir: t.TempDir()},
-		machines: map[string]*machine{}, words: map[string]string{"/var/lib/epaxos": dataDir}, followed: map[string]bool{},
+		machines: map[string]*machine{}, words: map[string]string{"/var/lib/epaxos/data": dataDir}, followed: map[string]bool{},
 	}
 	if s != first {
 		o.startReplicas()

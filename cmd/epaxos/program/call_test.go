@@ -66,5 +66,5 @@ func TestProgramWithCommands(t *testing.T) {
 	_, _, stop = startDev(t, nil, vars) // a program without the commands opens their data
 	stock(0, "4", "", "get stock/book")
 	stop()
-	shop(0, "", "", "member force-new-cluster --yes --config "+filepath.Join(vars["HOME"], ".local/share/epaxos/dev/n1/config.yaml"))
+	shop(0, "is sound", "", "snapshot save "+backup+".merged --yes --dir "+filepath.Join(vars["HOME"], ".local/share/epaxos/dev/n1/data"))
 }

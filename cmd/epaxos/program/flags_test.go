@@ -80,7 +80,7 @@ func TestEveryFlagIsObeyedOrRefused(t *testing.T) {
 	}, empty)
 	slices.Sort(repeated)
 	require.Equal(t, []string{
-		"addr", "admin-os-users", "at", "client-sites", "consul-datacenters", "endpoint", "endpoints", "job-queues", "join",
+		"addr", "admin-os-users", "at", "client-sites", "consul-datacenters", "dir", "endpoint", "endpoints", "job-queues", "join",
 		"journal-exclude", "name", "os-users", "read", "replica", "sites", "user", "write",
 	}, slices.Compact(repeated))
 	require.Equal(t, []string{"by", "by"}, negative)

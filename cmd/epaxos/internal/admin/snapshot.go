@@ -44,24 +44,35 @@ const saveTimeout = time.Hour
 func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env}
 	var replica uint32
+	var merge mergeFlags
 	cmd := &cobra.Command{
 		Use:   "save FILE",
-		Short: "Save a backup of a running cluster",
+		Short: "Save a backup of a running cluster, or of stopped replicas",
 		Long: `Saves the state of a running cluster to a file. The backup is consistent: it contains every
 write that was acknowledged before the command started. It appears under its name only
 when it is complete and verified. FILE can also be a pipe, or - for standard output: then
 verify the copy with "epaxos snapshot verify". Never redirect it to the name of an earlier
 backup, because the shell empties that file even if this command fails.` +
-			cli.ExitHelpSuffix,
+			mergeHelp + cli.ExitHelpSuffix,
 		Example: "  epaxos snapshot save backup.snapshot --profile cluster/client.yaml\n" +
-			"  (umask 077; set -o pipefail; epaxos snapshot save - | gzip > new.gz) && mv new.gz backup.snapshot.gz",
+			"  (umask 077; set -o pipefail; epaxos snapshot save - | gzip > new.gz) && mv new.gz backup.snapshot.gz\n" +
+			"  epaxos snapshot save last.snapshot --dir /mnt/paris/data --dir /mnt/perth/data",
 		Args: cobra.ExactArgs(1),
 	}
 	c.AddFlags(cmd, saveTimeout)
 	c.DialTimeout = changeTimeout
 	cmd.Flags().Uint32Var(&replica, "replica", 0, "`ID` of the replica to read from; 0 is the nearest")
+	cmd.Flags().StringArrayVar(&merge.dirs, "dir", nil, "data `directory` of a stopped replica; repeat it to merge several")
+	cmd.Flags().BoolVar(&merge.yes, "yes", false, "with --dir: save the backup although it may lack the listed writes")
 	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole command; it fails earlier if no replica responds"
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		err := cli.RefuseFlags(cmd.Flags(), "requires --dir", "yes")
+		if len(merge.dirs) > 0 {
+			err = cli.RefuseFlags(cmd.Flags(), "cannot be combined with --dir", "replica")
+		}
+		if err != nil {
+			return err
+		}
 		pipe, err := openPipe(args[0]) // it waits for a reader, so signals must still end the process
 		if err != nil {
 			return err
@@ -75,6 +86,12 @@ backup, because the shell empties that file even if this command fails.` +
 		}
 		ctx, stop := cli.CancelOnSignal(ctx)
 		defer stop()
+		if len(merge.dirs) > 0 {
+			if pipe != nil {
+				defer context.AfterFunc(ctx, func() { pipe.Close() })() // the reader may have stopped
+			}
+			return saveMerged(ctx, c, &merge, args[0], stream)
+		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			if pipe != nil {
 				defer context.AfterFunc(ctx, func() { pipe.Close() })() // the reader may have stopped
@@ -87,7 +104,9 @@ backup, because the shell empties that file even if this command fails.` +
 					return fmt.Errorf("replica %d does not respond: %w", replica, err)
 				}
 			}
-			info, err := saveSnapshot(ctx, c.Env, client, epaxos.ReplicaID(replica), args[0], stream)
+			info, err := writeBackup(c.Env, args[0], stream, func(to io.Writer) error {
+				return saveSnapshot(ctx, c.Env, client, epaxos.ReplicaID(replica), to)
+			})
 			if err != nil || stream != nil {
 				return err
 			}
@@ -118,17 +137,10 @@ func openPipe(path string) (*os.File, error) {
 	return pipe, nil
 }
 
-// saveSnapshot writes a backup to out, or to a new file if that is nil.
+// saveSnapshot writes a backup of a running cluster.
 func saveSnapshot(
-	ctx context.Context, env *cli.Env, client *clients.Client, replica epaxos.ReplicaID, path string, out io.Writer,
-) (info backup.Info, err error) {
-	var file *backup.File
-	if out == nil {
-		if file, err = backup.Create(path); err != nil {
-			return info, err
-		}
-		out = file
-	}
+	ctx context.Context, env *cli.Env, client *clients.Client, replica epaxos.ReplicaID, out io.Writer,
+) error {
 	createCtx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	snapshot, err := client.CreateSnapshot(createCtx, time.Minute) // Save extends it
@@ -143,10 +155,19 @@ func saveSnapshot(
 	if errors.Is(ctx.Err(), context.Canceled) {
 		err = fmt.Errorf("save the backup: %w", context.Cause(ctx)) // the cause names the signal
 	}
-	switch {
-	case file == nil:
+	return err
+}
+
+// writeBackup calls write with stream, or with a new file if that is nil. It only describes a backup in a file.
+func writeBackup(env *cli.Env, path string, stream io.Writer, write func(io.Writer) error) (info backup.Info, err error) {
+	if stream != nil {
+		return info, write(stream)
+	}
+	file, err := backup.Create(path)
+	if err != nil {
 		return info, err
-	case err != nil:
+	}
+	if err := write(file); err != nil {
 		return info, errors.Join(err, file.Abort())
 	}
 	if err := file.Commit(); err != nil {
@@ -201,14 +222,18 @@ type backupJSON struct {
 	StateTime time.Time `json:"state_time,omitzero"` // from when a stale one is, if that is known
 }
 
-func printBackup(env *cli.Env, output, file string, info backup.Info) error {
-	s := backupJSON{
+func newBackupJSON(file string, info backup.Info) *backupJSON {
+	return &backupJSON{
 		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
 		LineageID: info.Members.LineageID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
 		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes, OtherStateMachine: info.HasNonKVValues,
 		Stale: info.IsStale, StateTime: info.StateTime,
 	}
+}
+
+func printBackup(env *cli.Env, output, file string, info backup.Info) error {
+	s := newBackupJSON(file, info)
 	if output == cli.FormatJSON {
 		return cli.PrintJSON(env.Stdout, s)
 	}

@@ -122,6 +122,9 @@ func (c *ClientFlags) sourceWithDefaults() profile.Source {
 	return s.Or(profile.FromEnv(c.Env.LookupEnv))
 }
 
+// NamesCluster reports whether the flags or the environment say anything about a cluster.
+func (c *ClientFlags) NamesCluster() bool { return !c.sourceWithDefaults().Equal(profile.Source{}) }
+
 // WithClient connects, calls f and disconnects. The timeout also limits f, unless UseTimeoutPerRequest was called.
 func (c *ClientFlags) WithClient(ctx context.Context, f func(context.Context, *clients.Client) error) error {
 	if c.isTimeoutPerRequest {

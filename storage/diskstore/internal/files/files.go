@@ -56,11 +56,16 @@ func SyncDir(dir string) error {
 
 // Lock takes an exclusive lock, or returns unix.EWOULDBLOCK after lockWaitMax. It waits because a lock can outlast
 // its release: a child process that is being started shares all descriptors until it executes its program.
-func Lock(file *os.File) error {
+func Lock(file *os.File) error { return lock(file, unix.LOCK_EX) }
+
+// LockShared is like Lock, for a lock that only excludes exclusive ones. The file need not be open for writing.
+func LockShared(file *os.File) error { return lock(file, unix.LOCK_SH) }
+
+func lock(file *os.File, kind int) error {
 	const pollInterval = 5 * time.Millisecond
 	deadline := time.Now().Add(lockWaitMax)
 	for {
-		err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		err := unix.Flock(int(file.Fd()), kind|unix.LOCK_NB)
 		if !errors.Is(err, unix.EWOULDBLOCK) || time.Now().After(deadline) {
 			return err
 		}
