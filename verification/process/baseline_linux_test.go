@@ -28,7 +28,9 @@ func TestBaseline(t *testing.T) {
 	}
 	dir := sizeDir(t)
 	start := func(name, program string) *sizedCluster {
-		c := startSizedCluster(t, filepath.Join(dir, fmt.Sprint(name, "-", *sizeKeysFlag)), program, *sizeKeysFlag)
+		// The scrub of one cluster would take the processor from the other cluster during its turn.
+		c := startSizedCluster(t, filepath.Join(dir, fmt.Sprint(name, "-", *sizeKeysFlag)), program, *sizeKeysFlag,
+			"--storage-scrub-period", "0s")
 		c.fill(t)
 		for len(c.Replicas) < *sizeReplicasFlag {
 			c.addVoter(t, t)

@@ -63,12 +63,13 @@ func sizeDir(t *testing.T) string {
 	return *sizeDirFlag
 }
 
-// startSizedCluster starts the cluster in a directory. A new one has a single replica, and no keys.
-func startSizedCluster(t *testing.T, dir, program string, keyCount int) *sizedCluster {
+// startSizedCluster starts the cluster in a directory. A new one has a single replica, and no keys. flags are
+// further flags of serve.
+func startSizedCluster(t *testing.T, dir, program string, keyCount int, flags ...string) *sizedCluster {
 	c := &sizedCluster{keyCount: keyCount, dir: dir}
 	options := cluster.Options{
 		Binary: program, Dir: c.dir, ReplicaCount: 1,
-		Flags: []string{"--limits-memory", fmt.Sprint(sizeMemoryMiB, "MiB"), "--storage-compare-period", "10s"},
+		Flags: append(flags, "--limits-memory", fmt.Sprint(sizeMemoryMiB, "MiB"), "--storage-compare-period", "10s"),
 	}
 	err := os.Mkdir(c.dir, 0o700)
 	if errors.Is(err, fs.ErrExist) {
