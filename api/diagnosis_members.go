@@ -17,6 +17,7 @@ const (
 	StateDiskLow    MemberState = "disk low"  // it votes, but has no room for new data
 	StateDiskFull   MemberState = "disk full" // it does nothing until there is room
 	StateHangs      MemberState = "hangs"
+	StateBusy       MemberState = "busy" // it serves nothing until the end of a long save, which makes progress
 	StateJoining    MemberState = "joining"
 	StateRemoved    MemberState = "removed"
 	StateCatchingUp MemberState = "catching up"

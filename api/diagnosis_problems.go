@@ -56,6 +56,9 @@ func (m *memberView) describeProblem(writes Writes) (detail, advice string) {
 	case StateHangs:
 		hasHung := (time.Duration(m.ownStatus.HangsMS) * time.Millisecond).Round(time.Second)
 		return fmt.Sprintf("has hung for %v", hasHung), "its log shows where; check its disk, and restart it"
+	case StateBusy:
+		hasTaken := (time.Duration(m.ownStatus.BusyMS) * time.Millisecond).Round(time.Second)
+		return fmt.Sprintf("has been busy with one save for %v", hasTaken), "wait for its end, and check its disk"
 	case StateCatchingUp, StateJoining:
 		if m.ownStatus.hasLowDisk() {
 			return "has no room to catch up" + m.describeSpace(), "delete other files there, or enlarge the file system"

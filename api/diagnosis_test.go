@@ -160,12 +160,13 @@ func TestAnyFailureHasACauseAndAdvice(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := healthyCluster(rapid.IntRange(1, 5).Draw(t, "voters"))
 		anyID := rapid.Map(rapid.IntRange(1, len(c)), func(id int) ReplicaID { return ReplicaID(id) })
-		for _, fault := range rapid.SliceOfN(rapid.IntRange(0, 6), 0, 5).Draw(t, "faults") {
+		for _, fault := range rapid.SliceOfN(rapid.IntRange(0, 7), 0, 5).Draw(t, "faults") {
 			if id := anyID.Draw(t, "replica"); c[id-1] != nil {
 				[]func(ReplicaID){
 					c.kill, c.lowDisk, c.fullDisk,
 					func(id ReplicaID) { c.cut(id, anyID.Draw(t, "peer")) },
 					func(id ReplicaID) { c[id-1].HangsMS = 9000 },
+					func(id ReplicaID) { c[id-1].BusyMS = 9000 },
 					func(id ReplicaID) { c[id-1].Admitted = false },
 					func(id ReplicaID) { c[id-1].Isolated = true },
 				}[fault](id)
@@ -181,4 +182,16 @@ func TestAnyFailureHasACauseAndAdvice(t *testing.T) {
 			require.True(t, slices.ContainsFunc(c.running(), accepts))
 		}
 	})
+}
+
+// The last status of a replica that merges may be older than its transfer.
+func TestReplicaThatMergesIsCatchingUp(t *testing.T) {
+	c := healthyCluster(3)
+	c[0].BusyMS, c[0].Transfer = 90_000, TransferStatus{MergedBytes: 512 << 20, MergeTotalBytes: 2 << 30}
+	require.Equal(t, StateCatchingUp, c[0].State())
+	d := Diagnose(c...)
+	require.True(t, d.Fragile)
+	require.Len(t, d.Problems, 1)
+	require.Equal(t, "merges the changes that it has received: 512 of 2048 MiB", d.Problems[0].Detail)
+	require.Equal(t, "wait until it has caught up", d.Problems[0].Advice)
 }

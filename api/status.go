@@ -24,6 +24,7 @@ type Status struct {
 	DiskFull   string    `json:"no_room,omitempty"`  // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
 	HangsMS    int64     `json:"hangs_ms,omitempty"` // for how long it has done nothing; the other fields are as old
+	BusyMS     int64     `json:"busy_ms,omitempty"`  // like HangsMS, but it waits for a long save that makes progress
 	SlownessMS int64     `json:"slowness_ms"`        // delay of each write due to being much slower than its peers, or 0
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
@@ -159,8 +160,11 @@ func (s *Status) Behind() uint64 {
 	return sum
 }
 
-// IsCatchingUp reports whether the replica is a voter that receives a state or changes. It cannot vote meanwhile.
-func (s *Status) IsCatchingUp() bool { return s.Role == RoleVoter && s.Transfer.Source != 0 }
+// IsCatchingUp reports whether the replica is a voter that receives a state or changes, or merges them. It cannot vote
+// meanwhile.
+func (s *Status) IsCatchingUp() bool {
+	return s.Role == RoleVoter && (s.Transfer.Source != 0 || s.Transfer.IsMerging())
+}
 
 // NotReady returns the reason why the replica is currently unable to serve requests, or an empty string if it is
 // ready.
@@ -168,6 +172,10 @@ func (s *Status) NotReady() string {
 	switch {
 	case s.HangsMS > 0:
 		return string(StateHangs)
+	case s.Transfer.IsMerging():
+		return string(StateCatchingUp)
+	case s.BusyMS > 0 && !s.IsCatchingUp():
+		return string(StateBusy)
 	case s.DiskFull != "":
 		return string(StateDiskFull)
 	case s.Role == RoleJoining, s.Role == RoleRemoved:
@@ -248,11 +256,22 @@ type TransferStatus struct {
 	LagGroups   uint64    `json:"lag_groups"`       // for learners: how many log groups the state is behind its source
 	LagMS       int64     `json:"lag_ms"`           // for learners: maximum age of the state
 	ServedBytes uint64    `json:"served_bytes"`     // bytes sent to others since the start
+
+	// These are set while the replica is busy merging the changes that it has received. See Status.BusyMS.
+	MergedBytes     uint64 `json:"merged_bytes,omitempty"`
+	MergeTotalBytes uint64 `json:"merge_total_bytes,omitempty"`
 }
+
+// IsMerging reports whether the replica has received all changes, and is busy merging them with its state.
+func (t *TransferStatus) IsMerging() bool { return t.MergeTotalBytes > 0 }
 
 // Progress describes the current transfer for people, with its size, its rate and the time left. It returns an empty
 // string if there is none, or if it is just the regular update of a learner.
 func (t *TransferStatus) Progress() string {
+	const mib = 1 << 20
+	if t.IsMerging() {
+		return fmt.Sprintf("merges the changes that it has received: %d of %d MiB", t.MergedBytes/mib, t.MergeTotalBytes/mib)
+	}
 	if t.Source == 0 || t.LagMS > 0 && t.LagMS <= learnerLagMax.Milliseconds() {
 		return ""
 	}
@@ -263,7 +282,6 @@ func (t *TransferStatus) Progress() string {
 	if t.Rate == 0 {
 		return fmt.Sprintf("waits for replica %d to send its state", t.Source)
 	}
-	const mib = 1 << 20
 	if t.Bytes < min(mib, t.TotalBytes/10) { // too early for an estimate
 		return fmt.Sprintf("begins to receive the %s of replica %d: about %d MiB", what, t.Source, t.TotalBytes/mib)
 	}

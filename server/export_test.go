@@ -1,6 +1,9 @@
 package server
 
 import (
+	"errors"
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -27,3 +30,15 @@ func (s *Survivor) SetReserve(bytes uint64) { s.reserveBytes = bytes }
 
 // ReportWrongCopy has the effect of a peer's report that this replica has sent it a wrong copy.
 func (s *Server) ReportWrongCopy() { s.nodeConfig(s.store).Transfer.OnWrongCopy(2) }
+
+// WhileLoopIsHeld calls f on the event loop, whose last status and progress then seem to be an hour old. write lets the
+// store finish a step, and returns its error.
+func (s *Server) WhileLoopIsHeld(f func(write func() error)) {
+	s.inbox.runOnLoop(func(l *loop) {
+		status := *l.published.status.Load()
+		status.UptimeMS -= time.Hour.Milliseconds()
+		l.published.status.Store(&status)
+		l.published.lastStoreProgress.Add(int64(-time.Hour))
+		f(func() error { return errors.Join(l.store.Stage(nil, []byte("note")), l.store.DropStaged()) })
+	})
+}

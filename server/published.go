@@ -15,6 +15,9 @@ type publishedState struct {
 	isCongested      atomic.Bool  // whether requests wait for this replica
 	agreedTimeOffset atomic.Int64 // the agreed time minus now, or 0
 
+	// The event loop or its writer writes this.
+	lastStoreProgress atomic.Int64 // when the store last finished a step of a write, on the replica's clock
+
 	// It reads these.
 	damagedJournalReads atomic.Uint64 // reads of the journal that have ended at a damaged file
 	draining            atomic.Bool   // set by Drain

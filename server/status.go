@@ -29,9 +29,7 @@ func (s *Server) Status() Status {
 	status := *s.published.status.Load()
 	status.Peers = nil
 	status.AgreedTime, _ = s.agreedTime()
-	if age := s.hangTime(); age > 0 {
-		status.HangsMS, status.Time = age.Milliseconds(), time.Now()
-	}
+	s.explainOverdueStatus(&status)
 	if s.host == nil {
 		return status
 	}
@@ -49,7 +47,7 @@ func (s *Server) Status() Status {
 }
 
 // StatusAge returns the time since the event loop last updated the status. If it is much more than a second, the
-// replica is stuck, for example because its disk does not respond.
+// replica serves nothing. Status.HangsMS and Status.BusyMS say whether it is stuck, or busy with a long save.
 func (s *Server) StatusAge() time.Duration {
 	return s.now() - time.Duration(s.published.status.Load().UptimeMS)*time.Millisecond
 }

@@ -119,8 +119,8 @@ type healthCheck struct {
 	problem string // empty if the condition holds
 }
 
-// stallTimeout is how long the replica can be inactive before a restart may help. It takes some seconds to save a large
-// change.
+// stallTimeout is how long the replica can hang before a restart may help. A long save that makes progress does not
+// count, because a restart would begin it again.
 const stallTimeout = time.Minute
 
 func livenessChecks(s *server.Server) []healthCheck {
@@ -129,7 +129,7 @@ func livenessChecks(s *server.Server) []healthCheck {
 		running.problem = "the replica has stopped; see its log"
 	}
 	loop := healthCheck{name: "event loop"}
-	if age := s.StatusAge(); age > stallTimeout {
+	if age := time.Duration(s.Status().HangsMS) * time.Millisecond; age > stallTimeout {
 		loop.problem = fmt.Sprintf("no progress for %v", age.Round(time.Second))
 	}
 	return []healthCheck{running, loop}

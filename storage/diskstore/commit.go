@@ -17,6 +17,7 @@ func (s *Store) commit(version uint64, entries []storage.Write) error {
 	if err := s.db.Commit(version, entries); err != nil {
 		return err
 	}
+	s.noteProgress()
 	for _, e := range entries {
 		if e.Delete {
 			e.Value = nil // the value of a deletion is only padding

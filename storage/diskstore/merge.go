@@ -23,6 +23,8 @@ func (s *Store) mergeStaged(number uint64) error {
 		}
 		w := storage.Write{Key: bytes.Clone(stagedKey[2:]), Value: bytes.Clone(value), Delete: kindOf(stored) == kindDeletion}
 		writes, size = append(writes, w), size+w.Bytes()
+		s.stagedState.mergeMeter.addCopied(len(w.Key) + len(w.Value))
+		s.noteProgress()
 		if size >= int(s.opts.MemTableBytes/2) {
 			err = s.commitWrites(version, s.meta.generation, writes)
 			writes, size = nil, 0

@@ -73,6 +73,8 @@ type stagedState struct {
 	mu     sync.Mutex
 	record stagedRecord
 
+	mergeMeter mergeMeter
+
 	// Only the goroutine that saves uses these.
 	total      summary // summary of the staged keys
 	highestKey []byte  // the greatest stored key of the staged state

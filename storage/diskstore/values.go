@@ -115,6 +115,7 @@ func (s *Store) moveLargeValuesToLog(generation byte, writes []storage.Write) er
 			return err
 		}
 		large = large[n:]
+		s.noteProgress()
 	}
 	return nil
 }

@@ -145,7 +145,7 @@ func checkReplica(one *cli.ReplicaStatus, all []cli.ReplicaStatus, d *api.Diagno
 		f.detail = cmp.Or(f.detail, "is connected to "+formatReplicas(witnesses)) + ", but this machine cannot reach it"
 		advice = append(advice, "to examine it, allow UDP from here to "+cli.Sanitize(one.Addr)+", or run this command "+
 			"on another machine")
-	case one.Reachable && one.Status.HangsMS == 0: // otherwise, its status is old
+	case one.Reachable && one.Status.HangsMS == 0 && one.Status.BusyMS == 0: // otherwise, its status is old
 		advice = append(advice, adviceForMinorProblems(one.Status, all, d)...)
 		state := formatState(one.Status)
 		if state == "ok" && len(advice) > 0 {
