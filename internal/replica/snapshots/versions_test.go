@@ -14,8 +14,9 @@ import (
 // pinStore only supports pins.
 type pinStore struct{ storage.Store }
 
-func (pinStore) Pin() uint64  { return 1 }
-func (pinStore) Unpin(uint64) {}
+func (pinStore) Pin() uint64      { return 1 }
+func (pinStore) Unpin(uint64)     {}
+func (pinStore) Checksum() uint64 { return 0 }
 
 func TestRestrictedUsersPinOneTableOfVersions(t *testing.T) {
 	for admin, limit := range map[bool]int{false: restrictedVersionBytesMax, true: DefaultVersionBytesMax} {
