@@ -25,6 +25,7 @@ type unsavedChanges struct {
 	pendingBatch         *storage.Batch      // is being saved, or the disk was full; comes before everything else
 	buffer               []byte              // the buffer of the previous group, for reuse
 	executedPrefix       epaxos.Dependencies // the slots whose writes pendingBatch completes; nil if it has no state
+	highestExecuted      epaxos.Dependencies // the highest slots whose writes it or an earlier batch contains
 	holdAction           storage.HoldAction  // whether the next save of the state keeps it for joining voters
 	mustReleaseOldStates bool                // whether to save the state just so that the store can delete old states
 }
@@ -75,6 +76,7 @@ func (n *Node) buildBatch(withState bool) {
 			rest, u.pendingBatch.DropGroups = n.takeTruncation()
 		}
 		u.executedPrefix, rest.ComponentRest = n.executedPrefix(), n.restOfComponent()
+		u.highestExecuted = n.highestExecuted()
 	}
 	u.pendingBatch.Group = wire.AppendGroupRecords(u.buffer[:0], u.encodedRecords, u.recordCount, &rest)
 	u.encodedRecords, u.recordCount = u.encodedRecords[:0], 0
@@ -112,6 +114,7 @@ func (n *Node) noteWritten(batch *storage.Batch, err error) error {
 	u.pendingBatch = nil
 	u.mustReleaseOldStates = false
 	if u.executedPrefix != nil {
+		n.savedSlots = epaxos.ExecutedSlots{Prefix: u.executedPrefix, Highest: u.highestExecuted}
 		n.state.MarkSaved()
 		n.journal.NoteSaved()
 		n.watches.NoteSaved()

@@ -45,6 +45,8 @@ type epoch struct {
 	releasedDecisions epaxos.Ready // decisions that no longer wait for a save, until Execute passes them to the graph
 	saved             epaxos.Saved // what the core can rely on
 
+	savedSlots epaxos.ExecutedSlots // what the saved state includes, unless it is a copy
+
 	nextMembers        *wire.Members       // set by an executed Reconfigure until the change is saved
 	executedAtEpochEnd []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
 	hasProposedMachine bool                // whether this replica has proposed to record its state machine
@@ -67,6 +69,13 @@ func (e *epoch) executedPrefix() epaxos.Dependencies {
 		return nil
 	}
 	return e.graph.Executed()
+}
+
+func (e *epoch) highestExecuted() epaxos.Dependencies {
+	if !e.isVoter() {
+		return nil
+	}
+	return e.graph.HighestExecuted()
 }
 
 // restOfComponent returns the commands that are left if execution has stopped within a cycle of dependencies.
@@ -118,6 +127,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	e := epoch{
 		members: members, membership: members.Membership(), startedAt: n.now, led: map[epaxos.InstanceID]epaxos.Led{},
 	}
+	e.savedSlots = epaxos.NothingExecuted(e.membership.N())
 	self, votes, found := members.Find(n.config.ID)
 	switch {
 	case found && self.Incarnation != n.config.Incarnation:

@@ -94,6 +94,7 @@ func (n *Node) replay() error {
 	if err != nil {
 		return err
 	}
+	n.savedSlots = epaxos.ExecutedSlots{Prefix: n.graph.Executed(), Highest: n.graph.HighestExecuted()}
 	if err := n.epaxos.RestoreTruncated(floor); err != nil {
 		return err
 	}

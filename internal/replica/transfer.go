@@ -25,7 +25,17 @@ func (v transferView) ProbationOver() bool                        { return v.n.p
 func (v transferView) Executed() epaxos.Dependencies              { return v.n.graph.Executed() }
 func (v transferView) HighestExecuted() epaxos.Dependencies       { return v.n.graph.HighestExecuted() }
 func (v transferView) Stable() epaxos.Dependencies                { return v.n.epaxos.Stable() }
+func (v transferView) SavedSlots() epaxos.ExecutedSlots           { return v.n.SavedSlots() }
 func (v transferView) Send(to epaxos.ReplicaID, m epaxos.Message) { v.n.send(to, m) }
+
+// SavedSlots returns which instances of the current epoch the newest saved state includes (rule M20). A learner only
+// knows what the source of its state has said. The caller must not change the vectors.
+func (n *Node) SavedSlots() epaxos.ExecutedSlots {
+	if origin := n.stateReceiver.Origin(); origin != nil && !n.isVoter() {
+		return origin.Executed
+	}
+	return n.savedSlots
+}
 
 // initTransfers creates the three parts of package transfer.
 func (n *Node) initTransfers() {

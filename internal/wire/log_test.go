@@ -43,7 +43,7 @@ var groupCodec = codec[Group]{
 		}},
 		{"a state taken over", Group{
 			PeerPositions: []PeerLogPosition{{Replica: 1, Incarnation: 5, Group: 17}}, Epoch: 2,
-			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, OnProbation: true},
+			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, OnProbation: true, Executed: sampleExecutedSlots},
 		}},
 	},
 	generate: func(t *rapid.T) Group {

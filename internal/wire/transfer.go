@@ -71,6 +71,9 @@ func (c *coder) stagingProgress(p *StagingProgress) {
 		c.uint("bytes", &p.Bytes)
 		c.uint("total bytes", &p.TotalBytes)
 	}
+	if c.hasOptional(1, true) {
+		c.executedSlots(&p.Origin.Executed)
+	}
 }
 
 // AppendSnapshotExtension appends the extension of a snapshot.

@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -44,13 +45,14 @@ var stateChunkCodec = messageCodec("state_chunk",
 			}),
 			Checksum: drawNumber(t, 0, math.MaxUint64), Last: rapid.Bool().Draw(t, "last"),
 			Unavailable: rapid.Bool().Draw(t, "gone"), TotalBytes: drawNumber(t, 0, math.MaxUint64),
+			Executed: drawExecutedSlots(t),
 		}
 	},
 	messageSample{"gone", epaxos.StateChunk{Unavailable: true}},
 	messageSample{"the last", epaxos.StateChunk{
 		SinceGroup: 70, AtGroup: 300, Epoch: 3, EpochStart: true, AfterKey: []byte("key"),
 		Writes:   []epaxos.StateWrite{{Key: []byte("lot"), Value: []byte("x")}, {Key: []byte("mud"), Delete: true}},
-		Checksum: 1 << 60, Last: true, TotalBytes: 5000,
+		Checksum: 1 << 60, Last: true, TotalBytes: 5000, Executed: sampleExecutedSlots,
 	}},
 )
 
@@ -74,8 +76,29 @@ func FuzzDecodeChecksum(f *testing.F) { checksumCodec.fuzz(f) }
 func drawOrigin(t *rapid.T) Origin {
 	return Origin{
 		Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64), Group: drawNumber(t, 0, math.MaxUint64),
-		OnProbation: rapid.Bool().Draw(t, "probation"),
+		OnProbation: rapid.Bool().Draw(t, "probation"), Executed: drawExecutedSlots(t),
 	}
+}
+
+var sampleExecutedSlots = epaxos.ExecutedSlots{Prefix: epaxos.Dependencies{4, 0, 9}, Highest: epaxos.Dependencies{6, 0, 9}}
+
+func drawExecutedSlots(t *rapid.T) epaxos.ExecutedSlots {
+	return epaxos.ExecutedSlots{Prefix: drawDependencies(t), Highest: drawDependencies(t)}
+}
+
+// Replicas of format level 4 neither send nor store the executed slots of a state, and do not report wrong copies.
+func TestTransfersOfLevel4AreDecoded(t *testing.T) {
+	chunk, err := stateChunkCodec.decode([]byte("\x9b\x13\x00\x07\x03\xc2\xc0\x90\x05\xc3\xc2\x00"))
+	require.NoError(t, err)
+	require.Equal(t, epaxos.StateChunk{AtGroup: 7, Epoch: 3, Checksum: 5, Last: true}, chunk)
+
+	request, err := stateRequestCodec.decode([]byte("\x97\x12\x03\x00\x00\xc0\xc2\xc3"))
+	require.NoError(t, err)
+	require.Equal(t, epaxos.StateRequest{Epoch: 3, Repeat: true}, request)
+
+	group, err := DecodeGroup([]byte("\x98\x90\x90\x90\xc0\xc0\x00\x94\x01\x05\x10\xc2\x90"))
+	require.NoError(t, err)
+	require.Equal(t, &Origin{Replica: 1, Incarnation: 5, Group: 16}, group.Origin)
 }
 
 var stagingProgressCodec = codec[StagingProgress]{

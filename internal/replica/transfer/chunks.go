@@ -104,6 +104,10 @@ func (r *Receiver) SaveChunks(now time.Duration) error {
 		}
 		r.takeChunk(&r.chunks[i])
 		r.chunks, advanced = slices.DeleteFunc(slices.Delete(r.chunks, i, i+1), r.isSuperfluous), true
+		if err := r.checkIncludesOwnState(); err != nil { // Install would refuse it, so do not copy the rest
+			r.abortTransfer(now, err.Error())
+			return nil
+		}
 	}
 	if advanced {
 		r.chunkTimeout = requestTimeout
@@ -165,6 +169,7 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 	if !r.hasFirstChunk() {
 		at.SinceGroup = c.SinceGroup
 		at.Origin.Group = c.AtGroup
+		at.Origin.Executed = c.Executed
 		at.TotalBytes = c.TotalBytes
 		at.Epoch = c.Epoch
 		at.EpochStart = c.EpochStart

@@ -148,14 +148,31 @@ func (r *Receiver) checkInstallable(members *wire.Members, lineage epaxos.Lineag
 		return fmt.Errorf("%w: this replica votes in epoch %d, so it needs the state at the beginning of the epoch",
 			errNotInstallable, members.Epoch)
 	default:
-		return nil
+		return r.checkIncludesOwnState()
 	}
+}
+
+// checkIncludesOwnState returns an error if the received state may lack a command that this replica has (rule M20). The
+// first chunk must have arrived.
+func (r *Receiver) checkIncludesOwnState() error {
+	own, next := r.origin, &r.progress.Origin
+	switch {
+	case r.progress.Epoch != r.stateEpoch(): // a later epoch includes all earlier ones
+	case own == nil: // a learner whose state is no copy has executed the end of the previous epoch, and nothing since
+	case own.Replica == next.Replica && own.Incarnation == next.Incarnation && own.Group <= next.Group:
+	case next.Executed.Covers(own.Executed):
+	default:
+		return fmt.Errorf("%w: replica %d may lack writes that this learner has copied from replica %d",
+			errNotInstallable, next.Replica, own.Replica)
+	}
+	return nil
 }
 
 // saveReceived calls save, unless the store already contains the state.
 func (r *Receiver) saveReceived(s *Received, save func(*Received) error) error {
 	isSameGroup := r.hasStateOf(r.source) && r.progress.SinceGroup == r.progress.Origin.Group
-	if isSameGroup && r.Store.Checksum() == r.progress.Checksum {
+	// A source that was upgraded tells us the executed slots of a state that we already have, and we must save them.
+	if isSameGroup && r.origin.Executed.IsKnown() == s.Origin.Executed.IsKnown() && r.Store.Checksum() == r.progress.Checksum {
 		return nil // the source has saved nothing since the last round of this learner
 	}
 	if err := save(s); err != nil {

@@ -133,11 +133,13 @@ func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.State
 		p.base = o.target
 	}
 	c := epaxos.StateChunk{Epoch: e, EpochStart: p.IsVoter, Checksum: s.Store.Checksum(), TotalBytes: s.Store.StateBytes()}
+	c.Executed = s.Replica.SavedSlots()
 	o.target, o.isEpochStart = s.bases.newest(), p.IsVoter
 	if p.IsVoter {
 		o.target = s.bases.epochStart
 		c.Checksum = s.Store.HeldChecksum()
 		c.TotalBytes = s.Store.HeldBytes()
+		c.Executed = epaxos.NothingExecuted(len(c.Executed.Prefix))
 	}
 	c.AtGroup = o.target.group
 	switch {

@@ -18,6 +18,7 @@ import (
 type Replica interface {
 	Role() epochs.Role
 	ProbationOver() bool
+	SavedSlots() epaxos.ExecutedSlots // the instances that the newest state of the store includes
 	Send(to epaxos.ReplicaID, m epaxos.Message)
 
 	// These may only be called while the role is epochs.Voter.
