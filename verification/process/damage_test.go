@@ -66,7 +66,7 @@ var requestsThatFindDamage = map[string]func(context.Context, *testing.T, *clien
 	},
 }
 
-// Rule S13. A random page of a running replica is lost. The first request that needs the page stops this replica, although
+// Rule S14. A random page of a running replica is lost. The first request that needs the page stops this replica, although
 // nobody writes and no scrub runs. The client gets its answer from another replica.
 func TestDamagedReplicaStopsAndAnotherAnswers(t *testing.T) {
 	longtest.Only(t, "starts twelve processes")

@@ -84,7 +84,7 @@ func (r *blockReader) hashOfBlock(tableID uint64, number int) (hash uint64) {
 	buffer := r.buffers.Get().(*blockBuffer)
 	content, err := t.blocks.read(opened.Fd, number, buffer[:])
 	if err == nil && t.index == nil {
-		err = t.blocks.verifySearchResult(r.private.indexOf(opened), number)
+		err = t.blocks.verifyIndexKey(r.private.indexOf(opened), number)
 	}
 	if err != nil {
 		r.fail(tableError(tableID, err))

@@ -68,11 +68,14 @@ func TestMappedIndexIsVerifiedWhereASearchEnds(t *testing.T) {
 				inFile(content, end, entry.KeyBytes())[0] = firstByte
 			})
 			for _, key := range blockKeys {
-				if value, err := get(db, key); err == nil && !bytes.Equal(blockValue, value) {
+				db.log.failure.Store(nil) // so that each lookup must notice the damage itself
+				db.log.failed = make(chan struct{})
+				if value, err := get(db, key); err != nil {
+					require.ErrorIs(t, err, storage.ErrDamaged)
+				} else if !bytes.Equal(blockValue, value) {
 					t.Errorf("violation of integrity: key %s is lost when the index has %#x for %s", key, firstByte, damagedKey)
 				}
 			}
-			require.ErrorIs(t, db.Err(), storage.ErrDamaged)
 		}
 	}
 }

@@ -179,16 +179,14 @@ func (c blockContent) firstKey() []byte {
 	return c.entries[entryHeaderBytes:min(entryHeaderBytes+keyBytes, len(c.entries))]
 }
 
-// verifySearchResult verifies the keys of a block and of the next block in an index that may be damaged. A binary search
-// only ends at a block after it has compared these two keys. So if they are intact, it has found the right block,
-// whatever other keys it has seen.
-func (blocks blockList) verifySearchResult(index *fb.TableIndex, number int) error {
+// verifyIndexKey verifies the key of a block in an index that may be damaged. That is enough to make a search right,
+// whatever other keys it has seen. A binary search only ends at a block after it has found this block's key low enough,
+// and the next block's key too high. If the wanted key is beyond the block, Badger also reads the next block.
+func (blocks blockList) verifyIndexKey(index *fb.TableIndex, number int) error {
 	return catchPanic("read the index", func() error {
 		var entry fb.BlockOffset
-		for i := number; i < min(number+2, len(blocks)); i++ {
-			if !index.Offsets(&entry, i) || crc32.Checksum(entry.KeyBytes(), castagnoli) != blocks[i].keyChecksum {
-				return fmt.Errorf("%w: the index has a wrong key for block %d", storage.ErrDamaged, i)
-			}
+		if !index.Offsets(&entry, number) || crc32.Checksum(entry.KeyBytes(), castagnoli) != blocks[number].keyChecksum {
+			return fmt.Errorf("%w: the index has a wrong key for block %d", storage.ErrDamaged, number)
 		}
 		return nil
 	})
