@@ -15,13 +15,12 @@ import (
 
 // candidateState is the state of the merged voters, or of one disk that does not vote.
 type candidateState struct {
-	name  string
-	store storage.Store
-	// It has executed all slots up to prefix, and none above highest. Both are nil if that is unknown.
-	prefix, highest epaxos.Dependencies
-	sources         []wire.Origin // it includes the states of these replicas, up to these groups
-	isCopy          bool          // whether it is exactly the state of its only source
-	nextMembers     *wire.Members // set if it has executed the end of the epoch
+	name        string
+	store       storage.Store
+	executed    epaxos.ExecutedSlots
+	sources     []wire.Origin // it includes the states of these replicas, up to these groups
+	isCopy      bool          // whether it is exactly the state of its only source
+	nextMembers *wire.Members // set if it has executed the end of the epoch
 }
 
 // chooseState returns the state that includes those of all disks of an epoch. voters may be nil.
@@ -46,12 +45,14 @@ func chooseState(membership epaxos.Membership, voters *mergedVoters, disks []*me
 func (m *mergedVoters) state() *candidateState {
 	n := m.node
 	s := &candidateState{
-		store: n.config.Store, prefix: n.graph.Executed(), highest: n.graph.HighestExecuted(), nextMembers: n.nextMembers,
+		store: n.config.Store, nextMembers: n.nextMembers,
+		executed: epaxos.ExecutedSlots{Prefix: n.graph.Executed(), Highest: n.graph.HighestExecuted()},
 	}
 	var names []string
 	for _, d := range m.disks {
 		names = append(names, d.Name)
-		s.sources = append(s.sources, wire.Origin{Replica: d.Config.ID, Incarnation: d.Config.Incarnation, Group: d.lastGroup})
+		own := wire.Origin{Replica: d.Config.ID, Incarnation: d.Config.Incarnation, Group: d.lastGroup}
+		s.sources = append(s.sources, own)
 	}
 	s.name = strings.Join(names, " with ")
 	return s
@@ -61,10 +62,10 @@ func (m *mergedVoters) state() *candidateState {
 func (d *mergedDisk) state() *candidateState {
 	s := &candidateState{name: d.Name, store: d.Config.Store}
 	if d.origin == nil { // it has executed the end of the previous epoch, and received nothing since
-		s.prefix = make(epaxos.Dependencies, len(d.members.Voters))
-		s.highest = s.prefix
+		s.executed = epaxos.NothingExecuted(len(d.members.Voters))
 		return s
 	}
+	s.executed = d.origin.Executed
 	s.sources, s.isCopy = []wire.Origin{*d.origin}, true
 	return s
 }
@@ -82,29 +83,11 @@ func (s *candidateState) includes(other *candidateState) bool {
 		return true
 	case other.isCopy && slices.ContainsFunc(s.sources, isLaterStateOfSource):
 		return true
+	case other.executed.IsKnown() && slices.Max(other.executed.Highest) == 0: // the state with which the epoch began
+		return true
 	default:
-		return other.highest != nil && len(s.slotsThatItMayLack(other)) == 0
+		return s.executed.Covers(other.executed)
 	}
-}
-
-// slotRange is a range of slots in a column, including both ends.
-type slotRange struct {
-	column   int
-	from, to epaxos.Slot
-}
-
-// slotsThatItMayLack returns the slots that another state may have executed, and this one may not.
-func (s *candidateState) slotsThatItMayLack(other *candidateState) (lacking []slotRange) {
-	for column, highest := range other.highest {
-		var executed epaxos.Slot
-		if s.prefix != nil {
-			executed = s.prefix[column]
-		}
-		if executed < highest {
-			lacking = append(lacking, slotRange{column, executed + 1, highest})
-		}
-	}
-	return lacking
 }
 
 // describeDifferences returns the error that says what each state may lack.
@@ -112,20 +95,26 @@ func describeDifferences(membership epaxos.Membership, all []*candidateState) er
 	var text strings.Builder
 	for _, s := range all {
 		for _, other := range all {
-			if s.includes(other) {
-				continue
+			if !s.includes(other) {
+				fmt.Fprintf(&text, "\n  %s may lack commands of %s: %s", s.name, other.name,
+					describeLackingSlots(membership, s.executed, other.executed))
 			}
-			if other.highest == nil {
-				fmt.Fprintf(&text, "\n  %s may lack commands of %s, which has not recorded how far its state reaches", s.name, other.name)
-				continue
-			}
-			var slots []string
-			for _, r := range s.slotsThatItMayLack(other) {
-				slots = append(slots, fmt.Sprintf("%d to %d of replica %d", r.from, r.to, membership.Voters[r.column]))
-			}
-			fmt.Fprintf(&text, "\n  %s may lack these commands of %s: %s", s.name, other.name, strings.Join(slots, ", "))
 		}
 	}
 	return fmt.Errorf("%w: the state of a learner can only be taken whole, and no state includes all others:%s",
 		ErrCannotMerge, text.String())
+}
+
+// describeLackingSlots names the slots that another state may have executed, and a state may not.
+func describeLackingSlots(membership epaxos.Membership, own, other epaxos.ExecutedSlots) string {
+	if !own.IsKnown() || !other.IsKnown() {
+		return "an earlier version has not recorded which ones the learner has"
+	}
+	var ranges []string
+	for column, highest := range other.Highest {
+		if first := own.Prefix[column] + 1; first <= highest {
+			ranges = append(ranges, fmt.Sprintf("%d to %d of replica %d", first, highest, membership.Voters[column]))
+		}
+	}
+	return "the slots " + strings.Join(ranges, ", ")
 }

@@ -38,7 +38,7 @@ func (m *mergedVoters) leftOutOf(chosen *candidateState) (all []LeftOutWrite) {
 	n := m.node
 	for _, id := range slices.SortedFunc(slices.Values(m.commandIDs), epaxos.InstanceID.Compare) {
 		column, _ := n.membership.Column(id.Replica)
-		if n.graph.IsExecuted(id) || chosen.prefix.Covers(column, id.Slot) {
+		if n.graph.IsExecuted(id) || chosen.executed.Prefix.Covers(column, id.Slot) {
 			continue
 		}
 		status := Undecided

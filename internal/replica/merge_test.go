@@ -197,6 +197,52 @@ func TestMergeStopsAtTheEndOfTheEpoch(t *testing.T) {
 	require.True(t, m.HasLaterEpoch)
 }
 
+// newLearnerDisk returns the disk of a learner whose state is a copy of the newest one of a voter.
+func newLearnerDisk(source *writtenDisk, executed epaxos.ExecutedSlots) *writtenDisk {
+	d := newWrittenDisk(source.t, 4)
+	d.Config.Store = source.Config.Store.(*memstore.Store).Clone()
+	members := d.Config.Members.Clone()
+	members.Learners, members.NextReplica = []wire.Member{{Replica: 4, Incarnation: d.Config.Incarnation}}, 5
+	origin := wire.Origin{
+		Replica: source.Config.ID, Incarnation: source.Config.Incarnation, Group: source.Config.Store.LastGroup(),
+		Executed: executed,
+	}
+	key := append([]byte{byte(epaxos.SpaceControl)}, "members"...)
+	return d.save(wire.Group{Origin: &origin}, storage.Write{Key: key, Value: wire.AppendMembers(nil, &members)})
+}
+
+// Rule Z5. The learner has copied the first voter.
+func TestMergeTakesTheStateThatIncludesTheOthers(t *testing.T) {
+	a, b := appended(t, 1, 1, "a", "x"), appended(t, 1, 2, "b", "x")
+	c := appended(t, 2, 1, "c", "x")
+	two := epaxos.Dependencies{2, 0, 0}
+	learner := func(executed epaxos.ExecutedSlots) *writtenDisk {
+		return newLearnerDisk(newWrittenDisk(t, 1).execute(a, b), executed)
+	}
+	known, unknown := epaxos.ExecutedSlots{Prefix: two, Highest: two}, epaxos.ExecutedSlots{}
+
+	m, err := mergeWritten(newWrittenDisk(t, 2).execute(a).log(asVote(b), asVote(c)), learner(known))
+	require.NoError(t, err)
+	requireValues(t, m, map[string]string{"a": "x", "b": "x", "c": ""})
+	require.Equal(t, []string{"c undecided"}, leftOutOf(m))
+
+	m, err = mergeWritten(newWrittenDisk(t, 2).execute(a, c).log(b), learner(known))
+	require.NoError(t, err)
+	requireValues(t, m, map[string]string{"a": "x", "b": "x", "c": "x"})
+
+	_, err = mergeWritten(newWrittenDisk(t, 2).execute(a, c), learner(known))
+	require.ErrorIs(t, err, replica.ErrCannotMerge)
+	require.ErrorContains(t, err, "r2 may lack commands of r4: the slots 2 to 2 of replica 1")
+	require.ErrorContains(t, err, "r4 may lack commands of r2: the slots 1 to 1 of replica 2")
+
+	// A learner of an earlier program only knows its source.
+	_, err = mergeWritten(newWrittenDisk(t, 2).execute(a), learner(unknown))
+	require.ErrorContains(t, err, "has not recorded")
+	m, err = mergeWritten(newWrittenDisk(t, 1).execute(a, b, c), learner(unknown))
+	require.NoError(t, err)
+	requireValues(t, m, map[string]string{"c": "x"})
+}
+
 // mergeCopies merges copies of the disks of some replicas.
 func (c *testCluster) mergeCopies(replicas ...int) (*replica.Merged, error) {
 	var disks []replica.Disk

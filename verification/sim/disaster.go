@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
@@ -59,7 +60,7 @@ type survivingDisk struct {
 	store    *memstore.Store
 	epoch    epaxos.Epoch // 0 without a state
 	isVoter  bool
-	executed []epaxos.InstanceID                 // in this epoch
+	executed []epaxos.InstanceID                 // in this epoch; for a learner, by its source
 	records  map[epaxos.InstanceID]epaxos.Record // the newest of each instance
 }
 
@@ -72,6 +73,40 @@ func (sim *simulator) scheduleDisasters() {
 		// This does not use schedule, whose counter seeds a part of the run.
 		sim.queue.Add(randomDuration(r, 0, sim.options.FaultDuration), func() { sim.copySurvivingDisks(r) })
 	}
+	if sim.setup.changesMembers {
+		sim.followLearners(nil, r)
+	}
+}
+
+// followLearners adds disasters in which a voter has gone down shortly before a learner. Learners come late in a run,
+// and most are soon promoted, so a random instant seldom finds one that is ahead. voter is the newest copy, or nil.
+func (sim *simulator) followLearners(voter *survivingDisk, r *rand.Rand) {
+	c := &sim.checker
+	for i := range sim.hosts {
+		set := c.learners.newestSets[i]
+		isLearnerOfEpoch := voter != nil && set.epoch == voter.epoch && !c.isVoter(i, set.epoch) && sim.hasIntactDisk(i)
+		last := len(set.instances) - 1
+		if isLearnerOfEpoch && last >= 0 && !slices.Contains(voter.executed, set.instances[last]) {
+			sim.disasters = append(sim.disasters, &disaster{disks: []*survivingDisk{voter, sim.copyDisk(i)}, rand: r})
+			voter = nil
+		}
+	}
+	if sim.watchingDone || len(sim.disasters) >= 2*disastersPerRun {
+		return
+	}
+	newest := c.newestEpoch().wireMembers
+	isDue := voter == nil || voter.epoch != newest.Epoch || r.IntN(16) == 0
+	i := hostOf(newest.Voters[r.IntN(len(newest.Voters))].Replica)
+	if len(newest.Learners) > 0 && isDue && c.diskEpoch[i] == newest.Epoch && sim.hasIntactDisk(i) {
+		voter = sim.copyDisk(i)
+	}
+	sim.queue.Add(sim.now+50*time.Millisecond, func() { sim.followLearners(voter, r) })
+}
+
+// hasIntactDisk reports whether a host has been a member, and no fault has erased or damaged its disk.
+func (sim *simulator) hasIntactDisk(i int) bool {
+	h := sim.hosts[i]
+	return sim.checker.newestEpoch().usedIDs[replicaOf(i)] && h.wipeFault == nil && h.corruptFault == nil
 }
 
 // copySurvivingDisks copies the disks of a minority of the voters, or of two of three or four, and of other hosts.
@@ -83,11 +118,8 @@ func (sim *simulator) copySurvivingDisks(r *rand.Rand) {
 	}
 	d := &disaster{rand: r}
 	for _, i := range r.Perm(len(sim.hosts)) {
-		h := sim.hosts[i]
-		wasMember := sim.checker.newestEpoch().usedIDs[replicaOf(i)]
-		isIntact := wasMember && h.wipeFault == nil && h.corruptFault == nil
 		votes := sim.checker.isVoter(i, newest.Epoch)
-		if !isIntact || votes && votersLeft == 0 || len(d.disks) == survivingDisksMax {
+		if !sim.hasIntactDisk(i) || votes && votersLeft == 0 || len(d.disks) == survivingDisksMax {
 			continue
 		}
 		if votes {
@@ -112,6 +144,8 @@ func (sim *simulator) copyDisk(i int) *survivingDisk {
 	if d.isVoter = c.isVoter(i, d.epoch); d.isVoter {
 		d.executed = slices.Clone(c.effects.forHost(i).order)
 		d.records = maps.Clone(c.durableRecords[i])
+	} else {
+		d.executed = slices.Clone(c.learners.newestSets[i].instances)
 	}
 	return d
 }
@@ -176,7 +210,7 @@ func (sim *simulator) merge(disks []*survivingDisk, r *rand.Rand) *mergeOutcome 
 		order := &observedOrder{sim: sim, onStart: func(started *observedOrder) { o.base = started }}
 		config := sim.configOfCopy(d, r)
 		config.UnsavedBytesMax = sim.setup.saveBytes
-		config.WrapCore = order.wrap
+		order.store, config.WrapCore = config.Store, order.wrap
 		config.Machine = state.NewMachine(&observedMachine{sim.newMachine(d.host), order})
 		name := fmt.Sprintf("r%d at group %d", config.ID, d.store.LastGroup())
 		o.names = append(o.names, name)

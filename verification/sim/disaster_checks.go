@@ -70,7 +70,7 @@ func (c *mergeCheck) check() *Violation {
 	}
 	checks := []func() *Violation{c.checkExecutedIsKept, c.checkOnlyBlockedIsLeftOut, c.checkRealOrder, c.checkList}
 	if !c.source.isVoter {
-		checks = []func() *Violation{c.checkLearnerIsTakenWhole}
+		checks = []func() *Violation{c.checkLearnerIsTakenWhole, c.checkExecutedIsKept, c.checkList}
 	}
 	for _, check := range checks {
 		if v := check(); v != nil {
@@ -87,13 +87,26 @@ func (c *mergeCheck) checkLearnerIsTakenWhole() *Violation {
 	return nil
 }
 
-// checkExecutedIsKept checks that the result has all that a disk has executed.
+// isInResult reports whether the merged state includes an instance.
+func (c *mergeCheck) isInResult(id epaxos.InstanceID) bool {
+	if c.source.isVoter {
+		return c.base.IsExecuted(id)
+	}
+	return slices.Contains(c.source.executed, id)
+}
+
+// checkExecutedIsKept checks that the result has all that a disk or the base has executed. It need not have commands
+// that have not changed the state.
 func (c *mergeCheck) checkExecutedIsKept() *Violation {
-	for _, d := range c.voters {
-		for _, id := range d.executed {
-			if !c.base.IsExecuted(id) {
-				return violationf("durability", "%v is lost, which r%d has executed", id, replicaOf(d.host))
-			}
+	isLost := func(id epaxos.InstanceID) bool { return !c.isInResult(id) && !c.sim.checker.isNoOp(id) }
+	for _, d := range slices.Concat(c.voters, c.learners) {
+		executed, checksum := d.executed, d.store.Checksum()
+		if d.isVoter {
+			executed, checksum = slices.Concat(executed, c.base.sequence), c.base.store.Checksum()
+		}
+		isSameState := !(d.isVoter && c.source.isVoter) && checksum == c.Store.Checksum()
+		if i := slices.IndexFunc(executed, isLost); i >= 0 && !isSameState {
+			return violationf("durability", "%v is lost, which r%d or the base has executed", executed[i], replicaOf(d.host))
 		}
 	}
 	return nil
@@ -203,7 +216,7 @@ func (c *mergeCheck) checkRealOrder() *Violation {
 	return nil
 }
 
-// checkList checks that a write in the logs is listed if and only if it is not executed, and with the right status.
+// checkList checks that a write in the logs is listed unless the result has it, and with the right status.
 func (c *mergeCheck) checkList() *Violation {
 	listed := map[epaxos.InstanceID]replica.WriteStatus{}
 	for _, w := range c.LeftOut {
@@ -219,7 +232,8 @@ func (c *mergeCheck) checkList() *Violation {
 		} else if known[id].Phase == epaxos.Committed {
 			want = replica.Committed
 		}
-		if command := known[id].Command; command != nil && isWriteOfKeys(command) && listed[id] != want {
+		isInLearner := !c.source.isVoter && (c.isInResult(id) || c.sim.checker.isNoOp(id))
+		if command := known[id].Command; command != nil && isWriteOfKeys(command) && listed[id] != want && !isInLearner {
 			return violationf("durability", "%v is left out as %s, and listed as %q", id, want, listed[id])
 		}
 	}
@@ -268,12 +282,15 @@ func (c *mergeCheck) hasIncomparableVoters() bool {
 type observedOrder struct {
 	*graph.Graph
 	sim       *simulator
+	store     storage.Store
 	onStart   func(*observedOrder)
 	sequence  []epaxos.InstanceID
 	violation *Violation // about a result
 }
 
-func (o *observedOrder) wrap(core *epaxos.Replica, g *graph.Graph, _ *state.State) (replica.Core, replica.Order, error) {
+func (o *observedOrder) wrap(
+	core *epaxos.Replica, g *graph.Graph, _ *state.State,
+) (replica.Core, replica.Order, error) {
 	o.Graph = g
 	o.onStart(o)
 	return core, o, nil
