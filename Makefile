@@ -113,6 +113,8 @@ campaign.once = ./server -run 'TestIncrementsTakeEffectOnce' -args -duration=30s
 campaign.expiring = ./server -run 'TestKeysExpire' -args -expiring=1000000 ## memory and time for keys with a TTL
 campaign.endurance = ./server -run 'TestEndurance' -args -commands=5000000 ## memory and disk usage during millions of writes
 campaign.robustness = ./verification/process -run 'TestScenarios' -args -robustness -seed=$$(date +%s) ## real processes in all scenarios, with a new seed
+campaign.disaster = ./verification/process -run 'TestThreeOfFiveAreDestroyed' -args -disasters=20 ## a merge keeps all that two of five real voters have executed
+campaign.merge = ./verification/process -run 'TestMergeOfManyKeys' -args -merge-keys=1000000 ## time and memory of a merge of two directories
 campaign.failover = ./verification/process -run 'TestHomeFails' -args -failover=5s ## what clients notice when a real process fails
 campaign.local-reads = ./verification/process -run 'TestLocalReadTimes' -args -local-reads=6s ## times of reads and writes with local readers in five regions; needs root or "unshare -r"
 campaign.overload = ./verification/process -run 'TestOverload' -args -overload=30s ## what a heavy user does to a light one, in twelve workloads on real processes; one needs root or "unshare -r"
