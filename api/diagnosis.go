@@ -158,7 +158,7 @@ func (c *clusterView) advise(d *Diagnosis) string {
 	case len(catchingUp) > 0 && len(catchingUp) == len(subjects):
 		return "wait for " + joinNames(catchingUp) + " to catch up"
 	case len(c.unreachableVoters()) > c.voterCount-c.slowQuorum:
-		return "repair " + joinNames(subjects) + ". If the quorum is lost for good, see \"Writes are blocked\" in " +
+		return "repair " + joinNames(subjects) + ". If their disks are gone, see \"The quorum is lost for good\" in " +
 			"docs/operations.md"
 	default:
 		return "repair " + joinNames(subjects)

@@ -101,7 +101,7 @@ func TestEveryReplicaComesToTheSameDiagnosis(t *testing.T) {
 			c.kill(2)
 			c.kill(3)
 			c[0].DiskLow = true
-		}, WritesBlocked, false, []string{"n2", "n3"}, "If the quorum is lost for good"},
+		}, WritesBlocked, false, []string{"n2", "n3"}, "The quorum is lost for good"},
 		"two are full": {func(c testCluster) {
 			c.fullDisk(2)
 			c.fullDisk(3)

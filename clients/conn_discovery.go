@@ -126,7 +126,7 @@ func (p *connPool) updateMembers(from *conn, hello *wire.ServerHello) (removed [
 	newest := p.reports.newest()
 	lineage := max(newest.LineageID, p.options.lineageID)
 	if p.lineageID != 0 && lineage > p.lineageID {
-		p.log.Warn("the cluster has a new lineage: it was restored from a snapshot or continued by one replica",
+		p.log.Warn("the cluster has a new lineage: it was restored from a snapshot",
 			"history", lineage, "before", p.lineageID)
 	}
 	p.lineageID = lineage

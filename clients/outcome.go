@@ -76,7 +76,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 func (c *Client) sessionGoneReason(id SessionID) string {
 	if !id.InLineage(c.pool.lineage()) {
 		return "it never existed, or belongs to an earlier lineage of the cluster, which has since been restored from a " +
-			"snapshot or continued by one replica"
+			"snapshot"
 	}
 	return "it expired, was closed, or never existed"
 }

@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// LineageID identifies a lineage of a cluster. A new one begins when a cluster is formed or restored, or when a single
-// replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs that
-// clients store must include the lineage.
+// LineageID identifies a lineage of a cluster. A new one begins when a cluster is formed or restored. Instance numbers
+// then start again and commands may be missing, so all tokens and IDs that clients store must include the lineage.
 //
 // A lineage cannot know its predecessors, so the time of its beginning orders them: the upper 53 bits count ticks of
 // 2^-21 seconds since 1970, and the lower 11 are random.

@@ -135,8 +135,8 @@ type Checksummer interface {
 	RequestChecksum(payload []byte) uint32
 }
 
-// Versioner is a StateMachine whose values contain versions that clients rely on, such as fencing tokens. A restore or
-// a forced recovery loses writes, so their versions would occur again without this interface.
+// Versioner is a StateMachine whose values contain versions that clients rely on, such as fencing tokens. A restore
+// loses writes, so their versions would occur again without this interface.
 type Versioner interface {
 	StateMachine
 	// RaiseVersion returns a value or a tombstone with a version of at least floor. For nil, it returns the tombstone that

@@ -25,9 +25,6 @@ func (s *Server) ThrottleCount() float64 {
 // SavedBytesOfLongReads returns the counter with which long reads notice that they pin too much.
 func (s *Server) SavedBytesOfLongReads() uint64 { return s.longReads.nodeSavedBytes.Load() }
 
-// SetReserve changes the free space that Force leaves.
-func (s *Survivor) SetReserve(bytes uint64) { s.reserveBytes = bytes }
-
 // ReportWrongCopy has the effect of a peer's report that this replica has sent it a wrong copy.
 func (s *Server) ReportWrongCopy() { s.nodeConfig(s.store).Transfer.OnWrongCopy(2) }
 

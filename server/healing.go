@@ -38,7 +38,6 @@ func (s *Server) handleRPC(rpc *transport.IncomingRPC) []byte {
 // serveRPC serves an RPC, and adds to the description what the caller may know.
 func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) error {
 	view := s.published.members.Load()
-	d.Forced = view.members.LineageID != d.Lineage
 	d.Lineage = view.members.LineageID
 	d.Started = true
 	if caller := rpc.Caller; caller.IsReplica() {
@@ -57,9 +56,6 @@ func (s *Server) serveRPC(rpc *transport.IncomingRPC, d *forming.Description) er
 		d.Members, d.SilentFor = &forming.Members{Members: view.members}, s.silenceByPeer(view)
 		d.Members.LocalReads = nil // they can be large, and no caller needs them
 		d.Ready = s.isReady()
-		if position := s.published.status.Load().Position(); position.Epoch == uint64(view.members.Epoch) {
-			d.Commands = position.Commands
-		}
 	}
 	switch {
 	case request.Kind == forming.KindPrepare:

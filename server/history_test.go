@@ -1,6 +1,8 @@
 package server_test
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"testing"
 
@@ -14,7 +16,21 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-func TestOldQuorumStopsAfterForce(t *testing.T) {
+// restoreAlone merges the directory of a stopped replica, and restores it at the same address, without the others.
+func (c *cluster) restoreAlone(ctx context.Context, t *testing.T, i int) {
+	merged := must(server.Merge(ctx, server.MergeOptions{Dirs: []string{c.Config(i).Dir}}, c.Machine))(t)
+	var backup bytes.Buffer
+	require.NoError(t, errors.Join(merged.WriteBackup(ctx, &backup), merged.Close()))
+	options, configure := c.formOptions(), c.Configure
+	options.Endpoints, options.BackupReader = []string{c.Config(i).Listen}, &backup
+	c.Configure = func(config *server.Config) { config.Join = options.Endpoints }
+	empty := c.restartEmpty(i)[0]
+	c.Configure = configure
+	must(server.Form(ctx, options))(t)
+	empty.Await()
+}
+
+func TestOldQuorumStopsAfterARestore(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), startCluster(t, 3)
 	client := c.Dial(ctx)
@@ -23,15 +39,9 @@ func TestOldQuorumStopsAfterForce(t *testing.T) {
 	for i := range 3 {
 		c.Stop(i)
 	}
-	survivor := must(server.OpenSurvivor(c.Config(0), kv.Machine{}))(t)
-	survivor.SetReserve(1 << 60)
-	_, err := survivor.Force()
-	require.ErrorContains(t, err, "nothing was changed: writing every key again needs")
-	survivor.SetReserve(0)
-	_, err = survivor.Force()
-	require.NoError(t, errors.Join(err, survivor.Close()))
-	c.Start(0)
-	require.Greater(t, must(c.Dial(ctx).Put(ctx, "new", nil))(t).Version, before+1e9)
+	c.restoreAlone(ctx, t, 0)
+	restored := must(c.Dial(ctx).Put(ctx, "new", nil))(t).Version
+	require.Greater(t, restored, before+1e9)
 
 	old := []*server.Server{
 		must(server.Open(c.Config(1), kv.Machine{}))(t), must(server.Open(c.Config(2), kv.Machine{}))(t),
@@ -41,8 +51,14 @@ func TestOldQuorumStopsAfterForce(t *testing.T) {
 		require.ErrorIs(t, s.Close(), server.ErrSuperseded)
 	}
 	c.Stop(0)
-	_, err = server.Open(c.Config(1), kv.Machine{})
-	require.ErrorIs(t, err, server.ErrSuperseded, "it must remember, if the survivor is out of reach")
+	_, err := server.Open(c.Config(1), kv.Machine{})
+	require.ErrorIs(t, err, server.ErrSuperseded, "it must remember, if the new cluster is out of reach")
+
+	// The old side is the one to keep, after all.
+	c.restoreAlone(ctx, t, 1)
+	client = c.Dial(ctx)
+	require.False(t, must(client.Get(ctx, "new"))(t).Found)
+	require.Greater(t, must(client.Put(ctx, "new", nil))(t).Version, restored)
 }
 
 // Without a backup, nothing is left of the earlier lineage, whose tokens a resource may still remember.

@@ -163,7 +163,7 @@ func TestEmptyReplicasFormNothingUnasked(t *testing.T) {
 	c.Start(0)
 	empty := c.restartEmpty(1, 2)
 	for _, r := range empty {
-		awaitReason(t, r, "force-new-cluster")
+		awaitReason(t, r, "epaxos snapshot save --dir")
 	}
 	_, err := server.Form(ctx, c.formOptions())
 	require.ErrorContains(t, err, "has lost its quorum")

@@ -11,9 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/bootstrap"
-	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -144,13 +142,12 @@ func TestMembershipChangesKeepTheLocalReadersThatVote(t *testing.T) {
 	}
 }
 
-func TestForcedClusterHasNoLocalReaders(t *testing.T) {
+func TestRestoredClusterHasNoLocalReaders(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 1)
 	must(c.Dial(ctx).Admin().SetLocalReaders(ctx, "", replicaIDs{1}))(t)
 	c.Stop(0)
-	survivor := must(server.OpenSurvivor(c.Config(0), kv.Machine{}))(t)
-	defer survivor.Close()
-	require.Empty(t, must(survivor.Force())(t).LocalReads)
+	c.restoreAlone(ctx, t, 0)
+	require.Empty(t, c.Servers[0].Status().Members.LocalReads)
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/server"
 )
 
 func TestRemovedReplicaWithALaterLineageGetsNoClients(t *testing.T) {
@@ -19,10 +18,7 @@ func TestRemovedReplicaWithALaterLineageGetsNoClients(t *testing.T) {
 	must(admin.Admin().RemoveMember(ctx, 3, clients.Force()))(t)
 	awaitVoters(t, c.Servers[0], 1, 2)
 	awaitVoters(t, c.Servers[1], 1, 2)
-	survivor := must(server.OpenSurvivor(c.Config(2), c.Machine))(t)
-	must(survivor.Force())(t)
-	require.NoError(t, survivor.Close())
-	c.Start(2)
+	c.restoreAlone(ctx, t, 2)
 
 	must(c.Dial(ctx).Put(ctx, "colour", []byte("green")))(t)
 	require.Equal(t, "green", string(must(admin.Get(ctx, "colour", clients.AtReplica(1)))(t).Value))

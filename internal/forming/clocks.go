@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// ClockTolerance is how far the clocks that date a new lineage may differ. It includes the delay of a response.
-const ClockTolerance = 5 * time.Second
+// clockTolerance is how far the clocks that date a new lineage may differ. It includes the delay of a response.
+const clockTolerance = 5 * time.Second
 
 // agreedTime returns the time of a new lineage (rule J9): the median of the clocks of the listed replicas and the
 // command, if a majority is near it.
@@ -22,7 +22,7 @@ func (g *Goal) agreedTime(s Survey, listed []string) (time.Time, error) {
 	slices.Sort(offsets)
 	median, near := offsets[len(offsets)/2], 0
 	for _, offset := range offsets {
-		if (offset - median).Abs() <= ClockTolerance {
+		if (offset - median).Abs() <= clockTolerance {
 			near++
 		}
 	}

@@ -65,14 +65,11 @@ type Description struct {
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
 	Lineage epaxos.LineageID `json:"history,omitempty"`
 	Origin                   // that of the plan, if it is one of the first members
-	Forced  bool             `json:"forced,omitempty"`  // whether it has begun this lineage as a survivor
 	Started bool             `json:"started,omitempty"` // whether it has opened its store
 	// Members are its current members. They are nil until it has a state, and if the caller has no access.
 	Members *Members `json:"members,omitempty"`
 	// Ready is whether it serves requests. For a learner, this includes that it has caught up.
 	Ready bool `json:"ready,omitempty"`
-	// Commands is the number of commands that it has executed in the epoch of Members. Older programs report none.
-	Commands uint64 `json:"commands,omitempty"`
 	// SilentFor contains, for each member, how long the replica has been running without hearing from it.
 	SilentFor map[epaxos.ReplicaID]time.Duration `json:"silence,omitempty"`
 }

@@ -107,7 +107,6 @@
 //	transfer.go     what connects the node to package transfer
 //	install.go      installation of a received state
 //	retire.go       when a removed replica may stop
-//	force.go        continuing alone after the quorum was lost for good
 //	merge.go        the disks that are left after the loss of a quorum become one state
 //	superseded.go   detection of a later lineage
 //

@@ -1,9 +1,7 @@
 package replica
 
 import (
-	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -100,7 +98,7 @@ func (f *FirstState) Finish() error {
 	if err := f.raiser.add(controlKey(wire.ProgramKey), wire.AppendProgram(nil, &f.program)); err != nil {
 		return err
 	}
-	return f.raiser.finish(storage.HoldKeep)
+	return f.raiser.finish()
 }
 
 func controlKey(name string) []byte { return append([]byte{byte(epaxos.SpaceControl)}, name...) }
@@ -132,7 +130,7 @@ func (r *versionRaiser) endLoad() error {
 		return nil
 	}
 	defer func() { r.loader = nil }()
-	if err := r.save(storage.HoldKeep); err != nil {
+	if err := r.save(); err != nil {
 		return err
 	}
 	return r.loader.Finish()
@@ -143,7 +141,7 @@ func (r *versionRaiser) add(key, value []byte) error {
 	if err := r.queue(key, value); err != nil || r.bytes < firstStateBatchBytes {
 		return err
 	}
-	return r.save(storage.HoldKeep)
+	return r.save()
 }
 
 func (r *versionRaiser) queue(key, value []byte) (err error) {
@@ -159,53 +157,21 @@ func (r *versionRaiser) queue(key, value []byte) (err error) {
 	return nil
 }
 
-// raiseStored raises all versions that the store contains. It releases earlier states, which would keep a second copy
-// of the data.
-func (r *versionRaiser) raiseStored() error {
-	if !r.machine.HasVersions() {
-		return nil
-	}
-	errFull := errors.New("the batch is full")
-	for _, space := range []epaxos.Space{epaxos.SpaceState, epaxos.SpaceTombstones} {
-		for from := []byte{byte(space)}; from != nil; {
-			var next []byte
-			err := storage.ScanValues(r.store, from, []byte{byte(space) + 1}, func(key, value []byte) error {
-				if r.bytes >= firstStateBatchBytes {
-					next = bytes.Clone(key)
-					return errFull
-				}
-				return r.queue(bytes.Clone(key), bytes.Clone(value))
-			})
-			if err != nil && !errors.Is(err, errFull) {
-				return err
-			}
-			if err := r.save(storage.HoldNone); err != nil {
-				return err
-			}
-			from = next
-		}
-	}
-	return nil
-}
-
 // finish saves the last batch, with the floor above which new keys start (rule X8).
-func (r *versionRaiser) finish(hold storage.HoldAction) error {
+func (r *versionRaiser) finish() error {
 	if r.machine.HasVersions() && !r.hasFloor {
 		if err := r.queue([]byte{byte(epaxos.SpaceTombstones)}, nil); err != nil {
 			return err
 		}
 	}
-	return r.save(hold)
+	return r.save()
 }
 
-func (r *versionRaiser) save(hold storage.HoldAction) error {
-	batch := storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{}), Writes: r.writes, Hold: hold}
-	if hold != storage.HoldKeep {
-		batch.KeepFrom = r.store.LastGroup() + 1
-	}
+func (r *versionRaiser) save() error {
+	writes := r.writes
 	r.writes, r.bytes = nil, 0
 	if r.loader != nil {
-		return r.loader.Add(batch.Writes)
+		return r.loader.Add(writes)
 	}
-	return r.store.Save(batch)
+	return r.store.Save(storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{}), Writes: writes})
 }

@@ -137,16 +137,3 @@ func TestLocalReadObeysConfirmedRights(t *testing.T) {
 	c.runFor(10 * time.Second)
 	require.Equal(t, state.Forbidden, c.mustAnswer(list).Status, "violation of rights: the list is allowed")
 }
-
-// Rule B8: the local reader is not a member of the new lineage.
-func TestForcedLineageHasNoLocalReaders(t *testing.T) {
-	c := newLocalReadCluster(t)
-	config := c.configs[1]
-	config.Store = c.stores[1].Crash(false)
-	s, err := replica.OpenSurvivor(config)
-	require.NoError(t, err)
-	require.NotEmpty(t, s.Members.LocalReads)
-	members, err := s.ForceNewEpoch(7)
-	require.NoError(t, err, "violation of progress: the survivor cannot continue")
-	require.Empty(t, members.LocalReads)
-}

@@ -150,7 +150,7 @@ func (n *Node) validateHello(h *wire.Hello) error {
 		return fmt.Errorf("replica %d belongs to cluster %x, this one to %x", h.Replica, h.Cluster, n.config.Cluster)
 	case h.LineageID != n.members.LineageID:
 		return fmt.Errorf("replica %d is in lineage %v of the cluster, this one in %v: the later one was restored from a "+
-			"snapshot or continued by one replica, so empty the others", h.Replica, h.LineageID, n.members.LineageID)
+			"snapshot, so empty the others", h.Replica, h.LineageID, n.members.LineageID)
 	case p == nil || h.Replica == n.config.ID:
 		return fmt.Errorf("replica %d is not another member of this cluster", h.Replica)
 	case h.Incarnation != p.Incarnation:

@@ -25,17 +25,6 @@ func New(config Config) (*Node, error) {
 	if err := checkNotHalfForced(config.Store); err != nil {
 		return nil, err
 	}
-	return open(config)
-}
-
-func checkNotHalfForced(store storage.Store) error {
-	if _, forcing, err := store.Get(controlKey(forcingKey)); forcing || err != nil {
-		return cmp.Or(err, ErrForceInterrupted)
-	}
-	return nil
-}
-
-func open(config Config) (*Node, error) {
 	n := &Node{config: config, awaitsLineages: config.AsksForLineages}
 	n.reads.cancelled = map[epaxos.ProposalID]struct{}{}
 	n.reads.proposedAsCommands = map[epaxos.ProposalID]execution.Description{}
@@ -85,6 +74,16 @@ func open(config Config) (*Node, error) {
 	return n, nil
 }
 
+// checkNotHalfForced refuses a store in which "member force-new-cluster", a command of earlier programs, was
+// interrupted. Only some of its keys have the versions of the new lineage.
+func checkNotHalfForced(store storage.Store) error {
+	_, isForcing, err := store.Get(controlKey("forcing"))
+	if isForcing {
+		return fmt.Errorf("%w: an earlier version has begun force-new-cluster, and must finish it", storage.ErrFormat)
+	}
+	return err
+}
+
 // replay restores the executed marks before the records, so that no command is executed again.
 func (n *Node) replay() error {
 	if !n.isVoter() {
@@ -115,7 +114,7 @@ func (n *Node) replay() error {
 	if err := n.graph.ResumeComponent(rest); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrDamaged, err)
 	}
-	for n.workLeft = true; n.workLeft && err == nil; { // execute everything now, because a Survivor has no further turns
+	for n.workLeft = true; n.workLeft && err == nil; { // execute everything now, so that stale reads show it
 		_, err = n.Execute(0)
 	}
 	return err

@@ -22,10 +22,8 @@ type LineageReport struct {
 	Name     string // from its certificate
 	IssuedAt uint64 // when that became valid, in seconds since 1970
 
-	Incarnation uint64
-	Lineage     epaxos.LineageID
-	Forced      bool          // whether it has begun this lineage with the directory of an earlier one
-	Members     *wire.Members // nil if it has not told them
+	Lineage epaxos.LineageID
+	Members *wire.Members // nil if it has not told them
 }
 
 // NoteLineages takes the responses to one round of questions. If a member is in a later lineage, the node stops with
@@ -50,10 +48,8 @@ func (n *Node) NoteLineages(now time.Duration, reports []LineageReport) {
 }
 
 // isFromMemberOf reports whether the report comes from one of the members. After a restore, a member only keeps its
-// name. After force-new-cluster, it also keeps its incarnation, so we compare that, too: a replica whose disk was
-// replaced has another one.
+// name.
 func (r *LineageReport) isFromMemberOf(members *wire.Members) bool {
-	return r.IssuedAt >= members.NotBefore(r.Name) && slices.ContainsFunc(members.All(), func(m wire.Member) bool {
-		return m.Name == r.Name && (!r.Forced || m.Incarnation == r.Incarnation)
-	})
+	hasName := func(m wire.Member) bool { return m.Name == r.Name }
+	return r.IssuedAt >= members.NotBefore(r.Name) && slices.ContainsFunc(members.All(), hasName)
 }

@@ -23,20 +23,18 @@ func TestOnlyAMemberEndsALineage(t *testing.T) {
 	}
 	withoutC := members.Clone()
 	withoutC.Epoch, withoutC.Voters = 2, withoutC.Voters[:2]
-	survivor := replica.LineageReport{Name: "c", IssuedAt: 100, Incarnation: 3, Lineage: 6, Forced: true}
+	restoredC := replica.LineageReport{Name: "c", IssuedAt: 100, Lineage: 6}
 	for name, test := range map[string]struct {
 		reports []replica.LineageReport
 		stops   bool
 	}{
-		"a survivor":          {[]replica.LineageReport{survivor}, true},
-		"a restore":           {[]replica.LineageReport{{Name: "b", Incarnation: 9, Lineage: 6}}, true},
-		"an earlier lineage":  {[]replica.LineageReport{{Name: "b", Incarnation: 9, Lineage: 4}}, false},
-		"an empty replica":    {[]replica.LineageReport{{Name: "b", Incarnation: 9}}, false},
-		"no member":           {[]replica.LineageReport{{Name: "d", Incarnation: 9, Lineage: 6}}, false},
-		"a revoked key":       {[]replica.LineageReport{{Name: "c", IssuedAt: 99, Incarnation: 3, Lineage: 6}}, false},
-		"a replaced disk":     {[]replica.LineageReport{{Name: "b", Incarnation: 9, Lineage: 6, Forced: true}}, false},
-		"a missed removal":    {[]replica.LineageReport{survivor, {Name: "b", Lineage: 5, Members: &withoutC}}, false},
-		"a stranger's claims": {[]replica.LineageReport{survivor, {Name: "d", Lineage: 5, Members: &withoutC}}, true},
+		"a restore":           {[]replica.LineageReport{{Name: "b", Lineage: 6}}, true},
+		"an earlier lineage":  {[]replica.LineageReport{{Name: "b", Lineage: 4}}, false},
+		"an empty replica":    {[]replica.LineageReport{{Name: "b"}}, false},
+		"no member":           {[]replica.LineageReport{{Name: "d", Lineage: 6}}, false},
+		"a revoked key":       {[]replica.LineageReport{{Name: "c", IssuedAt: 99, Lineage: 6}}, false},
+		"a missed removal":    {[]replica.LineageReport{restoredC, {Name: "b", Lineage: 5, Members: &withoutC}}, false},
+		"a stranger's claims": {[]replica.LineageReport{restoredC, {Name: "d", Lineage: 5, Members: &withoutC}}, true},
 	} {
 		config.Store = memstore.New(memstore.Options{})
 		n, err := replica.New(config)

@@ -16,7 +16,7 @@
 //	                  before a3e9f351 only have a waiting job
 //	marked.json       the changes under marked/: a final request, and an undo. Only fixtures from format level 4 on have
 //	                  these, a purge, a right with a date, a key that is a lock, a job with a reason, and reverse scans
-//	recurring.json    the answer to the request for a recurring job. Only fixtures from 82c05b3e on have this and the next
+//	recurring.json    the answer to the request for a recurring job. Fixtures before 82c05b3e lack this and the next
 //	five/             a second cluster, with five voters, after a crash of all while they were writing one key through
 //	                  their anchor and its deputy; deputies.json names these two, and counts the acknowledged writes
 //
@@ -24,4 +24,7 @@
 //
 // format-3.zip is only a directory. Its logs have headers without a secret, which also remain in the directories that
 // were upgraded to a later format.
+//
+// 82c05b3e-forced.zip only has forced/: the second of three replicas, with the key colour, right after the command
+// "member force-new-cluster" of that program has made it the only member of a new lineage.
 package formats

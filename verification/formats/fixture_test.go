@@ -36,6 +36,8 @@ var digests = map[string]string{
 	"a3e9f351": "42be2107523e67fc",
 	"level-4":  "8bcb5f7485b4e6ae",
 	"82c05b3e": "d70e8cb8ca63af70",
+
+	"82c05b3e-forced": "9012796e665de39d",
 }
 
 func TestMain(m *testing.M) {

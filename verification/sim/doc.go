@@ -36,8 +36,8 @@
 //
 // In one of six, clients call a command for which each replica has another function, with random results (bank.go).
 //
-// At most f voters of an epoch can be lost for good. After a run, a disk from its middle begins new lineages
-// (disaster.go).
+// At most f voters of an epoch can be lost for good. After a run, the disks that some disasters would have left are
+// merged (disaster.go), and a disk from its middle begins new lineages (lineages.go).
 //
 // # Invariants
 //

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
@@ -17,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// After a run, an operator begins new lineages from a disk that has missed the rest of it: by force, and twice as from
-// a backup. No version may occur again, and the old replicas must stop when they hear of it (rules J9 and J11).
+// After a run, an operator restores a disk that has missed the rest of it, twice. No version may occur again, and the
+// old replicas must stop when they hear of it (rules J9 and J11).
 
 // survivor is a copy of a host's disk from the middle of a run.
 type survivor struct {
@@ -50,13 +49,10 @@ func (sim *simulator) checkLineages() {
 		highest = max(highest, most)
 	}
 	var lineage epaxos.LineageID
-	backup := s.store.Clone()
-	for i, begin := range []func(*memstore.Store, epaxos.LineageID) (*memstore.Store, error){sim.force, restore, restore} {
+	for i := range 2 {
 		lineage = epaxos.NewLineageID(startOfRun+sim.now+time.Duration(i)*time.Second, 0, s.rand.Uint64())
-		store, err := begin(backup.Clone(), lineage)
-		if errors.Is(err, replica.ErrNoSurvivor) {
-			return
-		} else if err != nil {
+		store, err := restore(s.store, lineage)
+		if err != nil {
 			sim.failf("integrity", "begin a lineage with the disk of r%d: %v", replicaOf(s.host), err)
 			return
 		}
@@ -67,54 +63,6 @@ func (sim *simulator) checkLineages() {
 		highest = most
 	}
 	sim.checkSuperseded(lineage)
-}
-
-// force continues with the survivor alone. The first attempt may crash in any of its saves.
-func (sim *simulator) force(store *memstore.Store, lineage epaxos.LineageID) (*memstore.Store, error) {
-	s := sim.survivor
-	config := replica.Config{
-		ID: replicaOf(s.host), Incarnation: incarnation(s.host), Members: sim.hosts[s.host].initialMembers,
-		Machine: state.NewMachine(sim.newMachine(0)), Budgets: sim.setup.budgets,
-		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
-			return epaxos.New(epaxos.Config{
-				ID: replicaOf(s.host), Membership: sim.setup.withFirstAnchor(m), Index: deps.New(m.N()), Limits: sim.setup.limits,
-				Timing: sim.setup.timing, Rand: s.rand,
-			})
-		},
-	}
-	for savesLeft := s.rand.IntN(6); ; savesLeft = -1 {
-		config.Store = &crashingStore{store, savesLeft}
-		survivor, err := replica.OpenSurvivor(config)
-		if err == nil {
-			_, err = survivor.ForceNewEpoch(lineage)
-		}
-		if err != nil && !errors.Is(err, errCrash) {
-			return nil, err
-		}
-		store = store.Crash(false)
-		config.Store = store
-		_, startErr := replica.New(config)
-		if err == nil {
-			return store, startErr
-		}
-		if savesLeft > 0 && !errors.Is(startErr, replica.ErrForceInterrupted) {
-			sim.failf("order", "r%d starts with the versions of two lineages: %v", config.ID, startErr)
-		}
-	}
-}
-
-// crashingStore fails after some saves, or never if savesLeft is negative.
-type crashingStore struct {
-	*memstore.Store
-	savesLeft int
-}
-
-func (s *crashingStore) Save(b storage.Batch) error {
-	s.savesLeft--
-	if s.savesLeft == -1 {
-		return errCrash
-	}
-	return s.Store.Save(b)
 }
 
 // restore writes the state of a store to a new one.
@@ -143,20 +91,17 @@ func versionRange(store *memstore.Store) (least, most uint64) {
 	return least, most
 }
 
-// checkSuperseded tells each running voter of the survivor's lineage. It must stop if and only if the survivor is still
-// a member.
+// checkSuperseded tells each running voter that a member is in a later lineage. It must stop.
 func (sim *simulator) checkSuperseded(lineage epaxos.LineageID) {
-	from := sim.survivor.host
-	_, _, isMember := sim.checker.newestEpoch().wireMembers.Find(replicaOf(from))
+	member := sim.checker.newestEpoch().wireMembers.Voters[0]
 	for i, h := range sim.hosts {
-		if i == from || !sim.isCurrentVoter(i) {
+		if !sim.isCurrentVoter(i) {
 			continue
 		}
 		now := sim.localTime(i)
-		h.node.NoteLineages(now, []replica.LineageReport{{Incarnation: incarnation(from), Lineage: lineage, Forced: true}})
-		if _, err := h.node.Save(now); errors.Is(err, replica.ErrSuperseded) != isMember {
-			sim.failf("linearizability", "r%d hears of a later lineage from r%d (member: %v): %v", replicaOf(i),
-				replicaOf(from), isMember, err)
+		h.node.NoteLineages(now, []replica.LineageReport{{Name: member.Name, Lineage: lineage}})
+		if _, err := h.node.Save(now); !errors.Is(err, replica.ErrSuperseded) {
+			sim.failf("linearizability", "r%d continues after it has heard of a later lineage: %v", replicaOf(i), err)
 		}
 	}
 }

@@ -135,8 +135,6 @@ func TestContradictionsAreRefused(t *testing.T) {
 			t.Errorf("%s: %+v, want code 2 and %q", args, got, says)
 		}
 	}
-	got := runCommand(t.Context(), "", map[string]string{cli.ConfigEnv: "survivor.yaml"}, "member", "force-new-cluster")
-	require.Contains(t, got.stderr, "survivor.yaml")
 }
 
 func TestFlagsApplyToEveryFormatAndStep(t *testing.T) {

@@ -157,8 +157,8 @@ func memberAddr(t *testing.T, got commandResult, i int) string {
 	return list.Members[i].Addr
 }
 
-// TestForceNewCluster continues with one directory of three, and adds replicas to it.
-func TestForceNewCluster(t *testing.T) {
+// TestRestoreToOneReplica restores one directory of three, and adds replicas to it.
+func TestRestoreToOneReplica(t *testing.T) {
 	longtest.Slow(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -174,7 +174,6 @@ func TestForceNewCluster(t *testing.T) {
 		}
 	}
 	do(0, "ok", "put", "colour", "blue")
-	do(1, "stop it first", "member", "force-new-cluster", "--config", c.ConfigFile(1))
 	for _, r := range c.Servers {
 		poll.Until(t, "the execution of the put", func() (any, bool) {
 			s := r.StatusNow()
@@ -184,17 +183,23 @@ func TestForceNewCluster(t *testing.T) {
 	c.Stop(1)
 	c.Crash(0)
 	c.Crash(2)
-	do(1, "nothing was changed: use --yes", "member", "force-new-cluster", "--config", c.ConfigFile(1))
-	do(0, "n2 is the only member of the cluster", "member", "force-new-cluster", "--config", c.ConfigFile(1), "--yes")
+	file := filepath.Join(t.TempDir(), "last.snapshot")
+	do(0, "is sound", "snapshot", "save", file, "--dir", c.Config(1).Dir)
+	own, configure := c.Config(1).Listen, c.Configure
+	c.Wipe(1)
+	c.Configure = func(config *server.Config) { config.Join = []string{own} }
+	empty := c.StartEmpty(1)
+	c.Configure = configure
+	do(0, "restored", "form", "--restore", file, "--endpoint", own)
 
-	alone := c.Start(1)
+	alone := empty.Await()
 	do(0, "blue", "get", "colour", "-o", "raw")
-	if s := alone.StatusNow(); s.Members.Epoch != 2 || len(s.Members.Voters) != 1 || s.SlowQuorum != 1 {
+	if s := alone.StatusNow(); len(s.Members.Voters) != 1 || s.SlowQuorum != 1 {
 		t.Errorf("alone: %+v", s)
 	}
-	addReplica(ctx, t, c, "epoch 4 of 2 voters", "add", "n4")
+	addReplica(ctx, t, c, "of 2 voters", "add", "n4")
 	do(0, "ok", "put", "colour", "red")
-	// Old replicas go on until they reach the survivor. They do not know n4.
+	// Old replicas go on until they reach n2. They do not know n4.
 	c.Stop(1)
 	lost := c.Start(0)
 	c.Start(2)
@@ -207,9 +212,9 @@ func TestForceNewCluster(t *testing.T) {
 		t.Fatal("a member of the old cluster goes on")
 	}
 
-	// The survivor, replica 2, moves to another address.
+	// n2 moves to another address.
 	moved := servertest.FreeAddr(t)
-	do(0, "n2 is at "+moved, "member", "update", "2", "--addr", moved)
+	do(0, "n2 is at "+moved, "member", "update", "n2", "--addr", moved)
 	c.Stop(1)
 	c.Configure = func(config *server.Config) { config.Listen = moved }
 	c.Start(1)

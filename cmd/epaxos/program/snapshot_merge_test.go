@@ -73,7 +73,7 @@ func TestMergeOfStoppedDirectories(t *testing.T) {
 	c.Crash(2)
 	short, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	go client.Put(short, "undecided", nil) //nolint:errcheck // it has no quorum
+	go client.Put(short, "undecided", nil) // it has no quorum
 	poll.Until(t, "the proposal", func() (any, bool) { s := c.Servers[1].StatusNow(); return s, s.Behind() > 0 })
 	cancel()
 	poll.Until(t, "n2 to miss its quorum", func() (any, bool) { return nil, new(c.Servers[1].StatusNow()).NotReady() != "" })

@@ -130,7 +130,7 @@ func (r *Receiver) checkInstallable(members *wire.Members, lineage epaxos.Lineag
 	self, votes, found := members.Find(r.Peers.Self)
 	learns := r.Replica.Role() == epochs.Learner && r.Replica.ProbationOver() && !votes
 	switch {
-	case members.LineageID != lineage: // the state was staged before ForceNewEpoch began a new lineage
+	case members.LineageID != lineage: // it was staged before an earlier program forced a new lineage
 		return fmt.Errorf("%w: it belongs to lineage %v, and this replica to lineage %v",
 			errNotInstallable, members.LineageID, lineage)
 	case members.Epoch != r.progress.Epoch:

@@ -51,7 +51,7 @@ func TestCheckCluster(t *testing.T) {
 	}{
 		{"healthy", func([]cli.ReplicaStatus) {}, ""},
 		{"one is down", func(all []cli.ReplicaStatus) { stop(all, 1) }, "repair replica 2"},
-		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "If the quorum is lost for good"},
+		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "The quorum is lost for good"},
 		{"one is down and one is full", func(all []cli.ReplicaStatus) { stop(all, 0); all[1].Status.DiskFull = "full" }, "repair replica 1 and replica 2"},
 		{"two are behind a firewall", func(all []cli.ReplicaStatus) { hide(all, 1); hide(all, 2) }, "to examine it, allow UDP"},
 		{"one is down and one behind a firewall", func(all []cli.ReplicaStatus) { hide(all, 1); stop(all, 2) }, "repair replica 3"},
@@ -89,7 +89,7 @@ func TestCheckCluster(t *testing.T) {
 			if advice == "" {
 				advice = f.advice
 			}
-			if f.advice != "" && strings.HasPrefix(f.detail, "ok") || strings.Contains(f.advice, "force-new-cluster") {
+			if f.advice != "" && strings.HasPrefix(f.detail, "ok") || strings.Contains(f.advice, "--dir") {
 				t.Errorf("%s: %s is %q, but needs %q", c.name, f.subject, f.detail, f.advice)
 			}
 		}

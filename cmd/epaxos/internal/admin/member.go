@@ -33,7 +33,7 @@ effect, and its exit code is 5.`,
 	cmd.AddCommand(
 		cli.MarkReadOnly(memberListCommand(env)), memberAddCommand(env), memberRemoveCommand(env), memberReplaceCommand(env),
 		memberPromoteCommand(env), memberSetCommand(env), memberRaiseFormatCommand(env),
-		memberUpdateCommand(env), cli.MarkReadOnly(memberSurvivorCommand(env)), memberForceCommand(env),
+		memberUpdateCommand(env),
 	)
 	return cmd
 }

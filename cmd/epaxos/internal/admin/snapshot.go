@@ -62,7 +62,7 @@ backup, because the shell empties that file even if this command fails.` +
 	c.AddFlags(cmd, saveTimeout)
 	c.DialTimeout = changeTimeout
 	cmd.Flags().Uint32Var(&replica, "replica", 0, "`ID` of the replica to read from; 0 is the nearest")
-	cmd.Flags().StringArrayVar(&merge.dirs, "dir", nil, "data `directory` of a stopped replica; repeat it to merge several")
+	cmd.Flags().StringArrayVar(&merge.dirs, "dir", nil, "data `directory` of a stopped replica; repeat it to merge them")
 	cmd.Flags().BoolVar(&merge.yes, "yes", false, "with --dir: save the backup although it may lack the listed writes")
 	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole command; it fails earlier if no replica responds"
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
@@ -159,7 +159,8 @@ func saveSnapshot(
 }
 
 // writeBackup calls write with stream, or with a new file if that is nil. It only describes a backup in a file.
-func writeBackup(env *cli.Env, path string, stream io.Writer, write func(io.Writer) error) (info backup.Info, err error) {
+func writeBackup(env *cli.Env, path string, stream io.Writer, write func(io.Writer) error) (backup.Info, error) {
+	var info backup.Info
 	if stream != nil {
 		return info, write(stream)
 	}

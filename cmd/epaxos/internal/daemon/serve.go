@@ -200,12 +200,11 @@ var adviceByError = []struct {
 		"replaced. Delete it, or use the directory of the replica that has replaced it. To bring this machine back, " +
 		"start it with an empty directory (after a removal, also with a new certificate), and run the command that " +
 		"\"epaxos check\" shows.", true},
-	{server.ErrSuperseded, "What to do: the cluster was restored or forced to continue without this replica. Start it " +
-		"with an empty directory, and run \"epaxos member add NAME\". If the later lineage is the mistake, see " +
-		"\"Writes are blocked\" in docs/operations.md.", true},
+	{server.ErrSuperseded, "What to do: the cluster was restored without this replica. Start it with an empty " +
+		"directory, and run \"epaxos member add NAME\". If this directory has writes that you need, first see " +
+		"\"The quorum is lost for good\" in docs/operations.md.", true},
 	{server.ErrEmpty, "What to do: mount the disk that contains it, or correct dir. If this is a new replica, or its " +
 		"disk is lost, start it with --join.", false},
-	{server.ErrNoSurvivor, "What to do: use the directory of another replica. Nothing was changed.", false},
 	{server.ErrNoSpace, "What to do: free disk space, or move the directory to a larger disk, and start again. No " +
 		"data is lost.", false},
 	{syscall.EADDRINUSE, "What to do: stop the process that uses the address, or change listen or admin.listen. Is " +
