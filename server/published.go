@@ -15,7 +15,7 @@ type publishedState struct {
 	isCongested      atomic.Bool  // whether requests wait for this replica
 	agreedTimeOffset atomic.Int64 // the agreed time minus now, or 0
 
-	// The event loop or its writer writes this.
+	// The store writes this.
 	lastStoreProgress atomic.Int64 // when the store last finished a step of a write, on the replica's clock
 
 	// It reads these.

@@ -14,7 +14,10 @@ func (s *Store) commit(version uint64, entries []storage.Write) error {
 	if err := s.runStepHook(); err != nil {
 		return err
 	}
-	if err := s.db.Commit(version, entries); err != nil {
+	stopWatching := s.watchCompactions(compactionWatchInterval)
+	err := s.db.Commit(version, entries)
+	stopWatching()
+	if err != nil {
 		return err
 	}
 	s.noteProgress()

@@ -104,3 +104,7 @@ const (
 	// were synced with each group, Save would take twice as long.
 	groupsPerMarkSync = 1024
 )
+
+// compactionWatchInterval is how often a commit that waits looks for the progress of compactions. It must be well below
+// the seconds after which a replica reports a hang.
+const compactionWatchInterval = 250 * time.Millisecond

@@ -1,14 +1,45 @@
 package diskstore
 
-import "sync"
+import (
+	"os"
+	"sync"
+	"time"
+)
 
 // A save can take minutes, because a merge has no limit on its size. Its caller must not take it for a disk that hangs,
 // so the store reports each step. Reads report nothing: an endless loop that reads keys makes no progress.
 
-// noteProgress calls Options.OnProgress. Only the goroutine that saves may call it, and only in work that has an end.
+// noteProgress calls Options.OnProgress. It must only be called for work of a write, which has an end.
 func (s *Store) noteProgress() {
 	if s.opts.OnProgress != nil {
 		s.opts.OnProgress()
+	}
+}
+
+// watchCompactions reports progress whenever a file of the directory was created or deleted, until stop is called. Badger
+// lets a commit wait while its compactions are behind, which can take many seconds in a large merge. They create and
+// delete tables meanwhile, and run out of work if no commit ends, so they cannot hide a hang for long.
+func (s *Store) watchCompactions(interval time.Duration) (stop func()) {
+	stopped := make(chan struct{})
+	timer := time.AfterFunc(interval, func() { // most commits end earlier, and need no goroutine
+		var lastChange time.Time
+		for ticks := time.Tick(interval); ; {
+			if dir, err := os.Stat(s.opts.Dir); err == nil {
+				if !lastChange.IsZero() && !dir.ModTime().Equal(lastChange) {
+					s.noteProgress()
+				}
+				lastChange = dir.ModTime()
+			}
+			select {
+			case <-stopped:
+				return
+			case <-ticks:
+			}
+		}
+	})
+	return func() {
+		timer.Stop()
+		close(stopped)
 	}
 }
 

@@ -3,11 +3,15 @@ package diskstore
 import (
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 func numberedWrites(count int) (writes []storage.Write, bytes uint64) {
@@ -25,14 +29,19 @@ func TestMergeReportsItsProgress(t *testing.T) {
 	s := testStore(t, 0)
 	writes, bytes := numberedWrites(count)
 	require.NoError(t, s.Stage(writes, []byte("note")))
+	var mu sync.Mutex
 	var copied []uint64
 	s.opts.OnProgress = func() {
-		progress := s.MergeProgress()
-		require.Equal(t, bytes, progress.TotalBytes)
-		copied = append(copied, progress.CopiedBytes)
+		mu.Lock()
+		defer mu.Unlock()
+		if progress := s.MergeProgress(); progress.TotalBytes == bytes {
+			copied = append(copied, progress.CopiedBytes)
+		}
 	}
 	mustSave(t, s, storage.Batch{Merge: true})
 
+	mu.Lock()
+	defer mu.Unlock()
 	require.GreaterOrEqual(t, slices.IndexFunc(copied, func(bytes uint64) bool { return bytes > 0 }), count)
 	require.True(t, slices.IsSorted(copied))
 	require.Equal(t, bytes, copied[len(copied)-1])
@@ -42,17 +51,32 @@ func TestMergeReportsItsProgress(t *testing.T) {
 
 func TestSavesReportProgressAndReadsDoNot(t *testing.T) {
 	const count = 500
-	s, reports := testStore(t, 0), 0
-	s.opts.OnProgress = func() { reports++ }
+	s := testStore(t, 0)
+	var reports atomic.Int64
+	s.opts.OnProgress = func() { reports.Add(1) }
 	writes, _ := numberedWrites(count)
 	mustSave(t, s, storage.Batch{Writes: writes})
-	require.Greater(t, reports, count)
+	require.Greater(t, reports.Swap(0), int64(count))
 
-	reports = 0
 	_, found, err := s.Get(writes[1].Key)
 	require.NoError(t, err)
 	require.True(t, found)
 	require.NoError(t, storage.ScanValues(s, nil, nil, func(_, _ []byte) error { return nil }))
 	require.NoError(t, s.VerifyState())
-	require.Zero(t, reports)
+	require.Zero(t, reports.Load())
+}
+
+// While a commit waits, each new table must count as progress.
+func TestCompactionsCountAsProgress(t *testing.T) {
+	s := testStore(t, 0)
+	var reports atomic.Int64
+	s.opts.OnProgress = func() { reports.Add(1) }
+	defer s.watchCompactions(time.Millisecond)()
+	version := uint64(0)
+	poll.Until(t, "a new table to be reported", func() (any, bool) {
+		version++ // the engine reports nothing itself, so only the tables that it flushes can count
+		write := storage.Write{Key: []byte{prefixState}, Value: make([]byte, s.BatchBytesMax()/2)}
+		require.NoError(t, s.db.Commit(versionOf(version, 0), []storage.Write{write}))
+		return nil, reports.Load() > 0
+	})
 }
