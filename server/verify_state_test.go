@@ -96,6 +96,10 @@ func TestBackupWithWrongEntriesFails(t *testing.T) {
 // The report of a wrong copy must stop a replica that has lost keys, and no other one (rule S13).
 func TestReportedReplicaVerifiesItsState(t *testing.T) {
 	t.Parallel()
+	runInOwnProcess(t, reportBeforeAndAfterDamage)
+}
+
+func reportBeforeAndAfterDamage(t *testing.T) {
 	ctx := testContext(t)
 	c := newCluster(t, 1)
 	var verifications atomic.Int64
