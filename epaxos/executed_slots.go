@@ -1,8 +1,9 @@
 package epaxos
 
 // ExecutedSlots says which instances of its epoch a saved state includes. Replicas execute commands that do not
-// interfere in different orders, so the set may have gaps, and two vectors are its bounds. Both have an element for each
-// voter of the epoch. They are nil if the set is unknown, as for the states that programs of format level 4 have sent.
+// interfere in different orders, so the set may have gaps, and two vectors are its bounds. Both have an element for
+// each voter of the epoch. They are nil if the set is unknown, as for the states that programs of format level 4 have
+// sent.
 type ExecutedSlots struct {
 	Prefix  Dependencies // the state includes all instances up to here
 	Highest Dependencies // it includes no command above; no-ops do not count

@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// If a copy of the state has the wrong checksum, this replica may have lost keys, and must not wait hours for its scrub.
-// But the fault may also be that of the receiver, or the report may be false. So the replica only stops if it finds the
-// damage itself (rule S13).
+// If a copy of the state has the wrong checksum, this replica may have lost keys, and must not wait hours for its
+// scrub. But the fault may also be that of the receiver, or the report may be false. So the replica only stops if it
+// finds the damage itself (rule S13).
 
 // verifyStatePauseFactor is the pause after a verification, as a multiple of its duration. So any number of false
 // reports takes a tenth of a processor, or of the disk.

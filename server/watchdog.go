@@ -9,9 +9,9 @@ import (
 // A replica whose event loop hangs must say so, whatever the cause is: its disk, a state machine of the application, or
 // a bug. The loop cannot report that itself, so other goroutines derive it from the age of its last status.
 //
-// The loop also publishes no status while it waits for a long save, such as the merge of all changes that it has missed.
-// A restart would only begin that save again. So the replica is busy, and does not hang, as long as its store keeps
-// finishing steps.
+// The loop also publishes no status while it waits for a long save, such as the merge of all changes that it has
+// missed. A restart would only begin that save again. So the replica is busy, and does not hang, as long as its store
+// keeps finishing steps.
 
 // hangMin is how long the status must be overdue, and how long one step of the store may take.
 const hangMin = 5 * time.Second
@@ -28,7 +28,8 @@ const (
 // noteStoreProgress implements diskstore.Options.OnProgress.
 func (s *Server) noteStoreProgress() { s.published.lastStoreProgress.Store(int64(s.now())) }
 
-// explainOverdueStatus adds to a published status whether the replica hangs or is busy, if that status is unusually old.
+// explainOverdueStatus adds to a published status whether the replica hangs or is busy, if that status is unusually
+// old.
 func (s *Server) explainOverdueStatus(status *Status) {
 	now, limit := s.now(), hangMin+idleTickFactor*s.config.Timing.Tick
 	age := now - time.Duration(status.UptimeMS)*time.Millisecond

@@ -16,9 +16,9 @@ func (s *Store) noteProgress() {
 	}
 }
 
-// watchCompactions reports progress whenever a file of the directory was created or deleted, until stop is called. Badger
-// lets a commit wait while its compactions are behind, which can take many seconds in a large merge. They create and
-// delete tables meanwhile, and run out of work if no commit ends, so they cannot hide a hang for long.
+// watchCompactions reports progress whenever a file of the directory was created or deleted, until stop is called.
+// Badger lets a commit wait while its compactions are behind, which can take many seconds in a large merge. They create
+// and delete tables meanwhile, and run out of work if no commit ends, so they cannot hide a hang for long.
 func (s *Store) watchCompactions(interval time.Duration) (stop func()) {
 	stopped := make(chan struct{})
 	timer := time.AfterFunc(interval, func() { // most commits end earlier, and need no goroutine
