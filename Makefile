@@ -109,6 +109,7 @@ campaign.jobs = ./clients/recipes -run 'TestKilledWorkers' -args -jobs=10000 ## 
 campaign.undo = ./verification/undo -run 'TestRandomUndo' -args -runs=1000 ## random undos of an application's requests agree with a model
 campaign.product = ./verification/product -run 'TestFeaturesWithActs' -args -runs=500 ## all features keep their promises while an operator acts at random
 campaign.flips = ./storage/diskstore -run 'TestFlipped' -args -runs=200 ## flipped bits in each kind of file
+campaign.damage = ./storage/diskstore -run 'TestDamageOfARunningStore' -args -runs=100 ## damaged pages and bits of a running store
 campaign.once = ./server -run 'TestIncrementsTakeEffectOnce' -args -duration=30s ## increments take effect once while replicas are killed
 campaign.expiring = ./server -run 'TestKeysExpire' -args -expiring=1000000 ## memory and time for keys with a TTL
 campaign.endurance = ./server -run 'TestEndurance' -args -commands=5000000 ## memory and disk usage during millions of writes
@@ -137,6 +138,10 @@ bin/nats-server: experiments/compare/go.mod
 
 interfaces: ## time a get and a put through each interface, and a backup and its restore: KEYS= in the store, default 100000
 	$(GO) test -run '^$$' -bench Interfaces -benchtime 1x -timeout 0 ./verification/process -args -keys=$(or $(KEYS),100000)
+
+baseline: ## compare rates with another epaxos, also with cold tables: PROGRAM= is its path, KEYS= in the store; needs root
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestBaseline ./verification/process -args \
+		-baseline=$(abspath $(or $(PROGRAM),$(error PROGRAM is missing))) -size-keys=$(or $(KEYS),100000)
 
 compare: build $(ETCD) $(NATS) ## compare with etcd and NATS: ETCD= and NATS= are their programs, FLAGS= changes the loads; needs strace, and root or "unshare -r"
 	rm -rf bin/compare
