@@ -90,6 +90,9 @@ type Status struct {
 	Diagnosis Diagnosis `json:"diagnosis,omitzero"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
+	// LastBackup is when a client last reported a complete backup of the cluster. It is zero if none has since the cluster
+	// was formed or restored, and below format level 5.
+	LastBackup time.Time `json:"last_backup,omitzero"`
 	// AgreedTime is the time by the clocks of a majority of the voters, or zero if the replica does not know it.
 	AgreedTime time.Time `json:"agreed_time,omitzero"`
 

@@ -9,8 +9,9 @@ import (
 // Operators must be able to find out who has changed the users or the members, who has purged history, and whose
 // requests were denied. The replica that has received such a request logs it, with the user and the client.
 
-// audit logs a request that was denied, and one to change users or members, or to purge history. control is its
-// payload if it is a control request. A change that is logged may still have been refused by the cluster.
+// audit logs a request that was denied, and one to change users or members, to purge history, or to record a backup.
+// control is its payload if it is a control request. A change that is logged may still have been refused by the
+// cluster.
 func audit(log *slog.Logger, user, client string, kind wire.RequestKind, control []byte, code wire.Code) {
 	if code == wire.CodeForbidden {
 		log.Warn("a request was denied", "user", user, "client", client)
@@ -29,6 +30,8 @@ func audit(log *slog.Logger, user, client string, kind wire.RequestKind, control
 		log.Info("a request to confirm the restored users", "user", user, "client", client)
 	case c.Purge != nil && len(c.Purge.Next) == 0: // without the name, which may be the secret
 		log.Info("a request to purge history", "user", user, "client", client)
+	case c.Kind == wire.ControlBackup:
+		log.Info("a client has stored a complete backup", "user", user, "client", client)
 	case c.Members != nil:
 		log.Info("a request to change the members", "epoch", c.Members.Epoch, "user", user, "client", client)
 	}

@@ -62,6 +62,7 @@ var controlTasks = map[wire.ControlKind]string{
 	wire.ControlExpire:            "the expiry of keys",
 	wire.ControlSweep:             "the cleanup of idempotency keys",
 	wire.ControlPurge:             "a purge of the history",
+	wire.ControlBackup:            "the record of a backup",
 }
 
 // nonWriteTaskOf describes a request that is no write of a client, with a text such as "a read". For such a write, it

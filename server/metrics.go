@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/epaxos/epaxos/api"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // The metrics that are computed from the status, as one table. So Prometheus and "epaxos status" always show the same
@@ -194,6 +195,12 @@ var metrics = []metric{
 			}
 			return s.Comparison.AgeMS / 1000
 		})),
+	gauge("backup_timestamp_seconds", "Unix time of the cluster's last complete backup, or 0. It needs format level 5.",
+		func(s *Status, emit emitFunc) {
+			if s.Members.Format >= wire.FormatOfBackupRecords {
+				emit(float64(max(s.LastBackup.Unix(), 0)))
+			}
+		}),
 	gauge("certificate_expiry_timestamp_seconds",
 		"Unix time at which the certificate of this replica or that of its authority expires, whichever is first.",
 		singleValue(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),

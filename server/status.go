@@ -124,6 +124,9 @@ func (l *loop) publishStatus() {
 	if status.Scrubs > 0 {
 		status.ScrubbedMS = (l.now() - time.Duration(l.published.lastScrubEnd.Load())).Milliseconds()
 	}
+	if n.LastBackupUnixMillis > 0 {
+		status.LastBackup = time.UnixMilli(int64(n.LastBackupUnixMillis)).UTC()
+	}
 	l.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
 	l.addDiagnosisInputs(status, &n, usage)

@@ -109,6 +109,16 @@ groups:
           description: "Several regions write the same keys, or a replica of the nearest quorum is slow."
           runbook_url: https://github.com/epaxos/epaxos/blob/main/docs/operations.md#a-write-is-slow
 
+      # For a backup every night. The gauge is 0 until the first one.
+      - alert: EpaxosNoRecentBackup
+        expr: time() - epaxos_backup_timestamp_seconds > 26 * 3600
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} has had no complete backup for more than a day"
+          description: "\"epaxos check\" has the time of the last one. Look at the job that runs \"epaxos snapshot save\"."
+          runbook_url: https://github.com/epaxos/epaxos/blob/main/docs/operations.md#back-up-every-night
+
       - alert: EpaxosWarning
         expr: epaxos_warnings > 0
         for: 15m

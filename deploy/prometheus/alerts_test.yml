@@ -141,6 +141,19 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{alertname="EpaxosWarning",instance="bad"}', value: 1}]
 
+  # Both have a backup at the beginning, and "good" another one after a day.
+  - interval: 1m
+    input_series:
+      - {series: 'epaxos_backup_timestamp_seconds{job="epaxos",instance="bad"}', values: 60x1700}
+      - {series: 'epaxos_backup_timestamp_seconds{job="epaxos",instance="good"}', values: 60x1440 86460x260}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 26h
+        exp_samples: []
+      - expr: *firing
+        eval_time: 28h
+        exp_samples: [{labels: '{alertname="EpaxosNoRecentBackup",instance="bad"}', value: 1}]
+
   - interval: 1m
     input_series:
       - {series: 'epaxos_job_age_seconds{job="agent",instance="bad",queue="mail"}', values: 0+60x60}

@@ -39,6 +39,8 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.R
 		next, err := n.sessions.ExecutePurge(v.ID, c.Purge)
 		n.hasPurged = true
 		return state.Result{Value: next}, err
+	case c.Kind == wire.ControlBackup:
+		n.recordBackup(request)
 	case c.Kind == wire.ControlExpire:
 		if v.ID.Replica != n.config.ID {
 			n.timers.NotePeerExpiry(n.now, c.Timers)

@@ -61,6 +61,7 @@
 //	route.go        a message goes to the core, or to the part that handles it instead
 //	execute.go      Execute: decisions become answers, within the limits of budget.go
 //	control.go      execution of commands that are not for the state machine
+//	last_backup.go  the control command that records the time of a backup
 //	deferred.go     requests that need a larger budget, and are proposed again
 //	calls.go        what connects the node to package calls
 //

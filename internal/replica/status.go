@@ -47,6 +47,8 @@ type Status struct {
 	ExpiringKeys   int        // keys with a TTL
 	ClocksDisagree bool       // whether a voter finds no majority of wall clocks that agree (rule E6)
 	LargestLag     epaxos.Lag // the replica that keeps all others from deleting instances; zero if there is none
+
+	LastBackupUnixMillis uint64 // 0 if the cluster has recorded none
 }
 
 // Status returns the current status.
@@ -61,6 +63,7 @@ func (n *Node) Status() Status {
 	}
 	s.Transfer.SentBytes = n.stateSender.SentBytes()
 	s.ClocksDisagree = n.isVoter() && n.clock.Disagree()
+	s.LastBackupUnixMillis = n.lastBackupUnixMillis()
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.isVoter() {
 		s.Anchoring = n.epaxos.Membership().Anchoring

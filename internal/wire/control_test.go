@@ -61,6 +61,7 @@ var controlCodec = codec[Control]{
 		{"users", Control{Kind: ControlUser}},
 		{"collect", Control{Kind: ControlCollectTombstones, VersionFloor: []byte{1}, From: []byte("a"), End: []byte("b")}},
 		{"purge", Control{Kind: ControlPurge, Purge: &Purge{Name: "customer/1", IsKey: true, Next: []byte{2, 'k'}}}},
+		{"backup", Control{Kind: ControlBackup}},
 		{"anchor", Control{Kind: ControlReconfigure, Members: &sampleMembers, Anchoring: &epaxos.Anchoring{Anchor: 2}}},
 		{"deputies", Control{
 			Kind: ControlReconfigure, Members: &sampleMembers,

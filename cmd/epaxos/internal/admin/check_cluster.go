@@ -32,6 +32,7 @@ func checkCluster(replicas []cli.ReplicaStatus, d *api.Diagnosis) []finding {
 	}
 	all = append(all, checkWaitingReplicas(replicas)...)
 	all = append(all, checkDataComparison(replicas), checkVersions(replicas))
+	all = append(all, checkBackup(replicas, newest)...)
 	return slices.Concat(all, checkFunctions(replicas), checkJournals(replicas), checkFormat(replicas, newest))
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
@@ -20,11 +21,12 @@ type finding struct {
 
 // Findings with these subjects only warn, because each step of an upgrade waits for "epaxos check" to succeed. A low
 // format level must not push the operator into raising it, which cannot be undone. A failing function may be just what
-// the upgrade fixes. And a busy cluster may always have a short journal.
+// the upgrade fixes. And a busy cluster may always have a short journal. A missing backup is no fault of a replica.
 const (
 	formatSubject  = "format"
 	commandSubject = "command"
 	journalSubject = "journal"
+	backupSubject  = "backup"
 )
 
 // The results of a finding.
@@ -36,12 +38,12 @@ const (
 
 func (f *finding) result() string {
 	switch {
-	case f.subject == formatSubject || f.subject == commandSubject || f.subject == journalSubject:
-		return resultWarning
-	case f.advice != "":
-		return resultFix
-	default:
+	case f.advice == "":
 		return resultOK
+	case slices.Contains([]string{formatSubject, commandSubject, journalSubject, backupSubject}, f.subject):
+		return resultWarning
+	default:
+		return resultFix
 	}
 }
 

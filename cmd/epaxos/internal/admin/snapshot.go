@@ -18,6 +18,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/progress"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 func snapshotCommand(env *cli.Env) *cobra.Command {
@@ -107,8 +108,12 @@ backup, because the shell empties that file even if this command fails.` +
 			info, err := writeBackup(c.Env, args[0], stream, func(to io.Writer) error {
 				return saveSnapshot(ctx, c.Env, client, epaxos.ReplicaID(replica), to)
 			})
-			if err != nil || stream != nil {
+			if err != nil {
 				return err
+			}
+			recordBackup(ctx, c.Env, client)
+			if stream != nil {
+				return nil
 			}
 			return printBackup(c.Env, c.Output, args[0], info)
 		})
@@ -156,6 +161,18 @@ func saveSnapshot(
 		err = fmt.Errorf("save the backup: %w", context.Cause(ctx)) // the cause names the signal
 	}
 	return err
+}
+
+// recordBackup tells the cluster that a backup is complete. The backup is good even if this fails.
+func recordBackup(ctx context.Context, env *cli.Env, client *clients.Client) {
+	if client.FormatLevel() < wire.FormatOfBackupRecords {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := client.Admin().RecordBackup(ctx); err != nil {
+		fmt.Fprintf(env.Stderr, "the backup is complete, but \"epaxos check\" and the alerts may not know of it: %v\n", err)
+	}
 }
 
 // writeBackup calls write with stream, or with a new file if that is nil. It only describes a backup in a file.
