@@ -112,7 +112,7 @@ type Status struct {
 
 // SnapshotStatus describes a snapshot that can be read at this replica.
 type SnapshotStatus struct {
-	ID     string `json:"id"`
+	ID     string `json:"id"`      // empty for the state that a stale backup reads
 	LeftMS int64  `json:"left_ms"` // remaining time
 	Bytes  uint64 `json:"bytes"`   // bytes saved since the snapshot, which cannot be deleted yet
 }

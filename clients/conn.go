@@ -3,6 +3,7 @@ package clients
 import (
 	"bufio"
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -243,6 +244,9 @@ func appendRequests(buf []byte, batch []outgoingRequest, lineage epaxos.LineageI
 func (f *Future) fillHeader(request *wire.ClientRequest, lineage epaxos.LineageID) {
 	if id := f.id.Load(); id != nil {
 		request.Session, request.Number = id.Session, id.Number
+	}
+	if f.kind == wire.RequestStaleBackupPart {
+		request.Token = binary.BigEndian.AppendUint64(nil, f.request.staleBackup)
 	}
 	if f.kind != wire.RequestRead && f.kind != wire.RequestSnapshotPart && f.kind != wire.RequestWatch {
 		return

@@ -42,6 +42,7 @@ type Request struct {
 	tooLargeErr error // set instead of Payload for an operation that exceeds a limit
 
 	backupChecksum uint64 // see wire.ClientRequest.BackupChecksum
+	staleBackup    uint64 // see wire.RequestStaleBackupPart
 }
 
 // Reply is the response of the state machine.

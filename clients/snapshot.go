@@ -140,32 +140,39 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 		cancel()
 		<-done
 	}()
-	file := backup.NewWriter(w)
 	request := Request{ReadOnly: true}.With(options...)
 	s.applyRead(&request)
+	return s.client.saveParts(ctx, w, request, wire.RequestSnapshotPart)
+}
+
+// saveParts reads one part after the other, and writes them as a backup. request asks for the first one.
+func (c *Client) saveParts(ctx context.Context, w io.Writer, request Request, kind wire.RequestKind) error {
+	file := backup.NewWriter(w)
 	for {
-		reply, err := s.readPart(ctx, request)
+		reply, err := c.readPart(ctx, request, kind)
 		if err != nil {
 			return err
 		}
 		part, err := file.Add(reply.Result)
 		switch {
 		case err != nil:
-			return fmt.Errorf("epaxos: save snapshot %v: %w", s.id, err)
+			return fmt.Errorf("epaxos: save a backup: %w", err)
 		case part.Last:
 			return file.Finish()
 		case len(part.Entries) == 0:
 			return protocolError(reply.Replica, errors.New("an empty part of a snapshot"))
+		case kind == wire.RequestStaleBackupPart:
+			request.Replica = reply.Replica // no other one has this state
 		}
 		request.Payload = part.Entries[len(part.Entries)-1].Key
 		request.backupChecksum += backup.EntriesChecksum(part.Entries)
 	}
 }
 
-func (s *Snapshot) readPart(ctx context.Context, request Request) (Reply, error) {
+func (c *Client) readPart(ctx context.Context, request Request, kind wire.RequestKind) (Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, partReadTimeout)
 	defer cancel()
-	return s.client.startOperation(ctx, request, wire.RequestSnapshotPart).Wait()
+	return c.startOperation(ctx, request, kind).Wait()
 }
 
 // partReadTimeout is how long Save tries to read a part from any replica.

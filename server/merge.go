@@ -164,7 +164,7 @@ func (m *Merged) WriteBackup(ctx context.Context, to io.Writer) error {
 			after = part.Entries[len(part.Entries)-1].Key
 		}
 		var err error
-		if part.Entries, part.Last, err = readSnapshotEntries(m.store, after); err != nil {
+		if part.Entries, part.Last, err = readSnapshotEntries(m.store, nil, after); err != nil {
 			return fmt.Errorf("read the merged state: %w", err)
 		}
 		checksum += backup.EntriesChecksum(part.Entries)

@@ -83,6 +83,7 @@ func (l *loop) respond(answers []replica.Answer) {
 			reply.AgeMicros = l.staleReadAgeMicros(a)
 		}
 		if a.Snapshot != nil {
+			req.staleState = a.StaleState
 			l.startLongRead(req, a, reply)
 			continue
 		}

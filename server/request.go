@@ -8,6 +8,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -45,7 +46,8 @@ type request struct {
 	ticket   admission.Ticket
 	progress writeProgress
 
-	backupChecksum uint64 // see wire.ClientRequest.BackupChecksum
+	backupChecksum uint64                // see wire.ClientRequest.BackupChecksum
+	staleState     *snapshots.StaleState // for the part of a stale backup, once the node has answered
 
 	isSnapshotPart           bool // whether it reads the part of a snapshot after the key in Payload
 	costDependsOnSessionSize bool // whether its cost depends on the size of its session or lease

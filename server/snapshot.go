@@ -1,16 +1,19 @@
 package server
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -60,13 +63,30 @@ func (s *Server) submitSnapshotPart(req *request, r *gateway.Request) (err error
 	if req.Snapshot, err = s.parseSnapshotID(r.Token); err != nil {
 		return wrapInvalid(err)
 	}
+	s.enqueueBackupPart(req, r)
+	return nil
+}
+
+// submitStaleBackupPart is like submitSnapshotPart, for the state of this replica (rule Q11).
+func (s *Server) submitStaleBackupPart(req *request, r *gateway.Request) error {
+	if len(r.Token) == 8 {
+		req.StaleBackup = binary.BigEndian.Uint64(r.Token)
+	}
+	if req.StaleBackup == 0 {
+		return wrapInvalid(errors.New("the part of a stale backup lacks the number of its backup"))
+	}
+	req.Snapshot = snapshots.StaleID
+	s.enqueueBackupPart(req, r)
+	return nil
+}
+
+func (s *Server) enqueueBackupPart(req *request, r *gateway.Request) {
 	req.kind = kindRead
 	req.Consistency = wire.SnapshotConsistency
 	req.isSnapshotPart = true
 	req.backupChecksum = r.BackupChecksum
 	req.ticket = cheapestTicket(r.User, admission.LaneLocal)
 	s.inbox.enqueue(req)
-	return nil
 }
 
 // snapshotPartBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the
@@ -79,37 +99,61 @@ var errBackupChecksum = wire.Refuse(wire.CodeWrongBackup, "its entries do not ha
 	"replica that has sent them has wrong data: run `epaxos check`, and save the backup from another replica")
 
 // readSnapshotPart returns the encoded part of a state that follows the key of a request. The first part also contains
-// information about the cluster. The last part is only returned if the whole backup has stateChecksum (rule S13).
-func (l *loop) readSnapshotPart(state storage.Reader, stateChecksum uint64, req *request) ([]byte, error) {
+// information about the cluster. The last part is only returned if the whole backup has the checksum of the state
+// (rule S13).
+func (l *loop) readSnapshotPart(saved storage.Reader, savedChecksum uint64, req *request) (_ []byte, err error) {
 	after := req.Payload
 	var part wire.SnapshotPart
 	if len(after) == 0 {
-		members, err := replica.MembersAt(state, l.dir.Record.Plan.Members.Members)
-		if err != nil {
+		if part.Header, err = l.backupHeader(saved, req.staleState); err != nil {
 			return nil, err
 		}
-		part.Header = &wire.SnapshotHeader{Cluster: l.dir.Identity.Cluster, Members: members}
 	}
-	var err error
-	if part.Entries, part.Last, err = readSnapshotEntries(state, after); err != nil {
+	var unsaved state.Unsaved
+	if req.staleState != nil {
+		unsaved = req.staleState.Unsaved
+	}
+	if part.Entries, part.Last, err = readSnapshotEntries(saved, unsaved, after); err != nil {
+		return nil, err
+	}
+	if !part.Last {
+		return wire.AppendSnapshotPart(nil, &part), nil
+	}
+	checksum, err := unsaved.Checksum(saved, savedChecksum)
+	if err != nil {
 		return nil, err
 	}
 	knowsEarlierParts := len(after) == 0 || req.backupChecksum != 0
-	if part.Last && knowsEarlierParts && req.backupChecksum+backup.EntriesChecksum(part.Entries) != stateChecksum {
+	if knowsEarlierParts && req.backupChecksum+backup.EntriesChecksum(part.Entries) != checksum {
 		l.stateVerifier.request("a backup")
 		return nil, errBackupChecksum
 	}
+	l.log.Info("a backup was sent", "user", req.User, "client", req.client, "stale", req.staleState != nil)
 	return wire.AppendSnapshotPart(nil, &part), nil
 }
 
+// backupHeader returns the header of a backup. stale is nil if a quorum has agreed on the state.
+func (l *loop) backupHeader(saved storage.Reader, stale *snapshots.StaleState) (_ *wire.SnapshotHeader, err error) {
+	header := &wire.SnapshotHeader{Cluster: l.dir.Identity.Cluster}
+	if stale != nil {
+		header.Members = stale.Members
+		header.IsStale, header.StateUnixMillis = true, stale.UnixMillis
+		return header, nil
+	}
+	header.Members, err = replica.MembersAt(saved, l.dir.Record.Plan.Members.Members)
+	return header, err
+}
+
 // readSnapshotEntries returns the entries of the part that follows a key, or of the first part if the key is empty.
-func readSnapshotEntries(state storage.Reader, after []byte) (entries []wire.SnapshotEntry, isLast bool, err error) {
+func readSnapshotEntries(
+	saved storage.Reader, unsaved state.Unsaved, after []byte,
+) (entries []wire.SnapshotEntry, isLast bool, err error) {
 	var from []byte
 	if len(after) > 0 {
 		from = append(slices.Clip(after), 0)
 	}
 	bytes := 0
-	err = storage.ScanValues(state, from, nil, func(key, value []byte) error {
+	err = unsaved.ScanValues(saved, from, func(key, value []byte) error {
 		size := len(key) + len(value)
 		if bytes > 0 && bytes+size > snapshotPartBytes {
 			return errPartFull

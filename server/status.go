@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/replica"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
 	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -114,9 +115,12 @@ func (l *loop) publishStatus() {
 		})
 	}
 	for _, snapshot := range n.Snapshots {
+		id := wire.SnapshotID{LineageID: n.Members.LineageID, Instance: snapshot.ID}.String()
+		if snapshot.ID == snapshots.StaleID {
+			id = ""
+		}
 		status.Snapshots = append(status.Snapshots, api.SnapshotStatus{
-			ID:     wire.SnapshotID{LineageID: n.Members.LineageID, Instance: snapshot.ID}.String(),
-			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
+			ID: id, LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
 	}
 	status.RetainedBytes, status.OldStateBytes = uint64(n.RetainedBytes), n.OldStateBytes

@@ -26,6 +26,7 @@ type unsavedChanges struct {
 	buffer               []byte              // the buffer of the previous group, for reuse
 	executedPrefix       epaxos.Dependencies // the slots whose writes pendingBatch completes; nil if it has no state
 	highestExecuted      epaxos.Dependencies // the highest slots whose writes it or an earlier batch contains
+	newestRequestMillis  uint64              // the time of the newest request among these
 	holdAction           storage.HoldAction  // whether the next save of the state keeps it for joining voters
 	mustReleaseOldStates bool                // whether to save the state just so that the store can delete old states
 }
@@ -77,6 +78,7 @@ func (n *Node) buildBatch(withState bool) {
 		}
 		u.executedPrefix, rest.ComponentRest = n.executedPrefix(), n.restOfComponent()
 		u.highestExecuted = n.highestExecuted()
+		u.newestRequestMillis, rest.NewestRequestMillis = n.newestRequestMillis, n.newestRequestMillis
 	}
 	u.pendingBatch.Group = wire.AppendGroupRecords(u.buffer[:0], u.encodedRecords, u.recordCount, &rest)
 	u.encodedRecords, u.recordCount = u.encodedRecords[:0], 0
@@ -115,6 +117,7 @@ func (n *Node) noteWritten(batch *storage.Batch, err error) error {
 	u.mustReleaseOldStates = false
 	if u.executedPrefix != nil {
 		n.savedSlots = epaxos.ExecutedSlots{Prefix: u.executedPrefix, Highest: u.highestExecuted}
+		n.newestSavedRequestMillis = u.newestRequestMillis
 		n.state.MarkSaved()
 		n.journal.NoteSaved()
 		n.watches.NoteSaved()

@@ -70,6 +70,7 @@
 //	read.go         reads, which wait in read_queue.go
 //	read_point.go   what a linearizable read must wait for
 //	read_token.go   what a session read must wait for
+//	stale_backup.go a backup of this replica's own state, without a quorum
 //	snapshot.go     reads of an earlier state
 //	watch.go        watches, and the recent changes in memory
 //	journal.go      the files of the journal

@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/replica/snapshots"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -42,6 +43,8 @@ type Answer struct {
 	SnapshotErr error
 	// SnapshotChecksum is set for a read of a snapshot. It is the checksum that the store has saved for that state.
 	SnapshotChecksum uint64
+	// StaleState is set beside Snapshot for a part of a stale backup.
+	StaleState *snapshots.StaleState
 	// Read, if set, returns the result of a poll from the journal's files. It must run outside of the turn.
 	Read func() ([]byte, error)
 
@@ -195,6 +198,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		return nil, n.fatalErr
 	}
 	n.order.Pop()
+	n.noteRequestTimes(v.Command)
 	n.calls.NoteExecuted(n.now, v.ID.Replica, v.Command, results)
 	n.addToJournal(v.ID)
 	if v.Command.Footprint.IsGlobal() { // it may be a purge, which hides the changes before it (rule H17)

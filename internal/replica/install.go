@@ -36,7 +36,7 @@ func (n *Node) installReceived(answers []Answer) ([]Answer, error) {
 func (n *Node) saveReceived(s *transfer.Received) error {
 	origin, batch := s.Origin, s.Batch
 	origin.OnProbation = n.onProbation()
-	group := wire.Group{Origin: &origin}
+	group := wire.Group{Origin: &origin, NewestRequestMillis: s.NewestRequestMillis}
 	for _, p := range n.peers.All {
 		if p.LogPosition.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
 			group.PeerPositions = append(group.PeerPositions, wire.PeerLogPosition{
@@ -58,8 +58,14 @@ func (n *Node) saveReceived(s *transfer.Received) error {
 	if err := n.config.Store.Save(batch); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
 	}
+	n.noteSavedRequestTime(s.NewestRequestMillis)
 	n.bases.NoteSaved(&batch)
-	n.snapshots.DropAll(snapshots.ErrStateReplaced) // their limits and revocations only see executed commands (rule Q6)
+	n.snapshots.NoteSaved(&batch)
+	if batch.Adopt {
+		n.snapshots.DropAll(snapshots.ErrStateReplaced)
+	} else { // the revocations of snapshots only see executed commands (rule Q6), but each part of a backup checks rights
+		n.snapshots.DropAllButStale(snapshots.ErrStateReplaced)
+	}
 	n.holdsEpochStartState = s.IsVoter
 	for _, p := range n.peers.All {
 		p.PositionUnsaved = false

@@ -36,11 +36,14 @@ type Node struct {
 	hasStateAfterFirstEpoch bool // whether the applied state belongs to a later epoch than the first
 	holdsEpochStartState    bool // whether the store keeps the state at the beginning of this epoch
 
+	// The time of the newest request in the applied state, and in the saved one. They are 0 if it is unknown (rule Q11).
+	newestRequestMillis, newestSavedRequestMillis uint64
+
 	// What the current turn has produced, or has left for the next one.
 	pendingReady      epaxos.Ready // messages and decisions that wait for the next save
 	unsaved           unsavedChanges
 	runningSave       *runningSave      // nil unless the disk is busy with a save
-	awaitsIdleStore   bool              // whether the next command to execute needs the store for itself
+	awaitsIdleStore   bool              // whether the next command, or a stale backup, needs the store for itself
 	proposedInstances []epaxos.Proposed // instances whose records the last call of Save or Saved has found durable
 	workLeft          bool              // whether the last turn reached its limit and left decisions or requests
 	turnWorkFactor    uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes

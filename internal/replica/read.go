@@ -156,6 +156,9 @@ func (n *Node) advanceRead(r *pendingRead) (Answer, readProgress) {
 
 // prepareRead reports whether a read can be served now. For a snapshot, the answer is already complete.
 func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
+	if r.StaleBackup != 0 {
+		return n.prepareStaleBackupRead(r)
+	}
 	if r.Consistency == wire.SnapshotConsistency {
 		return n.prepareSnapshotRead(r)
 	}

@@ -23,6 +23,9 @@ type Request struct {
 	Token          wire.ReadToken    // the writes that a session read must include
 	Snapshot       epaxos.InstanceID // the snapshot to read with SnapshotConsistency
 	CheckAdminOnly bool              // whether to only check that the user is an administrator
+	// StaleBackup is the number of the stale backup whose part this reads, or 0. Such a read has SnapshotConsistency, and
+	// its Snapshot is snapshots.StaleID.
+	StaleBackup uint64
 }
 
 // isForMachine reports whether the request is neither a control request, nor an operation on a session.

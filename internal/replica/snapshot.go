@@ -67,20 +67,12 @@ func (e *epoch) setSnapshotReadPoint(now time.Duration, r *pendingRead) error {
 // prepareSnapshotRead returns the answer to a read of a snapshot. If ready is false, the read has to wait.
 func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 	answer = Answer{Proposal: r.Proposal, readsSnapshot: true}
-	group, _, pinned := n.snapshots.Lookup(r.Snapshot)
+	_, _, pinned := n.snapshots.Lookup(r.Snapshot)
 	switch {
 	case pinned:
 		answer.SnapshotErr = n.snapshots.CheckContains(r.Snapshot, r.User, r.Footprint)
-		if answer.SnapshotErr != nil {
-			break
-		}
-		answer.SnapshotChecksum = n.snapshots.StateChecksum(r.Snapshot)
-		answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group)
-		if answer.SnapshotErr != nil {
-			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {
-				n.fatalErr = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)
-			}
-			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", snapshots.ErrGone, answer.SnapshotErr)
+		if answer.SnapshotErr == nil {
+			n.openPinnedState(r.Snapshot, &answer)
 		}
 	case n.hasPassedSnapshot(r):
 		answer.SnapshotErr = n.snapshots.DropReason(r.Snapshot)
@@ -90,6 +82,20 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 		return answer, false
 	}
 	return answer, true
+}
+
+// openPinnedState adds the state of a pinned snapshot to an answer.
+func (n *Node) openPinnedState(id epaxos.InstanceID, answer *Answer) {
+	group, _, _ := n.snapshots.Lookup(id)
+	opened, err := n.config.Store.At(group)
+	if err != nil {
+		if !errors.Is(err, storage.ErrGone) {
+			n.fatalErr = fmt.Errorf("read snapshot %v: %w", id, err)
+		}
+		answer.SnapshotErr = fmt.Errorf("%w: %w", snapshots.ErrGone, err)
+		return
+	}
+	answer.Snapshot, answer.SnapshotChecksum = opened, n.snapshots.StateChecksum(id)
 }
 
 // hasPassedSnapshot reports whether this replica has executed so far that it would have the snapshot of a read by now.

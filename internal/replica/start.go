@@ -175,6 +175,7 @@ func (n *Node) replayRecords() error {
 			n.probationGroups.add(number)
 			g.Origin.OnProbation = false // a truncation saves the origin again, and is not an installation
 		}
+		n.noteSavedRequestTime(g.NewestRequestMillis)
 		n.compactor.addGroup(number, bytes, 0)
 		n.compactor.endFlush()
 		return nil

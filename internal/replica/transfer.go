@@ -26,6 +26,7 @@ func (v transferView) Executed() epaxos.Dependencies              { return v.n.g
 func (v transferView) HighestExecuted() epaxos.Dependencies       { return v.n.graph.HighestExecuted() }
 func (v transferView) Stable() epaxos.Dependencies                { return v.n.epaxos.Stable() }
 func (v transferView) SavedSlots() epaxos.ExecutedSlots           { return v.n.SavedSlots() }
+func (v transferView) NewestSavedRequestMillis() uint64           { return v.n.newestSavedRequestMillis }
 func (v transferView) Send(to epaxos.ReplicaID, m epaxos.Message) { v.n.send(to, m) }
 
 // SavedSlots returns which instances of the current epoch the newest saved state includes (rule M20). A learner only

@@ -41,6 +41,7 @@ var groupCodec = codec[Group]{
 		{"a part of a component", Group{
 			Executed: []epaxos.InstanceID{instanceID(1, 7)}, ComponentRest: []epaxos.InstanceID{instanceID(2, 7)},
 		}},
+		{"a state with a time", Group{NewestRequestMillis: 1_800_000_000_000}},
 		{"a state taken over", Group{
 			PeerPositions: []PeerLogPosition{{Replica: 1, Incarnation: 5, Group: 17}}, Epoch: 2,
 			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, OnProbation: true, Executed: sampleExecutedSlots},

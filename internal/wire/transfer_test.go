@@ -45,7 +45,7 @@ var stateChunkCodec = messageCodec("state_chunk",
 			}),
 			Checksum: drawNumber(t, 0, math.MaxUint64), Last: rapid.Bool().Draw(t, "last"),
 			Unavailable: rapid.Bool().Draw(t, "gone"), TotalBytes: drawNumber(t, 0, math.MaxUint64),
-			Executed: drawExecutedSlots(t),
+			Executed: drawExecutedSlots(t), NewestRequestMillis: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
 	messageSample{"gone", epaxos.StateChunk{Unavailable: true}},

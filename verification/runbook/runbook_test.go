@@ -27,6 +27,7 @@ var sections = map[string]func(*operator){
 	"Keep data in its region":          keepDataInItsRegion,
 	"Back up every night":              backUp,
 	"Test a restore":                   testARestore,
+	"Keep a standby":                   keepAStandby,
 	"Restart or upgrade":               restart,
 	"Add, move or remove replicas":     changeReplicas,
 	"Keys were deleted by mistake":     undoDeletes,

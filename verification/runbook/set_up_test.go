@@ -72,7 +72,9 @@ func keepDataInItsRegion(o *operator) {
 
 func backUp(o *operator) {
 	o.expect(`date() { echo "$NIGHT"; }; export NIGHT=monday`)
+	o.await("epaxos check | grep 'backup *warning *none so far'")
 	o.follow("epaxos snapshot save")
+	o.await("epaxos check | grep 'backup *ok .* ago'")
 	o.follow("epaxos snapshot verify", "is sound")
 	o.followFails("epaxos snapshot save", 1, "never overwritten")
 	o.expect("export NIGHT=tuesday")
@@ -87,6 +89,35 @@ func backUp(o *operator) {
 	o.expect("unset -f epaxos; ! ls *wednesday*")
 	o.expect("epaxos snapshot verify backup-monday.snapshot", "is sound")
 	o.expect("gunzip <backup-tuesday.snapshot.gz | epaxos snapshot verify -", "is sound")
+}
+
+func keepAStandby(o *operator) {
+	o.follow("epaxos certificate issue")
+	perth := o.newMachine("perth", "d.example")
+	perth.install("perth")
+	perth.start()
+	o.follow("epaxos member add", "1 learner")
+	o.expect("epaxos put shape round")
+	o.await("epaxos get shape --consistency stale --replica 4")
+	o.expect("epaxos snapshot save trial.snapshot --stale --replica 4", "may be stale")
+	o.await("epaxos check | grep 'backup .*none so far'")
+
+	for _, m := range o.all() {
+		m.loseDisk()
+	}
+	o.expect("! epaxos snapshot save whole.snapshot --endpoint d.example:7400 --timeout 2s")
+	o.follow("epaxos snapshot save", "is sound", "may be stale", "Its state is from 2")
+	o.followFails("epaxos snapshot save", 1, "never overwritten")
+	perth.awaitLog("a backup was sent")
+	o.expect("epaxos snapshot verify standby.snapshot", "may be stale", "Its state is from 2")
+
+	perth.stop()
+	for _, m := range o.all() {
+		m.start()
+	}
+	o.expect("epaxos form --restore standby.snapshot", "may be stale", "Its state is from 2")
+	o.awaitHealth()
+	o.expect("epaxos get shape", "round")
 }
 
 func testARestore(o *operator) {

@@ -106,6 +106,8 @@ type snapshot struct {
 	savedBytesAtPin   uint64 // Registry.savedBytes when the snapshot was made
 	savedBytesLimit   uint64 // value of Registry.savedBytes at which we drop it
 	meterReadingAtPin uint64 // the reading of Registry.meterOf when the snapshot was made
+
+	stale *StaleState // nil unless id is StaleID
 }
 
 // hasAllKeys reports whether the snapshot contains all keys, including those of the service.
@@ -329,13 +331,18 @@ func (r *Registry) PinPending(now time.Duration) {
 			r.recordDrop(s.id, errCountLimit)
 			continue
 		}
-		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
-		s.stateChecksum = r.store.Checksum()
-		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
-		s.meterReadingAtPin = r.meterOf(&s).Reading()
-		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
+		r.pin(now, s)
 	}
 	r.pending = nil
+}
+
+// pin keeps the newest state of the store.
+func (r *Registry) pin(now time.Duration, s snapshot) {
+	s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
+	s.stateChecksum = r.store.Checksum()
+	s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
+	s.meterReadingAtPin = r.meterOf(&s).Reading()
+	r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 }
 
 // Status describes a snapshot for operators.

@@ -170,6 +170,7 @@ func (r *Receiver) takeChunk(c *epaxos.StateChunk) {
 		at.SinceGroup = c.SinceGroup
 		at.Origin.Group = c.AtGroup
 		at.Origin.Executed = c.Executed
+		r.newestRequestMillis = c.NewestRequestMillis
 		at.TotalBytes = c.TotalBytes
 		at.Epoch = c.Epoch
 		at.EpochStart = c.EpochStart

@@ -31,6 +31,8 @@ type Received struct {
 	Batch       storage.Batch // turns the state of the store into this one; it lacks the log group
 	BeginsEpoch bool          // false if a learner has received changes within its epoch
 	HasWrites   bool
+
+	NewestRequestMillis uint64 // see epaxos.StateChunk
 }
 
 // Install ends a transfer that HasCompleteState. It checks the state and whether this replica still needs it, and calls
@@ -87,6 +89,7 @@ func (r *Receiver) describeReceived(current *wire.Members) (*Received, error) {
 	return &Received{
 		Members: members, IsVoter: votes, Origin: r.progress.Origin, Batch: batch,
 		BeginsEpoch: full || members.Epoch != current.Epoch, HasWrites: r.progress.Bytes > 0,
+		NewestRequestMillis: r.newestRequestMillis,
 	}, nil
 }
 

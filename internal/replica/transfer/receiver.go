@@ -86,6 +86,8 @@ type incomingTransfer struct {
 	bytesAtStart uint64        // progress.Bytes at startedAt
 	keyCount     uint64
 	freeBytesMax uint64 // the most free disk space at any of its chunks
+
+	newestRequestMillis uint64 // of the first chunk; a restart forgets it
 }
 
 // hasFirstChunk reports whether the first chunk has arrived.

@@ -133,13 +133,13 @@ func (s *Sender) firstChunk(p *destination, m *epaxos.StateRequest) epaxos.State
 		p.base = o.target
 	}
 	c := epaxos.StateChunk{Epoch: e, EpochStart: p.IsVoter, Checksum: s.Store.Checksum(), TotalBytes: s.Store.StateBytes()}
-	c.Executed = s.Replica.SavedSlots()
+	c.Executed, c.NewestRequestMillis = s.Replica.SavedSlots(), s.Replica.NewestSavedRequestMillis()
 	o.target, o.isEpochStart = s.bases.newest(), p.IsVoter
 	if p.IsVoter {
 		o.target = s.bases.epochStart
 		c.Checksum = s.Store.HeldChecksum()
 		c.TotalBytes = s.Store.HeldBytes()
-		c.Executed = epaxos.NothingExecuted(len(c.Executed.Prefix))
+		c.Executed, c.NewestRequestMillis = epaxos.NothingExecuted(len(c.Executed.Prefix)), 0
 	}
 	c.AtGroup = o.target.group
 	switch {

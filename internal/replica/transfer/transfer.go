@@ -19,6 +19,7 @@ type Replica interface {
 	Role() epochs.Role
 	ProbationOver() bool
 	SavedSlots() epaxos.ExecutedSlots // the instances that the newest state of the store includes
+	NewestSavedRequestMillis() uint64 // the time of the newest request in that state; 0 if unknown
 	Send(to epaxos.ReplicaID, m epaxos.Message)
 
 	// These may only be called while the role is epochs.Voter.

@@ -45,6 +45,7 @@ const saveTimeout = time.Hour
 func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env}
 	var replica uint32
+	var isStale bool
 	var merge mergeFlags
 	cmd := &cobra.Command{
 		Use:   "save FILE",
@@ -53,10 +54,15 @@ func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 write that was acknowledged before the command started. It appears under its name only
 when it is complete and verified. FILE can also be a pipe, or - for standard output: then
 verify the copy with "epaxos snapshot verify". Never redirect it to the name of an earlier
-backup, because the shell empties that file even if this command fails.` +
+backup, because the shell empties that file even if this command fails.
+
+With --stale, the backup is the state of one running replica, which can be a learner. That
+needs no quorum, but the backup lacks the writes that this replica has not received. It says
+so, with the time of its newest request, and "epaxos check" does not count it.` +
 			mergeHelp + cli.ExitHelpSuffix,
 		Example: "  epaxos snapshot save backup.snapshot --profile cluster/client.yaml\n" +
 			"  (umask 077; set -o pipefail; epaxos snapshot save - | gzip > new.gz) && mv new.gz backup.snapshot.gz\n" +
+			"  epaxos snapshot save standby.snapshot --stale --endpoint perth.example:7400\n" +
 			"  epaxos snapshot save last.snapshot --dir /mnt/paris/data --dir /mnt/perth/data",
 		Args: cobra.ExactArgs(1),
 	}
@@ -64,12 +70,13 @@ backup, because the shell empties that file even if this command fails.` +
 	c.DialTimeout = changeTimeout
 	cmd.Flags().Uint32Var(&replica, "replica", 0, "`ID` of the replica to read from; 0 is the nearest")
 	cmd.Flags().StringArrayVar(&merge.dirs, "dir", nil, "data `directory` of a stopped replica; repeat it to merge them")
+	cmd.Flags().BoolVar(&isStale, "stale", false, "save the state of one replica, without a quorum")
 	cmd.Flags().BoolVar(&merge.yes, "yes", false, "with --dir: save the backup although it may lack the listed writes")
 	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole command; it fails earlier if no replica responds"
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		err := cli.RefuseFlags(cmd.Flags(), "requires --dir", "yes")
 		if len(merge.dirs) > 0 {
-			err = cli.RefuseFlags(cmd.Flags(), "cannot be combined with --dir", "replica")
+			err = cli.RefuseFlags(cmd.Flags(), "cannot be combined with --dir", "replica", "stale")
 		}
 		if err != nil {
 			return err
@@ -97,28 +104,38 @@ backup, because the shell empties that file even if this command fails.` +
 			if pipe != nil {
 				defer context.AfterFunc(ctx, func() { pipe.Close() })() // the reader may have stopped
 			}
-			if err := cli.CheckMember(ctx, client, replica); err != nil {
-				return err
-			}
-			if replica != 0 {
-				if _, err := cli.FetchStatus(ctx, client, epaxos.ReplicaID(replica)); err != nil {
-					return fmt.Errorf("replica %d does not respond: %w", replica, err)
-				}
-			}
-			info, err := writeBackup(c.Env, args[0], stream, func(to io.Writer) error {
-				return saveSnapshot(ctx, c.Env, client, epaxos.ReplicaID(replica), to)
-			})
-			if err != nil {
-				return err
-			}
-			recordBackup(ctx, c.Env, client)
-			if stream != nil {
-				return nil
-			}
-			return printBackup(c.Env, c.Output, args[0], info)
+			return saveRunning(ctx, c, client, replica, isStale, args[0], stream)
 		})
 	})
 	return cmd
+}
+
+// saveRunning saves a backup of a running cluster or replica to stream, or to a new file if that is nil.
+func saveRunning(
+	ctx context.Context, c *cli.ClientFlags, client *clients.Client, replica uint32, isStale bool,
+	path string, stream io.Writer,
+) error {
+	if err := cli.CheckMember(ctx, client, replica); err != nil {
+		return err
+	}
+	if replica != 0 {
+		if _, err := cli.FetchStatus(ctx, client, epaxos.ReplicaID(replica)); err != nil {
+			return fmt.Errorf("replica %d does not respond: %w", replica, err)
+		}
+	}
+	info, err := writeBackup(c.Env, path, stream, func(to io.Writer) error {
+		return saveSnapshot(ctx, c.Env, client, epaxos.ReplicaID(replica), isStale, to)
+	})
+	if err != nil {
+		return err
+	}
+	if !isStale { // a replica that was cut off a week ago must not silence the alert
+		recordBackup(ctx, c.Env, client)
+	}
+	if stream != nil {
+		return nil
+	}
+	return printBackup(c.Env, c.Output, path, info)
 }
 
 // openPipe opens a FIFO for writing, or a pipe such as /dev/fd/63. It returns nil if the path is something else.
@@ -142,19 +159,24 @@ func openPipe(path string) (*os.File, error) {
 	return pipe, nil
 }
 
-// saveSnapshot writes a backup of a running cluster.
+// saveSnapshot writes a backup of a running cluster, or with isStale, of one of its replicas.
 func saveSnapshot(
-	ctx context.Context, env *cli.Env, client *clients.Client, replica epaxos.ReplicaID, out io.Writer,
-) error {
-	createCtx, cancel := context.WithTimeout(ctx, changeTimeout)
+	ctx context.Context, env *cli.Env, client *clients.Client, replica epaxos.ReplicaID, isStale bool, out io.Writer,
+) (err error) {
+	beginCtx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	snapshot, err := client.CreateSnapshot(createCtx, time.Minute) // Save extends it
-	if err == nil {
+	withProgress := func() io.Writer {
 		saved := progress.NewByteMeter("saving the backup", progress.LinePrinter(env.Stderr))
-		if status, err := client.Admin().Status(createCtx, replica); err == nil {
+		if status, err := client.Admin().Status(beginCtx, replica); err == nil {
 			saved.SetTotal(int64(status.StateBytes))
 		}
-		err = snapshot.Save(ctx, io.MultiWriter(out, saved), clients.AtReplica(replica))
+		return io.MultiWriter(out, saved)
+	}
+	var snapshot *clients.Snapshot
+	if isStale {
+		err = client.Admin().SaveStaleBackup(ctx, withProgress(), replica)
+	} else if snapshot, err = client.CreateSnapshot(beginCtx, time.Minute); err == nil { // Save extends it
+		err = snapshot.Save(ctx, withProgress(), clients.AtReplica(replica))
 		_ = snapshot.Release(context.WithoutCancel(ctx)) // if this fails, the snapshot expires
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
