@@ -175,7 +175,8 @@ func (r *Receiver) checkIncludesOwnState() error {
 func (r *Receiver) saveReceived(s *Received, save func(*Received) error) error {
 	isSameGroup := r.hasStateOf(r.source) && r.progress.SinceGroup == r.progress.Origin.Group
 	// A source that was upgraded tells us the executed slots of a state that we already have, and we must save them.
-	if isSameGroup && r.origin.Executed.IsKnown() == s.Origin.Executed.IsKnown() && r.Store.Checksum() == r.progress.Checksum {
+	hasSameOrigin := isSameGroup && r.origin.Executed.IsKnown() == s.Origin.Executed.IsKnown()
+	if hasSameOrigin && r.Store.Checksum() == r.progress.Checksum {
 		return nil // the source has saved nothing since the last round of this learner
 	}
 	if err := save(s); err != nil {
