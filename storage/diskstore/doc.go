@@ -48,8 +48,8 @@
 // # Damage
 //
 // If data in the directory has been lost or changed, Open or Groups returns ErrDamaged, or else the first read that
-// would depend on it. The store has then failed for good, see failure.go. A replica must not vote before it has read all
-// groups.
+// would depend on it. The store has then failed for good, see failure.go. A replica must not vote before it has read
+// all groups.
 //
 //   - The log detects missing, changed and exchanged records by a chain of checksums.
 //   - The mark detects that the log has lost its last groups. After a power failure, the mark may be older than the
