@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"bytes"
 	"flag"
 	"os"
 	"strconv"
@@ -43,7 +44,7 @@ func TestChart(t *testing.T) {
 		{"install", n.install}, {"renew a certificate", n.renew}, {"lose a volume", n.loseVolume},
 		{"upgrade", n.upgrade}, {"upgrade while a replica is down", n.upgradeDuringFailure},
 		{"repair a broken release", n.repair}, {"grow and shrink", n.resize}, {"back up", n.backUp},
-		{"delete a user", n.deleteUser},
+		{"delete a user", n.deleteUser}, {"merge the volumes that are left", n.mergeVolumes},
 		{"lose all volumes", n.loseAllVolumes}, {"restore", n.restore}, {"three regions without Helm", n.threeRegions},
 	} {
 		if !t.Run(step.name, step.run) {
@@ -218,6 +219,39 @@ func (n *node) checkNotFormed(t *testing.T, release string, oldJob *pod) {
 	})
 	require.Contains(t, n.latest(release+"-setup").log(), "was formed before")
 	n.await(t, release+"-1", "wget -qO- http://127.0.0.1:7400/livez; ! wget -qO- http://127.0.0.1:7400/readyz")
+}
+
+// pipe runs a script in the main container of a pod, like "kubectl exec -i", and returns its standard output.
+func (n *node) pipe(t *testing.T, prefix string, input []byte, script string) []byte {
+	t.Helper()
+	p := n.latest(prefix)
+	cmd, err := p.command(t.Context(), p.Spec.Containers[0], false, []string{"sh", "-ec", script})
+	require.NoError(t, err)
+	var errs strings.Builder
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &errs
+	output, err := cmd.Output()
+	require.NoError(t, err, "%s: %s", script, &errs)
+	return output
+}
+
+func (n *node) mergeVolumes(t *testing.T) {
+	sh(t, "kubectl scale statefulset epaxos --replicas=0; kubectl wait --for=delete pod --timeout=5m"+replicas)
+	for _, name := range []string{"epaxos-1", "epaxos-3"} {
+		sh(t, "sed s/REPLICA/"+name+"/ "+examples+"read-volume.yaml | kubectl apply -f -")
+		sh(t, "kubectl wait --for=condition=ready --timeout=5m pod/read-"+name)
+		files := n.pipe(t, "read-"+name, nil, "tar -c -C /data/replica .")
+		n.pipe(t, "epaxos-admin", files, "mkdir /tmp/"+name+" && tar -x -C /tmp/"+name)
+		sh(t, "kubectl delete pod read-"+name)
+	}
+	backup := n.pipe(t, "epaxos-admin", nil, "epaxos snapshot save - --dir /tmp/epaxos-1 --dir /tmp/epaxos-3")
+	n.pipe(t, "epaxos-admin", backup, "epaxos snapshot verify -")
+
+	sh(t, "kubectl delete pvc"+replicas+"; kubectl scale statefulset epaxos --replicas=3")
+	n.pipe(t, "epaxos-admin", backup, "epaxos form --restore -")
+	n.pipe(t, "epaxos-admin", nil, "epaxos access confirm")
+	sh(t, "kubectl rollout restart deploy/epaxos-admin; kubectl rollout status deploy/epaxos-admin --timeout 2m")
+	n.awaitHealthy(t, "epaxos-admin", 3)
+	require.Equal(t, "blue", n.await(t, "epaxos-admin", "epaxos get colour -o raw 2>/dev/null"))
 }
 
 func (n *node) loseAllVolumes(t *testing.T) {
