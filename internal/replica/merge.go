@@ -35,7 +35,7 @@ type Merged struct {
 	LeftOut []LeftOutWrite
 	// HasLaterEpoch is set if the disks show that the epoch of Members has ended (rule Z6).
 	HasLaterEpoch bool
-	// NewestRequestAt is when the newest request in the logs was accepted, as a time since 1970. It is 0 if there is none.
+	// NewestRequestAt is when the newest request that a disk knows was accepted, as a time since 1970, or 0.
 	NewestRequestAt time.Duration
 }
 

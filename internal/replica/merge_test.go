@@ -243,6 +243,14 @@ func TestMergeTakesTheStateThatIncludesTheOthers(t *testing.T) {
 	requireValues(t, m, map[string]string{"c": "x"})
 }
 
+// A learner has no requests in its log, but its source has told it the time of the newest one.
+func TestMergeKnowsTheTimeOfALearner(t *testing.T) {
+	learner := newLearnerDisk(newWrittenDisk(t, 1), epaxos.NothingExecuted(3))
+	m, err := mergeWritten(learner.save(wire.Group{NewestRequestMillis: 5000}))
+	require.NoError(t, err)
+	require.Equal(t, 5*time.Second, m.NewestRequestAt)
+}
+
 // mergeCopies merges copies of the disks of some replicas.
 func (c *testCluster) mergeCopies(replicas ...int) (*replica.Merged, error) {
 	var disks []replica.Disk
