@@ -144,7 +144,8 @@ func (s *Server) openWithoutCertificate() error {
 	if err := s.dir.Unlock(); err != nil {
 		return err
 	}
-	if s.id = s.dir.Record.Replica; s.id == 0 {
+	s.id = s.dir.Record.Replica
+	if s.id == 0 {
 		return fmt.Errorf("%w: its replica has never been a member: leave it out", ErrEmpty)
 	}
 	s.store, err = s.openStore()

@@ -75,7 +75,8 @@ func (i *Info) addPart(p *wire.SnapshotPart, last []byte) (newest []byte, err er
 		return nil, fmt.Errorf("%w: part %d is in the wrong place", ErrDamaged, i.PartCount+1)
 	}
 	if p.Header != nil {
-		i.Cluster, i.Members, i.IsStale = p.Header.Cluster, p.Header.Members, p.Header.IsStale
+		i.Cluster, i.Members = p.Header.Cluster, p.Header.Members
+		i.IsStale = p.Header.IsStale
 		if millis := p.Header.StateUnixMillis; millis > 0 {
 			i.StateTime = time.UnixMilli(int64(millis)).UTC()
 		}

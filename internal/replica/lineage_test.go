@@ -59,7 +59,7 @@ func TestVersionsOfALostWriteDoNotOccurAgain(t *testing.T) {
 
 // Tokens that clients stored refer to the old lineage, whose last writes may be lost. So they must be rejected (rules
 // H7, O8 and Q8).
-func TestForceBeginsALineage(t *testing.T) {
+func TestRestoreBeginsALineage(t *testing.T) {
 	c := newTestCluster(t, 3).withoutHomes()
 	session, lease := c.openSession(0, time.Hour), c.grantLease(0, time.Hour)
 	c.execute(0, putWithLease("leased", lease))

@@ -159,7 +159,8 @@ var snapshotPartCodec = codec[SnapshotPart]{
 				Cluster: [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "cluster")),
 				Members: drawMembers(t),
 			}
-			if p.Header.IsStale = rapid.Bool().Draw(t, "stale"); p.Header.IsStale {
+			p.Header.IsStale = rapid.Bool().Draw(t, "stale")
+			if p.Header.IsStale {
 				p.Header.StateUnixMillis = rapid.Uint64().Draw(t, "state time")
 			}
 		}

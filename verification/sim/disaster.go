@@ -141,7 +141,8 @@ func (sim *simulator) copyDisk(i int) *survivingDisk {
 	c := &sim.checker
 	d := &survivingDisk{host: i, store: sim.hosts[i].disk.Store.Clone(), epoch: c.diskEpoch[i]}
 	d.store.SetFull(false)
-	if d.isVoter = c.isVoter(i, d.epoch); d.isVoter {
+	d.isVoter = c.isVoter(i, d.epoch)
+	if d.isVoter {
 		d.executed = slices.Clone(c.effects.forHost(i).order)
 		d.records = maps.Clone(c.durableRecords[i])
 	} else {

@@ -125,7 +125,8 @@ func (c *mergeCheck) knownInstances() (ids []epaxos.InstanceID, known map[epaxos
 				record.Command = earlier.Command
 			}
 			if earlier.Phase == epaxos.Committed {
-				record.Phase, record.Deps, record.NoOp = earlier.Phase, earlier.Deps, earlier.NoOp
+				record.Phase = earlier.Phase
+				record.Deps, record.NoOp = earlier.Deps, earlier.NoOp
 			}
 			known[id] = record
 		}
@@ -220,7 +221,8 @@ func (c *mergeCheck) checkRealOrder() *Violation {
 func (c *mergeCheck) checkList() *Violation {
 	listed := map[epaxos.InstanceID]replica.WriteStatus{}
 	for _, w := range c.LeftOut {
-		if listed[w.Instance] = w.Status; c.base.IsExecuted(w.Instance) {
+		listed[w.Instance] = w.Status
+		if c.base.IsExecuted(w.Instance) {
 			return violationf("integrity", "%v is executed, and listed", w.Instance)
 		}
 	}
@@ -256,7 +258,8 @@ func (c *mergeCheck) count(cases *MergeCases) {
 		}
 	}
 	cases.Total++
-	if addIf(&cases.Refused, c.err != nil); c.err != nil {
+	if c.err != nil {
+		cases.Refused++
 		return
 	}
 	isEarlier := func(d *survivingDisk) bool { return d.epoch != 0 && d.epoch != c.source.epoch }

@@ -86,7 +86,8 @@ func saveMerged(ctx context.Context, c *cli.ClientFlags, flags *mergeFlags, path
 			return withMergeAdvice(err)
 		}
 		defer func() { err = errors.Join(err, merged.Close()) }()
-		if report = &merged.Report; c.Output != cli.FormatJSON {
+		report = &merged.Report
+		if c.Output != cli.FormatJSON {
 			if err := printMergeReport(out, report); err != nil {
 				return err
 			}
