@@ -176,15 +176,12 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		result, err := l.executeLongRead(reader, stateChecksum, unsaved, req)
 		snapshot.Close()
 		reply.Result = result
-		switch {
-		case err == nil:
-			req.done(reply, nil)
-		case l.store.Err() != nil: // the replica is about to stop, so the client must ask another one
-			req.refuse(fmt.Errorf("%w: %w", ErrStopped, l.store.Err()))
-		default:
+		if err != nil {
 			l.logMachineFailure(req, err)
 			// An error can reveal something about the state, so it comes with a read token, like a result.
-			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, longReadError(err, req))
+			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, l.longReadError(err, req))
+		} else {
+			req.done(reply, nil)
 		}
 		return reader.finish()
 	}
@@ -209,7 +206,7 @@ func (l *loop) executeLongRead(
 }
 
 // longReadError converts the error of a long read to the error for the client.
-func longReadError(err error, req *request) error {
+func (l *loop) longReadError(err error, req *request) error {
 	switch {
 	case errors.Is(err, state.Failed), errors.Is(err, errBackupChecksum):
 		return err
@@ -221,7 +218,7 @@ func longReadError(err error, req *request) error {
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):
 		return errStateReplaced
-	case errors.Is(err, storage.ErrClosed):
+	case errors.Is(err, storage.ErrClosed), l.storeErr() != nil: // the client must ask another replica
 		return fmt.Errorf("%w: %w", ErrStopped, err)
 	default:
 		return fmt.Errorf("read: %w", err)
