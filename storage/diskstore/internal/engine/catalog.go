@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"maps"
 	"slices"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/dgraph-io/badger/v4/fb"
 	"github.com/dgraph-io/badger/v4/table"
+
+	"github.com/epaxos/epaxos/storage"
 )
 
 // This file keeps damage in the index of a table from becoming an answer. A damaged index sends a lookup to the wrong
@@ -19,7 +22,8 @@ import (
 //  1. Load. We read and verify its index: before Badger opens the database, or in the goroutine that has written the
 //     table. So no reader waits for this.
 //  2. Attach. When the table appears in a level, we replace Badger's mapped index with our copy. A read does that
-//     before it uses its result, and a compaction before it gets its first block.
+//     before it uses its result, and a compaction before it gets its first block. Both have already searched the mapped
+//     index by then, perhaps long after the load. So we also verify the mapped index once more.
 //  3. Forget. Badger deletes the table.
 //
 // The copies must fit into a share of the memory. A table for which there is no room keeps its mapped index. Its filter
@@ -47,10 +51,11 @@ type tableCatalog struct {
 
 // catalogEntry describes one table. If the table could not be loaded, it has no blocks.
 type catalogEntry struct {
-	blocks    blockList
-	index     *fb.TableIndex // nil if there was no room for the copy
-	firstKeys keySizes
-	opened    atomic.Pointer[table.Table] // nil until the table is attached
+	blocks        blockList
+	index         *fb.TableIndex // nil if there was no room for the copy
+	indexChecksum uint32
+	firstKeys     keySizes
+	opened        atomic.Pointer[table.Table] // nil until the table is attached
 }
 
 func (e *catalogEntry) memoryBytes() int64 {
@@ -100,7 +105,7 @@ func (c *tableCatalog) load(id uint64) *catalogEntry {
 }
 
 func (c *tableCatalog) add(id uint64, end tableEnd) *catalogEntry {
-	e := &catalogEntry{blocks: end.blocks, index: end.index, firstKeys: end.firstKeys}
+	e := &catalogEntry{blocks: end.blocks, index: end.index, indexChecksum: end.indexChecksum, firstKeys: end.firstKeys}
 	c.sizesMu.Lock()
 	defer c.sizesMu.Unlock()
 	if c.indexBytes+e.memoryBytes() > c.indexBytesMax {
@@ -156,12 +161,15 @@ func (c *tableCatalog) attachNewTables() {
 
 func (c *tableCatalog) attach(t *table.Table) {
 	e := c.load(t.ID())
-	switch {
-	case e.opened.Load() != nil:
+	if e.opened.Load() != nil {
 		return
-	case e.index != nil:
+	}
+	if mapped := c.private.indexOf(t).Table().Bytes; crc32.Checksum(mapped, castagnoli) != e.indexChecksum {
+		c.fail(tableError(t.ID(), fmt.Errorf("%w: the index has changed since it was verified", storage.ErrDamaged)))
+	}
+	if e.index != nil {
 		c.private.replaceIndex(t, e.index)
-	default:
+	} else {
 		c.private.disableFilter(t)
 	}
 	e.opened.Store(t)

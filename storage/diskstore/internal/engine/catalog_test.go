@@ -48,12 +48,27 @@ func TestDamagedIndexIsNotUsed(t *testing.T) {
 	})
 }
 
+func wipeFilter(content []byte, end tableEnd) {
+	filter := inFile(content, end, end.index.BloomFilterBytes())
+	clear(filter[:len(filter)-1]) // the last byte is the number of hashes
+}
+
+// The first lookup after a compaction uses the mapped filter. In an idle replica, that can be much later.
+func TestFirstLookupNoticesADamagedFilter(t *testing.T) {
+	for name, indexBytes := range map[string]int64{"with room for a copy": 1 << 20, "without": 1} {
+		t.Run(name, func(t *testing.T) {
+			db := withMemory(t, addOverlappingLevel(t, dbWithOneTable(t)), indexBytes)
+			require.True(t, db.Flatten(never))
+			changeTable(t, db, db.TableIDs()[0], wipeFilter)
+			_, err := get(db, "c")
+			require.ErrorIs(t, err, storage.ErrDamaged, "violation of integrity: the key is lost")
+		})
+	}
+}
+
 func TestMappedFilterIsNotUsed(t *testing.T) {
 	db := withMemory(t, dbWithOneTable(t), 1)
-	changeTable(t, db, 1, func(content []byte, end tableEnd) {
-		filter := inFile(content, end, end.index.BloomFilterBytes())
-		clear(filter[:len(filter)-1]) // the last byte is the number of hashes
-	})
+	changeTable(t, db, 1, wipeFilter)
 	requireAllKeys(t, db)
 }
 

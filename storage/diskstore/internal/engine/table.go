@@ -32,11 +32,12 @@ const (
 
 // tableEnd is the verified index of a table, and what we take from it.
 type tableEnd struct {
-	index      *fb.TableIndex
-	blocks     blockList
-	firstKeys  keySizes // of all blocks
-	firstKey   []byte
-	maxVersion uint64
+	index         *fb.TableIndex
+	indexChecksum uint32
+	blocks        blockList
+	firstKeys     keySizes // of all blocks
+	firstKey      []byte
+	maxVersion    uint64
 }
 
 // blockList locates the blocks of a table.
@@ -125,6 +126,7 @@ func readIndex(file io.ReaderAt, size int64) (end tableEnd, err error) {
 // parseIndex decodes an index, whose blocks must follow each other and fill the table's first blocksBytes.
 func (end *tableEnd) parseIndex(encoded []byte, blocksBytes int64) error {
 	end.index = fb.GetRootAsTableIndex(encoded, 0)
+	end.indexChecksum = crc32.Checksum(encoded, castagnoli)
 	end.maxVersion = end.index.MaxVersion()
 	count := end.index.OffsetsLength()
 	if count == 0 || count > len(encoded)/4 {
