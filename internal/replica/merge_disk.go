@@ -76,7 +76,6 @@ func (d *mergedDisk) noteGroup(_ uint64, _ int, g *wire.Group) error {
 		d.origin = g.Origin
 	}
 	d.newestRequestAt = max(d.newestRequestAt, time.Duration(g.NewestRequestMillis)*time.Millisecond)
-	d.newestRequestAt = max(d.newestRequestAt, time.Duration(g.NewestRequestMillis)*time.Millisecond)
 	for _, record := range g.Records {
 		if record.Command == nil {
 			continue

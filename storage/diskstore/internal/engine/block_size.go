@@ -3,8 +3,8 @@ package engine
 import "github.com/epaxos/epaxos/storage"
 
 // This file chooses the size of the blocks in new tables. A lookup reads and verifies a whole block, so blocks should
-// be small. But the index repeats the first key of each block, so long keys need large blocks. Flushes write the keys of
-// the recent commits, and compactions those of the tables. So the size follows whichever of the two are longer.
+// be small. But the index repeats the first key of each block, so long keys need large blocks. Flushes write the keys
+// of the recent commits, and compactions those of the tables. So the size follows whichever of the two are longer.
 
 // keySizes computes the mean size of some keys. Each key counts with the bytes of its entry or its block.
 type keySizes struct {

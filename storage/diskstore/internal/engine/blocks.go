@@ -12,8 +12,9 @@ import (
 // (decision "Every read is verified").
 //
 // Badger would read a block from a mapped file, whose pages can come from the disk again at any time. Its option to
-// verify blocks takes a damaged block for the end of the table, and tells nobody. But Badger asks its block cache first,
-// and the cache calls a hash function with the ID of the table and the number of the block. We replace that function:
+// verify blocks takes a damaged block for the end of the table, and tells nobody. But Badger asks its block cache
+// first, and the cache calls a hash function with the ID of the table and the number of the block. We replace that
+// function:
 //
 //  1. It reads the block into the heap, with pread. So the block cannot change after its check, and a lookup reads only
 //     this block from the disk. The kernel still reads ahead for scans and compactions, whose reads are consecutive.
@@ -21,8 +22,8 @@ import (
 //  3. It puts the block into the cache under a new hash, and returns that hash. The cache then finds the block.
 //
 // If the block is damaged or unreadable, the database fails, and Badger gets an empty block instead. Badger then misses
-// keys, so each result must be checked against that failure before it is used. DB.checkRead and Iterator.Walk do that for
-// reads, and the compactionGuard does it before a compaction writes or commits anything.
+// keys, so each result must be checked against that failure before it is used. DB.checkRead and Iterator.Walk do that
+// for reads, and the compactionGuard does it before a compaction writes or commits anything.
 
 // The hashes under which the cache has no block and an empty block. Those of other blocks count up from there.
 const (
@@ -68,8 +69,8 @@ func (r *blockReader) hash(cacheKey []byte) (hash, conflictHash uint64) {
 	return r.hashOfBlock(uint64(tableID), int(number)), 0
 }
 
-// hashOfBlock returns the hash under which the cache has a block. Badger also asks for the last block of a table that it
-// has just written, and for each block of a table that it deletes.
+// hashOfBlock returns the hash under which the cache has a block. Badger also asks for the last block of a table that
+// it has just written, and for each block of a table that it deletes.
 func (r *blockReader) hashOfBlock(tableID uint64, number int) (hash uint64) {
 	t, opened := r.tables.find(tableID)
 	switch {
@@ -94,8 +95,8 @@ func (r *blockReader) hashOfBlock(tableID uint64, number int) (hash uint64) {
 }
 
 // handOver puts a block into the cache, where it stays until cachedBlocksMax more have been read. The cache looks for
-// the block as soon as we return. If this goroutine is interrupted for that long, Badger reads the mapped pages, which we
-// have just verified.
+// the block as soon as we return. If this goroutine is interrupted for that long, Badger reads the mapped pages, which
+// we have just verified.
 func (r *blockReader) handOver(content blockContent, buffer *blockBuffer) (hash uint64) {
 	if oldest := <-r.cached; oldest.block != nil && r.private.evictBlock(oldest.hash, oldest.block) {
 		r.buffers.Put(oldest.buffer)

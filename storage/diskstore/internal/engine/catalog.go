@@ -28,8 +28,8 @@ import (
 //
 // The copies must fit into a share of the memory. A table for which there is no room keeps its mapped index. Its filter
 // is turned off, and blockList.verifyIndexKey checks the part of the index on which each read depends. That is
-// slower, but the answers are just as right. Only Badger can crash in such an index if it is damaged, and the next start
-// then reports the damage.
+// slower, but the answers are just as right. Only Badger can crash in such an index if it is damaged, and the next
+// start then reports the damage.
 
 // tableCatalog has the verified indexes of all tables. It is safe for concurrent use.
 type tableCatalog struct {

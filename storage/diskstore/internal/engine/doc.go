@@ -40,9 +40,9 @@
 // A call of the logger cannot return an error, so two goroutines of Badger end in unusual ways:
 //
 //   - After a failure, parkCompaction blocks each compaction until the process ends. If the call returned, Badger would
-//     commit the compaction without the keys that it could not read, and delete the only tables that have them. It would do
-//     the same after runtime.Goexit, because its deferred calls report success. A panic would end the process before the
-//     replica could mark its directory and answer its clients. A failed database is never used again, so the cost is the
-//     memory of one database, once.
+//     commit the compaction without the keys that it could not read, and delete the only tables that have them. It
+//     would do the same after runtime.Goexit, because its deferred calls report success. A panic would end the process
+//     before the replica could mark its directory and answer its clients. A failed database is never used again, so the
+//     cost is the memory of one database, once.
 //   - A cancelled Flatten ends with runtime.Goexit, between two compactions. Its deferred call restarts the compactors.
 package engine

@@ -45,7 +45,7 @@ func TestOtherFieldsOfBadgerAreRefused(t *testing.T) {
 		require.ErrorIs(t, err, errBadgerVersion)
 	}
 	type level struct{ tables []int }
-	require.Panics(t, func() { fieldPointer[[]*table.Table](reflect.ValueOf(&level{}).Elem(), "tables") })
+	require.Panics(t, func() { fieldPointer[[]*table.Table](reflect.ValueOf(&level{tables: nil}).Elem(), "tables") })
 	require.Panics(t, func() { offsetOf[level, []*table.Table]("tables") })
 	require.Panics(t, func() { offsetOf[level, []int]("other") })
 	require.Panics(t, func() { offsetOf[struct{ *level }, []int]("tables") })

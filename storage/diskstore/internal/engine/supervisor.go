@@ -9,8 +9,8 @@ import (
 
 // The supervisor is a goroutine that regularly does three things for which Badger has no option:
 //
-//   - Badger must not merge tables within level 0, which can bring deleted keys back. A merge needs four tables that are
-//     older than ten seconds, so we let none get that old.
+//   - Badger must not merge tables within level 0, which can bring deleted keys back. A merge needs four tables that
+//     are older than ten seconds, so we let none get that old.
 //   - Badger must not keep eight unused buffers for tables, each of which grows to the size for a flush.
 //   - A flush that waits for room in level 0 must notice that Badger is closing, although no compaction wakes it.
 

@@ -1,6 +1,6 @@
-// This program shows that Badger 4.9.6 loses keys without an error if it cannot create a table of a compaction. It tries a
-// compaction with one table, and a compaction with many. For both, it prints "compaction: <nil>, keys are lost: true".
-// Right would be an error of the compaction, and no lost key.
+// This program shows that Badger 4.9.6 loses keys without an error if it cannot create a table of a compaction. It
+// tries a compaction with one table, and a compaction with many. For both, it prints that the compaction has succeeded,
+// and that keys are lost. Right would be an error of the compaction, and no lost key.
 package main
 
 import (
