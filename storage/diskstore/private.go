@@ -43,14 +43,18 @@ func makePrivate(dir string) error {
 
 // checkRootMayWrite returns an error if this process runs as root, and another user has last used a data directory.
 // That user could not open the files that root creates. Each start creates the file "inode" anew, so its owner tells.
+// An empty directory has no such file, and is meant for its own owner.
 func checkRootMayWrite(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, inodeFileName))
+	if errors.Is(err, fs.ErrNotExist) {
+		info, err = os.Stat(dir)
+	}
 	if err != nil || os.Geteuid() != 0 {
-		return nil //nolint:nilerr // detectCopy handles a missing file
+		return nil //nolint:nilerr // the caller fails when it opens its first file
 	}
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Uid != 0 {
 		return fmt.Errorf("storage: %s belongs to the user %d, who could not open the files that root would create: "+
-			"run this as that user, or give all files in the directory to root", dir, stat.Uid)
+			"run this as that user, or give the directory and its files to root", dir, stat.Uid)
 	}
 	return nil
 }

@@ -88,3 +88,16 @@ func TestRootDoesNotOpenTheDirectoryOfAnotherUser(t *testing.T) {
 	require.ErrorContains(t, err, "belongs to the user 65534")
 	require.NoError(t, Duplicate(t.Context(), o.Dir, filepath.Join(t.TempDir(), "duplicate")))
 }
+
+// During a restore or a replacement, the directory of the service is empty.
+func TestRootDoesNotFillTheEmptyDirectoryOfAnotherUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a file away")
+	}
+	o := Options{Dir: t.TempDir(), Identity: Identity{Replica: 1}}
+	require.NoError(t, os.Chown(o.Dir, 65534, 65534))
+	require.ErrorContains(t, Create(o), "belongs to the user 65534")
+	entries, err := os.ReadDir(o.Dir)
+	require.NoError(t, err)
+	require.Empty(t, entries)
+}
