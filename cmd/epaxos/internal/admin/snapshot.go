@@ -167,8 +167,10 @@ func saveSnapshot(
 	defer cancel()
 	withProgress := func() io.Writer {
 		saved := progress.NewByteMeter("saving the backup", progress.LinePrinter(env.Stderr))
-		if status, err := client.Admin().Status(beginCtx, replica); err == nil {
-			saved.SetTotal(int64(status.StateBytes))
+		if mayLackVoters := isStale && replica == 0; !mayLackVoters { // a status of any replica would wait for a voter
+			if status, err := client.Admin().Status(beginCtx, replica); err == nil {
+				saved.SetTotal(int64(status.StateBytes))
+			}
 		}
 		return io.MultiWriter(out, saved)
 	}
