@@ -38,7 +38,7 @@ type blockReader struct {
 	fail     func(error)
 	lastHash atomic.Uint64
 	cached   chan cachedBlock // the oldest comes first
-	buffers  sync.Pool        // of *blockBuffer; allocating one for each block would make a lookup half again as slow
+	buffers  sync.Pool        // of *blockBuffer; a new one for each block would keep the garbage collector busy
 }
 
 type blockBuffer [blockBytesMax]byte

@@ -43,8 +43,8 @@ const (
 
 // Blocks and indexes.
 const (
-	// blockBytesMin is the size of blocks with short keys. With half of it, a lookup is hardly faster, but the indexes of
-	// 50 million small keys no longer fit into their share of 1 GiB.
+	// blockBytesMin is the size of blocks with short keys. With half of it, the indexes of 50 million small keys would no
+	// longer fit into their share of 1 GiB.
 	blockBytesMin = 8 << 10
 	// blockBytesMax has room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
 	// each key in the index. A flush then grows its buffer to 60 MiB.
