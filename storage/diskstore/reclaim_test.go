@@ -249,7 +249,7 @@ func TestDeletesDoNotFreeTheRoomOfARun(t *testing.T) {
 	<-f.run.done
 	f.run.done = make(chan struct{}) // as if it were still running
 	defer close(f.run.done)
-	reserve := s.reserveForTransfers()
+	reserve := s.opts.FreeReserveBytes + f.run.bytesMax // the current estimate also grows when a flush adds an index
 	var batch storage.Batch
 	for _, key := range keys[:100] {
 		batch.Writes = append(batch.Writes, storage.Write{Key: key, Delete: true})
