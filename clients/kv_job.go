@@ -40,8 +40,8 @@ type JobMove struct {
 // JobReasonMax is the longest reason of a job, in bytes.
 const JobReasonMax = wire.JobReasonMax
 
-// OpEnqueue adds a job. If the key exists with the same payload, Succeeded is false. With another one, the request
-// fails as a whole with ErrJobExists.
+// OpEnqueue adds a job. If the key exists with the same payload, it only gets a new version, and Succeeded is false.
+// With another payload, the request fails as a whole with ErrJobExists.
 func OpEnqueue(key string, payload []byte) Op {
 	return Op{wire.Op{Kind: wire.OpEnqueue, Key: []byte(key), Value: payload}}
 }

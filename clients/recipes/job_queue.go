@@ -28,7 +28,7 @@ type JobQueue struct{ name string }
 func NewJobQueue(name string) *JobQueue { return &JobQueue{name: name} }
 
 // Enqueue adds a job that no worker gets before due, which may be zero. The ID must be unique, and an empty one is
-// replaced by a UUID. If a job with this ID and this due time still waits for its first attempt, nothing is written:
+// replaced by a UUID. If a job with this ID and this due time still waits for its first attempt, no job is added:
 // added is false if it has the same payload, and otherwise the error is ErrJobExists.
 func (q *JobQueue) Enqueue(
 	ctx context.Context, client *clients.Client, id string, due time.Time, payload []byte,

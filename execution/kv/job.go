@@ -38,16 +38,25 @@ func (e *executor) applyJobOp(op *wire.Op) wire.Result {
 }
 
 // enqueue adds a job, unless the same one waits already. It never replaces or drops another one.
+//
+// A job that waits is written again, and keeps its place. The history then shows that this request needs the job, too,
+// so that the undo of an earlier enqueue does not delete it.
 func (e *executor) enqueue(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	switch {
 	case !rec.found:
 		return e.putNextVersion(op.Key, rec, op.Value)
-	case rec.valueSize == len(op.Value) && bytes.Equal(e.get(op.Key).value, op.Value):
-		return rec.result(wire.OpCompareFailed)
-	default:
+	case !e.hasPayload(op, &rec):
 		return rec.result(wire.OpConflict)
+	case e.view.FormatLevel() >= wire.FormatOfRepeatedEnqueues:
+		rec.version = e.putNextVersion(op.Key, rec, op.Value).Version
 	}
+	return rec.result(wire.OpCompareFailed)
+}
+
+// hasPayload reports whether a job, whose head is rec, has the payload of an operation.
+func (e *executor) hasPayload(op *wire.Op, rec *keyState) bool {
+	return rec.valueSize == len(op.Value) && bytes.Equal(e.get(op.Key).value, op.Value)
 }
 
 // getJob is a get that also returns the state of the job.
@@ -92,11 +101,22 @@ func (e *executor) listJobs(op *wire.Op) wire.Result {
 // cost a second round trip (rule X12).
 func (e *executor) takeJob(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
-	isUnchanged := rec.hasVersion(op.Job.Version) && rec.job.DueMillis == op.Job.DueMillis
+	isSameJob := rec.hasVersion(op.Job.Version) || e.wasEnqueuedAgain(op, &rec)
+	isUnchanged := isSameJob && rec.job.DueMillis == op.Job.DueMillis
 	if !isUnchanged || rec.valueSize != len(op.Value) { // taking a job must not add data, see onlyMovesJobs
 		return rec.result(wire.OpCompareFailed)
 	}
 	return e.changeJobKey(op, &rec, op.Value)
+}
+
+// wasEnqueuedAgain reports whether a new job still has the payload that a worker has read. Its version does not count,
+// because each enqueue raises it. Otherwise, no worker could take a job that is enqueued once in each round trip.
+func (e *executor) wasEnqueuedAgain(op *wire.Op, rec *keyState) bool {
+	if !rec.found || e.view.FormatLevel() < wire.FormatOfRepeatedEnqueues {
+		return false
+	}
+	name, _ := wire.ParseJobKey(string(op.Key)) // validateJobOp has checked it
+	return name.IsNew() && e.hasPayload(op, rec)
 }
 
 // moveJob ends an attempt without acknowledging the job, or puts a failed job back.

@@ -56,6 +56,34 @@ func TestEnqueueNeverDropsAJob(t *testing.T) {
 	require.Equal(t, "one", string(b.do(get(newJob)).Value))
 }
 
+func TestEnqueueWritesItsJobAgain(t *testing.T) {
+	for level, versions := range map[uint32]uint64{wire.FormatOfRepeatedEnqueues - 1: 1, wire.FormatOfRepeatedEnqueues: 2} {
+		b := newKVTest(t)
+		b.state.SetFormat(level)
+		enqueue := jobOp(wire.OpEnqueue, newJob, "payload", wire.JobStep{})
+		b.do(enqueue)
+		listed := b.do(listJobs("q")).Pairs
+		again := b.do(enqueue)
+		require.Equal(t, wire.OpCompareFailed, again.Status)
+		require.Equal(t, versions, again.Version)
+		require.Equal(t, versions, b.do(get(newJob)).Version, "violation of undo: the history lacks the second enqueue")
+		require.Equal(t, listed, b.do(listJobs("q")).Pairs, "the job has lost its place")
+	}
+}
+
+func TestEnqueuesDoNotKeepAJobFromItsWorker(t *testing.T) {
+	b := newKVTest(t)
+	step := wire.JobStep{Version: 1, DueMillis: 1000, To: []byte(runningJob)}
+	take := func() wire.OpStatus { return b.do(jobOp(wire.OpTakeJob, newJob, "one", step)).Status }
+	b.do(jobOp(wire.OpEnqueue, newJob, "one", wire.JobStep{}))
+	b.do(put(newJob, "two"))
+	require.Equal(t, wire.OpCompareFailed, take(), "violation of durability: the take has replaced the payload")
+	b.do(put(newJob, "one")) // as a command enqueues
+	b.do(jobOp(wire.OpEnqueue, newJob, "one", wire.JobStep{}))
+	require.Equal(t, wire.OpOK, take(), "violation of progress: an enqueue since the read fails the take")
+	require.Equal(t, wire.OpCompareFailed, take(), "violation of once: two workers have the job")
+}
+
 func TestTakeNeedsTheJobAsItWasRead(t *testing.T) {
 	b := newKVTest(t)
 	b.takeNewJob(t)
