@@ -38,8 +38,10 @@ type sentBody struct {
 func startFlow(t *testing.T, link fakeLink) *flow {
 	cluster, network := newFakeCluster(t, 2)
 	f := &flow{t: t, network: network}
-	f.one = cluster.startFake(network, 1, nil)
+	// The receiver must listen before the sender dials. If it began between the two datagrams of the sender's
+	// ClientHello, the link would seem to lose packets at random.
 	f.two = cluster.startFake(network, 2, func(c *Config) { c.Receive = f.receive })
+	f.one = cluster.startFake(network, 1, nil)
 	<-f.one.peerUps
 	network.setLink(link)
 	return f
