@@ -60,15 +60,18 @@ func (s *Server) Abort() {
 	s.shutDown(stopAbrupt) //nolint:errcheck // a crash returns nothing
 }
 
+// shutDown lets later callers wait for a channel. The mutex of a sync.Once would stop the clock of a test in virtual
+// time, and the first caller needs that clock.
 func (s *Server) shutDown(mode stopMode) error {
-	s.stopOnce.Do(func() {
+	if s.stopping.CompareAndSwap(false, true) {
 		s.stopLoop(mode)
 		s.cancel()
 		s.gateway.Close()
 		s.host.Close() // the protocol repeats lost messages
 		s.tasks.Wait()
-	})
-	<-s.done
+		close(s.stopped)
+	}
+	<-s.stopped
 	return s.err
 }
 
