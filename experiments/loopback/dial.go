@@ -58,7 +58,7 @@ func (n *Network) dial(
 	options := append(p.Options(), clients.WithName(n.Region(i)))
 	if n.Emulator != nil {
 		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {
-			return n.Emulator.Listen(len(n.Profile.Sites)+i, "udp", "127.0.0.1:0")
+			return n.Listen(len(n.Profile.Sites)+i, "127.0.0.1:0")
 		}))
 	} else {
 		// Without emulation, all replicas are equally close. The margin must be larger than scheduling delays, because

@@ -7,12 +7,15 @@ import (
 	"sync"
 
 	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/internal/memnet"
 )
 
 // Network connects regions, each with a replica and its clients. Its methods are safe for concurrent use.
 type Network struct {
 	Profile  *wan.Profile  // nil without emulation
 	Emulator *wan.Emulator // has two sites for each region, see WithClientSites; nil without emulation
+	// Memory has the sockets of an emulated network in virtual time. If it is nil, they are those of the kernel.
+	Memory *memnet.Network
 
 	mu     sync.Mutex
 	cutOff map[int]bool
@@ -52,12 +55,16 @@ func (n *Network) Region(i int) string {
 	return n.Profile.Sites[i]
 }
 
-// Listen opens the socket of a replica in a region.
-func (n *Network) Listen(region int, addr string) (net.PacketConn, error) {
-	if n.Emulator != nil {
-		return n.Emulator.Listen(region, "udp", addr)
+// Listen opens a socket at a site. The site of a replica has the index of its region.
+func (n *Network) Listen(site int, addr string) (net.PacketConn, error) {
+	switch {
+	case n.Emulator == nil:
+		return net.ListenPacket("udp", addr)
+	case n.Memory != nil:
+		return n.Emulator.ListenInMemory(site, n.Memory, addr)
+	default:
+		return n.Emulator.Listen(site, "udp", addr)
 	}
-	return net.ListenPacket("udp", addr)
 }
 
 // SetCutOff separates the replica and the clients of a region from all other regions, or connects them again.

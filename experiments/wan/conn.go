@@ -22,9 +22,32 @@ var bufferPool = sync.Pool{New: func() any { return new([pooledBufferBytes]byte)
 // those for buffer sizes and the raw descriptor. If there were more, QUIC would use kernel offload and bypass the
 // emulator.
 type Conn struct {
+	*delayingConn
+	udp *net.UDPConn
+}
+
+var _ net.PacketConn = (*Conn)(nil)
+
+func newConn(em *Emulator, site int, socket *net.UDPConn, alarm alarm) *Conn {
+	return &Conn{newDelayingConn(em, site, socket, alarm), socket}
+}
+
+// SyscallConn returns the raw socket. QUIC uses it to check buffer sizes and to disable fragmentation.
+func (c *Conn) SyscallConn() (syscall.RawConn, error) { return c.udp.SyscallConn() }
+
+// socket is a UDP socket of the kernel, or one in memory.
+type socket interface {
+	net.PacketConn
+	WriteToUDPAddrPort(p []byte, addr netip.AddrPort) (int, error)
+	SetReadBuffer(bytes int) error
+	SetWriteBuffer(bytes int) error
+}
+
+// delayingConn keeps each datagram until the emulator says that it arrives, and then writes it to a socket.
+type delayingConn struct {
 	emulator  *Emulator
 	site      int
-	socket    *net.UDPConn
+	socket    socket
 	localAddr netip.AddrPort
 	now       func() time.Time
 	alarm     alarm         // alarm.set may only be called with mu held, and not after the alarm is closed
@@ -35,10 +58,8 @@ type Conn struct {
 	closed bool
 }
 
-var _ net.PacketConn = (*Conn)(nil)
-
-func newConn(em *Emulator, site int, socket *net.UDPConn, alarm alarm) *Conn {
-	return &Conn{
+func newDelayingConn(em *Emulator, site int, socket socket, alarm alarm) *delayingConn {
+	return &delayingConn{
 		emulator:  em,
 		site:      site,
 		socket:    socket,
@@ -49,8 +70,17 @@ func newConn(em *Emulator, site int, socket *net.UDPConn, alarm alarm) *Conn {
 	}
 }
 
+// start registers the address of the connection, and begins to deliver datagrams. If it fails, it closes the alarm.
+func (c *delayingConn) start() error {
+	if err := c.emulator.Register(c.localAddr, c.site); err != nil {
+		return errors.Join(err, c.alarm.close())
+	}
+	go c.deliverLoop()
+	return nil
+}
+
 // WriteTo schedules the delivery of p and returns immediately. It doesn't return an error if the datagram is lost.
-func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
+func (c *delayingConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	udp, ok := addr.(*net.UDPAddr)
 	if !ok {
 		return 0, fmt.Errorf("wan: write to %v: need a UDP address", addr)
@@ -75,7 +105,7 @@ func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	return len(p), nil
 }
 
-func (c *Conn) enqueue(p []byte, remote netip.AddrPort, to int, due time.Time) error {
+func (c *delayingConn) enqueue(p []byte, remote netip.AddrPort, to int, due time.Time) error {
 	payload := getBuffer(len(p))
 	copy(payload, p)
 	c.mu.Lock()
@@ -96,7 +126,7 @@ func (c *Conn) enqueue(p []byte, remote netip.AddrPort, to int, due time.Time) e
 }
 
 // deliverLoop sends datagrams when they are due, until the connection is closed.
-func (c *Conn) deliverLoop() {
+func (c *delayingConn) deliverLoop() {
 	defer close(c.done)
 	for c.alarm.wait() {
 		for {
@@ -114,7 +144,7 @@ func (c *Conn) deliverLoop() {
 }
 
 // nextDue returns a datagram that is due now. If there is none, it sets the alarm for the next one.
-func (c *Conn) nextDue() (packet, bool) {
+func (c *delayingConn) nextDue() (packet, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -130,10 +160,10 @@ func (c *Conn) nextDue() (packet, bool) {
 }
 
 // ReadFrom reads the next datagram.
-func (c *Conn) ReadFrom(p []byte) (int, net.Addr, error) { return c.socket.ReadFrom(p) }
+func (c *delayingConn) ReadFrom(p []byte) (int, net.Addr, error) { return c.socket.ReadFrom(p) }
 
 // Close closes the socket, removes its address from the emulator, and drops all datagrams in flight.
-func (c *Conn) Close() error {
+func (c *delayingConn) Close() error {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
@@ -149,19 +179,16 @@ func (c *Conn) Close() error {
 }
 
 // LocalAddr returns the address of the socket.
-func (c *Conn) LocalAddr() net.Addr { return c.socket.LocalAddr() }
+func (c *delayingConn) LocalAddr() net.Addr { return c.socket.LocalAddr() }
 
 // SetDeadline, SetReadDeadline and SetWriteDeadline apply to the socket. There is no deadline for delayed datagrams.
-func (c *Conn) SetDeadline(t time.Time) error      { return c.socket.SetDeadline(t) }
-func (c *Conn) SetReadDeadline(t time.Time) error  { return c.socket.SetReadDeadline(t) }
-func (c *Conn) SetWriteDeadline(t time.Time) error { return c.socket.SetWriteDeadline(t) }
+func (c *delayingConn) SetDeadline(t time.Time) error      { return c.socket.SetDeadline(t) }
+func (c *delayingConn) SetReadDeadline(t time.Time) error  { return c.socket.SetReadDeadline(t) }
+func (c *delayingConn) SetWriteDeadline(t time.Time) error { return c.socket.SetWriteDeadline(t) }
 
 // SetReadBuffer and SetWriteBuffer apply to the socket. QUIC increases both.
-func (c *Conn) SetReadBuffer(bytes int) error  { return c.socket.SetReadBuffer(bytes) }
-func (c *Conn) SetWriteBuffer(bytes int) error { return c.socket.SetWriteBuffer(bytes) }
-
-// SyscallConn returns the raw socket. QUIC uses it to check buffer sizes and to disable fragmentation.
-func (c *Conn) SyscallConn() (syscall.RawConn, error) { return c.socket.SyscallConn() }
+func (c *delayingConn) SetReadBuffer(bytes int) error  { return c.socket.SetReadBuffer(bytes) }
+func (c *delayingConn) SetWriteBuffer(bytes int) error { return c.socket.SetWriteBuffer(bytes) }
 
 func getBuffer(n int) []byte {
 	if n > pooledBufferBytes {

@@ -291,9 +291,8 @@ func (em *Emulator) Listen(site int, network, addr string) (*Conn, error) {
 		return nil, errors.Join(fmt.Errorf("wan: listen on %s: %w", addr, err), socket.Close())
 	}
 	conn := newConn(em, site, socket, alarm)
-	if err := em.Register(conn.localAddr, site); err != nil {
-		return nil, errors.Join(err, alarm.close(), socket.Close())
+	if err := conn.start(); err != nil {
+		return nil, errors.Join(err, socket.Close())
 	}
-	go conn.deliverLoop()
 	return conn, nil
 }

@@ -3,6 +3,7 @@ package servertest
 import (
 	"context"
 	"fmt"
+	"net"
 	"path/filepath"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/internal/freeport"
+	"github.com/epaxos/epaxos/internal/memnet"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -34,20 +36,28 @@ type Cluster struct {
 
 	t       testing.TB
 	network *loopback.Network // nil without regions
+	memory  *memnet.Network   // nil unless the cluster runs in virtual time
 }
 
 // NewCluster creates a cluster in a temporary directory. It starts no replica.
 func NewCluster(t testing.TB, replicas int) *Cluster {
 	t.Helper()
+	return newCluster(t, nil, replicas)
+}
+
+func newCluster(t testing.TB, memory *memnet.Network, replicas int) *Cluster {
+	t.Helper()
 	addrs := make([]string, replicas)
 	for i := range addrs {
-		addrs[i] = FreeAddr(t)
+		addrs[i] = freeAddr(t, memory)
 	}
 	dir := filepath.Join(t.TempDir(), "cluster")
 	if _, err := server.Init(dir, addrs...); err != nil {
 		t.Fatalf("create a cluster: %v", err)
 	}
-	return OpenCluster(t, dir, replicas)
+	c := OpenCluster(t, dir, replicas)
+	c.memory = memory
+	return c
 }
 
 // OpenCluster is like NewCluster for a directory that server.Init has created.
@@ -154,6 +164,10 @@ func (c *Cluster) Restart(i int) {
 // it off.
 func (c *Cluster) Dial(ctx context.Context, options ...clients.Option) *clients.Client {
 	c.t.Helper()
+	if c.memory != nil {
+		inMemory := clients.WithPacketConn(func() (net.PacketConn, error) { return c.memory.Listen("127.0.0.1:0") })
+		options = append([]clients.Option{inMemory}, options...)
+	}
 	client, err := profile.Dial(ctx, c.Profile, options...)
 	if err != nil {
 		c.t.Fatalf("connect to the cluster: %v", err)
@@ -170,4 +184,12 @@ func FreeAddr(t testing.TB) string {
 		t.Fatal(err)
 	}
 	return addr
+}
+
+func freeAddr(t testing.TB, memory *memnet.Network) string {
+	t.Helper()
+	if memory != nil {
+		return memory.FreeAddr()
+	}
+	return FreeAddr(t)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/internal/memnet"
 )
 
 // On one machine, a round trip takes microseconds, which hides the conflicts and delays that an application will meet.
@@ -21,6 +22,12 @@ const connectTimeout = 2 * time.Minute
 // trip for all pairs of regions, or one for each pair in the order 0-1, 0-2, and so on, then 1-2, 1-3, and so on. Every
 // packet between two regions is delayed by half of their round trip.
 func NewRegions(t testing.TB, regions int, roundTrips ...time.Duration) *Cluster {
+	t.Helper()
+	return newRegions(t, nil, regions, roundTrips)
+}
+
+// newRegions uses the sockets of the kernel if memory is nil.
+func newRegions(t testing.TB, memory *memnet.Network, regions int, roundTrips []time.Duration) *Cluster {
 	t.Helper()
 	pairs := regions * (regions - 1) / 2
 	if len(roundTrips) == 1 {
@@ -42,7 +49,8 @@ func NewRegions(t testing.TB, regions int, roundTrips ...time.Duration) *Cluster
 	if err != nil {
 		t.Fatalf("create the regions: %v", err)
 	}
-	c := NewCluster(t, regions)
+	network.Memory = memory
+	c := newCluster(t, memory, regions)
 	c.network = network
 	return c
 }

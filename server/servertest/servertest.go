@@ -15,6 +15,8 @@
 //
 //	cluster.CutOff(2) // regions[2] only reaches its own replica, until cluster.Reconnect(2)
 //	cluster.Crash(0)  // regions[0] moves to another replica, until cluster.Start(0)
+//
+// [InVirtualTime] runs such a test without waiting for the real clock.
 package servertest
 
 import (

@@ -18,7 +18,7 @@ import (
 func (c *Cluster) NewReplica(name string) int {
 	c.t.Helper()
 	i := len(c.Servers)
-	if _, err := bootstrap.NewReplica(c.Dir, fmt.Sprintf("n%d", i+1), name, FreeAddr(c.t)); err != nil {
+	if _, err := bootstrap.NewReplica(c.Dir, fmt.Sprintf("n%d", i+1), name, freeAddr(c.t, c.memory)); err != nil {
 		c.t.Fatalf("create the replica %s: %v", name, err)
 	}
 	c.Servers = append(c.Servers, nil)
