@@ -45,7 +45,7 @@ const (
 
 	CodeFailed = Code(wire.CodeFailed) // a command or a state machine of the application has failed the request
 
-	CodeResultPurged = Code(wire.CodeResultPurged) // an earlier copy was applied, and a purge has removed its result
+	CodeResultPurged = Code(wire.CodeResultPurged) // an earlier copy was applied, and a restore has lost its result
 
 	CodeWrongBackup = Code(wire.CodeWrongBackup) // the entries of a backup do not have the checksum of the state
 
@@ -136,8 +136,9 @@ var (
 	// ErrOutcomeForgotten means that the outcome of a request can no longer be looked up, because a checkpoint of its
 	// session has deleted the record of the request.
 	ErrOutcomeForgotten = errors.New("outcome forgotten")
-	// ErrResultPurged means that an earlier copy of the request was applied, and that Admin.PurgeKey has removed its
-	// result since. It does not tell whether its conditions held. Read the keys before you repeat it with another ID.
+	// ErrResultPurged means that an earlier copy of the request was applied, and that the cluster was restored from a
+	// backup since. A backup has no results with keys or values. The error does not tell whether the conditions of the
+	// request held, so read the keys before you repeat it with another ID.
 	ErrResultPurged = errors.New("applied, but the result is purged")
 	// ErrSessionFull means that the number of a request is too far above the first one that its session remembers. Make a
 	// checkpoint with Raw.CheckpointSession. Then repeat the request with the same ID, or ask for its outcome.

@@ -57,6 +57,8 @@ type Reply struct {
 	Age time.Duration
 
 	clockError time.Duration // how far the clock of this process is ahead of the agreed time; usually 0
+
+	omittedChecksum uint64 // see wire.ClientResponse.OmittedChecksum
 }
 
 // These are the states of an operation. The goroutine that moves it to stateFinished delivers the result. This can be

@@ -68,6 +68,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse, clockE
 		f.succeed(Reply{
 			Result: response.Result, Replica: response.Replica, Fast: response.FastPath, Home: response.Home,
 			Local: response.Local, Age: ageOf(response.AgeMicros), clockError: clockError,
+			omittedChecksum: response.OmittedChecksum,
 		})
 		return
 	}

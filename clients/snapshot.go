@@ -159,13 +159,14 @@ func (c *Client) saveParts(ctx context.Context, w io.Writer, request Request, ki
 			return fmt.Errorf("epaxos: save a backup: %w", err)
 		case part.Last:
 			return file.Finish()
-		case len(part.Entries) == 0:
+		case len(part.End()) == 0:
 			return protocolError(reply.Replica, errors.New("an empty part of a snapshot"))
 		case kind == wire.RequestStaleBackupPart:
 			request.Replica = reply.Replica // no other one has this state
 		}
-		request.Payload = part.Entries[len(part.Entries)-1].Key
+		request.Payload = part.End()
 		request.backupChecksum += backup.EntriesChecksum(part.Entries)
+		request.backupChecksum += reply.omittedChecksum
 	}
 }
 

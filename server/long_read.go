@@ -173,9 +173,13 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		if findsPauses {
 			reader.measurePauses()
 		}
-		result, err := l.executeLongRead(reader, stateChecksum, unsaved, req)
+		var err error
+		if req.isSnapshotPart {
+			err = l.readSnapshotPart(reader, stateChecksum, req, &reply)
+		} else {
+			reply.Result, err = l.executeLongRead(reader, unsaved, req)
+		}
 		snapshot.Close()
-		reply.Result = result
 		if err != nil {
 			l.logMachineFailure(req, err)
 			// An error can reveal something about the state, so it comes with a read token, like a result.
@@ -192,12 +196,7 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 	l.charge(req.ticket.User, l.stopwatch()-began)
 }
 
-func (l *loop) executeLongRead(
-	saved storage.Reader, stateChecksum uint64, unsaved state.Unsaved, req *request,
-) ([]byte, error) {
-	if req.isSnapshotPart {
-		return l.readSnapshotPart(saved, stateChecksum, req)
-	}
+func (l *loop) executeLongRead(saved storage.Reader, unsaved state.Unsaved, req *request) ([]byte, error) {
 	format := l.published.status.Load().Members.Format
 	if req.Command != "" {
 		return l.functions.runReadOnlyCall(saved, unsaved, l.machine, format, req)

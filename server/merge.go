@@ -44,8 +44,9 @@ type Merged struct {
 
 	header  wire.SnapshotHeader
 	store   storage.Store // has the result
-	scratch string        // contains the copies
-	copies  []*Server     // which only have their directories and stores
+	machine *state.Machine
+	scratch string    // contains the copies
+	copies  []*Server // which only have their directories and stores
 }
 
 // ErrCannotMerge means that Merge cannot combine these directories, but perhaps some of them.
@@ -70,19 +71,19 @@ func Merge(ctx context.Context, o MergeOptions, machine execution.StateMachine) 
 	if err != nil {
 		return nil, fmt.Errorf("%w: set TMPDIR to a directory with room for copies of the data directories", err)
 	}
-	m := &Merged{scratch: scratch}
+	m := &Merged{machine: state.NewMachine(machine), scratch: scratch}
 	o.Progress = serializeReports(o.Progress)
-	if err := m.merge(ctx, o, state.NewMachine(machine)); err != nil {
+	if err := m.merge(ctx, o); err != nil {
 		return nil, errors.Join(err, m.Close())
 	}
 	return m, nil
 }
 
-func (m *Merged) merge(ctx context.Context, o MergeOptions, machine *state.Machine) error {
+func (m *Merged) merge(ctx context.Context, o MergeOptions) error {
 	var disks []replica.Disk
 	for _, dir := range o.Dirs {
 		o.Progress("reading " + dir)
-		s, err := m.openCopy(ctx, dir, machine)
+		s, err := m.openCopy(ctx, dir)
 		if err != nil {
 			return err
 		}
@@ -109,7 +110,7 @@ func (m *Merged) merge(ctx context.Context, o MergeOptions, machine *state.Machi
 }
 
 // openCopy opens the store in a new copy of a data directory.
-func (m *Merged) openCopy(ctx context.Context, dir string, machine *state.Machine) (*Server, error) {
+func (m *Merged) openCopy(ctx context.Context, dir string) (*Server, error) {
 	config := DefaultConfig()
 	config.Dir, config.Journal = filepath.Join(m.scratch, strconv.Itoa(len(m.copies))), Journal{}
 	config.setDefaults()
@@ -124,7 +125,7 @@ func (m *Merged) openCopy(ctx context.Context, dir string, machine *state.Machin
 	case err != nil:
 		return nil, err
 	}
-	s := &Server{clock: &clock{time.Now()}, config: config, machine: machine, log: loglimit.New(config.Logger)}
+	s := &Server{clock: &clock{time.Now()}, config: config, machine: m.machine, log: loglimit.New(config.Logger)}
 	if err := s.openWithoutCertificate(); err != nil {
 		return nil, fmt.Errorf("read a copy of %s: %w", dir, err)
 	}
@@ -155,20 +156,21 @@ func (s *Server) openWithoutCertificate() error {
 // WriteBackup writes the merged state as a backup, which is marked as possibly stale.
 func (m *Merged) WriteBackup(ctx context.Context, to io.Writer) error {
 	w := backup.NewWriter(to)
+	source := state.BackupSource{Saved: m.store, Machine: m.machine, Format: wire.Format} // no other program takes part
 	var checksum uint64
-	for part := (wire.SnapshotPart{Header: &m.header}); ; part.Header = nil {
+	for after := []byte(nil); ; {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		var after []byte
-		if len(part.Entries) > 0 {
-			after = part.Entries[len(part.Entries)-1].Key
-		}
-		var err error
-		if part.Entries, part.Last, err = readSnapshotEntries(m.store, nil, after); err != nil {
+		part, omitted, err := source.Part(after)
+		if err != nil {
 			return fmt.Errorf("read the merged state: %w", err)
 		}
-		checksum += backup.EntriesChecksum(part.Entries)
+		if after == nil {
+			part.Header = &m.header
+		}
+		after = part.End()
+		checksum += backup.EntriesChecksum(part.Entries) + omitted
 		if part.Last && checksum != m.store.Checksum() { // rule S13
 			return fmt.Errorf("%w: the merged state does not have its checksum", ErrDamaged)
 		}

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -89,47 +88,45 @@ func (s *Server) enqueueBackupPart(req *request, r *gateway.Request) {
 	s.inbox.enqueue(req)
 }
 
-// snapshotPartBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the
-// store fits into a frame.
-const snapshotPartBytes = 384 << 10
-
-var errPartFull = errors.New("the part is full")
-
 var errBackupChecksum = wire.Refuse(wire.CodeWrongBackup, "its entries do not have the checksum of the state, so a "+
 	"replica that has sent them has wrong data: run `epaxos check`, and save the backup from another replica")
 
-// readSnapshotPart returns the encoded part of a state that follows the key of a request. The first part also contains
-// information about the cluster. The last part is only returned if the whole backup has the checksum of the state
-// (rule S13).
-func (l *loop) readSnapshotPart(saved storage.Reader, savedChecksum uint64, req *request) (_ []byte, err error) {
-	after := req.Payload
-	var part wire.SnapshotPart
-	if len(after) == 0 {
-		if part.Header, err = l.backupHeader(saved, req.staleState); err != nil {
-			return nil, err
-		}
-	}
-	var unsaved state.Unsaved
-	if req.staleState != nil {
-		unsaved = req.staleState.Unsaved
-	}
-	if part.Entries, part.Last, err = readSnapshotEntries(saved, unsaved, after); err != nil {
-		return nil, err
-	}
-	if !part.Last {
-		return wire.AppendSnapshotPart(nil, &part), nil
-	}
-	checksum, err := unsaved.Checksum(saved, savedChecksum)
+// readSnapshotPart sets the part of a state that follows the key of a request as the result. The first part also
+// contains information about the cluster. The last part is only returned if the whole backup, with what it omits, has
+// the checksum of the state (rule S13).
+func (l *loop) readSnapshotPart(
+	saved storage.Reader, savedChecksum uint64, req *request, reply *wire.ClientResponse,
+) error {
+	header, err := l.backupHeader(saved, req.staleState)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	knowsEarlierParts := len(after) == 0 || req.backupChecksum != 0
-	if knowsEarlierParts && req.backupChecksum+backup.EntriesChecksum(part.Entries) != checksum {
-		l.stateVerifier.request("a backup")
-		return nil, errBackupChecksum
+	source := state.BackupSource{Saved: saved, Machine: l.machine, Format: header.Members.Format}
+	if req.staleState != nil {
+		source.Unsaved = req.staleState.Unsaved
 	}
-	l.log.Info("a backup was sent", "user", req.User, "client", req.client, "stale", req.staleState != nil)
-	return wire.AppendSnapshotPart(nil, &part), nil
+	part, omitted, err := source.Part(req.Payload)
+	if err != nil {
+		return err
+	}
+	isFirst := len(req.Payload) == 0
+	if isFirst {
+		part.Header = header
+	}
+	if part.Last {
+		checksum, err := source.Unsaved.Checksum(saved, savedChecksum)
+		if err != nil {
+			return err
+		}
+		knowsEarlierParts := isFirst || req.backupChecksum != 0
+		if knowsEarlierParts && req.backupChecksum+backup.EntriesChecksum(part.Entries)+omitted != checksum {
+			l.stateVerifier.request("a backup")
+			return errBackupChecksum
+		}
+		l.log.Info("a backup was sent", "user", req.User, "client", req.client, "stale", req.staleState != nil)
+	}
+	reply.Result, reply.OmittedChecksum = wire.AppendSnapshotPart(nil, &part), omitted
+	return nil
 }
 
 // backupHeader returns the header of a backup. stale is nil if a quorum has agreed on the state.
@@ -142,28 +139,4 @@ func (l *loop) backupHeader(saved storage.Reader, stale *snapshots.StaleState) (
 	}
 	header.Members, err = replica.MembersAt(saved, l.dir.Record.Plan.Members.Members)
 	return header, err
-}
-
-// readSnapshotEntries returns the entries of the part that follows a key, or of the first part if the key is empty.
-func readSnapshotEntries(
-	saved storage.Reader, unsaved state.Unsaved, after []byte,
-) (entries []wire.SnapshotEntry, isLast bool, err error) {
-	var from []byte
-	if len(after) > 0 {
-		from = append(slices.Clip(after), 0)
-	}
-	bytes := 0
-	err = unsaved.ScanValues(saved, from, func(key, value []byte) error {
-		size := len(key) + len(value)
-		if bytes > 0 && bytes+size > snapshotPartBytes {
-			return errPartFull
-		}
-		bytes += size
-		entries = append(entries, wire.SnapshotEntry{Key: slices.Clone(key), Value: slices.Clone(value)})
-		return nil
-	})
-	if errors.Is(err, errPartFull) {
-		return entries, false, nil
-	}
-	return entries, true, err
 }

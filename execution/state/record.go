@@ -67,7 +67,7 @@ func purgedRecord(record wire.SessionRecord) (wire.SessionRecord, bool) {
 	if !record.Executed && len(result) > 0 {
 		result = result[len(failedMark):] // all marks have one byte
 	}
-	if decoded, err := wire.DecodeResult(result); len(result) == 0 || err == nil && !decoded.HasData() {
+	if !mayHaveData(result) {
 		return record, false
 	}
 	if record.Executed {

@@ -40,7 +40,7 @@ const (
 	KeyTooLate
 	// KeyRevoked means that the idempotency key has a record from before its user lost a right (rule O14).
 	KeyRevoked
-	// ResultPurged means that an earlier copy was executed, and that a purge has removed its result (rule H18).
+	// ResultPurged means that an earlier copy was executed, and that a backup has left out its result (rule S15).
 	ResultPurged
 )
 
@@ -65,7 +65,7 @@ var statusErrors = [...]wire.Refusal{
 	},
 	ResultPurged: {
 		Code: wire.CodeResultPurged,
-		Text: "the request was executed, but an administrator has purged the history since, and with it the result. If " +
+		Text: "the request was executed, but its result is gone, because the cluster was restored from a backup. If " +
 			"it has a condition, that may have been false: read the keys to see what it has written",
 	},
 	BeyondWindow: {

@@ -10,8 +10,8 @@ import (
 // A backup reads the entries of the store in all spaces, without the state machine. These methods add the unsaved
 // writes to them.
 
-// ScanValues visits the keys of the store from a key on, with their values after the unsaved writes.
-func (u Unsaved) ScanValues(saved storage.Reader, from []byte, visit func(key, value []byte) error) error {
+// scanValues visits the keys of the store from a key on, with their values after the unsaved writes.
+func (u Unsaved) scanValues(saved storage.Reader, from []byte, visit func(key, value []byte) error) error {
 	first, _ := slices.BinarySearchFunc(u, string(from), func(c cacheEntry, key string) int {
 		return strings.Compare(c.key, key)
 	})

@@ -45,7 +45,7 @@ func TestUnsavedWritesCompleteABackup(t *testing.T) {
 
 		from := string(s.storageKey(epaxos.SpaceControl, rapid.StringMatching("[a-g]?").Draw(t, "from")))
 		var got []string
-		require.NoError(t, s.Unsaved().ScanValues(store, []byte(from), func(key, value []byte) error {
+		require.NoError(t, s.Unsaved().scanValues(store, []byte(from), func(key, value []byte) error {
 			require.Equal(t, want[string(key)], string(value))
 			got = append(got, string(key))
 			return nil

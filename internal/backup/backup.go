@@ -1,5 +1,5 @@
-// Package backup reads and writes the files that `epaxos snapshot save` creates. Each of them contains the whole
-// state of a cluster at one moment.
+// Package backup reads and writes the files that `epaxos snapshot save` creates. Each of them contains what a
+// restore needs of the state of a cluster at one moment.
 package backup
 
 import (
@@ -135,6 +135,9 @@ func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 		return part, err
 	}
 	w.hasLastPart = part.Last
+	if len(part.OmittedThrough) > 0 {
+		body = wire.AppendSnapshotPart(nil, &wire.SnapshotPart{Header: part.Header, Entries: part.Entries, Last: part.Last})
+	}
 	frame := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
 	frame = append(frame, body...)
 	frame = binary.BigEndian.AppendUint32(frame, crc32.Checksum(body, castagnoli))

@@ -167,16 +167,18 @@ var clientResponseCodec = codec[ClientResponse]{
 			Token: AppendReadToken(nil, &readTokenCodec.samples[1].value),
 		}},
 		{"with the time", ClientResponse{ID: 6, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, UnixMillis: 1_800_000_000_000}},
+		{"part of a backup", ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, OmittedChecksum: 1 << 60}},
 		{"local read", ClientResponse{ID: 5, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Local: true}},
 		{"of an expired session", ClientResponse{
 			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
 		}},
 	},
-	omitsLastField: func(r ClientResponse) bool { return r.UnixMillis == 0 },
+	omitsLastField: func(r ClientResponse) bool { return r.OmittedChecksum == 0 },
 	generate: func(t *rapid.T) ClientResponse {
 		return ClientResponse{
-			UnixMillis: rapid.Uint64().Draw(t, "time"),
-			ID:         drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
+			OmittedChecksum: rapid.Uint64().Draw(t, "checksum"),
+			UnixMillis:      rapid.Uint64().Draw(t, "time"),
+			ID:              drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
 			Outcome:   Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
 			Retryable: rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), FastPath: rapid.Bool().Draw(t, "fast"),
 			Home: drawReplica(t), Local: rapid.Bool().Draw(t, "local"),

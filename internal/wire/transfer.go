@@ -29,6 +29,18 @@ type SnapshotPart struct {
 	Header  *SnapshotHeader // only in the first part
 	Entries []SnapshotEntry
 	Last    bool // this is the last part
+
+	// OmittedThrough is set if the part has no entries, and is not the last one. The backup omits all entries up to this
+	// key (rule S15). It may name a deleted key, so no file has it.
+	OmittedThrough []byte
+}
+
+// End returns the key after which the next part begins, or nil if the part makes no progress.
+func (p *SnapshotPart) End() []byte {
+	if len(p.Entries) == 0 {
+		return p.OmittedThrough
+	}
+	return p.Entries[len(p.Entries)-1].Key
 }
 
 // SnapshotHeader describes the origin of a snapshot.
@@ -108,6 +120,10 @@ func (c *coder) snapshotPart(p *SnapshotPart) {
 	c.pointer("header", &p.Header, (*coder).snapshotHeader)
 	c.list("entries", &p.Entries, ClientFrameBytesMax, (*coder).snapshotEntry)
 	c.bool("last", &p.Last)
+	if c.hasOptional(1, len(p.OmittedThrough) > 0) {
+		c.bytes("omitted through", &p.OmittedThrough, ClientFrameBytesMax)
+		c.require(len(p.OmittedThrough) > 0, "omitted through", "it is empty")
+	}
 }
 
 func (c *coder) snapshotHeader(h *SnapshotHeader) {

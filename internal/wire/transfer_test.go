@@ -142,18 +142,23 @@ var snapshotExtensionCodec = codec[SnapshotExtension]{
 
 var snapshotPartCodec = codec[SnapshotPart]{
 	name: "snapshot_part", rejectsUnknownFields: true,
+	omitsLastField: func(p SnapshotPart) bool { return len(p.OmittedThrough) == 0 },
 	samples: []sample[SnapshotPart]{
 		{"first", SnapshotPart{
 			Header:  &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: sampleMembers},
 			Entries: []SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("b")}, {Key: []byte("\x00c")}},
 		}},
 		{"last", SnapshotPart{Last: true}},
+		{"omitted", SnapshotPart{OmittedThrough: []byte("\x04a")}},
 		{"stale", SnapshotPart{
 			Header: &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: sampleMembers, IsStale: true, StateUnixMillis: 1 << 40},
 		}},
 	},
 	generate: func(t *rapid.T) SnapshotPart {
 		p := SnapshotPart{Last: rapid.Bool().Draw(t, "last")}
+		if position := drawBytes(t); len(position) > 0 {
+			p.OmittedThrough = position
+		}
 		if rapid.Bool().Draw(t, "head") {
 			p.Header = &SnapshotHeader{
 				Cluster: [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "cluster")),

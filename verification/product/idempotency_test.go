@@ -92,7 +92,7 @@ func (f *idempotency) repeat(o *order) {
 func (f *idempotency) review() {
 	var kept, lost []*order
 	for i, o := range f.orders {
-		if f.round.purged {
+		if f.round.purged || f.round.restored {
 			o.mayFail = append(o.mayFail, "result_purged")
 		}
 		if f.round.rightsLost {

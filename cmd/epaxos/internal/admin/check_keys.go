@@ -37,7 +37,7 @@ func describeDifferentKeys(ctx context.Context, client *clients.Client, a, b epa
 	case err != nil:
 		return "the keys that differ were not found (try a longer --timeout): " + cli.Sanitize(err.Error())
 	default:
-		return fmt.Sprintf("replicas %d and %d have the same keys now", a, b)
+		return fmt.Sprintf("replicas %d and %d now agree on all that a backup contains", a, b)
 	}
 }
 
