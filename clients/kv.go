@@ -118,7 +118,8 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64) (Result
 // Add is like Increment but returns neither the sum nor the version. As a result, additions to the same key do not
 // interfere with each other, but only with reads and other writes of the key. An addition takes one round trip to the
 // nearest quorum, even if there are many regions that add to the same key at the same time. Because
-// the order of additions must not matter, a sum that is no int64 wraps around.
+// the order of additions must not matter, a sum that is no int64 wraps around. So that no single addition does that to
+// an ordinary counter, a delta above 2^53 or below -2^53 fails with ErrInvalid.
 func (c *Client) Add(ctx context.Context, key string, delta int64) (Result, error) {
 	return c.applyOp(ctx, OpAdd(key, delta).op)
 }

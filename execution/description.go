@@ -15,4 +15,8 @@ type Description struct {
 
 	FormatLevel uint32 // the lowest format level at which all replicas can execute it; 0 for any
 	Feature     string // what needs this level, for a refusal
+
+	// Unacceptable is why a replica must not accept the request from a client, or nil. Replicas still execute such a
+	// request if an earlier version has accepted it.
+	Unacceptable error
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // intOf returns the integer in a key, or 0 if the key does not exist.
@@ -49,6 +50,9 @@ func epaxosAdd(r request) invocation {
 	delta, ok := parseInt(r.args[2])
 	if !ok {
 		return errorInvocation(errNotInteger)
+	}
+	if err := wire.CheckAddDelta(delta); err != nil { // a script never sends the add itself
+		return errorInvocation(respErrorf("ERR %v", err))
 	}
 	o := op{kind: opAdd, key: r.clusterKeyOfArg(1), delta: delta}
 	if len(r.args) > 3 {

@@ -72,7 +72,8 @@ func TestMirrorFollowsEveryKindOfChange(t *testing.T) {
 	require.Len(t, m.All(), 2)
 	for _, op := range []clients.Op{
 		clients.OpPut("m/text", []byte("a")), clients.OpAppend("m/text", []byte("b")),
-		clients.OpAdd("m/n", -9), clients.OpAdd("m/n", math.MinInt64), clients.OpAdd("m/new", 2),
+		clients.OpAdd("m/n", -9), clients.OpIncrement("m/n", math.MinInt64+2), clients.OpAdd("m/n", -1), // it wraps around
+		clients.OpAdd("m/new", 2),
 		clients.OpIncrement("m/new", 1), clients.OpDelete("m/old"), clients.OpDeleteRange(clients.Prefix("m/n")),
 	} {
 		commit(t, client, op)

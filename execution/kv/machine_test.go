@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -536,4 +537,29 @@ func leasedPuts(count int, key string) (ops []wire.Op) {
 		ops = append(ops, op)
 	}
 	return ops
+}
+
+// A log can contain such an add, so the machine must still describe and execute it, and an undo must take it back.
+func TestHugeAddIsUnacceptableButExecuted(t *testing.T) {
+	add := func(delta int64) wire.Op { return wire.Op{Kind: wire.OpAdd, Key: []byte("n"), Delta: delta} }
+	isAcceptable := func(op wire.Op) bool {
+		d, err := Machine{}.Describe(wire.AppendOp(nil, &op))
+		require.NoError(t, err)
+		return d.Unacceptable == nil
+	}
+	for delta, want := range map[int64]bool{
+		wire.AddDeltaMax: true, -wire.AddDeltaMax: true,
+		wire.AddDeltaMax + 1: false, -wire.AddDeltaMax - 1: false, math.MaxInt64: false, math.MinInt64: false,
+	} {
+		ops := []wire.Op{add(delta)}
+		require.Equal(t, want, isAcceptable(ops[0]), delta)
+		require.Equal(t, want, isAcceptable(wire.Op{Kind: wire.OpTxn, Then: ops}), delta)
+		require.Equal(t, want, isAcceptable(wire.Op{Kind: wire.OpTxn, Else: ops}), delta)
+		mark := wire.UndoMark{Undoes: wire.ChangeID{Instance: epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}}}
+		require.True(t, isAcceptable(wire.Op{Kind: wire.OpTxn, Then: ops, Marks: []wire.UndoMark{mark}}), delta)
+
+		b := newKVTest(t)
+		b.do(ops[0])
+		require.Equal(t, fmt.Sprint(delta), string(b.do(get("n")).Value))
+	}
 }

@@ -116,6 +116,7 @@ func (m *Machine) Describe(payload []byte) (execution.Description, error) {
 	if m.builtin != nil { // the machine may pass the request on to the one that it embeds
 		embedded, _ := m.describeBuiltin(payload) // the machine's own requests fail here, and need no format level
 		d.FormatLevel, d.Feature = embedded.FormatLevel, embedded.Feature
+		d.Unacceptable = embedded.Unacceptable
 	}
 	return d, nil
 }

@@ -55,6 +55,39 @@ func (op *Op) CheckLimits() error {
 	return checkKeyAndValue(op.Kind.IsForRange(), op.Key, op.End, op.Value)
 }
 
+// AddDeltaMax limits what one addition adds or subtracts. Additions must commute, so they cannot fail if their sum
+// overflows. With this limit, it takes more than a thousand of them to wrap a small counter around.
+const AddDeltaMax = 1 << 53
+
+// CheckAddDelta returns an error for users if the delta of an addition exceeds AddDeltaMax.
+func CheckAddDelta(delta int64) error {
+	if -AddDeltaMax <= delta && delta <= AddDeltaMax {
+		return nil
+	}
+	return fmt.Errorf("an add of %d could wrap its counter around, and the limit is %d in either direction: "+
+		"use an increment, which fails if the sum does not fit", delta, int64(AddDeltaMax))
+}
+
+// CheckAddDeltas calls CheckAddDelta for each addition of an operation. It leaves out an undo, which must be able to
+// take back any addition in the history. Unlike CheckLimits, it is no part of DecodeOp, because logs can contain larger
+// deltas.
+func (op *Op) CheckAddDeltas() error {
+	if op.Kind == OpAdd {
+		return CheckAddDelta(op.Delta)
+	}
+	if op.IsUndo() {
+		return nil
+	}
+	for _, branch := range [...][]Op{op.Then, op.Else} {
+		for i := range branch {
+			if err := branch[i].CheckAddDeltas(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 func txnLimitError(n int, unit string) error { return &LimitError{"the transaction", n, OpsMax, unit} }
 
 func checkKeyAndValue(ranged bool, key, end, value []byte) error {

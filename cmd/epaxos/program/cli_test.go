@@ -103,6 +103,8 @@ func TestCommands(t *testing.T) {
 		{"if-version a > 2\nthen del a\nelse get b # why", "txn", 1, "get b ok 14 2", ""},
 		{"then del b\nthen incr colour", "txn", 1, "", `operation 2 of "then" (increment "colour")`},
 		{"", "incr b --by 9223372036854775807", 1, "", "the sum must be between"},
+		{"", "add b --by 9223372036854775807", 1, "", "could wrap its counter around"},
+		{"if colour = blue\nelse add b -9007199254740993", "txn", 1, "", "could wrap its counter around"},
 		{"", "get b -o raw", 0, "14", ""},
 		{"if colour = grey", "txn", 0, "then: all conditions held", ""},
 		{`{"if": [{"key": "a", "value": "1"}], "then": [{"op": "get", "key": "a"}]}`, "txn -o json", 0, `"value": "1"`, ""},

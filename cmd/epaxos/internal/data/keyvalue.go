@@ -198,7 +198,8 @@ func addCommand(env *cli.Env) *cobra.Command {
 		Short: "Add to a counter without reading it",
 		Long: "Adds to a counter like \"epaxos incr\", but prints neither the sum nor the version. In return,\n" +
 			"clients in all regions can add to the same key without waiting for each other.\n" +
-			"Their order must not matter, so a sum beyond 64 bits wraps around instead of failing.",
+			"Their order must not matter, so a sum beyond 64 bits wraps around instead of failing.\n" +
+			"For that reason, --by must be between -2^53 and 2^53.",
 		Example: "  epaxos add visits\n  epaxos add stock --by -3",
 		Args:    cobra.ExactArgs(1),
 	})
