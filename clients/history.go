@@ -160,7 +160,7 @@ func (h *historyReader) nextPage(ctx context.Context) (changes []Change, more bo
 	if hasFillableGap(&result) {
 		h.client.askOtherVoters(ctx, reply.Replica, func(ctx context.Context, voter ReplicaID) (done bool) {
 			other, otherReply, err := h.fetchPage(ctx, voter)
-			if err == nil && (!hasFillableGap(&other) || other.Gap.ToMillis < result.Gap.ToMillis) {
+			if err == nil && (!hasFillableGap(&other) || narrowGaps(&result, &other)) {
 				result, reply = other, otherReply
 			}
 			return !hasFillableGap(&result)
@@ -179,6 +179,29 @@ func (h *historyReader) nextPage(ctx context.Context) (changes []Change, more bo
 
 // hasFillableGap reports whether a page has a gap that another voter may be able to fill.
 func hasFillableGap(page *wire.HistoryResult) bool { return page.Gap != nil && !page.Gap.IsHidden }
+
+// narrowGaps compares the gaps that two voters report for the same page, and returns whether the second skips less.
+// Their times do not tell that, because each voter saves at its own times. If one gap is within the other, only its
+// changes are missing at both voters, so both gaps get the times that they have in common.
+func narrowGaps(first, second *wire.HistoryResult) (isSecondShorter bool) {
+	a, errA := wire.DecodeWatchToken(first.Token)
+	b, errB := wire.DecodeWatchToken(second.Token)
+	if errA != nil || errB != nil {
+		return errB == nil
+	}
+	isFirstWithin, isSecondWithin := b.Delivered.Covers(&a.Delivered), a.Delivered.Covers(&b.Delivered)
+	if !isFirstWithin && !isSecondWithin {
+		return second.Gap.ToMillis < first.Gap.ToMillis
+	}
+	common := wire.HistoryGap{
+		FromMillis: max(first.Gap.FromMillis, second.Gap.FromMillis),
+		ToMillis:   min(first.Gap.ToMillis, second.Gap.ToMillis),
+	}
+	if common.FromMillis <= common.ToMillis {
+		*first.Gap, *second.Gap = common, common
+	}
+	return !isFirstWithin
+}
 
 func (h *historyReader) fetchPage(
 	ctx context.Context, at ReplicaID,

@@ -47,7 +47,8 @@ func (r *Reader) History(
 	s.onExcluded = h.addExcluded
 	s.run()
 	if s.markAfterGap != nil {
-		gap := &wire.HistoryGap{FromMillis: s.lastMarkUnixMillis, ToMillis: s.markAfterGap.UnixMillis}
+		gap := &wire.HistoryGap{ToMillis: s.markAfterGap.UnixMillis}
+		gap.FromMillis = min(r.gapBeginMillis(&s.token.Delivered, &s.markAfterGap.Executed), gap.ToMillis)
 		h.result = wire.HistoryResult{Gap: gap}
 		s.token.Delivered, s.token.Partial = s.token.Delivered.Clone(), nil
 		s.token.Delivered.Merge(&s.markAfterGap.Executed)

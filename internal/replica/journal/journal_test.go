@@ -190,7 +190,7 @@ func TestDamageIsAGap(t *testing.T) {
 		}
 		require.Equal(t, []string{"a=1", "b=1", "a=2", "resync"}, f.watch(t, ""), "violation of watch: byte %d", i)
 		got, _ := f.history(t, "", 0)
-		require.Regexp(t, `^a=1 b=1 a=2 gap [23]000 [34]000 a=3$`, strings.Join(got, " "), "violation of watch: other changes than were made")
+		require.Regexp(t, `^a=1 b=1 a=2 gap 2000 [34]000 a=3$`, strings.Join(got, " "), "violation of watch: other changes than were made")
 	}
 }
 
@@ -215,6 +215,38 @@ func TestHistoryBeginsAtATime(t *testing.T) {
 	f.files = nil
 	f.requireHistory(t, "", 4000, "gap 0 4000")
 	f.requireHistory(t, "", 4001)
+}
+
+// Rule H13. The replica is behind, so it saves its last changes long after they were made. It then installs a state.
+func TestGapBeginsBeforeItsChanges(t *testing.T) {
+	column := func(leader epaxos.ReplicaID, prefix epaxos.Slot) wire.InstanceColumn {
+		return wire.InstanceColumn{Replica: leader, Prefix: prefix}
+	}
+	for name, c := range map[string]struct {
+		installed wire.InstanceSet
+		want      string
+	}{
+		"behind one leader":   {wire.InstanceSet{Epoch: 1, Columns: []wire.InstanceColumn{column(1, 5), column(2, 1), column(3, 1)}}, "gap 4000 9000"},
+		"before a hole":       {wire.InstanceSet{Epoch: 1, Columns: []wire.InstanceColumn{column(1, 2), column(2, 3), column(3, 1)}}, "gap 3000 9000"},
+		"a leader was idle":   {wire.InstanceSet{Epoch: 1, Columns: []wire.InstanceColumn{column(1, 5), column(2, 3), column(4, 1)}}, "gap 1000 9000"},
+		"in an earlier epoch": {wire.InstanceSet{Epoch: 3}, "gap 2000 9000"},
+	} {
+		f := newFixture()
+		for _, change := range []struct {
+			leader epaxos.ReplicaID
+			slot   epaxos.Slot
+			millis uint64
+		}{{1, 1, 1000}, {3, 1, 2000}, {2, 1, 3000}, {1, 2, 4000}, {2, 3, 8000}} {
+			f.writer.Add(epaxos.InstanceID{Epoch: 1, Replica: change.leader, Slot: change.slot},
+				[]execution.Change{{Key: "other", Kind: execution.ChangeDelete}},
+				[]state.Origin{{Request: &epaxos.Request{UnixMillis: change.millis}}})
+			f.files = append(f.files, bytes.Clone(f.writer.Take(8000, 0)(f)))
+			f.writer.NoteSaved()
+		}
+		f.writer.Restart(7, wire.JournalMark{Executed: c.installed, UnixMillis: 9000})
+		got, _ := f.history(t, "a", 0)
+		require.Equal(t, []string{c.want}, got, "violation of watch: a missing change is outside its gap: %s", name)
+	}
 }
 
 // Rule H13. The clock of a client may be ahead of the replica's, and later blocks must not seem older than its change.

@@ -56,11 +56,10 @@ type scan struct {
 	onHidden        func(e *entry) error // instead of visit, for a change in [from, end) that the user must not see
 	onExcluded      func(prefix string) error
 
-	hasTokenAdvanced   bool // whether token has changed
-	bytes              int
-	lastMarkUnixMillis uint64            // the time of the last mark that the token covers
-	markAfterGap       *wire.JournalMark // the first mark behind the changes that are missing, if there are any
-	damage             error
+	hasTokenAdvanced bool // whether token has changed
+	bytes            int
+	markAfterGap     *wire.JournalMark // the first mark behind the changes that are missing, if there are any
+	damage           error
 }
 
 // run scans until the token covers the goal, the page is full, or the next change is missing. In the last case, it sets
@@ -148,13 +147,11 @@ func (s *scan) scanFile(file uint64, partial *epaxos.InstanceID) (more bool) {
 		case b.LineageID != s.LineageID:
 			return true
 		case s.needsNothingBefore(&b.After, partial):
-			s.lastMarkUnixMillis = b.After.UnixMillis
 			continue
 		case !s.needsNothingBefore(&b.Before, partial):
 			s.markAfterGap = cmp.Or(s.markAfterGap, new(b.Before))
 			return b.head.offset > headerBytes // stop at a file's first block: later files begin no earlier
 		}
-		s.lastMarkUnixMillis = b.Before.UnixMillis
 		if err := s.scanBlock(b, partial); err != nil {
 			s.markAfterGap = cmp.Or(s.markAfterGap, new(b.After))
 			if !errors.Is(err, errPageFull) && !errors.Is(err, errNotKept) {
