@@ -11,7 +11,14 @@ type Description struct {
 	Grows      bool   // whether it can make the state larger, see Grower
 	SetsTTL    bool   // whether it gives a key a time to live, see Expirer
 
-	OnlyMovesJobs bool // whether it adds no data except why a job has failed, so that no quota applies
+	StoresTime bool // whether it stores View.RequestTime, apart from the start of a TTL
+
+	// A user at its quota must be able to finish its work, because nothing else makes room (rule U9).
+	OnlyMovesData bool // whether it adds next to nothing although it writes, so that no quota applies
+	FinishesWork  bool // whether it only adds data if it finishes work, so that it may exceed the quota a little
+	// MayFinishWork is for a request whose effects are not known in advance. It counts as FinishesWork if one of these
+	// keys exists.
+	MayFinishWork []string
 
 	FormatLevel uint32 // the lowest format level at which all replicas can execute it; 0 for any
 	Feature     string // what needs this level, for a refusal

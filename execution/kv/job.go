@@ -206,19 +206,3 @@ func validateJobOp(op *wire.Op) error {
 }
 
 func movesJob(kind wire.OpKind) bool { return kind == wire.OpTakeJob || kind == wire.OpMoveJob }
-
-// onlyMovesJobs reports whether an operation adds no data, except that an existing job can get the reason why it has
-// failed (rule U9).
-func onlyMovesJobs(op wire.Op) bool {
-	if op.Kind != wire.OpTxn {
-		return movesJob(op.Kind) || op.Kind == wire.OpExtendJob || !mayGrowState(op)
-	}
-	for _, branch := range [...][]wire.Op{op.Then, op.Else} {
-		for _, step := range branch {
-			if !onlyMovesJobs(step) {
-				return false
-			}
-		}
-	}
-	return true
-}

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -229,4 +230,43 @@ func checkIndex(t *rapid.T, b *kvTest, store testStore, queue string) {
 	result, err := wire.DecodeResult(answer)
 	require.NoError(t, err)
 	require.Equal(t, format(want), format(result.Pairs), "violation of durability: a query misses unsaved entries")
+}
+
+// Rule U9.
+func TestOnlyAnAcknowledgementMayExceedTheQuota(t *testing.T) {
+	hasVersion := func(key string, version uint64) []wire.Compare {
+		return []wire.Compare{{Key: []byte(key), Target: wire.CompareVersion, Relation: wire.Equal, Version: version}}
+	}
+	write, check := put("result", "sent"), jobOp(wire.OpCheckJob, runningJob, "", wire.JobStep{Version: 1})
+	writeAndDelete := func(key string) []wire.Op { return []wire.Op{write, {Kind: wire.OpDelete, Key: []byte(key)}} }
+	isCurrent, ack := hasVersion(runningJob, 1), writeAndDelete(runningJob)
+	for name, test := range map[string]struct {
+		txn  wire.Op
+		want bool
+	}{
+		"an acknowledgement":      {wire.Op{Compares: isCurrent, Then: ack, Else: []wire.Op{get("a")}}, true},
+		"else within the attempt": {wire.Op{Compares: isCurrent, Then: ack, Else: []wire.Op{write, check}}, true},
+		"else without an attempt": {wire.Op{Compares: isCurrent, Then: ack, Else: []wire.Op{write}}, false},
+		"no condition":            {wire.Op{Then: ack}, false},
+		"a missing key":           {wire.Op{Compares: hasVersion(runningJob, 0), Then: ack}, false},
+		"the attempt continues":   {wire.Op{Compares: isCurrent, Then: writeAndDelete(failedJob)}, false},
+		"a job without attempts":  {wire.Op{Compares: hasVersion(newJob, 1), Then: writeAndDelete(newJob)}, false},
+	} {
+		test.txn.Kind = wire.OpTxn
+		d, err := Machine{}.Describe(wire.AppendOp(nil, &test.txn))
+		require.NoError(t, err)
+		require.Equal(t, test.want, d.FinishesWork, "violation of boundedness: %s", name)
+	}
+}
+
+func TestOnlyAJobWithoutADueTimeStoresTheTime(t *testing.T) {
+	undated := jobKey("q", wire.JobsWaiting, time.Time{}.UnixMilli(), 0)
+	for key, want := range map[string]bool{undated: true, newJob: false, "plain": false} {
+		d, err := Machine{}.Describe(wire.AppendOp(nil, new(put(key, ""))))
+		require.NoError(t, err)
+		require.Equal(t, want, d.StoresTime, key)
+		ofCall := execution.Description{Footprint: d.Footprint}
+		Machine{}.DescribeKeys(&ofCall)
+		require.Equal(t, want, ofCall.StoresTime, key)
+	}
 }

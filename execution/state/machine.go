@@ -46,6 +46,7 @@ type Machine struct {
 type builtinMachine interface {
 	IsSame(running execution.StateMachine) bool
 	Describe(payload []byte) (execution.Description, error) // decodes the payload only once
+	DescribeKeys(d *execution.Description)                  // for a request that Describe does not know
 	IsDamage(err error) bool                                // whether an error shows that the saved state is damaged
 	Commands() (offered, retired []string)
 	Repeat(view execution.View, effects any) (same bool, err error) // effects is a *wire.Effects
@@ -114,11 +115,23 @@ func (m *Machine) Describe(payload []byte) (execution.Description, error) {
 		d.SetsTTL = m.expirer != nil && panics.CallOrFallback(true, func() bool { return m.expirer.SetsTTL(payload) })
 	}
 	if m.builtin != nil { // the machine may pass the request on to the one that it embeds
-		embedded, _ := m.describeBuiltin(payload) // the machine's own requests fail here, and need no format level
-		d.FormatLevel, d.Feature = embedded.FormatLevel, embedded.Feature
-		d.Unacceptable = embedded.Unacceptable
+		m.addNeedsOfEmbedded(&d, payload)
 	}
 	return d, nil
+}
+
+// addNeedsOfEmbedded adds to a description what the embedded key-value machine needs for a request.
+func (m *Machine) addNeedsOfEmbedded(d *execution.Description, payload []byte) {
+	embedded, err := m.describeBuiltin(payload)
+	if err != nil { // it is a request of the machine itself
+		m.builtin.DescribeKeys(d)
+		return
+	}
+	d.FormatLevel, d.Feature = embedded.FormatLevel, embedded.Feature
+	d.Unacceptable = embedded.Unacceptable
+	d.StoresTime = embedded.StoresTime
+	d.OnlyMovesData = embedded.OnlyMovesData
+	d.FinishesWork, d.MayFinishWork = embedded.FinishesWork, embedded.MayFinishWork
 }
 
 func (m *Machine) describeBuiltin(payload []byte) (execution.Description, error) {

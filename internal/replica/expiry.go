@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -82,14 +81,10 @@ func (n *Node) awaitsTime(r *waitingRequest) bool {
 	return true
 }
 
-// needsTime reports whether a request stores the agreed time. Without it, a restart could not continue a TTL, an
-// idempotency key would be refused (rule O12), and a job without a due time would have no place in its queue (rule F9).
+// needsTime reports whether a request stores the agreed time. Without it, a restart could not continue a TTL, and an
+// idempotency key would be refused (rule O12).
 func (r *Request) needsTime() bool {
-	writesUndatedJob := func(a epaxos.Access) bool {
-		job, isJob := writtenJob(a)
-		return isJob && job.Time.IsZero()
-	}
-	return r.SetsTTL || state.IsKeyed(r.replicatedPart()) || slices.ContainsFunc(r.Footprint, writesUndatedJob)
+	return r.SetsTTL || r.StoresTime || state.IsKeyed(r.replicatedPart())
 }
 
 // proposeAfterExpiry proposes the commands that need not wait any more, within the budget of a turn.

@@ -34,7 +34,7 @@ const UnsavedWritesMax = 8192
 // of the largest budget.
 const DeferredBudgetFactor = 4
 
-// quotaExcessMin is how far a user with a small quota may exceed it in order to finish jobs (rule U9). The requests
+// quotaExcessMin is how far a user with a small quota may exceed it in order to finish work (rule U9). The requests
 // that are in flight when a user reaches it can already add several times as much.
 const quotaExcessMin = 16 << 20
 

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -9,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// The quota of a user (rule U9 of docs/internals/protocol). A user whose jobs fill it must be able to finish them,
+// The quota of a user (rule U9 of docs/internals/protocol). A user whose work fills it must be able to finish that,
 // because nothing else makes room.
 
 // ErrQuotaExceeded means that a request could add data, and that its user has reached the quota.
@@ -17,7 +18,7 @@ var ErrQuotaExceeded = wire.Refuse(wire.CodeQuota, "delete keys, or ask an admin
 
 // checkQuota returns an error if a request that can add data would take its user too far.
 func (n *Node) checkQuota(u *wire.User, d *execution.Description) error {
-	if u.Quota == 0 || d.OnlyMovesJobs {
+	if u.Quota == 0 || d.OnlyMovesData {
 		return nil
 	}
 	usage := n.state.Usage(u.Name)
@@ -25,15 +26,15 @@ func (n *Node) checkQuota(u *wire.User, d *execution.Description) error {
 		return nil
 	}
 	hasRoomForResults := usage-u.Quota < max(u.Quota, quotaExcessMin)
-	if hasRoomForResults && slices.ContainsFunc(d.Footprint, mayEndJobAttempt) {
+	if hasRoomForResults && (d.FinishesWork || slices.ContainsFunc(d.MayFinishWork, n.hasKey)) {
 		return nil
 	}
 	return fmt.Errorf("user %q stores %d bytes, and may store %d: %w", u.Name, usage, u.Quota, ErrQuotaExceeded)
 }
 
-// mayEndJobAttempt reports whether an access may end an attempt of a job. The footprint is all that we know of a
-// command before its function runs.
-func mayEndJobAttempt(a epaxos.Access) bool {
-	job, isJob := writtenJob(a)
-	return isJob && job.Attempts > 0
+// hasKey reports whether a key of the state machine exists in the applied state.
+func (n *Node) hasKey(key string) bool {
+	_, found, err := n.state.Get(epaxos.SpaceState, key)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
+	return found
 }

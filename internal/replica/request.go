@@ -33,13 +33,5 @@ func (r *Request) isForMachine() bool { return !r.Footprint.IsControl() && !isSe
 
 func isSessionOp(r *epaxos.Request) bool { return r.Number == 0 && !r.Session.IsZero() }
 
-// writtenJob returns the job whose key an access may write, if any.
-func writtenJob(a epaxos.Access) (job wire.JobKey, isJob bool) {
-	if a.Mode != epaxos.Write || a.Space != epaxos.SpaceState || a.Range {
-		return job, false
-	}
-	return wire.ParseJobKey(a.Key)
-}
-
 // replicatedPart returns the part of the request that goes into a command.
 func (r *Request) replicatedPart() *epaxos.Request { return &r.Request }
