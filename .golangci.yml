@@ -139,3 +139,6 @@ linters:
         lua:
           files: [$all, "!$test", "!**/redis/*", "!**/sandbox/*"]
           deny: [{pkg: github.com/yuin/gopher-lua, desc: "it has no limits: use the sandbox"}]
+        cron:
+          files: [$all, "!$test", "!**/recipes/job_schedule.go"]
+          deny: [{pkg: github.com/netresearch/go-cron, desc: "use recipes.Schedule, which handles changes of the clocks"}]

@@ -15,6 +15,7 @@ require (
 	github.com/go-viper/mapstructure/v2 v2.6.0
 	github.com/gomodule/redigo v1.9.3
 	github.com/klauspost/compress v1.21.1
+	github.com/netresearch/go-cron v0.15.1
 	github.com/peterh/liner v1.2.3
 	github.com/prometheus/client_golang v1.25.0
 	github.com/quic-go/quic-go v0.67.0

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"time"
+	_ "time/tzdata" // for job/repeat: our image has no database of time zones
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
@@ -36,9 +37,11 @@ type (
 		Reason  jobReason      `json:"reason,omitempty" doc:"Why the job has failed. Its first KiB is kept."`
 	}
 	repeatRequest struct {
-		Queue  string     `json:"queue"`
-		ID     kvjson.Key `json:"id" doc:"Identifies the recurring job, and is the ID of each of its jobs."`
-		Period float64    `json:"period_s" doc:"Periods begin at the multiples of so many seconds since 1970."`
+		Queue    string     `json:"queue"`
+		ID       kvjson.Key `json:"id" doc:"Identifies the recurring job. The ID of each job adds a slash and its time."`
+		Period   *float64   `json:"period_s,omitempty" doc:"Periods begin at the multiples of so many seconds since 1970."`
+		Cron     string     `json:"cron,omitempty" doc:"Instead of period_s: periods begin at the times of this expression."`
+		TimeZone string     `json:"time_zone,omitempty" doc:"The time zone for cron, such as Europe/Berlin or UTC."`
 		kvjson.Value
 	}
 	listFailedRequest struct {
@@ -69,7 +72,7 @@ type extended struct {
 
 // repeated is the response to job/repeat.
 type repeated struct {
-	Succeeded bool      `json:"succeeded" doc:"False if this period already had its job."`
+	Succeeded bool      `json:"succeeded" doc:"False if this period already had its job, or gets none."`
 	Next      time.Time `json:"next" doc:"When the next period begins."`
 }
 
@@ -179,17 +182,40 @@ func listFailedJobs(ctx context.Context, r *request, in listFailedRequest) (out 
 	return out, nil
 }
 
-func repeatJob(ctx context.Context, r *request, in repeatRequest) (out repeated, _ error) {
-	period, err := durationFromSeconds("period_s", in.Period, jobDelayMax)
+func repeatJob(ctx context.Context, r *request, in repeatRequest) (repeated, error) {
+	switch {
+	case (in.Period != nil) == (in.Cron != ""):
+		return repeated{}, invalidf("job/repeat requires period_s or cron, but not both")
+	case in.CountSetFields() != 1:
+		return repeated{}, invalidf("job/repeat requires either value or value_base64")
+	case in.Cron != "":
+		return repeatJobOnSchedule(ctx, r, in)
+	default:
+		return repeatJobForPeriod(ctx, r, in)
+	}
+}
+
+func repeatJobForPeriod(ctx context.Context, r *request, in repeatRequest) (out repeated, _ error) {
+	period, err := durationFromSeconds("period_s", *in.Period, jobDelayMax)
 	switch {
 	case err != nil:
 		return out, err
 	case period%time.Millisecond != 0:
-		return out, invalidf("period_s is %v, but must be a whole number of milliseconds", in.Period)
-	case in.CountSetFields() != 1:
-		return out, invalidf("job/repeat requires either value or value_base64")
+		return out, invalidf("period_s is %v, but must be a whole number of milliseconds", *in.Period)
+	case in.TimeZone != "":
+		return out, invalidf("time_zone is only for cron: the periods of period_s are in UTC")
 	}
 	queue := recipes.NewJobQueue(in.Queue)
 	out.Succeeded, out.Next, err = queue.EnqueueForPeriod(ctx, r.user.Client, string(in.ID), period, in.Data())
+	return out, err
+}
+
+func repeatJobOnSchedule(ctx context.Context, r *request, in repeatRequest) (out repeated, _ error) {
+	schedule, err := recipes.ParseSchedule(in.Cron, in.TimeZone)
+	if err != nil {
+		return out, invalidRequest(err)
+	}
+	queue := recipes.NewJobQueue(in.Queue)
+	out.Succeeded, out.Next, err = queue.EnqueueOnSchedule(ctx, r.user.Client, string(in.ID), schedule, in.Data())
 	return out, err
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -69,6 +70,9 @@ func TestJobs(t *testing.T) {
 		{"job/repeat", `{"queue": "mail", "id": "digest", "period_s": 60}`, "requires either value"},
 		{"job/repeat", `{"queue": "mail", "id": "a/b", "period_s": 60, "value": ""}`, "contains a slash"},
 		{"job/repeat", `{"queue": "mail", "id": "digest", "period_s": 0.0015, "value": ""}`, "whole number"},
+		{"job/repeat", `{"queue": "mail", "id": "a", "cron": "@daily", "value": ""}`, "time zone"},
+		{"job/repeat", `{"queue": "mail", "id": "a", "cron": "@daily", "period_s": 1, "value": ""}`, "not both"},
+		{"job/repeat", `{"queue": "mail", "id": "a", "time_zone": "UTC", "period_s": 1, "value": ""}`, "only for cron"},
 		{"job/fail", "{" + last + `, "reason": {}}`, "reason"},
 		{"job/ack", `{}`, "requires receipt"},
 		{"job/ack", `{"receipt": "17"}`, "not the receipt of a job"},
@@ -100,8 +104,14 @@ func TestRecurringJobComesOnce(t *testing.T) {
 	f := start(t, 1)
 	const yearly = `{"queue": "mail", "id": "digest", "period_s": 31536000, "value": "news"}`
 	next := f.expect("job/repeat", yearly, `"succeeded": true`)["next"]
-	f.expect("job/ack", "{"+f.take(``, `"id": "digest", "value": "news"`)+"}", `"succeeded": true`)
+	end, err := time.Parse(time.RFC3339, next.(string))
+	require.NoError(t, err)
+	id := "digest/" + end.AddDate(0, 0, -365).Format(time.RFC3339)
+	f.expect("job/ack", "{"+f.take(``, `"id": "`+id+`", "value": "news"`)+"}", `"succeeded": true`)
 	f.newAgent().expect("job/repeat", yearly, fmt.Sprintf(`"succeeded": false, "next": %q`, next))
+
+	const nightly = `{"queue": "mail", "id": "report", "cron": "0 3 * * *", "time_zone": "Asia/Tokyo", "value": ""}`
+	require.Contains(t, f.expect("job/repeat", nightly, `"succeeded": false`)["next"], "T18:00:00Z")
 }
 
 func TestFailedJobsComeInPages(t *testing.T) {

@@ -17,6 +17,9 @@ const JobCountMax = 10_000
 // repeatPeriodMax limits the period of a recurring job. More is probably meant in another unit.
 const repeatPeriodMax = 366 * 24 * time.Hour
 
+// scheduleGapYearsMax is how far the next time of a schedule can be: 2100 has no February 29.
+const scheduleGapYearsMax = 8
+
 // One transaction that reads or takes jobs.
 const (
 	// batchJobsMax leaves room for two keys of each job below 256. That is the lowest limits.request_keys, and a request

@@ -19,7 +19,7 @@ import (
 //
 //	NAME/waiting/DUE/ATTEMPTS/ID  a job that waits or runs; a running job is due at the end of its timeout
 //	NAME/failed/TIME/ATTEMPTS/ID  a job that has used up its attempts
-//	NAME/repeats/ID               the last due time of a recurring job
+//	NAME/repeats/JOB              the last due time of a recurring job
 //
 // Jobs are taken roughly in the order of their due times. A job without one is due from its arrival on.
 type JobQueue struct{ name string }

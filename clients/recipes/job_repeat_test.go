@@ -49,9 +49,25 @@ func TestRepeatEnqueuesAtTheBeginningOfEachPeriod(t *testing.T) {
 	stop()
 	processes.Wait()
 	for _, job := range f.waiting() {
-		require.Equal(t, "report", job.ID)
+		require.Equal(t, "report/"+job.Due.Format(time.RFC3339Nano), job.ID)
 		require.Zero(t, job.Due.UnixMilli()%period.Milliseconds())
 	}
+}
+
+func TestScheduleBeginsWithItsNextTime(t *testing.T) {
+	f := newJobFixture(t)
+	leapDays, err := recipes.ParseSchedule("0 3 29 2 *", "Europe/Berlin")
+	require.NoError(t, err)
+	ask := func() bool {
+		added, _, err := f.queue.EnqueueOnSchedule(f.ctx, f.client, "report", leapDays, []byte("payload"))
+		require.NoError(t, err)
+		return added
+	}
+	require.Equal(t, []bool{false, false}, []bool{ask(), ask()})
+	_, err = f.client.Put(f.ctx, t.Name()+"/repeats/report", []byte("1")) // as if we had first asked in 1970
+	require.NoError(t, err)
+	require.Equal(t, []bool{true, false}, []bool{ask(), ask()})
+	require.Regexp(t, `^report/\d{4}-02-29T02:00:00Z$`, f.take(unhurried, 1).ID)
 }
 
 func TestMistakesWithRecurringJobsAreRefused(t *testing.T) {
