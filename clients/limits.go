@@ -79,6 +79,12 @@ const (
 	// takes there without its key and values.
 	spoolChunkBytes         = 2 << 20
 	undoChangeOverheadBytes = 400
+	// purgeBytesMax limits the names in one command of a purge, so that it does not delay the other commands.
+	purgeBytesMax = 256 << 10
+	// eraseAttemptsMax is how often Erase looks for the jobs, if some of them keep moving.
+	eraseAttemptsMax = 10
+	// eraseSnapshotTTL is long enough to list the keys of the largest queues.
+	eraseSnapshotTTL = 10 * time.Minute
 	// watchReadsInFlightMax is the number of keys that a watch reads at the same time, so that it leaves room for other
 	// requests.
 	watchReadsInFlightMax = 64

@@ -45,7 +45,8 @@ func ParseSnapshotID(text string) (SnapshotID, error) {
 // A replica drops the snapshot when its TTL has passed, when the replica is restarted or installs a state transfer,
 // when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. It also drops it when
 // the later versions of one key take 4 MiB, or a sixteenth of its memory if the user is an administrator. Reads
-// succeed as long as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
+// succeed as long as there is a replica with the snapshot. After that, they return ErrSnapshotGone. So does a read that
+// overlaps keys that were purged after the snapshot.
 //
 // A Snapshot can be used as a ReadOption.
 type Snapshot struct {
@@ -126,6 +127,9 @@ func (s *Snapshot) Query(ctx context.Context, payload []byte) (Reply, error) {
 // Save writes the state of the snapshot to w as a backup, which `epaxos snapshot verify` and `restore` can read. It
 // works for any state machine. The snapshot is kept as long as Save is running. If a replica fails, Save continues at
 // another one. The only useful option is AtReplica, which makes Save read from a single replica.
+//
+// Save fails with ErrSnapshotGone, before it writes anything, if there was a purge since the snapshot: create another
+// one. A purge does not end a Save that has begun.
 //
 // Save fails with CodeWrongBackup if the entries do not have the checksum of the state. What it has written then lacks
 // the end of a backup, so it can neither be verified nor restored.

@@ -28,7 +28,7 @@ func audit(log *slog.Logger, user, client string, kind wire.RequestKind, control
 		log.Info("a request to change the rights of a user", "changed", c.User.Name, "user", user, "client", client)
 	case c.Kind == wire.ControlConfirmUsers:
 		log.Info("a request to confirm the restored users", "user", user, "client", client)
-	case c.Purge != nil && len(c.Purge.Next) == 0: // without the name, which may be the secret
+	case c.Purge != nil, c.PurgeStep != nil && len(c.PurgeStep.Next) == 0: // without the names, which may be secrets
 		log.Info("a request to purge history", "user", user, "client", client)
 	case c.Kind == wire.ControlBackup:
 		log.Info("a client has stored a complete backup", "user", user, "client", client)

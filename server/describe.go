@@ -62,6 +62,7 @@ var controlTasks = map[wire.ControlKind]string{
 	wire.ControlExpire:            "the expiry of keys",
 	wire.ControlSweep:             "the cleanup of idempotency keys",
 	wire.ControlPurge:             "a purge of the history",
+	wire.ControlPurgeStep:         "a purge of the history",
 	wire.ControlBackup:            "the record of a backup",
 }
 

@@ -14,14 +14,16 @@ import (
 // disk, so the node only returns a function, and it runs among the long reads. This file also reports the size, the age
 // and the gaps of the journal (rules H10 and H13 of docs/internals/protocol).
 
-// submitHistory passes a request for history, or to purge it, to the event loop.
+// submitHistory passes a request for history, or to confirm a purge, to the event loop.
 func (s *Server) submitHistory(req *request, r *gateway.Request) error {
 	request, err := wire.DecodeHistoryRequest(r.Payload)
 	if err != nil {
 		return wrapInvalid(err)
 	}
-	isPurge := r.Kind == wire.RequestPurgeHistory
-	req.history = &replica.HistoryRequest{Request: request, User: r.User, DeletesJournal: isPurge}
+	req.history = &replica.HistoryRequest{
+		Request: request, User: r.User, ConfirmsPurge: r.Kind != wire.RequestHistory,
+		DeletesJournal: r.Kind == wire.RequestPurgeHistory,
+	}
 	return s.enqueuePoll(req, r)
 }
 

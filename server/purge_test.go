@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -13,7 +12,11 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -70,84 +73,149 @@ func TestUserSeesNothingFromBeforeItsRight(t *testing.T) {
 	require.Equal(t, []string{"gap"}, historyOf(ctx, t, ann, clients.Prefix("shop/")), leak)
 }
 
-// Rule H18.
-func TestPurgeLeavesNoTraceInALaterBackup(t *testing.T) {
+// Rule H18. A purge changes no result and no version, whether they are about its keys or not.
+func TestPurgeRewritesNothing(t *testing.T) {
 	t.Parallel()
-	ctx, c := testContext(t), startCluster(t, 3)
+	const errOverQuota = commands.Error("over quota")
+	consume := commands.Define("consume", func(id string) commands.Keys { return commands.Write("quota/" + id) },
+		func(*commands.Tx, string) (bool, error) { return false, errOverQuota })
+	ctx, c := testContext(t), newCluster(t, 1)
+	c.Machine = commands.Machine(consume)
+	c.StartAll()
 	admin := c.Dial(ctx)
-	other := dialNewUser(ctx, t, c.Dir, admin, clients.User{Name: "other", Write: []string{"other/"}})
-	lease := must(admin.GrantLease(ctx, time.Hour))(t)
-	batch := admin.Batch(ctx)
-	for i := range 5000 { // more than one step removes
-		batch.Add(clients.OpPut(fmt.Sprint("customer/1/ERASED", i), nil))
+	keyed := func(key string) context.Context { return clients.WithIdempotencyKey(ctx, key) }
+	for _, key := range []string{"voucher/1", "customer/1/name", "customer/1/name"} {
+		must(admin.Put(ctx, key, []byte("of "+key)))(t)
 	}
-	must(batch.Add(
-		clients.OpPut("customer/1/ERASED-leased", nil, clients.WithLease(lease.ID())),
-		clients.OpPut("customer/1/short", []byte("ERASED")), clients.OpPut("customer/1/keyed", []byte("ERASED")),
-		clients.OpPut("customer/1/long", bytes.Repeat([]byte("ERASED"), 100)), clients.OpPut("customer/10", []byte("kept")),
-	).Do())(t)
-	session := must(admin.Raw().OpenSession(ctx, time.Hour))(t)
-	inSession := func(number uint64) func() context.Context {
-		return func() context.Context {
-			return clients.WithRequestID(ctx, clients.RequestID{Session: session, Number: number})
+	for range 2 {
+		for _, key := range []string{"voucher/1", "customer/1/name"} {
+			require.Equal(t, "of "+key, string(must(admin.Take(keyed(key), key))(t).Value))
 		}
+		_, err := consume.Call(keyed("use"), admin, "7")
+		require.ErrorIs(t, err, errOverQuota)
+		require.NoError(t, admin.Admin().PurgePrefix(ctx, "customer/1/"))
 	}
-	takes := map[string]func() context.Context{
-		"customer/1/short": inSession(1),
-		"customer/1/long":  inSession(2),
-		"customer/1/keyed": func() context.Context { return clients.WithIdempotencyKey(ctx, "take") },
-	}
-	for key, request := range takes {
-		must(admin.Take(request(), key))(t)
-	}
-	version := must(admin.Delete(ctx, "customer/1/ERASED0"))(t).Version
-	for span, more := clients.Prefix("customer/1/"), true; more; {
-		page := must(admin.DeleteRange(ctx, span))(t)
-		span.From, more = page.Next, page.More()
-	}
-	put := must(admin.Put(clients.WithIdempotencyKey(ctx, "put"), "k", nil))(t)
-	must(other.Increment(clients.WithIdempotencyKey(ctx, "increment"), "other/n", 7))(t)
-
-	require.NoError(t, admin.Admin().PurgePrefix(ctx, "customer/1/"))
-	var backup bytes.Buffer
-	require.NoError(t, must(admin.CreateSnapshot(ctx, time.Minute))(t).Save(ctx, &backup))
-	require.True(t, bytes.Contains(backup.Bytes(), []byte("kept")))
-	require.False(t, bytes.Contains(backup.Bytes(), []byte("ERASED")), "violation of privacy: the backup has a trace")
-	for _, s := range c.Servers {
-		require.NotContains(t, fmt.Sprint(s.SlowWrites()), "ERASED", leak)
-	}
-	require.Equal(t, []string{"gap"}, slices.Compact(historyOf(ctx, t, admin, clients.Prefix("customer/1/"))), leak)
-	require.Equal(t, []string{"admin put customer/10 ->kep"}, historyOf(ctx, t, admin, clients.SingleKey("customer/10")))
-
-	for key, retry := range takes {
-		must(admin.Put(ctx, key, []byte("new")))(t)
-		_, err := admin.Take(retry(), key)
-		require.ErrorIs(t, err, clients.ErrResultPurged)
-		require.Equal(t, clients.Applied, clients.OutcomeOf(err))
-		require.True(t, must(admin.Get(ctx, key))(t).Found, "violation of exactly-once: a purged request is executed again")
-	}
-	require.Equal(t, put.Version, must(admin.Put(clients.WithIdempotencyKey(ctx, "put"), "k", nil))(t).Version)
-	require.Equal(t, "7", string(must(other.Increment(clients.WithIdempotencyKey(ctx, "increment"), "other/n", 7))(t).Value))
-	require.Greater(t, must(admin.Put(ctx, "customer/1/ERASED0", nil))(t).Version, version, "violation of fencing: a version is used twice")
-	c.awaitConvergence()
+	require.EqualValues(t, 1, must(admin.Put(ctx, "unrelated", nil))(t).Version)
+	require.EqualValues(t, 4, must(admin.Put(ctx, "customer/1/name", nil))(t).Version)
+	require.NotContains(t, fmt.Sprint(c.Servers[0].SlowWrites()), "voucher", leak)
 }
 
-// Rule H18. The record of a request whose condition was false is like any other.
-func TestPurgedResultDoesNotReportAWrite(t *testing.T) {
+// Rule H18.
+func TestPurgeThatDoesNotFitIsRefused(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), startCluster(t, 1)
 	admin := c.Dial(ctx)
-	must(admin.Put(ctx, "balance", []byte("5")))(t)
-	pay := func() (clients.TxnResult, error) {
-		return admin.Txn(clients.WithIdempotencyKey(ctx, "pay")).If(clients.CompareNumber("balance", clients.Greater, 10)).
-			Then(clients.OpIncrement("balance", -10)).Else(clients.OpGet("balance")).Commit()
+	must(admin.Put(ctx, "config", []byte("old")))(t)
+	must(admin.Put(ctx, "customer/0/", []byte("Ann")))(t)
+	require.ErrorIs(t, admin.Admin().PurgePrefix(ctx, ""), clients.ErrInvalid)
+	require.ErrorIs(t, admin.Admin().Purge(ctx), clients.ErrInvalid)
+	require.NoError(t, admin.Admin().Purge(ctx, customers(0, wire.PurgedNamesMax)...))
+	for range 2 {
+		err := admin.Admin().PurgeKey(ctx, "config")
+		require.ErrorContains(t, err, "can only remember 65536")
+		require.Equal(t, clients.NotApplied, clients.OutcomeOf(err))
+		require.NoError(t, admin.Admin().Purge(ctx, customers(5, 6)...), "a name that is purged again needs no room")
+		require.Equal(t, []string{"admin put config ->old"}, historyOf(ctx, t, admin, clients.SingleKey("config")))
+		require.Equal(t, []string{"gap"}, historyOf(ctx, t, admin, clients.Prefix("customer/")), leak)
+		c.Restart(0)
+		must(admin.Put(ctx, "has reconnected", nil))(t)
 	}
-	require.False(t, must(pay())(t).Succeeded)
-	require.NoError(t, admin.Admin().PurgeKey(ctx, "other"))
-	_, err := pay()
-	require.ErrorIs(t, err, clients.ErrResultPurged)
-	require.NotContains(t, err.Error(), "has taken effect")
-	require.ErrorContains(t, err, "may have been false")
+	require.NoError(t, admin.Admin().PurgeHistory(ctx))
+	require.NoError(t, admin.Admin().PurgeKey(ctx, "config"))
+}
+
+// customers returns the prefixes of the customers with the numbers in [from, end).
+func customers(from, end int) (targets []clients.PurgeTarget) {
+	for i := from; i < end; i++ {
+		targets = append(targets, clients.PurgeTarget{Name: fmt.Sprintf("customer/%d/", i), IsPrefix: true})
+	}
+	return targets
+}
+
+// Rule H18.
+func TestOlderSnapshotOnlyLosesThePurgedKeys(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	admin := c.Dial(ctx)
+	app := dialNewUser(ctx, t, c.Dir, admin, clients.User{Name: "app", Write: []string{"customer/"}})
+	putLargeValues(ctx, t, admin, 'x')
+	for _, key := range []string{"customer/6/mail", "customer/7/mail", "customer/8/mail"} {
+		must(app.Put(ctx, key, []byte("of "+key)))(t)
+	}
+	own, whole := must(app.CreateSnapshot(ctx, time.Hour))(t), must(admin.CreateSnapshot(ctx, time.Hour))(t)
+	require.NoError(t, whole.Save(ctx, &interruptingWriter{interrupt: func() {
+		require.Equal(t, 1, must(admin.Admin().Erase(ctx, customers(7, 8)...))(t))
+	}}), "violation of progress: a purge ends a running backup")
+
+	for _, snapshot := range []*clients.Snapshot{own, whole} {
+		_, err := snapshot.Get(ctx, "customer/7/mail")
+		require.ErrorIs(t, err, clients.ErrSnapshotGone, leak)
+		require.ErrorContains(t, err, "were purged")
+		_, err = snapshot.Range(ctx, clients.Prefix("customer/"))
+		require.ErrorIs(t, err, clients.ErrSnapshotGone, leak)
+		require.Len(t, must(snapshot.Range(ctx, clients.Span{From: "customer/", End: "customer/7/"}))(t).Pairs, 1)
+		require.Equal(t, "of customer/8/mail", string(must(snapshot.Get(ctx, "customer/8/mail"))(t).Value))
+	}
+	var backup bytes.Buffer
+	require.ErrorIs(t, whole.Save(ctx, &backup), clients.ErrSnapshotGone, leak)
+	require.Zero(t, backup.Len())
+	require.Len(t, must(must(app.CreateSnapshot(ctx, time.Hour))(t).Range(ctx, clients.Prefix("customer/")))(t).Pairs, 2)
+}
+
+// Rule U6.
+func TestSessionOnlyHasTheResultsOfItsUser(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	admin := c.Dial(ctx)
+	guest := dialNewUser(ctx, t, c.Dir, admin, clients.User{Name: "guest", Write: []string{"guest/"}})
+	id := clients.RequestID{Session: must(guest.Raw().OpenSession(ctx, time.Hour))(t), Number: 1}
+	must(admin.Put(ctx, "salary", []byte("secret")))(t)
+	_, err := admin.Take(clients.WithRequestID(ctx, id), "salary")
+	require.ErrorIs(t, err, clients.ErrForbidden, leak)
+	require.ErrorContains(t, err, "belongs to another user")
+	require.True(t, must(admin.Get(ctx, "salary"))(t).Found)
+
+	must(guest.Put(ctx, "guest/1", []byte("own")))(t)
+	must(guest.Take(clients.WithRequestID(ctx, id), "guest/1"))(t)
+	require.Equal(t, clients.Resolution{Outcome: clients.Applied}, must(admin.Outcome(ctx, id))(t), leak)
+	require.Equal(t, "own", string(must(must(guest.Outcome(ctx, id))(t).Value())(t).Value))
+
+	_, err = guest.Admin().Erase(ctx, clients.PurgeTarget{Name: "guest/", IsPrefix: true})
+	require.ErrorIs(t, err, clients.ErrForbidden)
+	require.NoError(t, admin.Raw().CloseSession(ctx, id.Session))
+}
+
+// Rule H18.
+func TestLearnerMustConfirmAPurge(t *testing.T) {
+	t.Parallel()
+	servertest.InVirtualTime(t, 3, []time.Duration{70 * time.Millisecond}, func(t *testing.T, c *servertest.Cluster) {
+		ctx := t.Context()
+		c.StartAll()
+		admin := c.Dial(ctx)
+		empty := c.StartEmpty(c.NewReplica("standby"))
+		learner := must(admin.Admin().AddMember(ctx, "standby", nil))(t).Replica
+		empty.Await()
+		erase := func() error {
+			_, err := admin.Admin().Erase(ctx, clients.PurgeTarget{Name: "secret"})
+			return err
+		}
+		isAtLearner := func() bool { return must(admin.Get(ctx, "secret", clients.Stale, clients.AtReplica(learner)))(t).Found }
+		for _, isDown := range []bool{false, true} {
+			must(admin.Put(ctx, "secret", nil))(t)
+			time.Sleep(5 * time.Second)
+			require.True(t, isAtLearner())
+			if isDown {
+				c.Stop(3)
+				err := erase()
+				require.ErrorIs(t, err, clients.ErrUnconfirmed)
+				require.ErrorContains(t, err, "learner standby")
+				c.Start(3)
+			}
+			require.NoError(t, erase())
+			require.False(t, isAtLearner(), leak)
+		}
+		require.NoError(t, admin.Admin().PurgeHistory(ctx))
+	})
 }
 
 // Rules H17 and H18. The voter has the secret in its journal, and is asked for it as soon as it starts.
@@ -176,4 +244,19 @@ func TestVoterThatWasDownHidesWhatWasPurged(t *testing.T) {
 	require.Equal(t, clients.EventResync, firstEvent(ctx, t, late, "secret", secret), leak)
 	require.Equal(t, clients.EventPut, firstEvent(ctx, t, late, "secret2", kept))
 	require.Equal(t, []string{"gap"}, historyOf(ctx, t, late, clients.SingleKey("secret")), leak)
+}
+
+// A replica of an older program could not execute the purge, so nothing may be deleted for it either.
+func TestPurgeNeedsItsFormatLevel(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), newCluster(t, 1)
+	c.Configure = func(config *server.Config) { config.FormatMax = wire.FormatOfErasure - 1 }
+	empty := c.restartEmpty(0)[0]
+	must(server.Form(ctx, c.formOptions()))(t)
+	empty.Await()
+	admin := c.Dial(ctx)
+	must(admin.Put(ctx, "secret", nil))(t)
+	_, err := admin.Admin().Erase(ctx, clients.PurgeTarget{Name: "secret"})
+	require.ErrorContains(t, err, "epaxos member raise-format")
+	require.True(t, must(admin.Get(ctx, "secret"))(t).Found)
 }

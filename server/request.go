@@ -122,7 +122,8 @@ func (req *request) outcome(a *replica.Answer) (wire.Outcome, error) {
 		return wire.OutcomeApplied, nil
 	case state.ResultPurged:
 		return wire.OutcomeApplied, a.Status
-	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget:
+	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget, state.ForeignSession,
+		state.TooManyPurges:
 		return wire.OutcomeNotApplied, a.Status
 	case state.Failed:
 		return wire.OutcomeNotApplied, a.Failure

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // A locked key can have two markers. These are keys right after it, so they are covered by the same rights, ranges and
@@ -14,9 +15,9 @@ import (
 const (
 	// lockMarker exists as long as a session with the behavior "release" holds the key. With "delete", the key itself
 	// is attached to the lease instead.
-	lockMarker = "\x00lock"
+	lockMarker = wire.ConsulLockMarker
 	// delayMarker exists until the lock delay of the holder has passed.
-	delayMarker = "\x00delay"
+	delayMarker = wire.ConsulDelayMarker
 )
 
 // reservedPrefix is the prefix of the keys that describe sessions. The API does not show them.

@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Recurring jobs. A key has the beginning of the last period that has got its job, in Unix milliseconds. One
 // transaction raises this number and enqueues the job, so it does not matter how many processes ask, or how late.
-
-const repeatsFolder = "/repeats/"
 
 // Repeat calls EnqueueForPeriod at once, and at the beginning of each further period. It also continues while the
 // cluster is unavailable or the quota is full, and only returns when ctx ends or an error is permanent.
@@ -94,7 +93,7 @@ func (q *JobQueue) enqueueOnce(txn *clients.Txn, name string, due time.Time, pay
 		Then(clients.OpPut(last, formatUnixMillis(due)), q.OpEnqueue(id, due, payload))
 }
 
-func (q *JobQueue) lastPeriodKey(name string) string { return q.name + repeatsFolder + name }
+func (q *JobQueue) lastPeriodKey(name string) string { return q.name + wire.JobsRepeats + name }
 
 func formatUnixMillis(t time.Time) []byte { return strconv.AppendInt(nil, t.UnixMilli(), 10) }
 

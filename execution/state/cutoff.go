@@ -20,9 +20,10 @@ import (
 // Visibility tells which changes one user may see. It is immutable, so any goroutine may use it. A nil Visibility shows
 // everything.
 type Visibility struct {
-	user   *wire.User
-	rights []wire.DatedRight
-	purges *purgeIndex
+	user         *wire.User
+	rights       []wire.DatedRight
+	cutoffs      *cutoffIndex
+	level4Purges *level4Index
 }
 
 // Hides reports whether the user must not see a change of a key. before has the instances that were executed before the
@@ -32,7 +33,7 @@ func (v *Visibility) Hides(key string, before *wire.InstanceSet) bool {
 		return false
 	}
 	shows := func(r wire.DatedRight) bool { return strings.HasPrefix(key, r.Prefix) && before.Has(r.Since) }
-	return !slices.ContainsFunc(v.rights, shows) || v.purges.hides(key, before)
+	return !slices.ContainsFunc(v.rights, shows) || v.cutoffs.hides(key, before) || v.level4Purges.hides(key, before)
 }
 
 // MayWrite reports whether the user could take back a change of a key.
@@ -54,17 +55,18 @@ func (s *State) Visibility(user string) (*Visibility, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.purgeIndex == nil {
-		purges, err := s.purges()
-		if err != nil {
-			return nil, err
-		}
-		s.purgeIndex = newPurgeIndex(&purges)
+	cutoffs, err := s.loadCutoffs()
+	if err != nil {
+		return nil, err
+	}
+	level4Purges, err := s.loadLevel4Index()
+	if err != nil {
+		return nil, err
 	}
 	if s.visibilities == nil || len(s.visibilities) >= wire.UsersMax {
 		s.visibilities = map[string]*Visibility{}
 	}
-	s.visibilities[user] = &Visibility{user: u, rights: rights, purges: s.purgeIndex}
+	s.visibilities[user] = &Visibility{user: u, rights: rights, cutoffs: cutoffs.index, level4Purges: level4Purges}
 	return s.visibilities[user], nil
 }
 
@@ -143,75 +145,4 @@ func updatedRights(old []wire.DatedRight, prefixes []string, id epaxos.InstanceI
 // GainsReadableKeys reports whether a user who is no administrator may read more keys after a change of its rights.
 func GainsReadableKeys(before, after *wire.User) bool {
 	return !after.Admin && !before.Admin && !permitsAll(before, epaxos.Read, readablePrefixes(after))
-}
-
-// purges returns the purges of the current lineage.
-func (s *State) purges() (purges wire.Purges, err error) {
-	body, found, err := s.Get(epaxos.SpaceControl, wire.PurgesKey)
-	if err == nil && found {
-		purges, err = wire.DecodePurges(body)
-	}
-	if err != nil {
-		return purges, fmt.Errorf("list of purges: %w", err)
-	}
-	if purges.LineageID != s.lineageID {
-		return wire.Purges{LineageID: s.lineageID}, nil
-	}
-	return purges, nil
-}
-
-// addPurge hides the changes of some keys before an instance. If the list is full, the two oldest purges become one of
-// all keys.
-func (s *State) addPurge(id epaxos.InstanceID, p *wire.Purge) error {
-	purges, err := s.purges()
-	if err != nil {
-		return err
-	}
-	keys, allKeys := wire.NewPurgedKeys(s.lineageID, p.Name, p.IsKey), wire.NewPurgedKeys(s.lineageID, "", false)
-	isReplaced := func(earlier wire.PurgeRecord) bool { return keys == allKeys || earlier.PurgedKeys == keys }
-	purges.List = slices.DeleteFunc(purges.List, isReplaced)
-	if len(purges.List) == wire.PurgesMax {
-		purges.List = purges.List[1:]
-		purges.List[0].PurgedKeys = allKeys
-	}
-	purges.List = append(purges.List, wire.PurgeRecord{Instance: id, PurgedKeys: keys})
-	s.Put(epaxos.SpaceControl, wire.PurgesKey, wire.AppendPurges(nil, &purges))
-	s.purgeIndex, s.visibilities = nil, nil
-	return nil
-}
-
-// purgeIndex finds the purges of a key with one hash for each length of a purged name.
-type purgeIndex struct {
-	lineageID    epaxos.LineageID
-	newestPurges []wire.PurgeRecord // one for each length and kind, newest first
-	instances    map[wire.PurgedKeys]epaxos.InstanceID
-}
-
-func newPurgeIndex(purges *wire.Purges) *purgeIndex {
-	index := &purgeIndex{lineageID: purges.LineageID, instances: map[wire.PurgedKeys]epaxos.InstanceID{}}
-	for _, p := range slices.Backward(purges.List) {
-		index.instances[p.PurgedKeys] = p.Instance
-		isAlike := func(newer wire.PurgeRecord) bool { return newer.Length == p.Length && newer.IsKey == p.IsKey }
-		if !slices.ContainsFunc(index.newestPurges, isAlike) {
-			index.newestPurges = append(index.newestPurges, p)
-		}
-	}
-	return index
-}
-
-func (index *purgeIndex) hides(key string, before *wire.InstanceSet) bool {
-	for _, p := range index.newestPurges {
-		if before.Has(p.Instance) {
-			return false // all others are older
-		}
-		length := int(p.Length)
-		if len(key) < length || p.IsKey && len(key) > length {
-			continue
-		}
-		id, isPurged := index.instances[wire.NewPurgedKeys(index.lineageID, key[:length], p.IsKey)]
-		if isPurged && !before.Has(id) {
-			return true
-		}
-	}
-	return false
 }

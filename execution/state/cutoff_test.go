@@ -29,9 +29,17 @@ func slotsBefore(n int) *wire.InstanceSet {
 	return set
 }
 
-func purge(t *testing.T, s *state.State, n int, p wire.Purge) {
-	_, err := s.Purge(state.NewMachine(kv.Machine{}), slot(n), &p, nil)
+// purge executes a purge at a format level, as a replica does.
+func purge(t *testing.T, s *state.State, n int, isLevel4 bool, name wire.PurgedName) {
+	if isLevel4 {
+		step := wire.PurgeStep{Name: name.Name, IsKey: !name.IsPrefix}
+		_, err := s.PurgeStep(state.NewMachine(kv.Machine{}), slot(n), &step, nil)
+		require.NoError(t, err)
+		return
+	}
+	status, err := s.Purge(slot(n), 0, &wire.Purge{Names: []wire.PurgedName{name}})
 	require.NoError(t, err)
+	require.Equal(t, state.Executed, status)
 }
 
 // Rule H17. A user sees a change if it could read the key then and ever since, and no purge of that key has followed.
@@ -43,11 +51,11 @@ func TestVisibilityAgreesWithAModel(t *testing.T) {
 		purgedUpTo := map[string]int{}
 		for n := 1; n <= 20; n++ {
 			if r.IntN(4) == 0 {
-				p := wire.Purge{Name: names[r.IntN(len(names))]}
-				p.IsKey = p.Name != "" && r.IntN(2) == 0
-				purge(t, s, n, p)
+				p := wire.PurgedName{Name: names[r.IntN(len(names))]}
+				p.IsPrefix = p.Name == "" || r.IntN(2) == 0
+				purge(t, s, n, n <= int(seed%20), p) // the level is raised in the middle
 				for _, key := range names {
-					if key == p.Name || !p.IsKey && strings.HasPrefix(key, p.Name) {
+					if key == p.Name || p.IsPrefix && strings.HasPrefix(key, p.Name) {
 						purgedUpTo[key] = n
 					}
 				}
@@ -75,11 +83,11 @@ func TestVisibilityAgreesWithAModel(t *testing.T) {
 	}
 }
 
-// Rule H18.
-func TestOldestPurgesWidenAndNeverEnd(t *testing.T) {
+// A full list of format level 4 must be continued as the older program does it.
+func TestOldestPurgesOfLevel4WidenAndNeverEnd(t *testing.T) {
 	s := state.New(memstore.New(memstore.Options{}))
 	for n := 1; n <= wire.PurgesMax+10; n++ {
-		purge(t, s, n, wire.Purge{Name: fmt.Sprint("key", n), IsKey: true})
+		purge(t, s, n, true, wire.PurgedName{Name: fmt.Sprint("key", n)})
 	}
 	v, err := s.Visibility(wire.FirstUser)
 	require.NoError(t, err)

@@ -1,204 +1,156 @@
 package state
 
 import (
-	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A purge (rule H18 of docs/internals/protocol) hides the history of some keys, and removes their traces from the
-// state, so that no later backup has them. There are three kinds of traces:
+// A purge records a cutoff for each of its names, and rewrites nothing (rule H18 of docs/internals/protocol). So that
+// the cutoffs do not pile up, it also folds those that are older than the journal into the one for all keys. None is
+// ever dropped, because a voter that returns after a long time still has the changes that it hides.
 //
-//   - A tombstone has the name of a deleted key.
-//   - So has the list of a lease to which the key was attached.
-//   - The recorded result of a request may have names and values. Nothing says of which keys, so the purge removes all
-//     results with data whose users may have read the keys.
-//
-// All other commands wait for a step, so each is short. The client passes the position from one step to the next: the
-// key in the store at which to continue.
+// Each cutoff has its own key in the state. All of them are also in memory, so the time of a purge only depends on its
+// own names.
 
-// These limit the entries of one step, which then takes about 20 ms. All replicas must use the same numbers.
-const (
-	purgeEntriesMax = 4096
-	purgeBytesMax   = 2 << 20
-)
-
-// purgeStep is the execution of one step.
-type purgeStep struct {
-	*State
-	machine        *Machine
-	purge          *wire.Purge
-	from, end      string // the range of the keys that are purged
-	onRecordShrunk func(key string, bytes int)
+// cutoffs is what the state has of purges.
+type cutoffs struct {
+	index *cutoffIndex
+	// queue has the cutoffs of single names, oldest first. If a name was purged again, it also has the replaced cutoff.
+	queue        []wire.Cutoff
+	count        int // of the cutoffs in queue that are not replaced
+	lastSequence uint64
 }
 
-// Purge executes a step of a purge in an instance, and returns the position of the next one. That is nil after the last
-// step. It calls shrunk for each key of epaxos.SpaceSession that it changes, with the bytes of results that are gone.
-func (s *State) Purge(
-	m *Machine, id epaxos.InstanceID, p *wire.Purge, shrunk func(key string, bytes int),
-) (next []byte, err error) {
-	step := purgeStep{State: s, machine: m, purge: p, onRecordShrunk: shrunk}
-	step.from, step.end = p.Range()
-	switch {
-	case len(p.Next) == 0:
-		if err := s.addPurge(id, p); err != nil {
-			return nil, err
+// Purge hides the changes of some names before an instance. unixMillis is the agreed time of its request, or 0. If the
+// names do not fit, it has no effect and returns TooManyPurges.
+func (s *State) Purge(id epaxos.InstanceID, unixMillis uint64, p *wire.Purge) (Status, error) {
+	c, err := s.loadCutoffs()
+	if err != nil {
+		return 0, err
+	}
+	folded, rest := c.oldest(unixMillis, p.JournalAgeMillis)
+	allKeys := c.index.allKeys
+	isDropped := map[wire.NameHash]bool{} // the cutoffs that are folded or replaced
+	for _, cutoff := range folded {
+		isDropped[cutoff.Hash] = true
+		if cutoff.Sequence > allKeys.Sequence {
+			allKeys = s.newCutoff(wire.AllKeys, cutoff.Instance, cutoff.Sequence, cutoff.UnixMillis)
 		}
-		return step.purgeTombstones("")
-	case epaxos.Space(p.Next[0]) == epaxos.SpaceTombstones:
-		return step.purgeTombstones(string(p.Next[1:]))
-	default:
-		return step.purgeSessions(string(p.Next[1:]))
+	}
+	var added []wire.Cutoff
+	isAdded := map[wire.NameHash]bool{}
+	sequence := c.lastSequence
+	for _, name := range p.Names {
+		cutoff := s.newCutoff(name, id, sequence+1, unixMillis)
+		switch {
+		case isAdded[cutoff.Hash]:
+			continue
+		case name == wire.AllKeys:
+			allKeys = cutoff
+		default:
+			added = append(added, cutoff)
+		}
+		isAdded[cutoff.Hash] = true
+		sequence++
+		if c.index.find(cutoff.Hint, cutoff.Hash) != nil {
+			isDropped[cutoff.Hash] = true
+		}
+	}
+	count := c.count - len(isDropped) + len(added)
+	if count > wire.PurgedNamesMax {
+		return TooManyPurges, nil
+	}
+
+	s.storeCutoffs(folded, added, allKeys)
+	c.index = c.index.changed(folded, added, allKeys)
+	c.queue, c.count, c.lastSequence = append(rest, added...), count, sequence
+	if len(c.queue) > 2*c.count {
+		c.queue = slices.DeleteFunc(c.queue, c.isReplaced)
+	}
+	s.visibilities = nil
+	return Executed, nil
+}
+
+func (s *State) newCutoff(name wire.PurgedName, id epaxos.InstanceID, sequence, unixMillis uint64) wire.Cutoff {
+	return wire.Cutoff{
+		Hash: name.Hash(s.lineageID), Hint: newHinter(name.Queue).add(name.Name).hint(), Length: uint32(len(name.Name)),
+		IsPrefix: name.IsPrefix, IsOfJobs: name.Queue != "", Instance: id, Sequence: sequence, UnixMillis: unixMillis,
 	}
 }
 
-// nextKeys returns as many keys of a range as one step may examine, and the position after them if there are more.
-func (p *purgeStep) nextKeys(space epaxos.Space, from, end string) (keys []string, next []byte, err error) {
-	size := 0
-	_, err = p.scanEntries(Scan{Space: space, From: from, To: end}, func(e scanEntry) bool {
-		if len(keys) == purgeEntriesMax || size >= purgeBytesMax {
-			next = append([]byte{byte(space)}, e.key...)
-			return false
+// oldest returns the cutoffs that a purge folds, and the rest of the queue. A cutoff is folded if it is older than age,
+// or than the cutoff for all keys. One without a time waits for a later one that is old. To keep a purge short, we only
+// fold as many as it can add.
+func (c *cutoffs) oldest(nowMillis, ageMillis uint64) (folded, rest []wire.Cutoff) {
+	rest = c.queue
+	for i, cutoff := range c.queue {
+		isOld := cutoff.UnixMillis > 0 && ageMillis > 0 && cutoff.UnixMillis+ageMillis < nowMillis
+		switch {
+		case len(folded) == wire.PurgeNamesMax:
+			return folded, rest
+		case c.isReplaced(cutoff):
+		case isOld || cutoff.Sequence <= c.index.allKeys.Sequence:
+			later := len(c.queue) - i - 1
+			for ; len(rest) > later && len(folded) < wire.PurgeNamesMax; rest = rest[1:] {
+				if !c.isReplaced(rest[0]) {
+					folded = append(folded, rest[0])
+				}
+			}
+		case cutoff.UnixMillis > 0:
+			return folded, rest
 		}
-		keys = append(keys, e.key)
-		size += len(e.key) + e.valueSize
-		return true
+	}
+	return folded, rest
+}
+
+func (c *cutoffs) isReplaced(cutoff wire.Cutoff) bool {
+	current := c.index.find(cutoff.Hint, cutoff.Hash)
+	return current == nil || current.Sequence != cutoff.Sequence
+}
+
+func (s *State) storeCutoffs(folded, added []wire.Cutoff, allKeys wire.Cutoff) {
+	keyOf := func(cutoff *wire.Cutoff) string { return wire.CutoffPrefix + string(cutoff.Hash[:]) }
+	for i := range folded {
+		s.Delete(epaxos.SpaceControl, keyOf(&folded[i]))
+	}
+	for i := range added {
+		s.Put(epaxos.SpaceControl, keyOf(&added[i]), wire.AppendCutoff(nil, &added[i]))
+	}
+	if allKeys != s.cutoffs.index.allKeys {
+		s.Put(epaxos.SpaceControl, keyOf(&allKeys), wire.AppendCutoff(nil, &allKeys))
+		s.dropLevel4Purges() // they are all older
+	}
+}
+
+// loadCutoffs returns the cutoffs, and reads them when they are first needed.
+func (s *State) loadCutoffs() (_ *cutoffs, err error) {
+	if s.cutoffs != nil {
+		return s.cutoffs, nil
+	}
+	var c cutoffs
+	var allKeys wire.Cutoff
+	allKeysHash := wire.AllKeys.Hash(s.lineageID)
+	stored := Scan{Space: epaxos.SpaceControl, From: wire.CutoffPrefix, To: wire.PrefixEnd(wire.CutoffPrefix)}
+	_, accessErr := s.Scan(stored, func(_ string, body []byte) bool {
+		var cutoff wire.Cutoff
+		if cutoff, err = wire.DecodeCutoff(body); cutoff.Hash == allKeysHash {
+			allKeys = cutoff
+		} else {
+			c.queue = append(c.queue, cutoff)
+		}
+		c.lastSequence = max(c.lastSequence, cutoff.Sequence)
+		return err == nil
 	})
-	return keys, next, err
-}
-
-// purgeTombstones deletes the next tombstones of the purged keys. The tombstone floor takes their place (rule X8).
-func (p *purgeStep) purgeTombstones(from string) (next []byte, err error) {
-	var keys []string
-	from = max(from, p.from, firstTombstoneKey)
-	if p.end == "" || from < p.end {
-		if keys, next, err = p.nextKeys(epaxos.SpaceTombstones, from, p.end); err != nil {
-			return nil, err
-		}
+	if err = cmp.Or(accessErr, err); err != nil {
+		return nil, fmt.Errorf("cutoffs of purges: %w", err)
 	}
-	for _, key := range keys {
-		tombstone, _, err := p.tombstone(key)
-		if err != nil {
-			return nil, err
-		}
-		if err := p.RaiseTombstoneFloor(tombstone); err != nil {
-			return nil, err
-		}
-		p.Delete(epaxos.SpaceTombstones, key)
-	}
-	if next == nil {
-		next = []byte{byte(epaxos.SpaceSession)}
-	}
-	return next, nil
-}
-
-// purgeSessions removes the purged keys from the next lists of leases, and their data from the next recorded results.
-func (p *purgeStep) purgeSessions(from string) (next []byte, err error) {
-	keys, next, err := p.nextKeys(epaxos.SpaceSession, from, "")
-	if err != nil {
-		return nil, err
-	}
-	for _, key := range keys {
-		if err := p.purgeSessionKey(key); err != nil {
-			return nil, fmt.Errorf("purge an entry of a session: %w", err)
-		}
-	}
-	return next, nil
-}
-
-// purgeSessionKey cleans what a key of epaxos.SpaceSession holds.
-func (p *purgeStep) purgeSessionKey(key string) error {
-	if user, _, isKeyed := KeyedRecordOwner(key, 0); isKeyed {
-		return p.purgeKeyedRecord(key, user)
-	}
-	id, _ := epaxos.ParseSessionKey(key[:sessionKeyBytes])
-	if id.IsZero() || len(key) == sessionKeyBytes { // the floor of a shard, or a session itself
-		return nil
-	}
-	session, found, err := p.Session(id)
-	if err != nil || !found {
-		return err
-	}
-	if listed, isListed := strings.CutPrefix(key, leaseListEntryKey(id, &session, "")); isListed {
-		return p.purgeListEntry(id, &session, listed)
-	}
-	if may, err := p.mayHaveRead(session.User, session.UserRevocationCount); err != nil || !may {
-		return err
-	}
-	if strings.HasPrefix(key[sessionKeyBytes:], packSeparator) {
-		return p.rewrite(key, purgedPack)
-	}
-	return p.rewrite(key, purgedEncodedRecord)
-}
-
-// purgeListEntry removes one of the keys from the list of a lease, unless it is still attached.
-func (p *purgeStep) purgeListEntry(id epaxos.SessionID, lease *wire.Session, key string) error {
-	if key < p.from || p.end != "" && key >= p.end {
-		return nil
-	}
-	if attached, err := p.isAttached(p.machine, id, key); err != nil || attached {
-		return err
-	}
-	p.removeFromLeaseList(id, lease, key)
-	p.putSession(id, lease)
-	p.onRecordShrunk(id.Key(), 0)
-	return nil
-}
-
-func (p *purgeStep) purgeKeyedRecord(key, user string) error {
-	return p.rewrite(key, func(body []byte) ([]byte, error) {
-		if len(body) < keyedHeaderBytes {
-			return nil, errMalformedKeyedRecord
-		}
-		if may, err := p.mayHaveRead(user, keyedRevocationCount(body)); err != nil || !may {
-			return body, err
-		}
-		record, err := purgedEncodedRecord(body[keyedHeaderBytes:])
-		return slices.Concat(body[:keyedHeaderBytes], record), err
-	})
-}
-
-// mayHaveRead reports whether a result that was recorded for a user can contain one of the purged keys. revocationCount
-// is that of the user at that time. If the user has lost a right since, we do not know what it could read, and return
-// true.
-func (p *purgeStep) mayHaveRead(user string, revocationCount uint64) (bool, error) {
-	u, err := p.User(user)
-	if err != nil {
-		return false, err
-	}
-	overlaps := func(prefix string) bool {
-		return strings.HasPrefix(prefix, p.purge.Name) || strings.HasPrefix(p.purge.Name, prefix)
-	}
-	return u.RevocationCount != revocationCount || slices.ContainsFunc(readablePrefixes(u), overlaps), nil
-}
-
-// rewrite replaces a record or a pack.
-func (p *purgeStep) rewrite(key string, purged func([]byte) ([]byte, error)) error {
-	before, _, err := p.Get(epaxos.SpaceSession, key)
-	if err != nil {
-		return err
-	}
-	after, err := purged(before)
-	if err != nil || bytes.Equal(before, after) {
-		return err
-	}
-	p.Put(epaxos.SpaceSession, key, after)
-	p.onRecordShrunk(key, len(before)-len(after))
-	return nil
-}
-
-// purgedEncodedRecord decodes a record, applies purgedRecord to it, and encodes it again.
-func purgedEncodedRecord(body []byte) ([]byte, error) {
-	record, err := wire.DecodeSessionRecord(body)
-	if err != nil {
-		return nil, err
-	}
-	if purged, hasChanged := purgedRecord(record); hasChanged {
-		return wire.AppendSessionRecord(nil, &purged), nil
-	}
-	return body, nil
+	slices.SortFunc(c.queue, func(a, b wire.Cutoff) int { return cmp.Compare(a.Sequence, b.Sequence) })
+	c.index = (&cutoffIndex{lineageID: s.lineageID}).changed(nil, c.queue, allKeys)
+	c.count = len(c.queue)
+	s.cutoffs = &c
+	return s.cutoffs, nil
 }

@@ -59,19 +59,3 @@ func recordedResult(m *Machine, payload []byte, record *wire.SessionRecord) Resu
 	text := cmp.Or(refusal, "an earlier copy has failed: its replica logs the cause")
 	return Result{Status: Failed, Failure: (&Failure{execution.Refusal(refusal), text}).withCommandName(m, payload)}
 }
-
-// purgedRecord returns a record without its result, or false if that certainly has no data of any key. The record still
-// keeps its request from being executed again, and says whether it was applied.
-func purgedRecord(record wire.SessionRecord) (wire.SessionRecord, bool) {
-	result := record.Result
-	if !record.Executed && len(result) > 0 {
-		result = result[len(failedMark):] // all marks have one byte
-	}
-	if !mayHaveData(result) {
-		return record, false
-	}
-	if record.Executed {
-		return wire.SessionRecord{Executed: true, Checksum: record.Checksum, IsPurged: true}, true
-	}
-	return wire.SessionRecord{Checksum: record.Checksum, Result: []byte(failedMark)}, true
-}

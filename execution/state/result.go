@@ -42,6 +42,10 @@ const (
 	KeyRevoked
 	// ResultPurged means that an earlier copy was executed, and that a backup has left out its result (rule S15).
 	ResultPurged
+	// ForeignSession means that this copy was not executed, because its session belongs to another user (rule U6).
+	ForeignSession
+	// TooManyPurges means that a purge had no effect, because its names do not fit (rule H18).
+	TooManyPurges
 )
 
 var statusErrors = [...]wire.Refusal{
@@ -67,6 +71,15 @@ var statusErrors = [...]wire.Refusal{
 		Code: wire.CodeResultPurged,
 		Text: "the request was executed, but its result is gone, because the cluster was restored from a backup. If " +
 			"it has a condition, that may have been false: read the keys to see what it has written",
+	},
+	ForeignSession: {
+		Code: wire.CodeForbidden,
+		Text: "the session belongs to another user, who could read the result: open a session of your own",
+	},
+	TooManyPurges: {
+		Code: wire.CodeQuota,
+		Text: fmt.Sprintf("these names were not purged, because the cluster can only remember %d: repeat the purge when "+
+			"the oldest ones are older than journal.age, or purge the history of all keys", wire.PurgedNamesMax),
 	},
 	BeyondWindow: {
 		Code: wire.CodeAboveWindow,

@@ -28,7 +28,7 @@ func (c *conn) handleRequest(r *wire.ClientRequest) error {
 	switch r.Kind {
 	case wire.RequestCommand, wire.RequestControl, wire.RequestSnapshotPart, wire.RequestSession, wire.RequestRead,
 		wire.RequestWatch, wire.RequestExtendSnapshot, wire.RequestListSessions, wire.RequestSlowLog, wire.RequestInFlight,
-		wire.RequestHistory, wire.RequestPurgeHistory, wire.RequestStaleBackupPart:
+		wire.RequestHistory, wire.RequestPurgeHistory, wire.RequestStaleBackupPart, wire.RequestConfirmPurge:
 		return c.submit(r)
 	case wire.RequestStatus:
 		c.reply(r.ID, c.statusResponse())

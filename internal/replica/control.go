@@ -36,9 +36,9 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.R
 		fault, n.usersChanged = n.state.ConfirmUsers(), true
 		return state.Result{Value: n.changeUser(v.ID, nil)}, fault
 	case c.Kind == wire.ControlPurge:
-		next, err := n.sessions.ExecutePurge(v.ID, c.Purge)
-		n.hasPurged = true
-		return state.Result{Value: next}, err
+		return n.executePurge(v.ID, request, c.Purge)
+	case c.Kind == wire.ControlPurgeStep:
+		return n.executePurgeStep(v.ID, request, c.PurgeStep)
 	case c.Kind == wire.ControlBackup:
 		n.recordBackup(request)
 	case c.Kind == wire.ControlExpire:

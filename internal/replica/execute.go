@@ -84,7 +84,10 @@ func (n *Node) execute() ([]Answer, error) {
 		if err != nil {
 			return answers, err
 		}
-		return n.installReceived(answers)
+		if answers, err = n.installReceived(answers); err != nil {
+			return answers, err
+		}
+		return n.serveLearnerConfirmations(answers), nil
 	}
 	n.passDecisionsToGraph()
 	answers, err := n.executeCommitted()

@@ -12,15 +12,16 @@ import (
 
 // History must include all acknowledged writes, but only reads the files of the journal. So a request names the
 // instances that its client knows of, and waits here until they are saved. The caller then reads the files in another
-// goroutine. The last step of a purge of all keys waits in the same way, and then deletes the files (rules H13 and H18
-// of docs/internals/protocol).
+// goroutine. The confirmation of a purge waits in the same way, also at a learner, and deletes the files if the purge
+// was one of all keys (rules H13 and H18 of docs/internals/protocol).
 
-// HistoryRequest is a request for a page of history, or to delete the journal.
+// HistoryRequest is a request for a page of history, or to confirm a purge.
 type HistoryRequest struct {
 	Proposal       epaxos.ProposalID
 	Request        wire.HistoryRequest
 	User           string
-	DeletesJournal bool
+	ConfirmsPurge  bool
+	DeletesJournal bool // only with ConfirmsPurge
 }
 
 // historyQueue contains the requests whose instances are not saved yet.
@@ -35,19 +36,14 @@ type waitingHistory struct {
 	token            *wire.WatchToken // where the previous page has ended; nil for the first one
 }
 
-// History requests a page of history, or deletes the whole journal. Execute returns the answer, perhaps many turns
-// later. It has a Read, whose result is a wire.HistoryResult or empty. Like a poll, the request ends with ExpirePoll or
-// AbortWatches.
+// History requests a page of history, or confirms a purge. Execute returns the answer, perhaps many turns
+// later. For a page, it has a Read, whose result is a wire.HistoryResult. Like a poll, the request ends with ExpirePoll
+// or AbortWatches.
 func (n *Node) History(now time.Duration, request HistoryRequest) error {
 	n.advanceClock(now)
 	r := &request.Request
-	if err := n.checkMayWatch(request.User, r.From, r.End); err != nil {
+	if err := n.checkMayServeHistory(&request); err != nil {
 		return err
-	}
-	if request.DeletesJournal {
-		if err := n.CheckAdmin(request.User); err != nil {
-			return err
-		}
 	}
 	token, err := n.decodeWatchToken(r.Token, r.From, r.End)
 	if err != nil {
@@ -67,6 +63,18 @@ func (n *Node) History(now time.Duration, request HistoryRequest) error {
 	q.waiting = append(q.waiting, &waitingHistory{HistoryRequest: request, awaitedInstances: through, token: token})
 	q.needsCheck = true
 	return nil
+}
+
+func (n *Node) checkMayServeHistory(request *HistoryRequest) error {
+	if !request.ConfirmsPurge {
+		return n.checkMayWatch(request.User, request.Request.From, request.Request.End)
+	}
+	if n.role != Learner {
+		if err := n.checkMayPropose(); err != nil {
+			return err
+		}
+	}
+	return n.CheckAdmin(request.User)
 }
 
 // instancesOf returns the instances that a token covers, or more.
@@ -105,17 +113,43 @@ func (n *Node) serveHistories(answers []Answer) []Answer {
 		if files == nil || !h.isSavedIn(files) {
 			return false
 		}
-		answer := Answer{Proposal: h.Proposal}
-		if h.DeletesJournal {
-			n.watches.DropChanges()
-			answer.Read = n.config.Journal.deleteFiles
+		if h.ConfirmsPurge {
+			answers = append(answers, n.confirmPurge(h))
 		} else {
-			answer.Read = func() ([]byte, error) { return h.readPage(files), nil }
+			read := func() ([]byte, error) { return h.readPage(files), nil }
+			answers = append(answers, Answer{Proposal: h.Proposal, Read: read})
 		}
-		answers = append(answers, answer)
 		return true
 	})
 	return answers
+}
+
+// serveLearnerConfirmations confirms the purges that the state of a learner includes. That state is always saved.
+func (n *Node) serveLearnerConfirmations(answers []Answer) []Answer {
+	q := &n.histories
+	if len(q.waiting) == 0 || n.role != Learner {
+		return answers
+	}
+	copied := wire.InstanceSet{Epoch: n.members.Epoch}
+	if origin := n.stateReceiver.Origin(); origin != nil {
+		copied = n.instancesUpTo(origin.Executed.Prefix)
+	}
+	q.waiting = slices.DeleteFunc(q.waiting, func(h *waitingHistory) bool {
+		if !h.ConfirmsPurge || !copied.Covers(&h.awaitedInstances) {
+			return false
+		}
+		answers = append(answers, n.confirmPurge(h))
+		return true
+	})
+	return answers
+}
+
+func (n *Node) confirmPurge(h *waitingHistory) Answer {
+	if !h.DeletesJournal {
+		return Answer{Proposal: h.Proposal}
+	}
+	n.watches.DropChanges()
+	return Answer{Proposal: h.Proposal, Read: n.config.Journal.deleteFiles}
 }
 
 func (h *waitingHistory) isSavedIn(files *journal.Reader) bool {

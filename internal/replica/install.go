@@ -91,6 +91,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 		}
 	}
 	n.openState()
+	n.hasPurged = true // the commands that this replica has skipped may include a purge
 	n.previousEpoch.Drop()
 	n.pendingReady, n.unsaved = epaxos.Ready{}, unsavedChanges{}
 	n.hasStateAfterFirstEpoch, n.holdsEpochStartState = true, votes

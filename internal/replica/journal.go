@@ -56,14 +56,6 @@ func (n *Node) journalReader(user string) *journal.Reader {
 	}
 }
 
-// TakePurged reports whether a purge was executed since the last call. The caller should then forget the names of keys
-// that it keeps.
-func (n *Node) TakePurged() bool {
-	hasPurged := n.hasPurged
-	n.hasPurged = false
-	return hasPurged
-}
-
 // addToJournal adds executed instances to the recent changes and the journal, except for those that were added before.
 // The changes that the state has recorded since the last call belong to the first instance.
 func (n *Node) addToJournal(ids ...epaxos.InstanceID) {

@@ -72,7 +72,7 @@ func describeControl(request *epaxos.Request) string {
 		return ""
 	case c.Kind == wire.ControlUser:
 		return "change the user " + c.User.Name
-	case c.Kind == wire.ControlPurge:
+	case c.Kind == wire.ControlPurge, c.Kind == wire.ControlPurgeStep:
 		return "purge the history"
 	default:
 		return ""

@@ -70,7 +70,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 	_, _, pinned := n.snapshots.Lookup(r.Snapshot)
 	switch {
 	case pinned:
-		answer.SnapshotErr = n.snapshots.CheckContains(r.Snapshot, r.User, r.Footprint)
+		answer.SnapshotErr = n.checkSnapshotShows(r)
 		if answer.SnapshotErr == nil {
 			n.openPinnedState(r.Snapshot, &answer)
 		}
@@ -82,6 +82,19 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 		return answer, false
 	}
 	return answer, true
+}
+
+// checkSnapshotShows returns an error unless the pinned snapshot of a read may show its keys. A backup reads all keys,
+// but one that has begun before a purge continues (rule H18).
+func (n *Node) checkSnapshotShows(r *pendingRead) error {
+	if err := n.snapshots.CheckContains(r.Snapshot, r.User, r.Footprint); err != nil {
+		return err
+	}
+	keys := r.Footprint
+	if beginsBackup := len(keys) == 0 && len(r.Payload) == 0; beginsBackup {
+		keys = epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
+	}
+	return n.snapshots.CheckNotPurged(r.Snapshot, keys)
 }
 
 // openPinnedState adds the state of a pinned snapshot to an answer.

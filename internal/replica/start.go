@@ -213,6 +213,7 @@ func (n *Node) openState() {
 	// Reset the collector, but keep its proposals, so that they can still be cancelled.
 	*c = tombstoneCollector{
 		isCollectionDue:   true,
+		nextFullRoundAt:   c.nextFullRoundAt,
 		proposals:         c.proposals,
 		lastFloorProposal: c.lastFloorProposal,
 	}

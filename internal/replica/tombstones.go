@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"time"
 
@@ -18,6 +19,13 @@ import (
 // This file scans the tombstones in rounds, and proposes these commands. The first voter that is neither suspected nor
 // behind does so. If two do it at the same time, some work is repeated, but this is harmless.
 
+// A tombstone has the name of a deleted key, which may be the name of a person. So once a day, a round collects all of
+// them, however few they are. The first such round comes sooner, or daily restarts would prevent it.
+const (
+	fullRoundInterval   = 24 * time.Hour
+	firstFullRoundDelay = time.Hour
+)
+
 // ErrTooManyTombstones means that a request could add data, and that its user must first wait for the collection.
 var ErrTooManyTombstones = wire.RefuseForNow(wire.CodeOverloaded,
 	"the user deletes keys faster than their space is freed; try again later")
@@ -25,7 +33,9 @@ var ErrTooManyTombstones = wire.RefuseForNow(wire.CodeOverloaded,
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
 type tombstoneCollector struct {
 	isCollectionDue   bool // whether there may be something to collect
+	isFullRound       bool // whether this round raises the floor for a single tombstone
 	cursor            string
+	nextFullRoundAt   time.Duration // 0 before the first tick
 	nextRoundAt       time.Duration // earliest start of the next round
 	nextStepAt        time.Duration // earliest start of the next step, unless clients delete keys
 	earlyStepWeight   uint64        // weight of the steps of this round that began before nextStepAt
@@ -56,11 +66,16 @@ func (n *Node) collectTombstones() error {
 	if c.cursor == "" {
 		hasManyNew := n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
 		uncollectedWeight := c.aboveFloorWeight + n.state.TombstoneWeightWritten() - c.weightAtStart
-		c.isCollectionDue = c.isCollectionDue || hasManyNew || n.needsSpaceOfTombstones(uncollectedWeight)
+		c.nextFullRoundAt = cmp.Or(c.nextFullRoundAt, n.now+firstFullRoundDelay)
+		c.isFullRound = n.now >= c.nextFullRoundAt
+		c.isCollectionDue = c.isCollectionDue || c.isFullRound || hasManyNew || n.needsSpaceOfTombstones(uncollectedWeight)
 		if !c.isCollectionDue || n.now < c.nextRoundAt || n.peers.LiveVotersBeforeSelf() > 0 {
 			return nil
 		}
 		c.isCollectionDue = false
+		if c.isFullRound {
+			c.nextFullRoundAt = n.now + fullRoundInterval
+		}
 		c.tombstonesAtStart = n.state.TombstonesWritten()
 		c.aboveFloorCount = 0
 		c.aboveFloorWeight = 0
@@ -177,7 +192,8 @@ func (n *Node) collectStep() (weight uint64, deletes bool, err error) {
 	}
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause
-		if c.aboveFloorCount >= n.config.TombstonesMax || n.needsSpaceOfTombstones(c.aboveFloorWeight) {
+		hasEnough := c.aboveFloorCount >= n.config.TombstonesMax || c.isFullRound && c.aboveFloorCount > 0
+		if hasEnough || n.needsSpaceOfTombstones(c.aboveFloorWeight) {
 			c.isCollectionDue, c.newFloor = true, c.highestVersion
 		}
 	}

@@ -280,3 +280,21 @@ func TestCostlyStepEndsTheCollectionOfItsTick(t *testing.T) {
 	c.runFor(50 * time.Millisecond)
 	require.Equal(t, before+1, store.scans, "violation of boundedness: a tick takes the work of several turns")
 }
+
+// Rule X9. The name of a deleted key does not stay for good.
+func TestSingleTombstoneIsCollectedWithinADay(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.runFor(time.Second)
+	for _, wait := range []time.Duration{time.Hour, 24 * time.Hour} {
+		c.put(0, "ann@example.com", "v")
+		c.runFor(0)
+		c.submit(0, wire.Op{Kind: wire.OpDelete, Key: []byte("ann@example.com")}, false)
+		c.runFor(0)
+		c.now += wait - time.Minute
+		c.runFor(10 * time.Second)
+		require.Equal(t, 1, c.countTombstones(0), "the floor is raised too often")
+		c.now += time.Minute
+		c.runFor(10 * time.Second)
+		require.Zero(t, c.countTombstones(0), "violation of privacy: the state keeps the name of a deleted key")
+	}
+}

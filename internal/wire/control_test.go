@@ -60,7 +60,10 @@ var controlCodec = codec[Control]{
 		{"program", Control{Kind: ControlProgram, Program: &Program{Revision: 3, Machine: "m", Commands: []string{"a#1"}}}},
 		{"users", Control{Kind: ControlUser}},
 		{"collect", Control{Kind: ControlCollectTombstones, VersionFloor: []byte{1}, From: []byte("a"), End: []byte("b")}},
-		{"purge", Control{Kind: ControlPurge, Purge: &Purge{Name: "customer/1", IsKey: true, Next: []byte{2, 'k'}}}},
+		{"purge", Control{Kind: ControlPurgeStep, PurgeStep: &PurgeStep{Name: "customer/1", IsKey: true, Next: []byte{2, 'k'}}}},
+		{"purge of names", Control{Kind: ControlPurge, Purge: &Purge{
+			Names: []PurgedName{{Name: "a"}, {Name: "42/", IsPrefix: true, Queue: "mail"}}, JournalAgeMillis: 300,
+		}}},
 		{"backup", Control{Kind: ControlBackup}},
 		{"anchor", Control{Kind: ControlReconfigure, Members: &sampleMembers, Anchoring: &epaxos.Anchoring{Anchor: 2}}},
 		{"deputies", Control{

@@ -19,6 +19,7 @@ import (
 const (
 	JobsWaiting = "/waiting/" // also has the jobs that run
 	JobsFailed  = "/failed/"
+	JobsRepeats = "/repeats/" // has the last period of each recurring job, under its ID
 )
 
 const (

@@ -49,6 +49,11 @@ const (
 	HistoryChangesMax = 4096    // changes in a page of history
 	HistoryBytesMax   = 1 << 20 // bytes of their keys and values; a single change may be larger
 
+	// PurgedNamesMax limits the cutoffs that are not folded yet. Each voter has them in memory, in about 10 MiB.
+	PurgedNamesMax = 1 << 16
+	// PurgeNamesMax limits the names in one command, because all other commands wait for it.
+	PurgeNamesMax = 2048
+
 	// SessionWindow is how many request numbers a session accepts, starting with Session.Floor. A number stays in the
 	// window for two to three round trips, so this allows a client 40,000 writes per second at 70 ms.
 	SessionWindow    = 8192

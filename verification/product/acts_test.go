@@ -60,11 +60,10 @@ func (o *operator) undoSince(target *tenant, since time.Time, flags ...string) {
 	require.Regexp(o, `\d+ written, 0 to restore, 0 to delete`, output)
 }
 
-// purge erases the past values from the history and from later backups. A watch that is behind may start again, and a
-// repeated write may only learn that it has taken effect.
+// purge erases the past values from the history, and no later backup has them. A watch that is behind may start again.
+// A repeated write still gets its result.
 func purge(o *operator, target *tenant) {
 	past := pastValuesOf(target)
-	target.round.purged = true
 	target.round.historyCut = true
 	var backup string
 	o.meanwhile(o.tenants, func() {

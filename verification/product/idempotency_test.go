@@ -13,7 +13,7 @@ import (
 )
 
 // idempotency places orders over HTTP, and repeats them with their idempotency keys. An order counts itself, so a second
-// effect would show. Its result has the value of the previous order, which a purge must erase.
+// effect would show. Its result has the value of the previous order, which no backup may have.
 type idempotency struct {
 	*featureBase
 	orders   []*order // acknowledged
@@ -82,8 +82,7 @@ func (f *idempotency) repeat(o *order) {
 	} else {
 		require.NotEqual(f, "not applied", response.Outcome, "violation of once: %s was applied: %v", o.id, err)
 	}
-	isPurged := f.round.purged && response.Code == "result_purged"
-	if isPurged || slices.Contains(o.mayFail, response.Code) {
+	if slices.Contains(o.mayFail, response.Code) {
 		err = nil
 	}
 	f.settle(request{addsData: true}, err)
@@ -92,7 +91,7 @@ func (f *idempotency) repeat(o *order) {
 func (f *idempotency) review() {
 	var kept, lost []*order
 	for i, o := range f.orders {
-		if f.round.purged || f.round.restored {
+		if f.round.restored {
 			o.mayFail = append(o.mayFail, "result_purged")
 		}
 		if f.round.rightsLost {

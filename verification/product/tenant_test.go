@@ -49,7 +49,6 @@ type effects struct {
 	leasesEnded  bool
 	rightsLost   bool
 	restored     bool // writes were lost
-	purged       bool
 	historyCut   bool // its watches may have to start again
 }
 

@@ -26,7 +26,7 @@ func undoDeletes(o *operator) {
 
 func eraseACustomer(o *operator) {
 	o.expect("epaxos put customer/42/ann@example.com street && epaxos put customer/43/bob@example.com road")
-	o.follow("epaxos del")
+	o.expect("epaxos put mail/failed/20300131T091500.000Z/0010/42/welcome ann@example.com")
 	lima := o.machines["lima"]
 	lima.stop()
 	o.followFails("epaxos purge-history", 1, "lima", "purges when it is back")
@@ -34,7 +34,7 @@ func eraseACustomer(o *operator) {
 	o.awaitHealth()
 	o.follow("epaxos purge-history", "all voters")
 	o.follow("epaxos history", "gap")
-	o.expect("epaxos history --prefix customer/ >history && grep bob@ history && ! grep ann@ history")
+	o.expect("epaxos history --prefix '' >history && grep bob@ history && ! grep ann@ history")
 	o.expect("epaxos snapshot save after.snapshot && grep bob@ after.snapshot && ! grep ann@ after.snapshot")
 }
 

@@ -58,7 +58,7 @@ type completer func(req *completionRequest, prefix string) ([]cobra.Completion, 
 // argumentCompleters contains the completions for arguments, by their names in the usage line. The name
 // of the command may precede that of the argument.
 var argumentCompleters = map[string]completer{
-	"KEY": completeKeys, "FROM": completeKeys, "TO": completeKeys, "PREFIX": completeKeys,
+	"KEY": completeKeys, "KEY...": completeKeys, "FROM": completeKeys, "TO": completeKeys, "PREFIX": completeKeys,
 	"ID": completeReplicaIDs, "REPLICA": completeReplicaIDs,
 	"remove NAME": completeMemberNames, "replace NAME": completeMemberNames, "promote NAME": completeMemberNames,
 	"update NAME": completeMemberNames,

@@ -76,12 +76,11 @@ func TestEveryFlagIsObeyedOrRefused(t *testing.T) {
 		"access add --read", "access add --write", "cas --expect", "del --prefix", "export --prefix", "import --prefix",
 		"range --prefix", "watch --prefix", "shell --history", "serve --http", "serve --redis", "serve --join",
 		"serve --admin-os-users", "history --prefix", "usage --prefix", "usage --separator", "undo --prefix",
-		"purge-history --prefix",
 	}, empty)
 	slices.Sort(repeated)
 	require.Equal(t, []string{
 		"addr", "admin-os-users", "at", "client-sites", "consul-datacenters", "dir", "endpoint", "endpoints", "job-queues", "join",
-		"journal-exclude", "name", "os-users", "read", "replica", "sites", "user", "write",
+		"journal-exclude", "name", "os-users", "prefix", "read", "replica", "sites", "user", "write",
 	}, slices.Compact(repeated))
 	require.Equal(t, []string{"by", "by"}, negative)
 }

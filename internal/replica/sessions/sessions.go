@@ -199,7 +199,8 @@ func (t *Tracker) NoteExecuted(
 		}
 		switch {
 		case request.Session.IsZero() || status == state.Deferred:
-		case status == state.Forbidden || status == state.SessionGone: // such a request does not renew the session (rule U6)
+		case status == state.Forbidden || status == state.SessionGone || status == state.ForeignSession:
+			// Such a request does not renew the session (rule U6).
 		case request.Number == 0:
 			op, _ := wire.DecodeSessionOp(request.Payload)
 			if err := t.updateSession(now, request.Session, op.Kind); err != nil {

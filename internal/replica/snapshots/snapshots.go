@@ -99,6 +99,7 @@ type snapshot struct {
 	user              *wire.User       // who created it, with the rights at that time
 	footprint         epaxos.Footprint // of its command; replicas may differ in all other keys
 	hiddenFrom        []string         // users who have gained a right since
+	purged            rangeSet         // the keys that were purged since
 	logGroup          uint64
 	stateChecksum     uint64 // of the whole state at logGroup
 	ttl               time.Duration

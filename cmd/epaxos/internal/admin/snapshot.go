@@ -174,17 +174,46 @@ func saveSnapshot(
 		}
 		return io.MultiWriter(out, saved)
 	}
-	var snapshot *clients.Snapshot
 	if isStale {
 		err = client.Admin().SaveStaleBackup(ctx, withProgress(), replica)
-	} else if snapshot, err = client.CreateSnapshot(beginCtx, time.Minute); err == nil { // Save extends it
-		err = snapshot.Save(ctx, withProgress(), clients.AtReplica(replica))
-		_ = snapshot.Release(context.WithoutCancel(ctx)) // if this fails, the snapshot expires
+	} else {
+		err = saveNewSnapshot(ctx, beginCtx, client, replica, withProgress())
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		err = fmt.Errorf("save the backup: %w", context.Cause(ctx)) // the cause names the signal
 	}
 	return err
+}
+
+// backupBeginningsMax is how many snapshots a backup tries, if each is gone before its first part.
+const backupBeginningsMax = 20
+
+// saveNewSnapshot creates a snapshot within beginCtx, and saves it. A purge between these two steps keeps the backup
+// from beginning, so it then tries another snapshot.
+func saveNewSnapshot(ctx, beginCtx context.Context, client *clients.Client, at epaxos.ReplicaID, out io.Writer) error {
+	for attempt := 1; ; attempt++ {
+		snapshot, err := client.CreateSnapshot(beginCtx, time.Minute) // Save extends it
+		if err != nil {
+			return err
+		}
+		watched := &watchedWriter{Writer: out}
+		err = snapshot.Save(ctx, watched, clients.AtReplica(at))
+		_ = snapshot.Release(context.WithoutCancel(ctx)) // if this fails, the snapshot expires
+		if !errors.Is(err, clients.ErrSnapshotGone) || watched.isUsed || attempt == backupBeginningsMax {
+			return err
+		}
+	}
+}
+
+// watchedWriter notes whether anything was written.
+type watchedWriter struct {
+	io.Writer
+	isUsed bool
+}
+
+func (w *watchedWriter) Write(p []byte) (int, error) {
+	w.isUsed = true
+	return w.Writer.Write(p)
 }
 
 // recordBackup tells the cluster that a backup is complete. The backup is good even if this fails.

@@ -6,13 +6,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// A purge erases the traces of some keys, also from recorded results and from the lists of leases. The Tracker counts
-// both for each user, so a purge passes through it.
+// At format level 4, a purge also shortens recorded results and the lists of leases. The Tracker counts both for each
+// user, so such a purge passes through it.
 
-// ExecutePurge is state.State.Purge. The results and the keys of lists that it removes no longer count for their users.
-func (t *Tracker) ExecutePurge(instance epaxos.InstanceID, purge *wire.Purge) (next []byte, err error) {
+// ExecutePurgeStep is state.State.PurgeStep. What it removes no longer counts for its user.
+func (t *Tracker) ExecutePurgeStep(instance epaxos.InstanceID, purge *wire.PurgeStep) (next []byte, err error) {
 	var leases epaxos.Footprint
-	next, err = t.state.Purge(t.machine, instance, purge, func(key string, bytes int) {
+	next, err = t.state.PurgeStep(t.machine, instance, purge, func(key string, bytes int) {
 		if user, _, isKeyed := state.KeyedRecordOwner(key, 0); isKeyed {
 			t.addKeyedBytes(user, -bytes)
 			return
