@@ -275,3 +275,31 @@ func TestL9SmallTransactionsShareInstances(t *testing.T) {
 		require.Len(t, b.led, 1+test.count, name)
 	}
 }
+
+func TestL10OnlyShortScansHaveTheLargerWindow(t *testing.T) {
+	const proposed = 300
+	limits := epaxos.DefaultLimits()
+	for name, test := range map[string]struct {
+		rangeMode epaxos.Mode
+		keys      int
+		budget    uint64
+		inFlight  int
+	}{
+		"a step of a lock":    {epaxos.Read, 2, 0, 256},
+		"it writes the range": {epaxos.Write, 2, 0, limits.InFlightPerKey},
+		"it has many keys":    {epaxos.Read, 24, 0, limits.InFlightPerKey},
+		"it was deferred":     {epaxos.Read, 2, 1, limits.InFlightPerKey},
+	} {
+		b := newAdmissionFixtureWith(t, limits)
+		for i := range proposed {
+			f := epaxos.Footprint{{Mode: test.rangeMode, Range: true, Key: fmt.Sprint(i, "/"), End: fmt.Sprint(i, "0")}}
+			for key := range test.keys {
+				f = append(f, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(i, "#", key)})
+			}
+			b.proposeRequest(epaxos.Request{BudgetBytes: test.budget}, f...)
+		}
+		require.Len(t, b.led, test.inFlight, name)
+		put := b.propose(writeFootprint("other")...)
+		require.True(t, b.led[put], "violation of progress: %s", name)
+	}
+}

@@ -25,6 +25,11 @@ func DefaultLimits() Limits {
 // wideAccessesMin is the number of accesses from which a command is considered wide.
 const wideAccessesMin = 256
 
+// shortScanWindowFactor is how many times the window of a key fits into that of short scans (rule L10). With the
+// default limits, a replica can take 256 locks in each round trip, and three quarters of Limits.InFlight remain for
+// other commands.
+const shortScanWindowFactor = 16
+
 // packedAccessesMax limits the accesses of a command that shares an instance with commands on other keys. A larger one
 // would gain little, and might need the whole budget of an instance (rule X12).
 const packedAccessesMax = 24

@@ -49,6 +49,7 @@ var workloads = []workload{
 		{"batches of 128 items", 1, 4, putAndDeleteItems},
 		{"pops", 1, 16, popItem},
 		{"counts", 1, 16, countItems},
+		{"short scans", 1, 512, checkThatQueueIsEmpty},
 	}},
 	{name: "05-expiry", jobs: []job{
 		{"sessions", 2, 512, leakSession},
@@ -178,6 +179,12 @@ func popItem(ctx context.Context, w *worker) error {
 func countItems(ctx context.Context, w *worker) error {
 	isShort := clients.CompareCount(clients.Prefix(queuePrefix), clients.Less, 1000)
 	return errOf(w.Txn(ctx).If(isShort).Then(clients.OpPut(randomKey("heavy/short/"), nil)).Commit())
+}
+
+// checkThatQueueIsEmpty skips the deleted items in a write that has the larger window of rule L10.
+func checkThatQueueIsEmpty(ctx context.Context, w *worker) error {
+	isEmpty := clients.Empty(clients.Prefix(queuePrefix))
+	return errOf(w.Txn(ctx).If(isEmpty).Then(clients.OpPut(randomKey("heavy/empty/"), nil)).Commit())
 }
 
 func leakSession(ctx context.Context, w *worker) error {
