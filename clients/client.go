@@ -38,6 +38,9 @@ type Client struct {
 
 	sharedPolls sync.Map // *sharedPoll by the payload of its request
 
+	userOnce sync.Once
+	user     string
+
 	throttle throttle
 	hedger   hedger
 

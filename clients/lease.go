@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/contexts"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -250,7 +251,12 @@ func (l *Lease) Close() { l.end(ErrLeaseClosed) }
 
 // Revoke closes the lease, ends it on the cluster and atomically deletes its keys. If there is an error, the lease may
 // exist until it expires, and Revoke can be called again.
+//
+// If ctx has already ended, Revoke still tries for up to five seconds, so you can defer it with the context that ends
+// your program.
 func (l *Lease) Revoke(ctx context.Context) error {
+	ctx, cancel := contexts.ForCleanUp(ctx)
+	defer cancel()
 	l.Close() // first, so that Done is closed before another process can take what the lease protects
 	return l.client.RevokeLease(ctx, l.id)
 }

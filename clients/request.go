@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/contexts"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -67,7 +68,7 @@ func WithRequestID(ctx context.Context, id RequestID) context.Context {
 	return context.WithValue(ctx, requestIDKey{}, &callerRequestID{id: id})
 }
 
-type requestIDKey struct{}
+type requestIDKey = contexts.RequestIDKey
 
 // callerRequestID is the request ID of one write. If it were used for a second write, the result of the first one would
 // be returned.

@@ -298,7 +298,7 @@ func TestL10OnlyShortScansHaveTheLargerWindow(t *testing.T) {
 			}
 			b.proposeRequest(epaxos.Request{BudgetBytes: test.budget}, f...)
 		}
-		require.Len(t, b.led, test.inFlight, name)
+		require.Len(t, b.led, test.inFlight, "violation of boundedness: %s", name)
 		put := b.propose(writeFootprint("other")...)
 		require.True(t, b.led[put], "violation of progress: %s", name)
 	}

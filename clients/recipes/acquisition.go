@@ -3,7 +3,6 @@ package recipes
 import (
 	"context"
 	"fmt"
-	"strconv"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -13,57 +12,33 @@ import (
 // To succeed, the attempt must write holderKey in a transaction, on the condition that there is no blocker (rule F1).
 // Thus, the order of commands determines the holder, and not what this process believes. If an attempt has to wait, it
 // takes a ticket and a place in a queue, but this is only required for fairness. It waits until the one ahead of it has
-// left. The first one in the queue waits for the holder.
+// left. The first one in the queue waits for the holder, which may write holderKey for it (hand_over.go).
 //
 // All keys are attached to the lease (rule F6), so the locks and queue places of a crashed process are deleted with it.
 // They contain the unique ID of the attempt. The ID shows whether an earlier copy of a step was executed (rule F5), and
 // keeps an attempt from removing the keys of another one (rule F3).
 type acquisition struct {
 	session *Session
-	name    string // prefix of all keys
+	name    lockName
 	id      string
 
-	holderKey      string        // exists as long as the attempt holds the lock
-	extraKeys      []keyValue    // additional keys that exist together with holderKey
-	tokenKey       string        // written on success; its version is the token; if empty, holderKey is used
-	blockingKeys   []blockingKey // these must not exist
-	blockingQueues []string      // earlier waiters in these queues go first
-	ownQueue       string        // the attempt's own queue
+	holderKey string       // exists as long as the attempt holds the lock
+	rules     lockRules    // whom the attempt has to wait for
+	leader    *leaderValue // what the attempt publishes while it holds the lock; nil unless it is for an election
 
 	ticket        uint64
 	waiterKey     string // key of the place in the queue; empty if there is none
 	holderVersion uint64 // of holderKey, once the attempt has acquired the lock
 }
 
-type keyValue struct {
-	key   string
-	value []byte
-}
-
-// blockingKey is a key, or all keys with a prefix, that must not exist.
-type blockingKey struct {
-	key      string
-	isPrefix bool
-}
-
-func (b blockingKey) absentCondition() clients.Compare {
-	if b.isPrefix {
-		return clients.Empty(clients.Prefix(b.key))
-	}
-	return clients.Absent(b.key)
-}
-
-func (b blockingKey) readOp() clients.Op {
-	if b.isPrefix {
-		return clients.OpRange(clients.Prefix(b.key), clients.Limit(1), clients.KeysOnly())
-	}
-	return clients.OpGet(b.key)
+func newAcquisition(s *Session, name lockName, holderKey string) *acquisition {
+	return &acquisition{session: s, name: name, id: s.newAttemptID(), holderKey: holderKey, rules: name.exclusiveRules()}
 }
 
 // acquire acquires the lock and returns the token. If wait is set, it waits as long as necessary. If it fails, no keys
 // are left behind.
 func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err error) {
-	if err := a.session.checkUsable(ctx, a.name); err != nil {
+	if err := a.session.checkUsable(ctx, string(a.name)); err != nil {
 		return 0, err
 	}
 	ctx, release := a.session.contextWithinSession(ctx)
@@ -81,7 +56,8 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 	return token, nil
 }
 
-// These are the positions of the results if the transaction has not acquired the lock.
+// These are the positions of the results if the transaction has not acquired the lock. An election also reads its
+// value, after all of them.
 const (
 	holderResultIndex       = 0
 	ticketResultIndex       = 1 // the new ticket, or the attempt's waiterKey
@@ -91,76 +67,109 @@ const (
 // acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it returns the token 0, and
 // takes a ticket if wait is set.
 func (a *acquisition) acquireOrTakeTicket(ctx context.Context, wait bool) (token uint64, err error) {
-	t := txn{conditions: a.acquireConditions(), then: a.acquireOps(), otherwise: []clients.Op{clients.OpGet(a.holderKey)}}
+	otherwise := []clients.Op{clients.OpGet(a.holderKey)}
 	if wait {
-		t.otherwise = append(t.otherwise, clients.OpIncrement(a.name+"/tickets", 1))
+		otherwise = append(otherwise, drawNumberOps(a.name.ticketKey())...)
 	}
+	t := txn{conditions: a.acquireConditions(), then: a.acquireOps(), otherwise: a.leader.appendRead(otherwise)}
 	r, err := commit(ctx, a.session.store, t)
 	if err != nil {
 		return 0, err
 	}
 	token, err = a.acquiredToken(ctx, r)
-	if err != nil || token != 0 || !wait {
+	if err != nil || token != 0 {
 		return token, err
 	}
-	a.ticket, err = strconv.ParseUint(string(r.Results[ticketResultIndex].Value), 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("key %s/tickets does not contain a number: another program has changed it", a.name)
+	foundLeftover, err := a.leader.inspect(r)
+	switch {
+	case err != nil:
+		return 0, err
+	case foundLeftover:
+		return a.acquireOrTakeTicket(ctx, wait)
+	case wait:
+		a.ticket = r.Results[ticketResultIndex].Version
+		a.waiterKey = placeKey(a.rules.ownQueue, a.ticket) + "-" + a.id
 	}
-	a.waiterKey = fmt.Sprintf("%s/%s/%016x-%s", a.name, a.ownQueue, a.ticket, a.id)
 	return 0, nil
 }
 
 // waitInQueue waits in the queue until the attempt has acquired the lock.
 func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error) {
 	for queued := false; ; {
-		readOps := []clients.Op{clients.OpGet(a.holderKey), a.session.leasedPut(a.waiterKey, []byte(a.id))}
-		for _, queue := range a.blockingQueues {
-			readOps = append(readOps, clients.OpRange(a.predecessors(queue), clients.KeysOnly()))
-		}
-		for _, o := range a.blockingKeys {
-			readOps = append(readOps, o.readOp())
-		}
-		t := txn{then: readOps}
+		t := a.takePlaceTxn()
 		if queued {
-			readOps[ticketResultIndex] = clients.OpGet(a.waiterKey)
-			t = txn{
-				conditions: append(a.acquireConditions(), clients.Exists(a.waiterKey)),
-				then:       append(a.acquireOps(), clients.OpDelete(a.waiterKey)), otherwise: readOps,
-			}
+			t = a.acquireFromQueueTxn()
 		}
 		r, err := commit(ctx, a.session.store, t)
 		if err != nil {
 			return 0, err
 		}
-		if queued {
+		if queued || !r.Succeeded {
 			if token, err := a.acquiredToken(ctx, r); err != nil || token != 0 {
 				return token, err
 			}
 		}
-		queued = r.Results[ticketResultIndex].Found // if someone has deleted waiterKey by hand, create it again
-		if err := a.awaitPredecessor(ctx, r); err != nil {
+		if _, err := a.leader.inspect(r); err != nil {
 			return 0, err
+		}
+		queued = r.Results[ticketResultIndex].Found // if someone has deleted waiterKey by hand, create it again
+		if !queued {
+			continue
+		}
+		if token, err := a.awaitTurn(ctx, r); err != nil || token != 0 {
+			return token, err
 		}
 	}
 }
 
+// takePlaceTxn puts the attempt into its queue. An earlier copy may have done that, and the holder may have handed the
+// lock over since. The attempt must not get a second place in that case (rule F5).
+func (a *acquisition) takePlaceTxn() txn {
+	return txn{
+		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.NotEqual, []byte(a.id))},
+		then:       a.inspectionOps(a.session.leasedPut(a.waiterKey, a.placeValue())),
+		otherwise:  []clients.Op{clients.OpGet(a.holderKey)},
+	}
+}
+
+func (a *acquisition) acquireFromQueueTxn() txn {
+	return txn{
+		conditions: append(a.acquireConditions(), clients.Exists(a.waiterKey)),
+		then:       append(a.acquireOps(), clients.OpDelete(a.waiterKey)),
+		otherwise:  a.inspectionOps(clients.OpGet(a.waiterKey)),
+	}
+}
+
+// inspectionOps read all that the attempt may have to wait for. onPlace is the operation on its waiterKey.
+func (a *acquisition) inspectionOps(onPlace clients.Op) []clients.Op {
+	ops := []clients.Op{clients.OpGet(a.holderKey), onPlace}
+	for _, queue := range a.rules.blockingQueues {
+		ops = append(ops, clients.OpRange(a.predecessors(queue), clients.KeysOnly()))
+	}
+	for _, o := range a.rules.blockingKeys {
+		ops = append(ops, o.readOp())
+	}
+	return a.leader.appendRead(ops)
+}
+
 // predecessors returns the waiters of a queue that come before the attempt. Without a ticket, this is the whole queue.
 func (a *acquisition) predecessors(queue string) clients.Span {
-	span := clients.Prefix(a.name + "/" + queue + "/")
-	if a.waiterKey != "" {
-		span.End = fmt.Sprintf("%s%016x", span.From, a.ticket)
+	if a.waiterKey == "" {
+		return clients.Prefix(queue)
 	}
-	return span
+	return placesBefore(queue, a.ticket)
 }
 
 func (a *acquisition) acquireConditions() []clients.Compare {
 	var conditions []clients.Compare
-	for _, o := range a.blockingKeys {
+	for _, o := range a.rules.blockingKeys {
 		conditions = append(conditions, o.absentCondition())
 	}
-	for _, queue := range a.blockingQueues {
+	for _, queue := range a.rules.blockingQueues {
 		conditions = append(conditions, clients.Empty(a.predecessors(queue)))
+	}
+	if a.leader != nil {
+		conditions = append(conditions, a.leader.mayWriteCondition())
 	}
 	return conditions
 }
@@ -168,32 +177,36 @@ func (a *acquisition) acquireConditions() []clients.Compare {
 // acquireOps returns the operations that acquire the lock.
 func (a *acquisition) acquireOps() []clients.Op {
 	ops := []clients.Op{a.session.leasedPut(a.holderKey, []byte(a.id))}
-	if a.tokenKey != "" {
-		ops = append(ops, clients.OpPut(a.tokenKey, []byte(a.id)))
+	if a.drawsToken() {
+		ops = append(ops, a.name.drawTokenOps()...)
 	}
-	for _, p := range a.extraKeys {
-		ops = append(ops, a.session.leasedPut(p.key, p.value))
+	if a.leader != nil {
+		ops = append(ops, a.session.leasedPut(a.name.valueKey(), a.leader.value))
 	}
 	return ops
 }
 
-// acquiredToken returns the token if the transaction or an earlier copy of it has acquired the lock, and 0 otherwise.
+// drawsToken reports whether the token is not simply the version of holderKey, see lockName.drawTokenOps.
+func (a *acquisition) drawsToken() bool { return a.holderKey != a.name.holderKey() }
+
+// acquiredToken returns the token if the transaction, an earlier copy of it or a hand-over has acquired the lock, and 0
+// otherwise.
 func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token uint64, err error) {
 	holder := r.Results[holderResultIndex]
 	a.holderVersion = holder.Version
 	switch {
 	case !r.Succeeded && (!holder.Found || string(holder.Value) != a.id):
 		return 0, nil
-	case a.tokenKey == "":
+	case !a.drawsToken():
 		return holder.Version, nil
 	case r.Succeeded:
-		return r.Results[holderResultIndex+1].Version, nil
+		return drawnToken(r.Results[holderResultIndex+1:]), nil
 	}
-	// An earlier copy acquired the lock, and other processes may have written to tokenKey since. Write tokenKey again to
-	// get a new token, on the condition that the attempt still holds the lock.
+	// An earlier copy acquired the lock, and its token is lost. Draw another token, on the condition that the attempt
+	// still holds the lock.
 	again, err := commit(ctx, a.session.store, txn{
-		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))},
-		then:       []clients.Op{clients.OpPut(a.tokenKey, []byte(a.id))},
+		conditions: []clients.Compare{a.heldCondition(), clients.Absent(a.name.holderKey())},
+		then:       a.name.drawTokenOps(),
 	})
 	switch {
 	case err != nil:
@@ -201,28 +214,49 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	case !again.Succeeded:
 		return 0, ErrLost
 	}
-	return again.Results[0].Version, nil
+	return drawnToken(again.Results), nil
 }
 
-// awaitPredecessor waits for the last waiter ahead of the attempt, or if there is none, for a blocker. It waits until
-// that key no longer has the version in r, so it does not miss a change that happened after r was read (rule F7).
-func (a *acquisition) awaitPredecessor(ctx context.Context, r commitResult) error {
-	for i := range a.blockingQueues {
-		if before := r.Results[predecessorsResultIndex+i].Page.Pairs; len(before) > 0 {
+func (a *acquisition) heldCondition() clients.Compare {
+	return clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))
+}
+
+// awaitTurn waits for the last waiter ahead of the attempt, or if there is none, for a blocker. It waits until that key
+// no longer has the version in r, so it does not miss a change that happened after r was read (rule F7). It returns the
+// token if the lock was handed over meanwhile, and 0 if the attempt must check the lock again.
+func (a *acquisition) awaitTurn(ctx context.Context, r commitResult) (token uint64, err error) {
+	blocker, found := a.nearestBlocker(r)
+	if !found {
+		return 0, nil
+	}
+	if !a.takesPartInHandOver() {
+		return 0, awaitChange(ctx, a.session.store, blocker)
+	}
+	if blocker.key != a.holderKey {
+		if err := awaitChange(ctx, a.session.store, blocker); err != nil {
+			return 0, err
+		}
+	}
+	return a.awaitHandOver(ctx)
+}
+
+func (a *acquisition) nearestBlocker(r commitResult) (blocker keyVersion, found bool) {
+	results := r.Results[predecessorsResultIndex:]
+	for i := range a.rules.blockingQueues {
+		if before := results[i].Page.Pairs; len(before) > 0 {
 			last := before[len(before)-1]
-			return awaitChange(ctx, a.session.store, keyVersion{last.Key, last.Version})
+			return keyVersion{last.Key, last.Version}, true
 		}
 	}
-	for i, o := range a.blockingKeys {
-		observed := r.Results[predecessorsResultIndex+len(a.blockingQueues)+i]
-		switch {
+	for i, o := range a.rules.blockingKeys {
+		switch observed := results[len(a.rules.blockingQueues)+i]; {
 		case len(observed.Page.Pairs) > 0:
-			return awaitChange(ctx, a.session.store, keyVersion{observed.Page.Pairs[0].Key, observed.Page.Pairs[0].Version})
+			return keyVersion{observed.Page.Pairs[0].Key, observed.Page.Pairs[0].Version}, true
 		case observed.Found:
-			return awaitChange(ctx, a.session.store, keyVersion{o.key, observed.Version})
+			return keyVersion{o.key, observed.Version}, true
 		}
 	}
-	return nil
+	return keyVersion{}, false
 }
 
 // cleanupTxn returns a transaction that only removes the keys of this attempt.
@@ -232,20 +266,29 @@ func (a *acquisition) cleanupTxn() txn {
 		dequeueOps = append(dequeueOps, clients.OpDelete(a.waiterKey))
 	}
 	held := []clients.Op{clients.OpDelete(a.holderKey)}
-	for _, p := range a.extraKeys {
-		held = append(held, clients.OpDelete(p.key))
+	if a.leader != nil {
+		held = append(held, clients.OpDelete(a.name.valueKey()))
 	}
 	return txn{
-		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))},
+		conditions: []clients.Compare{a.heldCondition()},
 		then:       append(held, dequeueOps...),
 		otherwise:  dequeueOps,
 	}
 }
 
-// release releases the lock. If ctx ends first, the session releases it in the background.
-func (a *acquisition) release(ctx context.Context) error {
+// release releases the lock. If ctx ends first, the session releases it in the background. mayHaveWaiters says whether
+// it pays to look for a waiter who could get the lock at once.
+func (a *acquisition) release(ctx context.Context, mayHaveWaiters bool) error {
 	ctx, release := a.session.contextWithinSession(ctx)
 	defer release()
+	if mayHaveWaiters && a.takesPartInHandOver() {
+		switch done, err := a.handOver(ctx); {
+		case err != nil:
+			return a.session.cleanUpInBackground(ctx, err, a.cleanupTxn())
+		case done:
+			return nil
+		}
+	}
 	r, err := commit(ctx, a.session.store, a.cleanupTxn())
 	switch {
 	case err != nil:
@@ -254,4 +297,9 @@ func (a *acquisition) release(ctx context.Context) error {
 		return ErrLost
 	}
 	return nil
+}
+
+// foreignKeyError says that a recipe would have to overwrite a key that it has not made (rule F11).
+func foreignKeyError(key string) error {
+	return fmt.Errorf("%w: it needs the key %q, which another program uses; choose another name", ErrName, key)
 }

@@ -22,23 +22,40 @@ type Barrier struct {
 // NewBarrier returns the barrier with the given name. It uses all keys that begin with the name and a slash.
 func NewBarrier(s *Session, name string) *Barrier { return &Barrier{session: s, name: name} }
 
-func (b *Barrier) newAcquisition() *acquisition {
-	m := Mutex{session: b.session, name: b.name}
-	return m.newAcquisition()
-}
+func (b *Barrier) openedKey() string { return b.name + "/opened" }
 
 // Hold closes the barrier. If it is already held, ErrHeld is returned. If the session ends before Open is called,
 // Wait returns ErrAbandoned.
 func (b *Barrier) Hold(ctx context.Context) (*Hold, error) {
-	l, err := b.newAcquisition().lock(ctx, "hold barrier", false)
+	l, err := NewMutex(b.session, b.name).newAcquisition().lock(ctx, "hold barrier", false)
 	if err != nil {
 		return nil, err
 	}
-	return &Hold{l}, nil
+	if err := b.checkOpenedKey(ctx, l.token); err != nil {
+		return nil, errors.Join(fmt.Errorf("hold barrier %q: %w", b.name, err), l.Unlock(ctx))
+	}
+	return &Hold{lock: l, openedKey: b.openedKey()}, nil
+}
+
+// checkOpenedKey returns an error unless NAME/opened is missing or has the token of an earlier holder (rule F11).
+func (b *Barrier) checkOpenedKey(ctx context.Context, token uint64) error {
+	ctx, release := b.session.contextWithinSession(ctx)
+	defer release()
+	r, err := commit(ctx, b.session.store, txn{then: []clients.Op{clients.OpGet(b.openedKey())}})
+	if err != nil {
+		return err
+	}
+	if opened, err := parseOpenedVersion(r.Results[0]); err != nil || opened >= token {
+		return foreignKeyError(b.openedKey())
+	}
+	return nil
 }
 
 // Hold is a closed barrier.
-type Hold struct{ lock *Lock }
+type Hold struct {
+	lock      *Lock
+	openedKey string
+}
 
 // Open opens the barrier. If the lease has already been lost, the error matches ErrLost. If the outcome is unknown,
 // call Open again.
@@ -57,7 +74,7 @@ func (h *Hold) open(ctx context.Context) error {
 	opened := strconv.FormatUint(h.lock.token, 10)
 	r, err := commit(ctx, a.session.store, txn{
 		conditions: []clients.Compare{clients.CompareVersion(a.holderKey, clients.Equal, h.lock.token)},
-		then:       []clients.Op{clients.OpDelete(a.holderKey), clients.OpPut(a.name+"/opened", []byte(opened))},
+		then:       []clients.Op{clients.OpDelete(a.holderKey), clients.OpPut(h.openedKey, []byte(opened))},
 	})
 	switch {
 	case err != nil:
@@ -83,7 +100,7 @@ func (b *Barrier) Wait(ctx context.Context) error {
 func (b *Barrier) wait(ctx context.Context) error {
 	ctx, release := b.session.contextWithinSession(ctx)
 	defer release()
-	readOps := txn{then: []clients.Op{clients.OpGet(b.name + "/holder"), clients.OpGet(b.name + "/opened")}}
+	readOps := txn{then: []clients.Op{clients.OpGet(b.name + "/holder"), clients.OpGet(b.openedKey())}}
 	r, err := commit(ctx, b.session.store, readOps)
 	if err != nil {
 		return err

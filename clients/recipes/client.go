@@ -25,7 +25,7 @@ func NewSession(ctx context.Context, client *clients.Client, ttl time.Duration) 
 
 // Observe follows an election without being a candidate, see Election.Observe.
 func Observe(ctx context.Context, client *clients.Client, name string) iter.Seq2[Leader, error] {
-	return electionObserver{store: clientStore{client}, name: name}.leaders(ctx)
+	return electionObserver{store: clientStore{client}, name: lockName(name)}.leaders(ctx)
 }
 
 // clientStore is the implementation of store that uses a client.
@@ -50,34 +50,40 @@ func (c clientStore) grantLease(ctx context.Context, ttl time.Duration) (lease, 
 	return c.client.GrantLease(ctx, ttl)
 }
 
-// awaitChange watches the key until it no longer has the given version. The watch starts at a state that includes all
-// writes that this client has seen.
-func (c clientStore) awaitChange(ctx context.Context, key string, version uint64) error {
+func (c clientStore) user() string { return c.client.User() }
+
+func (c clientStore) readLocally(ctx context.Context, reads ...clients.Op) ([]clients.Result, error) {
+	r, err := c.client.Txn(ctx).Then(reads...).Commit(clients.Stale)
+	return r.Results, err
+}
+
+// awaitState watches the key. The watch starts at a state that includes all writes that this client has seen.
+func (c clientStore) awaitState(ctx context.Context, key string, ends func(clients.Pair) bool) (clients.Pair, error) {
 	watch, err := c.client.Watch(ctx, clients.SingleKey(key), clients.WithState())
 	if err != nil {
-		return err
+		return clients.Pair{}, err
 	}
 	defer watch.Close()
-	observed, current := uint64(0), false
+	observed, current := clients.Pair{}, false
 	for {
 		event, err := watch.Next(ctx)
 		if err != nil {
-			return err
+			return clients.Pair{}, err
 		}
 		switch event.Type {
 		case clients.EventState, clients.EventPut:
-			observed = event.Version
+			observed = clients.Pair{Key: key, Value: event.Value, Version: event.Version}
 		case clients.EventDelete:
-			observed = 0
-		case clients.EventAdd:
-			return nil
+			observed = clients.Pair{}
+		case clients.EventAdd: // the event has neither the value nor the version
+			return clients.Pair{}, nil
 		case clients.EventResync:
-			observed, current = 0, false
+			observed, current = clients.Pair{}, false
 		case clients.EventCurrent:
 			current = true
 		}
-		if current && observed != version {
-			return nil
+		if current && ends(observed) {
+			return observed, nil
 		}
 	}
 }

@@ -58,14 +58,20 @@
 // and any client can read them. To find the process of a holder, pass the first part of the value, which is a lease
 // ID, to "epaxos lease show".
 //
+// One name is one lock. A Mutex, an RWMutex, an Election and a Barrier with the same name wait for each other, and
+// their tokens grow together. If the application has a key that a recipe would have to overwrite, such as NAME/value
+// of an Election, the recipe fails with ErrName.
+//
 // Waiting processes form a queue of leased keys. Since each of them only watches the key ahead of it, a release wakes
 // only one process.
 //
 // # Cost
 //
-// It takes one command to lock a free Mutex, and another one to unlock it. If a process has to wait, two or three
-// commands and a watch are required. A lock that is held for more than 50 ms has a watch. For the lease, there is one
-// command for every third of its time to live, regardless of the number of locks. A lease can have up to 512 keys.
+// It takes one command to lock a free Mutex, and another one to unlock it. A process that has to wait needs two
+// commands and up to two watches. The command that unlocks a Mutex also gives it to the first waiter, provided that
+// both have the same user. All other waiters need a third command. A lock that is held for more than 50 ms has a watch.
+// For the lease, there is one command for every third of its time to live, regardless of the number of locks. A lease
+// can have up to 512 keys.
 //
 // # Limitations
 //

@@ -13,20 +13,27 @@ import (
 //
 //	NAME/holder              the ID of the leader; its version is the token of the term
 //	NAME/value               the value of the leader; exists as long as NAME/holder does
-//	NAME/tickets, NAME/waiters/TICKET-ID like those of a Mutex
+//	NAME/waiters/TICKET-ID   one for each other candidate
 type Election struct{ mutex Mutex }
 
 // NewElection returns the election with the given name. It uses all keys that begin with the name and a slash.
-func NewElection(s *Session, name string) *Election { return &Election{Mutex{session: s, name: name}} }
+func NewElection(s *Session, name string) *Election { return &Election{*NewMutex(s, name)} }
 
 // Campaign waits until the caller is the leader. Observers can read the value, which may be an address for example. The
-// errors are the same as for Mutex.Lock.
+// errors are the same as for Mutex.Lock. If NAME/value exists without a lease, it belongs to the application, and the
+// error matches ErrName.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	l, err := e.mutex.newAcquisition(keyValue{e.mutex.name + "/value", value}).lock(ctx, "campaign for", true)
+	l, err := e.newAcquisition(value).lock(ctx, "campaign for", true)
 	if err != nil {
 		return nil, err
 	}
 	return &Leadership{lock: l}, nil
+}
+
+func (e *Election) newAcquisition(value []byte) *acquisition {
+	a := e.mutex.newAcquisition()
+	a.leader = &leaderValue{key: a.name.valueKey(), value: value}
+	return a
 }
 
 // Leadership is the term of a leader.
@@ -58,7 +65,7 @@ func (l *Leadership) proclaim(ctx context.Context, value []byte) error {
 	defer release()
 	r, err := commit(bound, a.session.store, txn{
 		conditions: []clients.Compare{clients.CompareVersion(a.holderKey, clients.Equal, l.lock.token)},
-		then:       []clients.Op{a.session.leasedPut(a.extraKeys[0].key, value)},
+		then:       []clients.Op{a.session.leasedPut(a.name.valueKey(), value)},
 	})
 	switch {
 	case err != nil:
@@ -95,13 +102,13 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 // electionObserver follows an election.
 type electionObserver struct {
 	store store
-	name  string
+	name  lockName
 }
 
 // readLeader returns the leader and the version of its value.
 func (o electionObserver) readLeader(ctx context.Context) (Leader, keyVersion, error) {
 	r, err := commit(ctx, o.store, txn{endsIfIsolated: true, then: []clients.Op{
-		clients.OpGet(holderKey(o.name)), clients.OpGet(o.name + "/value"),
+		clients.OpGet(o.name.holderKey()), clients.OpGet(o.name.valueKey()),
 	}})
 	if err != nil {
 		return Leader{}, keyVersion{}, fmt.Errorf("read the leader of %q: %w", o.name, err)
@@ -110,7 +117,7 @@ func (o electionObserver) readLeader(ctx context.Context) (Leader, keyVersion, e
 	if !holder.Found { // somebody has deleted it, and the value is still there
 		value = clients.Result{Version: value.Version}
 	}
-	return Leader{Token: holder.Version, Value: value.Value}, keyVersion{o.name + "/value", value.Version}, nil
+	return Leader{Token: holder.Version, Value: value.Value}, keyVersion{o.name.valueKey(), value.Version}, nil
 }
 
 func (o electionObserver) leaders(ctx context.Context) iter.Seq2[Leader, error] {

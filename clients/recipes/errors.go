@@ -13,7 +13,8 @@ var (
 	ErrLost = errors.New("the lease or the lock was lost")
 	// ErrClosed means that the session or the mirror was closed.
 	ErrClosed = errors.New("it was closed")
-	// ErrName means that the name of a recipe is empty or too long.
+	// ErrName means that the name of a recipe is empty or too long, or that the recipe would overwrite a key which the
+	// application has stored under that name.
 	ErrName = errors.New("invalid name")
 	// ErrHeld means that there is another holder, and the caller did not want to wait.
 	ErrHeld = errors.New("it is held by another session")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/contexts"
 )
 
 // LockFor acquires the Mutex with this name for a lease that another process keeps alive, and returns the fencing
@@ -19,17 +20,21 @@ import (
 func LockFor(
 	ctx context.Context, client *clients.Client, lease clients.LeaseID, name string, wait bool,
 ) (token uint64, err error) {
-	return acquireFor(ctx, client, lease, "lock", name, wait)
+	return NewMutex(foreignSession(client, lease), name).newAcquisition().acquireForeign(ctx, "lock", wait)
 }
 
-func acquireFor(
-	ctx context.Context, client *clients.Client, lease clients.LeaseID, action, name string, wait bool, extra ...keyValue,
-) (token uint64, err error) {
-	// Each call has its own IDs, so that a failed one cannot remove the keys of another (rule F3).
+// foreignSession returns a session for one call. It has its own IDs, so that a failed call cannot remove the keys of
+// another (rule F3).
+func foreignSession(client *clients.Client, lease clients.LeaseID) *Session {
 	s := &Session{store: clientStore{client}, lease: foreignLease(lease), lastID: rand.Uint64() >> 1}
 	s.ctx, s.stop = context.WithCancelCause(context.Background())
+	return s
+}
+
+// acquireForeign acquires a lock for a foreignSession, and ends that session.
+func (a *acquisition) acquireForeign(ctx context.Context, action string, wait bool) (token uint64, err error) {
+	s := a.session
 	defer s.stop(ErrClosed)
-	a := NewMutex(s, name).newAcquisition(extra...)
 	lock, err := a.lock(ctx, action, wait)
 	if err == nil {
 		return lock.Token(), nil
@@ -37,7 +42,7 @@ func acquireFor(
 	if errors.Is(err, clients.ErrForbidden) && !errors.Is(err, clients.ErrOutcomeUnknown) && a.waiterKey == "" {
 		return 0, err // it has written nothing, and its clean-up is refused as well
 	}
-	late := time.AfterFunc(revokeTimeout, func() { s.markLost(context.DeadlineExceeded) })
+	late := time.AfterFunc(contexts.CleanUpTimeout, func() { s.markLost(context.DeadlineExceeded) })
 	defer late.Stop()
 	s.wg.Wait()
 	if s.Err() == nil {
@@ -48,9 +53,15 @@ func acquireFor(
 
 // UnlockToken releases the Mutex with this name if its holder has this token. Otherwise, it returns false.
 func UnlockToken(ctx context.Context, client *clients.Client, name string, token uint64) (bool, error) {
-	holder := holderKey(name)
-	result, err := client.Txn(ctx).If(clients.Exists(holder), clients.CompareVersion(holder, clients.Equal, token)).
-		Then(clients.OpDelete(holder)).Commit()
+	holder, s := lockName(name).holderKey(), clientStore{client}
+	isHolder := []clients.Compare{clients.Exists(holder), clients.CompareVersion(holder, clients.Equal, token)}
+	if t, ok := handOverTxn(ctx, s, lockName(name), isHolder...); ok {
+		result, err := s.commit(ctx, t)
+		if result.Succeeded || err != nil && clients.OutcomeOf(err) != clients.NotApplied {
+			return result.Succeeded, err
+		}
+	}
+	result, err := client.Txn(ctx).If(isHolder...).Then(clients.OpDelete(holder)).Commit()
 	return result.Succeeded, err
 }
 

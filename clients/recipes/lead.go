@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/contexts"
 )
 
 // Candidate describes a process that wants to lead.
@@ -56,7 +57,7 @@ func (c Candidate) runTerm(
 	ctx context.Context, session *Session, run func(context.Context, *Leadership) error,
 ) (lost bool, err error) {
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), contexts.CleanUpTimeout)
 		defer cancel()
 		_ = session.Close(ctx) // this ends the term; if it fails, the lease expires
 	}()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/contexts"
 )
 
 // keyWatchDelay is how long a lock is held before its holder watches its key. So a lock that changes hands quickly
@@ -14,10 +15,11 @@ const keyWatchDelay = 50 * time.Millisecond
 
 // Lock is an acquired lock.
 type Lock struct {
-	acquisition  *acquisition
-	token        uint64
-	loss         lossSignal
-	stopWatching func() // must precede each write that deletes the key
+	acquisition *acquisition
+	token       uint64
+	loss        lossSignal
+	// stopWatching must precede each write that deletes the key. It reports whether keyWatchDelay has passed.
+	stopWatching func() (wasHeldLong bool)
 }
 
 func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock, error) {
@@ -33,11 +35,13 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 			l.watchForKeyLoss(watching)
 		})
 	})
-	l.stopWatching = func() {
+	l.stopWatching = func() bool {
 		stop()
-		if delayed.Stop() {
-			a.session.returnLossSignal(l.loss)
+		if !delayed.Stop() {
+			return true
 		}
+		a.session.returnLossSignal(l.loss)
+		return false
 	}
 	return l, nil
 }
@@ -51,7 +55,9 @@ func (l *Lock) watchForKeyLoss(ctx context.Context) {
 		return
 	}
 	l.loss.raise(fmt.Errorf("%w: the key %q was deleted or overwritten", ErrLost, a.holderKey))
-	a.deleteLeftoverExtraKeys(a.session.ctx)
+	if a.leader != nil {
+		a.deleteLeftoverValue(a.session.ctx)
+	}
 }
 
 // awaitKeyLoss returns true when holderKey no longer has the ID of the attempt (rule F8), and false when ctx ends. If
@@ -76,13 +82,16 @@ func (a *acquisition) awaitKeyLoss(ctx context.Context) bool {
 	return false
 }
 
-// deleteLeftoverExtraKeys deletes the keys that belong to a lost lock, such as the value of a leader, unless there is a
-// new holder. That wakes the observers of an election.
-func (a *acquisition) deleteLeftoverExtraKeys(ctx context.Context) {
-	for _, p := range a.extraKeys {
-		t := txn{conditions: []clients.Compare{clients.Absent(a.holderKey)}, then: []clients.Op{clients.OpDelete(p.key)}}
-		_, _ = commit(ctx, a.session.store, t) // if it fails, the key ends with the lease
-	}
+// deleteLeftoverValue deletes the value of a leader who has lost its key, unless there is a new leader, or the
+// application has written the value. That wakes the observers of the election.
+func (a *acquisition) deleteLeftoverValue(ctx context.Context) {
+	key := a.name.valueKey()
+	_, _ = commit(ctx, a.session.store, txn{ // if it fails, the key ends with the lease
+		conditions: []clients.Compare{
+			clients.Absent(a.holderKey), clients.CompareLease(key, clients.Equal, a.session.lease.ID()),
+		},
+		then: []clients.Op{clients.OpDelete(key)},
+	})
 }
 
 // Token returns the fencing token, which is greater than those of all earlier holders. Include it in every access to
@@ -103,18 +112,19 @@ func (l *Lock) Err() error { return context.Cause(l.loss) }
 
 // Held returns a condition that is true as long as the caller holds the lock. Add it to transactions that write to the
 // cluster, so that they have no effect after the lock was lost.
-func (l *Lock) Held() clients.Compare {
-	return clients.CompareValue(l.acquisition.holderKey, clients.Equal, []byte(l.acquisition.id))
-}
+func (l *Lock) Held() clients.Compare { return l.acquisition.heldCondition() }
 
 // Unlock releases the lock. If the lock has already been lost, the error matches ErrLost, and another process may have
-// been working at the same time. If ctx ends first, the session releases the lock in the background. Unlock must be
-// called only once.
+// been working at the same time. If ctx ends during the call, the session releases the lock in the background. If ctx
+// has already ended, Unlock still tries for up to five seconds, so you can defer it with the context that ends your
+// program. Unlock must be called only once.
 func (l *Lock) Unlock(ctx context.Context) error { return l.release(ctx, "unlock") }
 
 func (l *Lock) release(ctx context.Context, action string) error {
-	l.stopWatching()
-	if err := l.acquisition.release(ctx); err != nil {
+	ctx, cancel := contexts.ForCleanUp(ctx)
+	defer cancel()
+	wasHeldLong, hasWaited := l.stopWatching(), l.acquisition.ticket != 0
+	if err := l.acquisition.release(ctx, wasHeldLong || hasWaited); err != nil {
 		return fmt.Errorf("%s %q: %w", action, l.acquisition.name, err)
 	}
 	return nil

@@ -6,15 +6,16 @@ import "context"
 // concurrent use. It also excludes goroutines of the same process, and even two calls to Lock on the same Mutex.
 //
 //	NAME/holder              the ID of the holder; its version is the fencing token
-//	NAME/tickets             the number of tickets so far
 //	NAME/waiters/TICKET-ID   one for each waiter
+//
+// One name is one lock: a Mutex also excludes the holders of an RWMutex, an Election and a Barrier with the same name.
 type Mutex struct {
 	session *Session
-	name    string
+	name    lockName
 }
 
 // NewMutex returns the lock with the given name. It uses all keys that begin with the name and a slash.
-func NewMutex(s *Session, name string) *Mutex { return &Mutex{session: s, name: name} }
+func NewMutex(s *Session, name string) *Mutex { return &Mutex{session: s, name: lockName(name)} }
 
 // Lock waits until the lock is free and all earlier waiters have had it, and then acquires it. If the lock is free,
 // this takes a single command.
@@ -30,12 +31,6 @@ func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
 	return m.newAcquisition().lock(ctx, "try to lock", false)
 }
 
-func holderKey(name string) string { return name + "/holder" }
-
-func (m *Mutex) newAcquisition(extra ...keyValue) *acquisition {
-	holder := holderKey(m.name)
-	return &acquisition{
-		session: m.session, name: m.name, id: m.session.newAttemptID(), holderKey: holder, extraKeys: extra,
-		blockingKeys: []blockingKey{{key: holder}}, blockingQueues: []string{"waiters"}, ownQueue: "waiters",
-	}
+func (m *Mutex) newAcquisition() *acquisition {
+	return newAcquisition(m.session, m.name, m.name.holderKey())
 }

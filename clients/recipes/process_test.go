@@ -401,6 +401,53 @@ func (p *process) resolveOutcome(ctx context.Context, id clients.RequestID) (cli
 	return clients.Unknown, nil
 }
 
+func (p *process) user() string { return "simulation" }
+
+// readLocally reads the state of the replica, unless a fault prevents that. The result is stale when it arrives.
+func (p *process) readLocally(ctx context.Context, reads ...clients.Op) ([]clients.Result, error) {
+	payload := txnEncoder.Txn(ctx).Then(reads...).Payload()
+	op, err := wire.DecodeOp(payload)
+	if err != nil {
+		return nil, err
+	}
+	p.waitWhilePaused(payload)
+	p.sim.mu.Lock()
+	r := p.randFor(payload)
+	result, delay := wire.Result{}, p.sim.messageDelay(r)
+	switch {
+	case p.killed():
+		err = clientError(clients.CodeClosed, clients.NotApplied, epaxos.Request{}, clients.ErrClosed)
+	case p.partitioned || p.sim.partitioned || p.sim.node == nil || p.sim.dropsMessage(r):
+		err = clientError(clients.CodeTimeout, clients.NotApplied, epaxos.Request{}, errNoResponse)
+	default:
+		result, err = p.sim.read(&op)
+	}
+	p.sim.mu.Unlock()
+	time.Sleep(delay)
+	p.waitWhilePaused(payload)
+	if err != nil {
+		return nil, err
+	}
+	decoded, err := decodeTxnResult(wire.AppendResult(nil, &result))
+	return decoded.Results, err
+}
+
+func (p *process) awaitState(ctx context.Context, key string, ends func(clients.Pair) bool) (clients.Pair, error) {
+	for {
+		results, err := p.readLocally(ctx, clients.OpGet(key))
+		if err != nil {
+			return clients.Pair{}, err
+		}
+		state := clients.Pair{Key: key, Value: results[0].Value, Version: results[0].Version}
+		if ends(state) {
+			return state, nil
+		}
+		if err := p.awaitChange(ctx, key, state.Version); err != nil {
+			return clients.Pair{}, err
+		}
+	}
+}
+
 // awaitChange polls a key until its version has been changed.
 func (p *process) awaitChange(ctx context.Context, key string, version uint64) error {
 	for {

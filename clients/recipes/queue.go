@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/epaxos/epaxos/clients"
@@ -29,7 +30,7 @@ type Queue struct {
 // NewQueue returns the queue with the given name. It uses all keys that begin with the name and a slash.
 func NewQueue(s *Session, name string) *Queue { return &Queue{session: s, name: name} }
 
-// Enqueue adds an item exactly once. It takes two commands, and one more for the first call. If the error matches
+// Enqueue adds an item exactly once. It takes two commands, and more for the first call. If the error matches
 // clients.ErrOutcomeUnknown, because ctx or the session ended, the item may have been added or may still be. After any
 // other error, it was not added.
 func (q *Queue) Enqueue(ctx context.Context, value []byte) error {
@@ -41,18 +42,48 @@ func (q *Queue) Enqueue(ctx context.Context, value []byte) error {
 }
 
 func (q *Queue) enqueue(ctx context.Context, rcpt *receipt, value []byte) error {
-	r, err := commit(ctx, q.session.store, txn{then: []clients.Op{clients.OpIncrement(q.name+"/numbers", 1)}})
+	number, err := q.nextNumber(ctx)
 	if err != nil {
 		return stripUnknownOutcome(err) // an unused number does no harm
-	}
-	number, err := strconv.ParseUint(string(r.Results[0].Value), 10, 64)
-	if err != nil {
-		return fmt.Errorf("key %s/numbers does not contain a number: another program has changed it", q.name)
 	}
 	_, _, err = q.commitOnce(ctx, rcpt, txn{then: []clients.Op{
 		clients.OpPut(q.itemKey(number), value), clients.OpPut(q.name+"/pulse", nil),
 	}})
 	return err // nil means that the item was added, because the transaction has no condition except the receipt
+}
+
+// nextNumber returns the number for a new item. The queue creates NAME/numbers together with an empty NAME/pulse. If
+// the two keys look different, the application has written them, and the queue must not change them (rule F11).
+func (q *Queue) nextNumber(ctx context.Context) (uint64, error) {
+	numbers, pulse := q.name+"/numbers", q.name+"/pulse"
+	t := txn{
+		conditions: []clients.Compare{clients.CompareValue(pulse, clients.Equal, nil)},
+		then:       []clients.Op{clients.OpIncrement(numbers, 1)},
+		otherwise:  []clients.Op{clients.OpGet(numbers), clients.OpGet(pulse)},
+	}
+	for {
+		r, err := commit(ctx, q.session.store, t)
+		switch {
+		case err != nil:
+			return 0, err
+		case r.Succeeded:
+			number, err := strconv.ParseUint(string(r.Results[0].Value), 10, 64)
+			if err != nil {
+				return 0, foreignKeyError(numbers)
+			}
+			return number, nil
+		case r.Results[1].Found:
+			return 0, foreignKeyError(pulse)
+		case r.Results[0].Found:
+			return 0, foreignKeyError(numbers)
+		}
+		if _, err := commit(ctx, q.session.store, txn{
+			conditions: []clients.Compare{clients.Absent(numbers), clients.Absent(pulse)},
+			then:       []clients.Op{clients.OpPut(pulse, nil)},
+		}); err != nil {
+			return 0, err
+		}
+	}
 }
 
 // stripUnknownOutcome reduces an unknownOutcomeError to its reason. It is for auxiliary writes, which neither add nor
@@ -93,6 +124,9 @@ func (q *Queue) dequeue(ctx context.Context, rcpt *receipt, wait bool) ([]byte, 
 		observed := r.Results
 		for len(observed[0].Page.Pairs) > 0 {
 			first := observed[0].Page.Pairs[0]
+			if !q.isItemKey(first.Key) {
+				return nil, foreignKeyError(first.Key)
+			}
 			done, next, err := q.commitOnce(ctx, rcpt, txn{
 				conditions: []clients.Compare{clients.CompareVersion(first.Key, clients.Equal, first.Version)},
 				then:       []clients.Op{clients.OpDelete(first.Key)},
@@ -119,6 +153,11 @@ func (q *Queue) itemSpan() clients.Span { return clients.Prefix(q.name + "/items
 
 func (q *Queue) itemKey(number uint64) string {
 	return fmt.Sprintf("%s%016x", q.itemSpan().From, number)
+}
+
+func (q *Queue) isItemKey(key string) bool {
+	number, err := strconv.ParseUint(strings.TrimPrefix(key, q.itemSpan().From), 16, 64)
+	return err == nil && key == q.itemKey(number)
 }
 
 // receipt is a leased key that one caller uses at a time. It contains the ID of the caller's last change. A change is

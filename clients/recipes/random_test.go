@@ -38,6 +38,7 @@ const (
 	processCount    = 5
 	lockCount       = 2
 	keyPrefix       = "sim/"
+	sharedName      = keyPrefix + "lock0" // both a Mutex and an RWMutex
 )
 
 // TestRecipesUnderFaults checks the recipes under random faults. A token must have only one holder, a resource with a
@@ -195,11 +196,11 @@ func (w *workload) useRandomRecipe(s *Session, p *process, r *rand.Rand, caller 
 		l, err := NewMutex(s, name).TryLock(ctx)
 		return w.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, isWriter: true}, p, r)
 	case k < 6:
-		l, err := NewRWMutex(s, keyPrefix+"rw").Lock(ctx)
-		return w.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err, isWriter: true}, p, r)
+		l, err := NewRWMutex(s, sharedName).Lock(ctx)
+		return w.runCriticalSection(lockResult{caller: caller, name: sharedName, lock: l, err: err, isWriter: true}, p, r)
 	case k < 8:
-		l, err := NewRWMutex(s, keyPrefix+"rw").RLock(ctx)
-		return w.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err}, p, r)
+		l, err := NewRWMutex(s, sharedName).RLock(ctx)
+		return w.runCriticalSection(lockResult{caller: caller, name: sharedName, lock: l, err: err}, p, r)
 	case k < 9:
 		w.campaign(ctx, s, p, r, caller)
 	case k < 10:
@@ -409,7 +410,7 @@ func (w *workload) useEveryLock(ctx context.Context, s *Session, p *process, r *
 		}
 	}
 	for _, lock := range []func(context.Context) (*Lock, error){
-		NewRWMutex(s, keyPrefix+"rw").RLock, NewRWMutex(s, keyPrefix+"rw").Lock,
+		NewRWMutex(s, sharedName).RLock, NewRWMutex(s, sharedName).Lock,
 	} {
 		l, err := lock(ctx)
 		if err == nil {
@@ -472,7 +473,7 @@ func (w *workload) checkNoLeakedKeys() {
 	for _, pair := range result.Pairs {
 		last := string(pair.Key[strings.LastIndexByte(string(pair.Key), '/')+1:])
 		switch last {
-		case "tickets", "token", "numbers", "pulse":
+		case "numbers", "pulse":
 		default:
 			w.simulation.fail("leftovers", "the key %s = %q is left, but no process is running", pair.Key, pair.Value)
 		}

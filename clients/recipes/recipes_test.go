@@ -82,7 +82,7 @@ func (s *scenario) leasedKeys() (left []string) {
 	require.NoError(s.t, err)
 	for _, pair := range result.Pairs {
 		_, last, _ := strings.Cut(string(pair.Key), "/")
-		if !slices.Contains([]string{"tickets", "token", "numbers", "pulse", "opened", ""}, last) {
+		if !slices.Contains([]string{"numbers", "pulse", "opened", ""}, last) {
 			left = append(left, string(pair.Key))
 		}
 	}
@@ -370,7 +370,9 @@ func (s *scenario) runWithDelayedStep(step int, sessionless bool, deadlineAfter 
 	defer cancel()
 	waiting := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(ctx) })
 	if held != nil {
-		s.unlock(held)
+		held.stopWatching()
+		const hasThirdStep = 2 // only if the lock is not handed over
+		require.NoError(s.t, held.acquisition.release(s.ctx, step != hasThirdStep))
 	}
 	if end := <-waiting; end.err == nil {
 		s.unlock(end.value)
@@ -403,8 +405,8 @@ func TestReadersGetDistinctTokens(t *testing.T) {
 		if end.err != nil {
 			t.Fatal(end.err)
 		}
-		if end.value.Token() == other.Token() {
-			t.Errorf("violation of exclusion: two readers have token %d", other.Token())
+		if end.value.Token() <= other.Token() {
+			t.Errorf("violation of exclusion: a reader gets token %d after %d", end.value.Token(), other.Token())
 		}
 		s.unlock(end.value)
 		s.unlock(other)

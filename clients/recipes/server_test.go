@@ -3,7 +3,6 @@ package recipes_test
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -118,13 +117,7 @@ func TestCancelledCallsLeakNoKeys(t *testing.T) {
 	require.NoError(t, waiter.Close(ctx))
 	page, err := client.Range(ctx, clients.Prefix("left/"))
 	require.NoError(t, err)
-	var left []string
-	for _, pair := range page.Pairs {
-		left = append(left, pair.Key)
-	}
-	if !slices.Equal(left, []string{"left/lock/tickets"}) {
-		t.Errorf("left behind: %q", left)
-	}
+	require.Empty(t, page.Pairs)
 	if _, err := recipes.NewMutex(waiter, "left/lock").Lock(ctx); !errors.Is(err, recipes.ErrClosed) {
 		t.Errorf("lock in a closed session: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/contexts"
 )
 
 // Session holds the lease for the locks, elections, barriers and queues of one process. It is safe for concurrent
@@ -52,7 +53,8 @@ func (s *Session) Done() <-chan struct{} { return s.ctx.Done() }
 func (s *Session) Err() error { return context.Cause(s.ctx) }
 
 // Close ends the session and atomically releases all its locks. Operations in flight fail with ErrClosed. If an error
-// is returned, the locks are released when the lease expires.
+// is returned, the locks are released when the lease expires. If ctx has already ended, Close still tries for up to five
+// seconds.
 func (s *Session) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed
@@ -187,13 +189,11 @@ func (s *Session) revokeInBackground() {
 		return // Close revokes the lease
 	}
 	s.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), contexts.CleanUpTimeout)
 		defer cancel()
 		_ = s.lease.Revoke(ctx)
 	})
 }
-
-const revokeTimeout = 5 * time.Second
 
 // runInBackground runs task in a goroutine, with a context that ends with the session. It does nothing if the session
 // has already ended.

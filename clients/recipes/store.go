@@ -17,8 +17,13 @@ type store interface {
 	// resolveOutcome determines the outcome of a write. If there is no error, no copy of the write can take effect any
 	// more. This is true even if the outcome is Unknown because the cluster has forgotten it.
 	resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error)
-	// awaitChange waits until the version of the key differs from the given one, which is 0 if the key does not exist.
-	awaitChange(ctx context.Context, key string, version uint64) error
+	// readLocally executes reads at the nearest replica, whose state may be stale.
+	readLocally(ctx context.Context, reads ...clients.Op) ([]clients.Result, error)
+	// awaitState passes the current state of a key and then later states to ends, and returns the first state for which
+	// ends returns true. The zero Pair stands for a missing key. It may also return the zero Pair early.
+	awaitState(ctx context.Context, key string, ends func(clients.Pair) bool) (clients.Pair, error)
+	// user returns the name in the certificate of the client.
+	user() string
 	// grantLease creates a lease that is kept alive.
 	grantLease(ctx context.Context, ttl time.Duration) (lease, error)
 }
@@ -41,6 +46,8 @@ type txn struct {
 	// endsIfIsolated makes commit fail with clients.ErrIsolated if the client is cut off from a quorum. Callers without a
 	// lease set it. For callers with a lease, commit waits for the quorum until the lease ends.
 	endsIfIsolated bool
+	// isOptional makes commit return the first refusal instead of trying again, because the caller has another way.
+	isOptional bool
 }
 
 // These are the pauses between two attempts while the cluster is unavailable.
@@ -79,7 +86,7 @@ func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 				open = &unknownOutcomeError{writeErr: err}
 			}
 		case clients.NotApplied:
-			if !clients.IsRetryable(err) || t.endsIfIsolated && errors.Is(err, clients.ErrIsolated) {
+			if t.isOptional || !clients.IsRetryable(err) || t.endsIfIsolated && errors.Is(err, clients.ErrIsolated) {
 				return commitResult{}, open.withReason(err)
 			}
 		default: // applied, but the result is malformed; a retry would get a malformed result, too
@@ -133,21 +140,29 @@ func (u *unknownOutcomeError) withReason(reason error) error {
 	return &unknownOutcomeError{writeErr: u.writeErr, unresolvedReason: reason}
 }
 
-// awaitChange calls store.awaitChange, and retries with backoff. The caller must read the key again afterwards, since
-// the wake-up may be spurious or late.
-func awaitChange(ctx context.Context, s store, r keyVersion) error {
+// awaitChange waits until a key no longer has the version that was seen, and retries with backoff. The caller must read
+// the key again afterwards, since the wake-up may be spurious or late.
+func awaitChange(ctx context.Context, s store, seen keyVersion) error {
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
-		err := s.awaitChange(ctx, r.key, r.version)
-		if err == nil || ctx.Err() == nil && !clients.IsRetryable(err) {
-			return err
+		_, err := s.awaitState(ctx, seen.key, func(p clients.Pair) bool { return p.Version != seen.version })
+		if err == nil {
+			return nil
 		}
 		if errors.Is(err, clients.ErrIsolated) { // the caller's next read decides whether to wait for the quorum
-			return sleep(ctx, backoffMax)
+			return pauseAfterFailedWatch(ctx, err, backoffMax)
 		}
-		if err := sleep(ctx, backoff); err != nil {
+		if err := pauseAfterFailedWatch(ctx, err, backoff); err != nil {
 			return err
 		}
 	}
+}
+
+// pauseAfterFailedWatch returns nil after a pause if the caller should try again, and otherwise the reason not to.
+func pauseAfterFailedWatch(ctx context.Context, err error, pause time.Duration) error {
+	if ctx.Err() == nil && !clients.IsRetryable(err) {
+		return err
+	}
+	return sleep(ctx, pause)
 }
 
 // keyVersion is a key with the version that was last seen.

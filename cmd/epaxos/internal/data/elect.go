@@ -23,7 +23,8 @@ With --observe, it prints the current leader and each new one, as TOKEN and VALU
 Token 0 means that there is no leader. It may skip leaders that were replaced soon.
 
 The keys that begin with NAME/ belong to the election. Choose a name that no other data
-uses. To force a new election, delete NAME/holder.
+uses: the command fails if it would overwrite your key NAME/value. To force a new
+election, delete NAME/holder.
 
 The exit code is 7 if the leadership was lost, because the cluster did not hear from
 this process for --ttl, or because its key was deleted or overwritten.`

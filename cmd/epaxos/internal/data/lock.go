@@ -25,6 +25,9 @@ Each holder gets a larger token. Pass it to the resource that the lock protects,
 have the resource reject smaller tokens than it has seen. Only this protects against
 a holder that was paused, for example because the machine slept.
 
+Any number of commands can hold a lock with --read. Every other holder of the same
+name excludes them, and so does the leader of an election with that name.
+
 The keys that begin with NAME/ belong to the lock. Choose a name that no other data uses.
 If somebody deletes or overwrites the key of the holder, the lock is lost and the
 command is stopped, but the next holder may already have begun.
@@ -77,8 +80,8 @@ func lockCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.MinimumNArgs(1),
 	}
 	r.addLockFlags(cmd)
-	cmd.Flags().BoolVar(&r.writeLock, "write", false, "take a readers-writer lock for writing")
-	cmd.Flags().BoolVar(&r.readLock, "read", false, "take a readers-writer lock for reading")
+	cmd.Flags().BoolVar(&r.writeLock, "write", false, "exclude all other holders, as is the default")
+	cmd.Flags().BoolVar(&r.readLock, "read", false, "share the lock with other readers")
 	cmd.MarkFlagsMutuallyExclusive("read", "write")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		if cmd.ArgsLenAtDash() == len(args) {
