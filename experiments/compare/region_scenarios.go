@@ -27,6 +27,8 @@ var regionScenarios = []regionScenario{
 	{name: "put, 1,500 clients", measure: throughput(smallBytes, 1500, 3, 0)},
 	{name: "put, one client with 1,000 callers", measure: throughput(smallBytes, 1000, 1, 0)},
 	{name: "put 4 KiB, 384 clients, 1 % loss", measure: throughput(4096, 384, 3, 0.01)},
+	{name: "hand over a lock, 6 callers", measure: locks(6, 1)},
+	{name: "locks with different names, 240 callers", measure: locks(240, 240)},
 	{name: "a burst of 3 s on links of 5 Mbit/s", measure: (*regionRun).burst},
 	{name: "a new member receives 200 MB", measure: (*regionRun).join},
 	{name: "catching up 41 MB under load, 0.1 % loss", measure: (*regionRun).catchUp},
@@ -103,6 +105,38 @@ func throughput(valueBytes, clientCount, regionCount int, loss float64) measureF
 		stats, _ := l.run(ctx, r.stores[:regionCount])
 		return []sample{{"per second", float64(stats.Answered) / duration.Seconds()}}, nil
 	}
+}
+
+// locks measures callers that take a lock and release it at once. Each has its own session, and they are spread over the
+// regions and the names.
+func locks(callerCount, nameCount int) measureFunc {
+	const warmup, duration = 4 * time.Second, 6 * time.Second
+	return func(r *regionRun, ctx context.Context) ([]sample, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		callers, errs := make([]store, callerCount), make([]error, callerCount)
+		var opening sync.WaitGroup
+		for i := range callers {
+			opening.Go(func() {
+				caller := &lockCaller{store: r.stores[i%len(r.stores)]}
+				caller.takeAndRelease, errs[i] = caller.NewLock(ctx, fmt.Sprint("lock", i%nameCount))
+				callers[i] = caller
+			})
+		}
+		opening.Wait()
+		if err := errors.Join(errs...); err != nil {
+			return nil, err
+		}
+		use := func(ctx context.Context, s store, _ int) error { return s.(*lockCaller).takeAndRelease(ctx) }
+		stats, err := load{operation: use, clientCount: callerCount, warmup: warmup, duration: duration}.run(ctx, callers)
+		return []sample{{"per second", float64(stats.Answered) / duration.Seconds()}}, err
+	}
+}
+
+// lockCaller is a connection, and the lock that one caller uses on it.
+type lockCaller struct {
+	store
+	takeAndRelease func(context.Context) error
 }
 
 // burst writes faster than the links allow. The outage is the time from the end of the burst until a small put takes
