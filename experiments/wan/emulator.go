@@ -18,6 +18,7 @@ const QueueBytesMax = 64 << 20
 type Link struct {
 	Loss      float64       // probability that a datagram is lost, in each direction
 	Duplicate float64       // probability that a datagram arrives twice, unless it is lost
+	Delay     time.Duration // additional delay of each datagram, in each direction
 	Jitter    time.Duration // additional delay of each datagram, uniform in [0, Jitter); causes reordering
 	// BitsPerSecond limits each direction; 0 means no limit. A datagram that would wait longer than BufferTime for its
 	// turn is dropped.
@@ -91,7 +92,7 @@ func (em *Emulator) SetLink(a, b int, link Link) error {
 	if err := em.checkSites(a, b); err != nil {
 		return err
 	}
-	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || link.Jitter < 0 || link.BitsPerSecond < 0 {
+	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || min(link.Delay, link.Jitter) < 0 || link.BitsPerSecond < 0 {
 		return fmt.Errorf("wan link %+v: loss and duplicate must be probabilities, and nothing may be negative", link)
 	}
 	em.mu.Lock()
@@ -223,7 +224,7 @@ func (em *Emulator) route(from int, addr netip.AddrPort, bytes int, now time.Tim
 		d.copyCount = 2
 	}
 	for i := range d.copyCount {
-		d.delays[i] = wait + p.delay
+		d.delays[i] = wait + p.delay + p.link.Delay
 		if p.link.Jitter > 0 {
 			d.delays[i] += time.Duration(p.random.Int64N(int64(p.link.Jitter)))
 		}
