@@ -119,6 +119,7 @@ campaign.merge = ./verification/process -run 'TestMergeOfManyKeys' -args -merge-
 campaign.failover = ./verification/process -run 'TestHomeFails' -args -failover=5s ## what clients notice when a real process fails
 campaign.local-reads = ./verification/process -run 'TestLocalReadTimes' -args -local-reads=6s ## times of reads and writes with local readers in five regions; needs root or "unshare -r"
 campaign.overload = ./verification/process -run 'TestOverload' -args -overload=30s ## what a heavy user does to a light one, in twelve workloads on real processes; one needs root or "unshare -r"
+campaign.sick-regions = ./server/servertest -run 'SickAnchor|AnchorStays' -args -sick-regions ## five real voters in virtual time: an anchor with loss or delay, and an hour of usual trouble
 campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' -args -ops-per-step=5000 ## grow real processes to seven replicas and back under load
 
 ##@ Measure and demonstrate

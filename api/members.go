@@ -21,6 +21,10 @@ type Members struct {
 	Learners    []Member      `json:"learners"`
 	LocalReads  []LocalPrefix `json:"local_reads,omitempty"`
 	Revocations []Revocation  `json:"revocations,omitempty"` // sorted by name
+
+	// PreferredAnchor is the name of the voter that is the anchor whenever it is healthy. If it is empty, or no voter has
+	// this name, the voters choose by their round trips.
+	PreferredAnchor string `json:"preferred_anchor,omitempty"`
 }
 
 // Revocation revokes the certificates of replicas with a name that became valid before a time.
@@ -54,7 +58,7 @@ func (m *Members) SameAs(other *Members) bool {
 	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
 		m.LineageID == other.LineageID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners) &&
 		slices.EqualFunc(m.LocalReads, other.LocalReads, LocalPrefix.equal) &&
-		slices.EqualFunc(m.Revocations, other.Revocations, Revocation.equal)
+		slices.EqualFunc(m.Revocations, other.Revocations, Revocation.equal) && m.PreferredAnchor == other.PreferredAnchor
 }
 
 // Find returns the member with this ID, whether it is a voter, and whether there is such a member.

@@ -33,6 +33,11 @@ type Status struct {
 	// The voter that leads the writes of contended keys, if any. Five or seven voters also have deputies.
 	Anchor   ReplicaID   `json:"anchor,omitempty"`
 	Deputies []ReplicaID `json:"deputies,omitempty"`
+	// Home is the voter that leads these writes now. It is the anchor, unless that or a deputy has a problem.
+	Home ReplicaID `json:"home,omitempty"`
+	// LossPercent is the share of its packets that this voter loses, if it loses many more than the others. Otherwise, it
+	// is 0. Peers has the loss of each link.
+	LossPercent int `json:"loss_percent,omitempty"`
 	// Counters of the current epoch. Lists have one entry per voter, in the order of Members.Voters.
 	Executed     []uint64 `json:"executed"`  // contiguous executed prefix of each column
 	HighestSlots []uint64 `json:"tops"`      // highest known slot of each column

@@ -18,6 +18,7 @@ import (
 func membershipToWire(m *Members) (wire.Members, error) {
 	r := wire.Members{
 		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, LineageID: m.LineageID,
+		PreferredAnchor: m.PreferredAnchor,
 	}
 	for _, l := range m.Clone().LocalReads { // sorted
 		r.LocalReads = append(r.LocalReads, wire.LocalPrefix(l))

@@ -31,14 +31,60 @@ func TestN9BestHomeSoonBecomesTheFirstAnchor(t *testing.T) {
 	require.Equal(t, []int{2}, g.nominators(2*time.Second))
 }
 
-func TestN9AnchorMovesAfterAMinuteWithoutFailures(t *testing.T) {
+func TestN9AnchorMovesAfterFiveMinutes(t *testing.T) {
 	g := newGrantCluster(t, bentTopology, withAnchor(3))
-	require.Empty(t, g.nominators(40*time.Second))
-	g.suspect(1, 1)
-	require.Empty(t, g.nominators(time.Second))
-	g.replicas[1].Suspect(g.now, 1, false)
-	require.Empty(t, g.nominators(59*time.Second), "the minute begins again after a failure")
-	require.Equal(t, []int{2}, g.nominators(2*time.Second))
+	require.Empty(t, g.nominators(299*time.Second), "violation of progress: an early move pauses all writes")
+	require.Equal(t, []int{2}, g.nominators(5*time.Second))
+}
+
+func TestN9FailedAnchorIsReplaced(t *testing.T) {
+	for name, fail := range map[string]func(*grantCluster){
+		"down":                       func(g *grantCluster) { g.fail(1) },
+		"lossy":                      func(g *grantCluster) { g.loseAt(1, 20) },
+		"lossy, and a voter is down": func(g *grantCluster) { g.fail(3); g.loseAt(1, 20) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := newBusyPaperCluster(t)
+			fail(g)
+			require.Empty(t, g.nominators(290*time.Second), "violation of progress: an early move pauses all writes")
+			nominators := g.nominators(20 * time.Second)
+			require.Len(t, nominators, 1, "violation of progress: the failed anchor stays")
+			due := g.replicas[nominators[0]-1].DueAnchoring()
+			require.NotContains(t, append(due.Deputies, due.Anchor), epaxos.ReplicaID(1))
+		})
+	}
+}
+
+func TestN9FiveMinutesBeginAgainIfTheAnchorRecovers(t *testing.T) {
+	g := newBusyPaperCluster(t)
+	for range 2 {
+		g.loseAt(1, 20)
+		require.Empty(t, g.nominators(200*time.Second), "violation of progress: a needless move pauses all writes")
+		g.loseAt(1, 0)
+		require.Empty(t, g.nominators(2*time.Second))
+	}
+}
+
+func TestN9OperatorChoosesTheAnchor(t *testing.T) {
+	for name, trips := range map[string][][]int{"five voters": paperTopology, "one site": lineOfThree(1)} {
+		t.Run(name, func(t *testing.T) {
+			g := newGrantCluster(t, trips, func(c *epaxos.Config) { c.Membership.PreferredAnchor = 3 })
+			g.runFor(5 * time.Second) // without any writes
+			for i, r := range g.replicas {
+				require.Equal(t, i == 2, r.DueAnchoring() != nil, "violation of progress: the wish of replica %d", i+1)
+			}
+			due := g.replicas[2].DueAnchoring()
+			require.Equal(t, epaxos.ReplicaID(3), due.Anchor)
+			require.Len(t, due.Deputies, len(trips)/2-1)
+		})
+	}
+}
+
+func TestN1ChosenAnchorIsTheHomeWhileItIsHealthy(t *testing.T) {
+	g := newGrantCluster(t, paperTopology, withAnchor(5, 4), func(c *epaxos.Config) { c.Membership.PreferredAnchor = 5 })
+	g.requireHome(5, 0, 1, 2, 3, 4)
+	g.loseAt(5, 20)
+	g.requireHome(1, 0, 1, 2, 3)
 }
 
 func TestN9NobodyIsNominated(t *testing.T) {
@@ -64,7 +110,11 @@ func TestN9NobodyIsNominated(t *testing.T) {
 				g.suspect(0, test.down)
 				g.suspect(1, test.down)
 			}
-			require.Empty(t, g.nominators(65*time.Second), "violation of progress: a needless move pauses all writes")
+			length := 305 * time.Second
+			if test.down != 0 {
+				length = time.Minute
+			}
+			require.Empty(t, g.nominators(length), "violation of progress: a needless move pauses all writes")
 		})
 	}
 }
@@ -180,7 +230,7 @@ func millisToFastQuorum(m epaxos.Membership, trips [][]int, leader, failed int) 
 // A change of the members can leave a choice that the voters would not make.
 func TestN9UnsuitableChoiceIsReplaced(t *testing.T) {
 	g := newGrantCluster(t, splitTopology, withAnchor(1, 2))
-	require.Empty(t, g.nominators(50*time.Second))
+	require.Empty(t, g.nominators(290*time.Second))
 	nominators := g.nominators(15 * time.Second)
 	require.Len(t, nominators, 1, "violation of progress: the three voters still wait for the other continent")
 	require.Equal(t, bestAnchoring(fiveVoters, splitTopology), *g.replicas[nominators[0]-1].DueAnchoring())

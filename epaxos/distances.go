@@ -53,6 +53,8 @@ type distances struct {
 	measuredRoundTrips [][]time.Duration // by the column that has measured it, and that of its peer; 0 if unknown
 	// sites holds, by column, the voters that were ever measured in its site. Load cannot undo this.
 	sites []columnSet
+	// lossPercents has the lost packets, by the column that has sent them and that of its peer; see loss.go.
+	lossPercents [][]uint8
 }
 
 func newDistances(n int) distances {
@@ -60,6 +62,7 @@ func newDistances(n int) distances {
 	for column := range n {
 		d.measuredRoundTrips = append(d.measuredRoundTrips, make([]time.Duration, n))
 		d.sites = append(d.sites, columnSetOf(column))
+		d.lossPercents = append(d.lossPercents, make([]uint8, n))
 	}
 	return d
 }
@@ -88,10 +91,10 @@ func (d *distances) roundTrip(from, to int) time.Duration {
 	return min(cmp.Or(there, unknownTime), cmp.Or(back, unknownTime), unknownTime)
 }
 
-// isComplete reports whether each round trip is known.
-func (d *distances) isComplete() bool {
-	for from := range d.measuredRoundTrips {
-		for to := range from {
+// isComplete reports whether each round trip between some voters is known.
+func (d *distances) isComplete(voters columnSet) bool {
+	for from := range voters.columns() {
+		for to := range voters.columns() {
 			if d.roundTrip(from, to) == unknownTime {
 				return false
 			}
@@ -137,20 +140,20 @@ func (d *distances) timeViaHome(m *Membership, home int, running columnSet) time
 	return sum/time.Duration(running.count()) + toQuorum
 }
 
-// timeViaAnchor is timeViaHome for the anchor, while all voters run. An ordinary voter need not wait for the Commit if
-// the open votes reach it earlier (rule P7).
-func (d *distances) timeViaAnchor(m *Membership) time.Duration {
+// timeViaAnchor is timeViaHome for the anchor, which must run, as must its deputies. An ordinary voter need not wait
+// for the Commit if the open votes reach it earlier (rule P7).
+func (d *distances) timeViaAnchor(m *Membership, running columnSet) time.Duration {
 	anchor, _ := m.Column(m.Anchor)
-	opening, toQuorum := m.anchorAndDeputies(), d.timeToFastQuorum(m, anchor, m.allVoters())
+	opening, toQuorum := m.anchorAndDeputies(), d.timeToFastQuorum(m, anchor, running)
 	var sum time.Duration
-	for sender := range m.Voters {
+	for sender := range running.columns() {
 		response := d.roundTrip(sender, anchor) + toQuorum
 		if !opening.has(sender) {
 			response = min(response, d.timeToOpenVotes(sender, anchor, opening))
 		}
 		sum += response
 	}
-	return sum / time.Duration(m.N())
+	return sum / time.Duration(running.count())
 }
 
 // timeToOpenVotes returns the longest way from a sender to the anchor, on to one of the voters, and back to the sender.

@@ -67,6 +67,9 @@ func (r *Replica) probePeers() {
 	r.tickedAt = r.now
 	probeAfter, needed := r.timing.Silence/3, r.neededPeers()
 	idle := needed == 0 && r.slotsAtLastTick.Equal(r.highestSlots) && r.allDecided()
+	if idle && r.awaitsPreferredAnchor() { // the choice of its deputies needs all round trips
+		idle = r.distances.isComplete(r.workingVoters())
+	}
 	copy(r.slotsAtLastTick, r.highestSlots)
 	for column := range r.peers {
 		p := &r.peers[column].probes

@@ -92,7 +92,7 @@ func (l *loop) publishStatus() {
 		Cluster: l.credential.Name.Cluster, Version: programVersion, Build: version.Build(), Time: time.Now(),
 		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: l.now().Milliseconds(),
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
-		Anchor: n.Anchoring.Anchor, Deputies: n.Anchoring.Deputies,
+		Anchor: n.Anchoring.Anchor, Deputies: n.Anchoring.Deputies, Home: n.Home,
 		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: l.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: l.node.Queued(),
@@ -138,6 +138,7 @@ func (l *loop) publishStatus() {
 	l.addWarnings(status, &n)
 	if before := l.published.status.Swap(status); before != nil {
 		l.logWarnings(before.Warnings, status.Warnings)
+		l.logAnchoring(before, status)
 		l.logTransfer(&before.Transfer, &status.Transfer)
 	} else {
 		l.logWarnings(nil, status.Warnings)
@@ -181,6 +182,7 @@ func membersStatus(m *wire.Members) api.Members {
 	status := api.Members{
 		Epoch: uint64(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica,
 		LineageID: m.LineageID, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
+		PreferredAnchor: m.PreferredAnchor,
 	}
 	for _, l := range m.LocalReads {
 		status.LocalReads = append(status.LocalReads, api.LocalPrefix{Prefix: l.Prefix, Readers: slices.Clone(l.Readers)})

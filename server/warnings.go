@@ -21,6 +21,13 @@ func (l *loop) addWarnings(status *Status, n *replica.Status) {
 	if status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
+	status.LossPercent = int(n.LossPercent)
+	if status.LossPercent > 0 {
+		status.Warnings = append(status.Warnings, lossWarning)
+	}
+	if l.linkMeter.isDelayed && status.LossPercent == 0 { // lost packets delay the heartbeats, too
+		status.Warnings = append(status.Warnings, delayWarning)
+	}
 	if awaited := l.node.VotersYetToConfirmCopy(); len(awaited) > 0 && l.now() > l.config.Timing.Suspect {
 		status.Warnings = append(status.Warnings, l.copiedFilesWarning(awaited)) // voters that are up have connected by now
 	}

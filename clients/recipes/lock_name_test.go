@@ -41,7 +41,7 @@ func TestOneNameIsOneLock(t *testing.T) {
 				require.NoError(t, err)
 				next := startAsync(s, func() (*Lock, error) { return s.lockKinds(1)[second](s.ctx) })
 				require.Equal(t, first == "reader" && second == "reader", isDone(next),
-"violation of exclusion: a %s beside a %s", second, first)
+					"violation of exclusion: a %s beside a %s", second, first)
 				s.unlock(held)
 				end := <-next
 				require.NoError(t, end.err)

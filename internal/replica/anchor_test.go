@@ -160,3 +160,21 @@ func TestP7VoterEndsTheEpochOnAnOpenVoteAndCrashes(t *testing.T) {
 	require.Equal(t, []epaxos.Epoch{3, 0, 3}, c.epochs(), "violation of agreement: the Reconfigure is lost")
 	require.Equal(t, []epaxos.ReplicaID{3, 3, 3}, c.anchors)
 }
+
+// Rule N9: renewals end many epochs while a voter is down.
+func TestN9AnchorMovesAlthoughEpochsEnd(t *testing.T) {
+	c := withAnchors(newTestCluster(t, 3))
+	c.keepBusy(5 * time.Second)
+	c.wantAnchor(2, 1, "after five seconds of writes")
+	for range 6 {
+		for _, n := range c.nodes[1:] {
+			n.NoteLoss(1, 20)
+		}
+		require.Equal(t, []epaxos.ReplicaID{1, 1, 1}, c.anchors)
+		c.reconfigure(1, func(*wire.Members) {})
+		c.keepBusy(time.Second)
+		c.runFor(55 * time.Second)
+	}
+	c.keepBusy(3 * time.Second)
+	require.Equal(t, []epaxos.ReplicaID{2, 2, 2}, c.anchors, "violation of progress: the lossy anchor stays")
+}

@@ -144,6 +144,9 @@ func (n *Node) beginEpoch(members wire.Members) error {
 		if err != nil {
 			return err
 		}
+		if n.epaxos != nil {
+			core.InheritMeasurements(n.epaxos)
+		}
 		if members.Format >= wire.FormatOfEffects && n.config.Machine.SupportsCalls() {
 			core.SetPrepare(n.addEffects)
 		}

@@ -19,6 +19,8 @@ type Status struct {
 	Role             Role
 	Members          wire.Members
 	Anchoring        epaxos.Anchoring // empty if there is no anchor, or this replica does not vote
+	Home             epaxos.ReplicaID // 0 if this replica does not vote, or forwards nothing
+	LossPercent      uint8            // 0 unless this replica is lossy (rule L12)
 	ProbationOver    bool
 	HasGrants        bool   // whether this replica is a local reader with enough read grants
 	DiskFullReason   string // why the replica accepts no work, or empty
@@ -67,6 +69,8 @@ func (n *Node) Status() Status {
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.isVoter() {
 		s.Anchoring = n.epaxos.Membership().Anchoring
+		s.Home = n.epaxos.Home()
+		s.LossPercent = n.epaxos.LossPercent(n.config.ID)
 		s.HighestSlots = n.core.HighestSlots()
 		s.Stats = n.core.Stats()
 		s.Watermarks = n.epaxos.Watermarks()
@@ -104,6 +108,13 @@ func (n *Node) NoteStall(now, d time.Duration) {
 	n.advanceClock(now)
 	if n.isVoter() {
 		n.epaxos.ReportStall(n.now, d)
+	}
+}
+
+// NoteLoss records which percentage of the packets to a peer has lately been lost (rule L12).
+func (n *Node) NoteLoss(to epaxos.ReplicaID, percent uint8) {
+	if n.isVoter() {
+		n.epaxos.ReportLoss(to, percent)
 	}
 }
 

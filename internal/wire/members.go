@@ -28,7 +28,14 @@ type Members struct {
 	LineageID   epaxos.LineageID // the lineage of the cluster
 	LocalReads  []LocalPrefix    // sorted by prefix
 	Revocations []Revocation     // sorted by name
+
+	// PreferredAnchor is the name of the voter that an operator wants as the anchor (rule N9). It has no effect while no
+	// voter has this name.
+	PreferredAnchor string
 }
+
+// FormatOfPreferredAnchors is the format level from which Members.PreferredAnchor may be set.
+const FormatOfPreferredAnchors uint32 = 5
 
 // LearnersMax is the maximum number of learners.
 const LearnersMax = 64
@@ -36,15 +43,19 @@ const LearnersMax = 64
 // Membership returns the part of the membership that is required for the protocol, but for the anchor.
 func (m *Members) Membership() epaxos.Membership {
 	voters := make([]epaxos.ReplicaID, len(m.Voters))
+	var preferred epaxos.ReplicaID
 	for i := range m.Voters {
 		voters[i] = m.Voters[i].Replica
+		if m.PreferredAnchor != "" && m.Voters[i].Name == m.PreferredAnchor {
+			preferred = voters[i]
+		}
 	}
 	var ranges []epaxos.LocalRange
 	for _, l := range m.LocalReads {
 		ranges = append(ranges, epaxos.LocalRange{Key: l.Prefix, End: PrefixEnd(l.Prefix), Readers: l.Readers})
 	}
 	return epaxos.Membership{
-		Epoch: m.Epoch, Voters: voters, F: m.F, E: m.E, LocalReads: ranges,
+		Epoch: m.Epoch, Voters: voters, F: m.F, E: m.E, LocalReads: ranges, PreferredAnchor: preferred,
 	}
 }
 
@@ -100,6 +111,14 @@ func (m *Members) Validate() error {
 		if len(member.Addr) > EndpointBytesMax || len(member.Name) > NameBytesMax {
 			return fmt.Errorf("membership: address or name of replica %d is longer than %d or %d bytes",
 				member.Replica, EndpointBytesMax, NameBytesMax)
+		}
+	}
+	if len(m.PreferredAnchor) > NameBytesMax {
+		return fmt.Errorf("membership: the name of the anchor is longer than %d bytes", NameBytesMax)
+	}
+	if m.PreferredAnchor != "" {
+		if err := (Feature{Name: "choosing the anchor", Level: FormatOfPreferredAnchors}).CheckLevel(m.Format); err != nil {
+			return err
 		}
 	}
 	if err := m.validateRevocations(); err != nil {

@@ -23,8 +23,14 @@ func (c *coder) members(m *Members) {
 	c.positive("next replica", &m.NextReplica)
 	c.uint("history", &m.LineageID)
 	c.list("revocations", &m.Revocations, RevocationsMax, (*coder).revocation)
-	if c.hasOptional(1, len(m.LocalReads) > 0) {
-		c.list("local reads", &m.LocalReads, LocalPrefixesMax, (*coder).localPrefix)
+	if !c.hasOptional(1, len(m.LocalReads) > 0 || m.PreferredAnchor != "") {
+		return
+	}
+	c.list("local reads", &m.LocalReads, LocalPrefixesMax, (*coder).localPrefix)
+	if c.hasOptional(1, m.PreferredAnchor != "") {
+		c.text("preferred anchor", &m.PreferredAnchor, NameBytesMax)
+		c.require(m.PreferredAnchor != "", "preferred anchor", "the name is empty")
+	} else {
 		c.require(len(m.LocalReads) > 0, "local reads", "the list is empty")
 	}
 }

@@ -88,33 +88,6 @@ func memberPromoteCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func memberSetCommand(env *cli.Env) *cobra.Command {
-	c := &memberChange{Env: env}
-	cmd := &cobra.Command{
-		Use:   "set --f N --e N",
-		Short: "Change how many replicas may fail",
-		Long: `Changes f and e. Of n voters, f may fail without stopping the cluster, and e without
-slowing writes down. Slow quorums have n-f voters, and fast quorums have n-e.` + cli.ExitHelpSuffix,
-		Args: cobra.NoArgs,
-	}
-	c.addFlags(cmd, changeTimeout, true)
-	cmd.MarkFlagsOneRequired("f", "e")
-	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
-		return c.withMembers(ctx, func(ctx context.Context) error {
-			next := c.members.Clone()
-			if err := c.applyQuorumFlags(&next); err != nil {
-				return err
-			}
-			if err := c.propose(ctx, next); err != nil {
-				return err
-			}
-			c.progressf("f=%d, e=%d from epoch %d on", next.F, next.E, c.members.Epoch)
-			return c.awaitAndReportMembers(ctx)
-		})
-	})
-	return cmd
-}
-
 func memberRaiseFormatCommand(env *cli.Env) *cobra.Command {
 	c := &memberChange{Env: env}
 	cmd := &cobra.Command{

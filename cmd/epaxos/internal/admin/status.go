@@ -37,7 +37,8 @@ The build is the beginning of the SHA-256 of a replica's program, as "epaxos ver
 
 Three, five or seven voters in different sites choose an anchor. It is the home, and a
 request that is forwarded to it still takes about one round trip. For that, it needs one
-deputy with five voters, and two with seven.
+deputy with five voters, and two with seven. While the anchor or a deputy is down, slow,
+lossy or far away, the first line also names the voter that acts as the home.
 
 If there are local readers (see "epaxos reads"), another table follows:
 
@@ -130,20 +131,37 @@ func formatBuilds(all []cli.ReplicaStatus) string {
 	return strings.Join(byReplica, ", ")
 }
 
-// formatAnchor names the anchor and its deputies for the first line of "epaxos status", or returns "". It searches all
-// statuses, because learners do not know the anchor.
-func formatAnchor(all []cli.ReplicaStatus) string {
+// formatAnchor names the anchor, its deputies, and the home if that is another voter, for the first line of "epaxos
+// status". It searches all statuses, because learners do not know them.
+func formatAnchor(all []cli.ReplicaStatus) (text string) {
 	epoch := cli.NewestStatus(all).Members.Epoch
-	for _, one := range all {
-		if one.Reachable && one.Status.Members.Epoch == epoch && one.Status.Anchor != 0 {
-			text := fmt.Sprintf("; anchor: replica %d", one.Status.Anchor)
-			for _, deputy := range one.Status.Deputies {
-				text += fmt.Sprintf("; deputy: replica %d", deputy)
-			}
-			return text
-		}
+	at := slices.IndexFunc(all, func(one cli.ReplicaStatus) bool {
+		return one.Reachable && one.Status.Members.Epoch == epoch && one.Status.Anchor != 0
+	})
+	if at < 0 {
+		return ""
 	}
-	return ""
+	s := all[at].Status
+	add := func(role string, id epaxos.ReplicaID, notes ...string) {
+		m, _, _ := s.Members.Find(id)
+		if id != s.Replica && !s.IsConnectedTo(id) {
+			notes = append(notes, "down")
+		}
+		notes = slices.Insert(notes, 0, cli.Sanitize(m.Name))
+		text += fmt.Sprintf("; %s: replica %d (%s)", role, id, strings.Join(notes, ", "))
+	}
+	if anchor, _, _ := s.Members.Find(s.Anchor); anchor.Name == s.Members.PreferredAnchor {
+		add("anchor", s.Anchor, "chosen by an operator")
+	} else {
+		add("anchor", s.Anchor)
+	}
+	for _, deputy := range s.Deputies {
+		add("deputy", deputy)
+	}
+	if s.Home != 0 && s.Home != s.Anchor {
+		add("acting home", s.Home)
+	}
+	return text
 }
 
 // printWarningsAndTransfers prints the warnings of all replicas, and the state transfers to learners. The diagnosis
@@ -242,13 +260,15 @@ func formatPacketLoss(peer *clients.PeerStatus) string {
 	}
 }
 
-// formatState returns the value of the STATE column: what the diagnosis finds, or else "slow", "warning" or "ok".
+// formatState returns the value of the STATE column: what the diagnosis finds, or else a lesser problem.
 func formatState(s *server.Status) string {
 	switch state := s.State(); {
 	case state != api.StateOK:
 		return string(state)
 	case s.SlownessMS > 0:
 		return "slow"
+	case s.LossPercent > 0:
+		return "lossy"
 	case len(s.Warnings) > 0:
 		return "warning"
 	default:
