@@ -37,7 +37,7 @@ func TestLock(t *testing.T) {
 		{"lock a -- /there/is/no/such/command", 127, "", "no such file"},
 		{"lock a -- /", 126, "", "is a directory"},
 		{"lock rw --write -- true", 0, "", ""},
-		{"lock rw --read -- sh -c echo¬$EPAXOS_LOCK_TOKEN", 0, "2", ""},
+		{"lock rw --read -- sh -c echo¬$EPAXOS_LOCK_TOKEN", 0, "3", ""},
 		{"lock a --read --write -- true", 2, "", "none of the others can be"},
 		{"lock a --ttl 1ms -- true", 2, "", "must be at least 1s"},
 		{"lock", 2, "", "at least 1 arg"},
