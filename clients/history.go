@@ -34,7 +34,8 @@ type Change struct {
 	// Command is the name of a typed command, or one such as put, txn, del-range, undo, ttl-end and lease-end. Like
 	// Sender, it is empty for a change that the cluster has made at format level 3.
 	Command string
-	Sender  string // the client and the number of its request, see Selection.Sender
+	Sender  string // the session and the number of its request, see Selection.Sender
+	Build   string // of the program that has run the function of a typed command, as "epaxos version" prints it
 	Version uint64 // of the key after the change; 0 for EventAdd
 	Delta   int64
 	// Old and New are the values before and after the change. They are nil if the key did not exist, and for EventAdd.
@@ -49,6 +50,7 @@ type changeDetails struct {
 	wire.Part
 	cause               wire.Cause
 	sender, number      uint64
+	isBuildKnown        bool          // whether an empty Build means that no function has run
 	lacksWriteRight     bool          // whether this client's user may not write the key
 	beforeAdd, afterAdd *HistoryValue // for EventAdd: the values around it at one replica; nil if unknown
 }
@@ -242,11 +244,12 @@ func newChange(e *wire.HistoryChange, reply *Reply, id LineageID) Change {
 		Type: EventType(e.Kind), Key: string(e.Key), ID: ChangeID{id, e.Instance, e.Index},
 		Time: time.UnixMicro(int64(e.UnixMicros)), Undated: e.IsUndated,
 		User: e.User, Request: fmt.Sprintf("%v.%d", e.Instance, e.RequestIndex), Command: e.Command,
-		Sender: formatSender(e.Sender, e.Number, e.Number), Version: e.Version, Delta: e.Delta,
+		Sender: formatSender(e.Sender, e.Number, e.Number), Build: e.Build, Version: e.Version, Delta: e.Delta,
 		Old: newHistoryValue(e.Old, reply),
 		details: &changeDetails{
 			Part: e.Part, cause: changeCause(e), sender: e.Sender, number: e.Number, lacksWriteRight: e.IsReadOnly,
 			beforeAdd: newHistoryValue(e.BeforeAdd, reply), afterAdd: newHistoryValue(e.AfterAdd, reply),
+			isBuildKnown: e.IsBuildKnown,
 		},
 	}
 	if c.Type == EventPut {

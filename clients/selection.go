@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -17,16 +18,25 @@ type Selection struct {
 	User         string
 	Request      string // see Change.Request
 	Command      string // see Change.Command
-	// Sender is a client (ID), one of its requests (ID/7), several of them (ID/7-60), or a list of these with commas. See
-	// Change.Sender and SenderOf. A client gets a new ID with each session, and so does each idempotency key.
+	// Sender is a session (ID), one of its requests (ID/7), several of them (ID/7-60), a request with an idempotency key
+	// (ID/key), or a list of these with commas. See Change.Sender and SenderOf. A request with an idempotency key belongs
+	// to no session, because any client can repeat it.
 	Sender      string
-	OnlyDeletes bool // an undo then only takes back requests that have done nothing else
+	Build       string // see Change.Build; separate several with commas
+	OnlyDeletes bool   // an undo then only takes back requests that have done nothing else
 }
 
-// Validate returns an error if Sender is malformed.
+// Validate returns an error if Sender or Build is malformed.
 func (s *Selection) Validate() error {
-	_, err := parseSenders(s.Sender)
-	return err
+	if _, err := parseSenders(s.Sender); err != nil || s.Build == "" {
+		return err
+	}
+	for build := range strings.SplitSeq(s.Build, ",") {
+		if len(build) != version.BuildDigits || strings.Trim(build, "0123456789abcdef") != "" {
+			return fmt.Errorf("%.60q is no build: write one as the history shows it, like 5f1c09be77a2", build)
+		}
+	}
+	return nil
 }
 
 // Has reports whether the selection contains a put, a delete or an add. A change with Undated matches any Since and
@@ -44,6 +54,7 @@ func (s *Selection) has(c *Change, senders []senderRange) bool {
 	case s.User != "" && c.User != s.User:
 	case s.Request != "" && c.Request != s.Request:
 	case s.Command != "" && c.Command != s.Command:
+	case s.Build != "" && !slices.Contains(strings.Split(s.Build, ","), c.Build):
 	case s.OnlyDeletes && c.Type != EventDelete:
 	case len(senders) > 0 && !slices.ContainsFunc(senders, func(r senderRange) bool { return r.has(c) }):
 	default:
@@ -61,6 +72,14 @@ func (s *Selection) checkDecidable(c *Change, senders []senderRange) error {
 				"select it by its time, user or request", ErrHistoryGap, c.Request)
 		}
 	}
+	if s.Build != "" && !c.details.isBuildKnown {
+		known := *s
+		known.Build = ""
+		if known.has(c, senders) {
+			return fmt.Errorf("%w: request %s has no build, which is only recorded from format level %d on: "+
+				"select it by its time and command", ErrHistoryGap, c.Request, wire.FormatOfBuilds)
+		}
+	}
 	usesTime := !s.Since.IsZero() || !s.Until.IsZero()
 	namesIt := s.Request != "" || slices.ContainsFunc(senders, func(r senderRange) bool { return r.namesRequestOf(c) })
 	dependsOnTime := usesTime && !namesIt
@@ -71,7 +90,7 @@ func (s *Selection) checkDecidable(c *Change, senders []senderRange) error {
 	return nil
 }
 
-// senderRange is some requests of one client.
+// senderRange is some requests of one session, or a request with an idempotency key.
 type senderRange struct {
 	sender      uint64
 	first, last uint64
@@ -84,10 +103,12 @@ func (r senderRange) has(c *Change) bool {
 	return isOfSender && r.first <= d.number && d.number <= r.last
 }
 
-// namesRequestOf reports whether the range has the request of a change, and not just its client.
+// namesRequestOf reports whether the range has the request of a change, and not just its session.
 func (r senderRange) namesRequestOf(c *Change) bool {
-	return r.has(c) && (r.hasNumbers || c.details.number == wire.KeyedRequestNumber)
+	return r.has(c) && (r.hasNumbers || c.hasIdempotencyKey())
 }
+
+func (c *Change) hasIdempotencyKey() bool { return c.details.number == wire.KeyedRequestNumber }
 
 // parseSenders parses Selection.Sender.
 func parseSenders(text string) (ranges []senderRange, err error) {
@@ -98,14 +119,17 @@ func parseSenders(text string) (ranges []senderRange, err error) {
 		r, ok := parseSenderRange(item)
 		if !ok {
 			return nil, fmt.Errorf("%.60q is no sender: write one as the history shows it, like 382aa1ea4a51e413/7, "+
-				"or with several numbers (/7-60), or without any", item)
+				"or with several numbers (/7-60), with /key, or with only its ID", item)
 		}
 		ranges = append(ranges, r)
 	}
 	return ranges, nil
 }
 
-const senderDigits = 16
+const (
+	senderDigits = 16
+	keyedSuffix  = "key" // instead of a number
+)
 
 func parseSenderRange(text string) (r senderRange, ok bool) {
 	id, numbers, hasNumbers := strings.Cut(text, "/")
@@ -115,6 +139,9 @@ func parseSenderRange(text string) (r senderRange, ok bool) {
 	}
 	if !hasNumbers {
 		return senderRange{sender: sender, last: math.MaxUint64}, true
+	}
+	if numbers == keyedSuffix {
+		return senderRange{sender, wire.KeyedRequestNumber, wire.KeyedRequestNumber, true}, true
 	}
 	from, to, isRange := strings.Cut(numbers, "-")
 	if !isRange {
@@ -146,7 +173,7 @@ func formatSender(sender, first, last uint64) string {
 	case sender == 0:
 		return ""
 	case first == wire.KeyedRequestNumber:
-		return fmt.Sprintf("%0*x", senderDigits, sender)
+		return fmt.Sprintf("%0*x/%s", senderDigits, sender, keyedSuffix)
 	case first == last:
 		return fmt.Sprintf("%0*x/%d", senderDigits, sender, first)
 	default:

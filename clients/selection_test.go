@@ -11,8 +11,9 @@ import (
 )
 
 func TestSenderOfSelectsExactlyItsRequests(t *testing.T) {
+	numbers := []uint64{1, 2, 3, 4, 5, 6, wire.KeyedRequestNumber}
 	drawID := rapid.Custom(func(t *rapid.T) RequestID {
-		return RequestID{SessionID{rapid.ByteRange(1, 3).Draw(t, "session")}, rapid.Uint64Range(1, 6).Draw(t, "number")}
+		return RequestID{SessionID{rapid.ByteRange(1, 3).Draw(t, "session")}, rapid.SampledFrom(numbers).Draw(t, "number")}
 	})
 	rapid.Check(t, func(t *rapid.T) {
 		requests, other := rapid.SliceOfN(drawID, 1, 9).Draw(t, "requests"), drawID.Draw(t, "other")
@@ -29,8 +30,16 @@ func TestMalformedSendersAreRefused(t *testing.T) {
 	}
 }
 
+func TestMalformedBuildsAreRefused(t *testing.T) {
+	const build = "5f1c09be77a2"
+	require.NoError(t, new(Selection{Build: build + "," + build}).Validate())
+	for _, text := range []string{"unknown", build[1:], build + "0", build + ",", "5F1C09BE77A2", "5f1c09xe77a2"} {
+		require.ErrorContains(t, new(Selection{Build: text}).Validate(), "is no build", text)
+	}
+}
+
 func FuzzParseSenders(f *testing.F) {
-	f.Add("382aa1ea4a51e413/7-60,382aa1ea4a51e414")
+	f.Add("382aa1ea4a51e413/7-60,382aa1ea4a51e414,382aa1ea4a51e415/key")
 	f.Fuzz(func(t *testing.T, text string) {
 		ranges, _ := parseSenders(text)
 		for _, r := range ranges {

@@ -14,6 +14,9 @@ type undoKeys struct {
 	numberByHash  map[keyHash]uint32 // the index in byNumber
 	byNumber      []undoKey
 	counterValues map[uint32]int64 // the present values of the keys that have had an add
+	// These two only have the keys for which they are true.
+	isSelectedAgain     map[uint32]bool // whether a key has several selected changes
+	hasOnlySelectedAdds map[uint32]bool // whether all of its selected changes are adds
 	// missingVersionFloor is a lower bound for the last version of any missing key. The cluster raises that version when
 	// it collects the records of deleted keys (rule X8).
 	missingVersionFloor uint64
@@ -41,7 +44,25 @@ type undoKeyRead struct {
 }
 
 func newUndoKeys() undoKeys {
-	return undoKeys{seed: maphash.MakeSeed(), numberByHash: map[keyHash]uint32{}, counterValues: map[uint32]int64{}}
+	return undoKeys{
+		seed: maphash.MakeSeed(), numberByHash: map[keyHash]uint32{}, counterValues: map[uint32]int64{},
+		isSelectedAgain: map[uint32]bool{}, hasOnlySelectedAdds: map[uint32]bool{},
+	}
+}
+
+// linksParts reports whether the selected parts with a key belong to one group.
+func (keys *undoKeys) linksParts(number uint32) bool {
+	return keys.isSelectedAgain[number] && !keys.hasOnlySelectedAdds[number]
+}
+
+// hasLinks reports whether linksParts is true for any key.
+func (keys *undoKeys) hasLinks() bool {
+	for number := range keys.isSelectedAgain {
+		if keys.linksParts(number) {
+			return true
+		}
+	}
+	return false
 }
 
 func (keys *undoKeys) hash(name string) keyHash {
@@ -65,6 +86,9 @@ func (keys *undoKeys) noteChange(c *Change, values *undoChange, isSelected bool)
 		keys.numberByHash[hash] = number
 		keys.byNumber = append(keys.byNumber, undoKey{firstValueChecksum: checksumOf(values.Old)})
 	}
+	if isSelected {
+		keys.noteSelected(number, c.Type == EventAdd, isKnown)
+	}
 	k := &keys.byNumber[number]
 	k.version, k.exists = c.Version, c.Type != EventDelete
 	k.endsWithAdd = c.Type == EventAdd
@@ -81,6 +105,18 @@ func (keys *undoKeys) noteChange(c *Change, values *undoChange, isSelected bool)
 		k.changedDuringUndo = true
 	}
 	return number, true
+}
+
+func (keys *undoKeys) noteSelected(number uint32, isAdd, hasEarlier bool) {
+	if hasEarlier {
+		keys.isSelectedAgain[number] = true
+	}
+	switch {
+	case !isAdd:
+		delete(keys.hasOnlySelectedAdds, number)
+	case !hasEarlier:
+		keys.hasOnlySelectedAdds[number] = true
+	}
 }
 
 // adoptReadVersions takes versions from readsBeforeCatchUp in the two cases in which the history does not tell them.

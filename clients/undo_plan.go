@@ -18,27 +18,41 @@ import (
 //
 //	a: 100 ── 70 ──────── 69     The transfer is selected, and the withdrawal from a stays.
 //	b: 100 ── 130                So the transfer stays, also for b.
+//
+// The later selected parts on these keys stay as well, see undo_groups.go.
 
 // undoDecision is what happens to a selected part.
 type undoDecision struct {
-	part        *undoPart
-	actions     []UndoAction // for each change
-	writes      []undoWrite  // the newest change first; none unless the part is to be taken back now
-	keepReason  string       // why the part stays
-	blockingKey string       // the key that is the reason, if there is one
+	part         *undoPart
+	actions      []UndoAction // for each change
+	writes       []undoWrite  // the newest change first; none unless the part is to be taken back now
+	wasTakenBack bool         // whether the history has an undo of it
+	ownCause     undoCause    // why the part would stay even without its group
+	groupCause   undoCause    // why its group stays
+}
+
+// causeFor returns the cause that best explains why the change of a key stays.
+func (d *undoDecision) causeFor(key string) *undoCause {
+	if d.ownCause.reason != "" && (d.ownCause.key == key || d.ownCause.key == "") {
+		return &d.ownCause
+	}
+	return &d.groupCause
 }
 
 // undoWrite takes back one change.
 type undoWrite struct {
-	change *undoChange
-	op     Op
+	change       *undoChange
+	op           Op
+	counterAfter int64 // the sum that an opposite add produces
 }
+
+func (w *undoWrite) isOppositeAdd() bool { return w.op.op.Kind == wire.OpAdd }
 
 // undoPass is one walk backwards through the history. It remembers, for each key, what has happened after the part that
 // it has reached.
 type undoPass struct {
 	*Undo
-	now            time.Time
+	groups         *undoGroups
 	laterChanges   []laterKeyChanges // by the number of a key
 	counterValues  map[uint32]int64  // the value of each counter after the writes that are planned so far
 	undoneAdds     map[undoneAddID]bool
@@ -55,6 +69,7 @@ type laterKeyChanges struct {
 	blockerNumber   uint32 // the index in undoPass.blockerTexts for the first change that stays
 	isOverwritten   bool   // whether a put or a delete stays
 	hasExpired      bool   // whether the value at this position is gone by itself: it has expired, or would have
+	isWritten       bool   // whether the undo writes the key
 }
 
 // undoneAddID names an add whose opposite an undo has written. It includes the key, so that a user who may write one
@@ -66,10 +81,18 @@ type undoneAddID struct {
 
 // decisions iterates over the selected parts, the newest first.
 func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
+	if err := u.settleGroups(); err != nil {
+		return func(yield func(*undoDecision, error) bool) { yield(nil, err) }
+	}
+	return u.pass(u.groups)
+}
+
+// pass is decisions with what is known about the groups so far. It adds what it finds out about them.
+func (u *Undo) pass(groups *undoGroups) iter.Seq2[*undoDecision, error] {
 	return func(yield func(*undoDecision, error) bool) {
 		p := &undoPass{
 			Undo:           u,
-			now:            time.Now(),
+			groups:         groups,
 			laterChanges:   make([]laterKeyChanges, len(u.history.keys.byNumber)),
 			counterValues:  maps.Clone(u.history.keys.counterValues),
 			undoneAdds:     map[undoneAddID]bool{},
@@ -91,24 +114,37 @@ func (u *Undo) decisions() iter.Seq2[*undoDecision, error] {
 
 // decide decides whether a selected part is taken back, and records the effect on its keys for the older parts.
 func (p *undoPass) decide(part *undoPart) *undoDecision {
-	stays := func(action UndoAction, reason, cause string) *undoDecision {
+	stays := func(action UndoAction, own, group undoCause) *undoDecision {
 		p.noteKeptPart(part)
 		actions := slices.Repeat([]UndoAction{action}, len(part.Changes))
-		return &undoDecision{part: part, actions: actions, keepReason: reason, blockingKey: cause}
+		return &undoDecision{part: part, actions: actions, ownCause: own, groupCause: group}
+	}
+	if part.IsKept {
+		return stays(UndoKeep, part.cause("it belongs to a job", ""), undoCause{})
 	}
 	if part.IsFinal {
-		return stays(UndoSkip, "it is final: a step of a lock or a job, or a request that has said so", "")
+		own := part.cause("it is final: a step of a lock or a job, or a request that has said so", "")
+		return stays(UndoSkip, own, p.groups.join(part, own))
 	}
 	d, after := p.planPartUndo(part)
+	var group undoCause
+	if !d.wasTakenBack {
+		group = p.groups.join(part, d.ownCause)
+	}
 	switch {
-	case d.keepReason == "":
+	case d.ownCause.reason == "" && (group.reason == "" || len(d.writes) == 0):
 		p.noteUndonePart(part, after)
 		return d
 	case p.isRestoredByHand(part):
-		return stays(UndoDone, "", "")
+		return stays(UndoDone, undoCause{}, undoCause{})
 	default:
-		return stays(UndoConflict, d.keepReason, d.blockingKey)
+		return stays(UndoConflict, d.ownCause, group)
 	}
+}
+
+// cause returns a reason why this part stays. key is the key that the reason is about, or "".
+func (part *undoPart) cause(reason, key string) undoCause {
+	return undoCause{reason: reason, key: key, request: part.Request}
 }
 
 // plannedKey is a copy of the state of a key, on which planPartUndo tries out whether a part can be taken back.
@@ -117,7 +153,7 @@ type plannedKey struct {
 	counterValue int64
 }
 
-// planPartUndo returns the writes that take back a part, and its keys after them. If the decision has a reason, the
+// planPartUndo returns the writes that take back a part, and its keys after them. If the decision has a cause, the
 // part cannot be taken back. It changes nothing.
 func (p *undoPass) planPartUndo(part *undoPart) (d *undoDecision, after map[uint32]plannedKey) {
 	d = &undoDecision{part: part, actions: make([]UndoAction, len(part.Changes))}
@@ -134,23 +170,34 @@ func (p *undoPass) planPartUndo(part *undoPart) (d *undoDecision, after map[uint
 		case p.skipIfUndone(c, &k):
 			isPartlyUndone = true
 		case part.Obstacle != "":
-			return &undoDecision{keepReason: part.Obstacle}, nil
-		case !p.existsUnexpired(c.Old) && (k.hasExpired || c.Type == EventDelete): // the old value would be gone by now
+			return &undoDecision{ownCause: part.cause(part.Obstacle, "")}, nil
+		case p.needsNoWrite(c, &k):
 			k.hasExpired = true
 		default:
 			op, reason := p.planChangeUndo(c, &k)
 			if reason != "" {
-				return &undoDecision{keepReason: reason, blockingKey: c.Key}, nil
+				return &undoDecision{ownCause: part.cause(reason, c.Key)}, nil
 			}
-			d.writes = append(d.writes, undoWrite{c, op})
+			k.isWritten = true
+			d.writes = append(d.writes, undoWrite{c, op, k.counterValue})
 			d.actions[i] = actionOf(op)
 		}
 		after[c.KeyNumber] = k
 	}
 	if len(d.writes) > 0 {
-		d.keepReason = p.whyNotWritten(part, isPartlyUndone)
+		d.ownCause = part.cause(p.whyNotWritten(part, isPartlyUndone), "")
 	}
+	d.wasTakenBack = isPartlyUndone && len(d.writes) == 0
 	return d, after
+}
+
+// needsNoWrite reports whether the values before and after a change would both be gone by now. A later change that
+// stays then blocks nothing, unless the undo would restore the value of that change, and so stop between two selected
+// changes.
+func (p *undoPass) needsNoWrite(c *undoChange, k *plannedKey) bool {
+	isGone := !p.existsUnexpired(c.Old) && (k.hasExpired || c.Type == EventDelete)
+	isBlocked := k.isOverwritten || k.keptAddCount > 0
+	return isGone && !(isBlocked && k.isWritten && p.history.keys.linksParts(c.KeyNumber))
 }
 
 func actionOf(op Op) UndoAction {
@@ -223,7 +270,7 @@ func needsOppositeAdd(c *undoChange, k *plannedKey) bool {
 func isLastAdd(c *undoChange, k *plannedKey) bool { return k.counterValue == numberIn(c.New) }
 
 func (p *undoPass) existsUnexpired(v *HistoryValue) bool {
-	return v != nil && (v.Expires.IsZero() || v.Expires.After(p.now))
+	return v != nil && (v.Expires.IsZero() || v.Expires.After(p.plannedAt))
 }
 
 // skipIfUndone reports whether an earlier undo has already taken a change back. If so, it updates k so that the change
@@ -271,12 +318,12 @@ func (p *undoPass) noteKeptPart(part *undoPart) {
 				p.undoneAdds[undoneAddID{c.KeyNumber, c.Undoes}] = true
 			}
 			if !isUndo || k.keptAddCount == 0 && !k.isOverwritten {
-				k.blockerNumber = p.blockerOf(part)
+				k.blockerNumber = p.blockerOf(part, c)
 			}
 			k.keptAddCount++
 		default:
 			k.isOverwritten, k.hasExpired = true, false
-			k.blockerNumber = p.blockerOf(part)
+			k.blockerNumber = p.blockerOf(part, c)
 		}
 		p.storeKeyState(c, k)
 	}
@@ -291,12 +338,14 @@ func (p *undoPass) storeKeyState(c *undoChange, k plannedKey) {
 	}
 }
 
-// blockerOf returns the index in blockerTexts of a text that says who has made a part, and when. Times have whole
-// seconds, so many parts share a text.
-func (p *undoPass) blockerOf(part *undoPart) uint32 {
+// blockerOf returns the index in blockerTexts of a text that says who has made a change, and when. Times have whole
+// seconds, so many changes share a text.
+func (p *undoPass) blockerOf(part *undoPart, c *undoChange) uint32 {
 	at := time.Unix(part.UnixTime, 0).UTC().Format(time.RFC3339)
 	text := fmt.Sprintf("%s changed it again at %s", cmp.Or(part.User, "a replica"), at)
-	switch {
+	switch _, isJob := wire.ParseJobKey(c.Key); {
+	case isJob && part.IsFinal && c.Type == EventDelete:
+		text = fmt.Sprintf("it is a job, which %s has taken at %s", cmp.Or(part.User, "a worker"), at)
 	case part.Cause == wire.CauseLease:
 		text = "its lease ended at " + at
 	case part.Command != "":

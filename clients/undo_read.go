@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,7 @@ type undoPart struct {
 	UnixTime   int64
 	IsSelected bool
 	IsFinal    bool
+	IsKept     bool   // whether it only has the jobs of a selected request, see KeepJobs
 	Obstacle   string // why it cannot be taken back, whatever has followed it
 	Changes    []undoChange
 }
@@ -58,11 +60,13 @@ type undoHistory struct {
 	span      Span
 	selection Selection
 	senders   []senderRange // of selection
+	options   undoOptions
 	scope     undoScope
 	reader    *historyReader
 	// hiddenUntil is the end of the changes that a purge or a new right hides, or zero. The changes that are hidden are
 	// the oldest of their keys, so none of them follows a change that the undo takes back.
 	hiddenUntil time.Time
+	keyed       keyedRequests
 
 	keys      undoKeys // all that have a selected change
 	spool     spool    // the selected parts, and all later changes of their keys
@@ -70,13 +74,18 @@ type undoHistory struct {
 }
 
 // readUndoHistory reads the history up to now, in the narrowest scope that has all changes of the selected requests.
-func (c *Client) readUndoHistory(ctx context.Context, span Span, selection Selection) (*undoHistory, error) {
-	senders, err := parseSenders(selection.Sender)
-	if err != nil {
+func (c *Client) readUndoHistory(
+	ctx context.Context, span Span, selection Selection, options undoOptions,
+) (*undoHistory, error) {
+	if err := selection.Validate(); err != nil {
 		return nil, invalidError(err)
 	}
+	senders, _ := parseSenders(selection.Sender) // they are valid
 	for scope := scopeSpan; ; {
-		r := &undoHistory{span: span, selection: selection, senders: senders, scope: scope, keys: newUndoKeys()}
+		r := &undoHistory{
+			span: span, selection: selection, senders: senders, options: options, scope: scope,
+			keys: newUndoKeys(), keyed: newKeyedRequests(senders),
+		}
 		r.reader = c.newHistoryReader(span, selection.Since)
 		r.reader.request.AllReadable = scope == scopeReadable
 		if scope == scopeAll {
@@ -141,7 +150,7 @@ func inSamePart(a, b *Change) bool {
 func (r *undoHistory) addPart(changes []Change, selects bool) (err error) {
 	first := &changes[0]
 	part := undoPart{
-		Number: r.partCount, Request: first.Request, User: first.User, Command: first.Command,
+		Request: first.Request, User: first.User, Command: first.Command,
 		Cause: first.details.cause, UnixTime: first.Time.Unix(), IsFinal: slices.ContainsFunc(changes, isFinal),
 	}
 	if selects {
@@ -149,11 +158,28 @@ func (r *undoHistory) addPart(changes []Change, selects bool) (err error) {
 			return err
 		}
 	}
-	if part.IsSelected && !part.IsFinal {
-		if part.Obstacle, err = r.findObstacle(changes); err != nil {
+	if !part.IsSelected || part.IsFinal {
+		return r.spoolPart(part, changes)
+	}
+	if part.Obstacle, err = r.findMissingChanges(changes); err != nil {
+		return err
+	}
+	if r.options.keepsJobs {
+		var jobs []Change
+		jobs, changes = splitOffJobs(changes)
+		kept := part
+		kept.IsKept = true
+		if err := r.spoolPart(kept, jobs); err != nil {
 			return err
 		}
 	}
+	part.Obstacle = cmp.Or(part.Obstacle, findWriteObstacle(changes))
+	return r.spoolPart(part, changes)
+}
+
+// spoolPart adds a part with those of its changes that the plan needs, unless there are none.
+func (r *undoHistory) spoolPart(part undoPart, changes []Change) error {
+	part.Number = r.partCount
 	for i := range changes {
 		c := newUndoChange(&changes[i])
 		if number, isKnown := r.keys.noteChange(&changes[i], &c, part.IsSelected); isKnown {
@@ -216,13 +242,17 @@ func (r *undoHistory) isSelected(changes []Change) (bool, error) {
 	case s.OnlyDeletes && slices.ContainsFunc(changes, isNoDelete):
 	case !slices.ContainsFunc(changes, isInSpan):
 	default:
-		return s.has(first, r.senders), s.checkDecidable(first, r.senders)
+		isSelected := s.has(first, r.senders)
+		if len(r.keyed.sessionIDs) > 0 && s.has(first, nil) {
+			r.keyed.note(first, isSelected)
+		}
+		return isSelected, s.checkDecidable(first, r.senders)
 	}
 	return false, nil
 }
 
-// findObstacle returns why a selected part cannot be taken back even if nothing follows it, or "".
-func (r *undoHistory) findObstacle(changes []Change) (string, error) {
+// findMissingChanges returns an obstacle if a selected part may have further changes that the user cannot see, or "".
+func (r *undoHistory) findMissingChanges(changes []Change) (string, error) {
 	switch size := int(changes[0].details.Size); {
 	case size == 0 && r.scope < scopeAll:
 		return "", narrowScopeError{scopeAll}
@@ -233,23 +263,28 @@ func (r *undoHistory) findObstacle(changes []Change) (string, error) {
 	case size > len(changes):
 		return "its request has also changed keys whose history you cannot see", nil
 	}
+	return "", nil
+}
+
+// findWriteObstacle returns why no transaction can take some changes back, or "".
+func findWriteObstacle(changes []Change) string {
 	bytes := 0
 	for i := range changes {
 		c := newUndoChange(&changes[i])
 		bytes += c.undoWriteBytes()
 		switch {
 		case changes[i].details.lacksWriteRight:
-			return fmt.Sprintf("you may not write %q", c.Key), nil
+			return fmt.Sprintf("you may not write %q", c.Key)
 		case c.Old != nil && c.Old.NotKept:
-			return fmt.Sprintf("the earlier value of %q is no longer kept", c.Key), nil
+			return fmt.Sprintf("the earlier value of %q is no longer kept", c.Key)
 		case c.Old != nil && hasUnknownExpiry(c.Old):
-			return fmt.Sprintf("the end of the earlier TTL of %q is unknown", c.Key), nil
+			return fmt.Sprintf("the end of the earlier TTL of %q is unknown", c.Key)
 		}
 	}
 	if len(changes) > undoPartChangesMax || bytes > undoPartBytesMax {
-		return "its request is too large to be taken back in one transaction", nil
+		return "its request is too large to be taken back in one transaction"
 	}
-	return "", nil
+	return ""
 }
 
 // undoWriteBytes returns about what it adds to a transaction to take a change back.
@@ -281,9 +316,8 @@ func (r *undoHistory) isExcluded(key string) bool {
 	})
 }
 
-// catchUp is called after transactions of the undo have failed because some keys had other versions. It reads these
-// keys, and *then* the history up to now. So what it has read of a key is current, unless the history shows another
-// change of that key.
+// catchUp reads the keys whose other versions have failed transactions of the undo, and *then* the history up to now.
+// So what it has read of a key is current, unless the history shows another change of that key.
 func (r *undoHistory) catchUp(ctx context.Context, names []string) error {
 	readings := make(map[uint32]undoKeyRead, len(names))
 	for part := range slices.Chunk(names, undoTxnKeysMax) {

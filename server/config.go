@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/replica/sessions"
 	"github.com/epaxos/epaxos/internal/replica/snapshots"
 	"github.com/epaxos/epaxos/internal/replica/ttl"
+	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
@@ -158,6 +159,7 @@ func (c *Config) nodeSettings() replica.Config {
 		ReserveBytes: cmp.Or(c.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 
 		IsolationTimeout: isolatedAfterFactor * c.Timing.Suspect,
+		Build:            version.KnownBuild(),
 	}
 }
 

@@ -17,6 +17,7 @@ type Source struct {
 	Cause     wire.Cause
 	CommandID string // the ID of the application's command, if it calls one
 	IsFinal   bool   // whether the function of that command has forbidden an undo
+	Build     string // of the program that has run that function, if its leader has recorded it
 }
 
 // Origin tells where a change has come from, and which value it has replaced. For a merge, that value depends on the
@@ -25,6 +26,7 @@ type Origin struct {
 	Source
 	execution.Label
 	IsUnlabeled  bool // whether the format level is so old that history must leave out the label and the sender (rule H16)
+	IsBuildKnown bool // whether Build is only empty if no function has run
 	HasOld       bool
 	IsOldUnsaved bool   // whether the key was written since the last TakeWrites; if so, Old is the whole value
 	Old          []byte // at least the head of the value
@@ -40,6 +42,9 @@ func (s *State) RecordChanges() { s.tracksChanges = true }
 
 // RecordOrigins also records the origin of each change. The caller must call TakeOrigins together with TakeChanges.
 func (s *State) RecordOrigins() { s.tracksOrigins = true }
+
+// RecordsBuilds reports whether the format level lets a leader add its build to the effects of a call.
+func (s *State) RecordsBuilds() bool { return s.formatLevel >= wire.FormatOfBuilds }
 
 // TakeChanges returns the changes since the last call, in order. The caller owns the slice.
 func (s *State) TakeChanges() []execution.Change {
@@ -69,6 +74,7 @@ func (v *view) recordChange(change execution.Change, merged []byte) error {
 		s.origins = append(s.origins, Origin{
 			Source: s.changeSource, Label: v.label, IsUnlabeled: s.formatLevel < wire.FormatOfUndo, Merged: merged,
 			HasOld: old.found, IsOldUnsaved: old.dirty, Old: old.value, OldSize: old.valueSize,
+			IsBuildKnown: s.RecordsBuilds() && (s.changeSource.CommandID == "" || s.changeSource.Build != ""),
 		})
 	}
 	s.changes = append(s.changes, change)

@@ -41,6 +41,7 @@ func (s *State) applyEffects(m *Machine, a attempt, e *wire.Effects) (Result, er
 		return Result{Status: Deferred}, nil
 	}
 	s.changeSource.IsFinal = e.Final
+	s.changeSource.Build = e.Build
 	isStale := true // stays true if a step exceeds the budget, which it has not done at the leader
 	_, err := s.runFunction(m, a.footprint, a.budget, func(view execution.View) ([]byte, error) {
 		same, err := m.builtin.Repeat(view, e)

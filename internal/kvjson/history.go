@@ -17,7 +17,8 @@ type Change struct {
 	User    string        `json:"user,omitempty"`
 	Request string        `json:"request,omitempty"`
 	Command string        `json:"command,omitempty" doc:"A typed command, or an operation such as put, txn or undo."`
-	Sender  string        `json:"sender,omitempty" doc:"The client, and the number of its request."`
+	Sender  string        `json:"sender,omitempty" doc:"The session and the number of its request, or ID/key."`
+	Build   string        `json:"build,omitempty" doc:"The program that has run the function of a typed command."`
 	Version uint64        `json:"version,omitempty"`
 	Delta   *int64        `json:"delta,omitempty"`
 	Old     *HistoryValue `json:"old,omitempty"`
@@ -37,7 +38,7 @@ type HistoryValue struct {
 func NewChange(c *clients.Change) Change {
 	s := Change{
 		Type: c.Type.String(), Key: Key(c.Key), Time: c.Time.UTC(), GapEnd: c.Until.UTC(), User: c.User, Request: c.Request,
-		TimeMayBeWrong: c.Undated, Command: c.Command, Sender: c.Sender,
+		TimeMayBeWrong: c.Undated, Command: c.Command, Sender: c.Sender, Build: c.Build,
 		Version: c.Version, Old: NewHistoryValue(c.Old), New: NewHistoryValue(c.New),
 	}
 	if c.Type == clients.EventAdd {

@@ -17,6 +17,7 @@ func (n *Node) initCalls() {
 		Self:      n.config.ID,
 		Machine:   n.config.Machine,
 		Budgets:   n.config.Budgets,
+		Build:     n.config.Build,
 		Runner:    n.config.Runner,
 		PinSaved:  func() (storage.Snapshot, error) { return n.config.Store.At(n.savedGroup()) },
 		Stopwatch: n.readStopwatch,

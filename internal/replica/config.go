@@ -71,6 +71,8 @@ type Config struct {
 	StartWrite func(write func())
 	// Runner runs the functions of calls. If it is nil, the node runs them itself.
 	Runner calls.Runner
+	// Build names this program in the history of the calls whose functions it runs (rule H16). It may be empty.
+	Build string
 	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If IsAwaited is nil, no read is skipped.
 	IsAwaited func(epaxos.ProposalID) bool

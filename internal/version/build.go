@@ -1,6 +1,7 @@
 package version
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -8,14 +9,20 @@ import (
 	"sync"
 )
 
-// Build returns the first twelve digits of the SHA-256 of this program's file, or "unknown". Unlike the version, it
-// also differs after an edit that was not committed. Call it early: an upgrade may replace the file.
-var Build = sync.OnceValue(func() string {
+// Build returns KnownBuild, or "unknown".
+func Build() string { return cmp.Or(KnownBuild(), "unknown") }
+
+// BuildDigits is the length of a build.
+const BuildDigits = 12
+
+// KnownBuild returns the first digits of the SHA-256 of this program's file, or "" if it cannot read that file. Unlike
+// the version, it also differs after an edit that was not committed. Call it early: an upgrade may replace the file.
+var KnownBuild = sync.OnceValue(func() string {
 	hash := sha256.New()
 	if err := copyProgram(hash); err != nil {
-		return "unknown"
+		return ""
 	}
-	return fmt.Sprintf("%.6x", hash.Sum(nil))
+	return fmt.Sprintf("%x", hash.Sum(nil))[:BuildDigits]
 })
 
 func copyProgram(w io.Writer) error {

@@ -32,7 +32,8 @@ type Effects struct {
 	Digest [16]byte // of all that the steps have returned
 
 	Result        []byte
-	Final         bool // for EndReturned: no undo may take the call back
+	Final         bool   // for EndReturned: no undo may take the call back
+	Build         string // for EndReturned: the program that has run the function; empty below FormatOfBuilds
 	Refusal, Text string
 	NeededBytes   int
 }
@@ -92,8 +93,11 @@ func (c *coder) effects(e *Effects) {
 	switch e.Ending {
 	case EndReturned:
 		c.bytesNoCopy("result", &e.Result, PeerFrameBytesMax)
-		if c.hasOptional(1, e.Final) {
+		if c.hasOptional(1, e.Final || e.Build != "") {
 			c.bool("final", &e.Final)
+		}
+		if c.hasOptional(1, e.Build != "") {
+			c.text("build", &e.Build, NameBytesMax)
 		}
 	case EndFailed:
 		c.blob("refusal", &e.Refusal, DetailBytesMax)

@@ -43,6 +43,8 @@ type Source struct {
 	Command      string // the name of a typed command, or that of execution.Label
 	Sender       uint64 // the public name of the request's session, see SenderOf
 	Number       uint64 // of the request in its session
+	Build        string // of the program that has run the function of a typed command; empty for other requests
+	IsBuildKnown bool   // false below FormatOfBuilds, where an empty Build says nothing
 }
 
 // Cause is why a key has changed.
@@ -145,6 +147,13 @@ func (c *coder) sourceDetails(s *Source) {
 	c.blob("command", &s.Command, NameBytesMax)
 	c.uint("sender", &s.Sender)
 	c.uint("number", &s.Number)
+	if !c.hasOptional(1, s.IsBuildKnown) {
+		return
+	}
+	c.text("build", &s.Build, NameBytesMax)
+	if c.reading {
+		s.IsBuildKnown = true
+	}
 }
 
 func (c *coder) part(p *Part) {

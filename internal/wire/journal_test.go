@@ -39,7 +39,11 @@ func drawPart(t *rapid.T) Part { return Part{drawIndex(t), drawIndex(t), drawFla
 
 func drawSource(t *rapid.T) Source {
 	cause := Cause(drawNumber(t, uint64(CauseRequest), uint64(CauseLease)))
-	return Source{drawIndex(t), drawUint64(t), drawFlag(t), "bob", cause, "txn", drawUint64(t), drawUint64(t)}
+	s := Source{drawIndex(t), drawUint64(t), drawFlag(t), "bob", cause, "txn", drawUint64(t), drawUint64(t), "", drawFlag(t)}
+	if s.IsBuildKnown && drawFlag(t) {
+		s.Build = "0123456789ab"
+	}
+	return s
 }
 
 var (
@@ -54,6 +58,7 @@ var journalRequestCodec = codec[JournalRequest]{
 		return JournalRequest{drawReplica(t), epaxos.Slot(drawNumber(t, 1, slotMax)), drawSource(t)}
 	},
 	encode: func(dst []byte, v JournalRequest) []byte { return AppendJournalRequest(dst, &v) }, decode: DecodeJournalRequest,
+	omitsLastField: func(v JournalRequest) bool { return !v.IsBuildKnown },
 }
 
 var journalEntryCodec = codec[JournalEntry]{

@@ -24,7 +24,9 @@ type Feature struct {
 }
 
 // features has a row for all that is newer than FormatMin.
-var features = []Feature{}
+var features = []Feature{
+	{Name: "the build of a call", Level: FormatOfBuilds, inEffects: func(e Effects) bool { return e.Build != "" }},
+}
 
 // CheckLevel returns an error for users unless a cluster with this format level has the feature.
 func (f Feature) CheckLevel(level uint32) error {

@@ -32,7 +32,9 @@ func TestEachFieldOfARequestHasALevel(t *testing.T) {
 		"OmitValueIfCompareFails Reverse Final Marks Job " +
 		"TTLMillis AtUnixMillis Keep IsLock Target Relation Version Number TTL " +
 		"Ending Place Steps Digest Result Refusal Text NeededBytes"
-	newer := map[string]Feature{} // the NewestFeature of a request with the field, by a name such as "Op.Reverse"
+	newer := map[string]Feature{ // the NewestFeature of a request with the field
+		"Effects.Build": (&Effects{Build: "0123456789ab"}).NewestFeature(),
+	}
 	for _, value := range []any{Op{}, Expiry{}, Compare{}, Step{}, Effects{}} {
 		for field := range reflect.TypeOf(value).Fields() {
 			if name := reflect.TypeOf(value).Name() + "." + field.Name; !slices.Contains(strings.Fields(ofFormatMin), field.Name) {

@@ -70,23 +70,30 @@ func (m *model) endLeases() {
 	m.possible = remaining
 }
 
-// undo takes back the requests from an index on. One stays if it is final, or if a later one that stays has written one
-// of its names.
+// undo takes back the requests from an index on. One stays if it is final, or shares a name with one that stays.
 func (m *model) undo(first int) {
-	result := m.current()
-	kept := state{}
-	for i, r := range slices.Backward(m.requests[first:]) {
-		stays := r.isFinal
-		before := state{}
-		for name := range r.writes {
-			_, isKept := kept[name]
-			stays = stays || isKept
-			before[name] = m.states[first+i][name]
+	requests := m.requests[first:]
+	stays, kept := make([]bool, len(requests)), state{}
+	for hasGrown := true; hasGrown; {
+		hasGrown = false
+		for i, r := range requests {
+			isBlocked := r.isFinal
+			for name := range r.writes {
+				_, isKept := kept[name]
+				isBlocked = isBlocked || isKept
+			}
+			if isBlocked && !stays[i] {
+				stays[i], hasGrown = true, true
+				maps.Copy(kept, r.writes)
+			}
 		}
-		if stays {
-			maps.Copy(kept, r.writes)
-		} else {
-			result = result.with(before)
+	}
+	result := m.current()
+	for i, r := range slices.Backward(requests) {
+		for name := range r.writes {
+			if !stays[i] {
+				result = result.with(state{name: m.states[first+i][name]})
+			}
 		}
 	}
 	m.possible = []state{result}

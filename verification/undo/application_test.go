@@ -31,18 +31,23 @@ type movement struct {
 	IsFinal  bool
 }
 
-var move = commands.Define("move",
-	func(m movement) commands.Keys { return commands.Write(m.From, m.To) },
-	func(tx *commands.Tx, m movement) (bool, error) {
-		from, _ := tx.GetJSON[int](m.From)
-		to, _ := tx.GetJSON[int](m.To)
-		tx.PutJSON(m.From, from-m.Amount)
-		tx.PutJSON(m.To, to+m.Amount)
-		if m.IsFinal {
-			tx.Final()
-		}
-		return true, nil
-	})
+// moveOf returns the command of one program. Its result says which program has run it.
+func moveOf(build string) *commands.Definition[movement, string] {
+	return commands.Define("move",
+		func(m movement) commands.Keys { return commands.Write(m.From, m.To) },
+		func(tx *commands.Tx, m movement) (string, error) {
+			from, _ := tx.GetJSON[int](m.From)
+			to, _ := tx.GetJSON[int](m.To)
+			tx.PutJSON(m.From, from-m.Amount)
+			tx.PutJSON(m.To, to+m.Amount)
+			if m.IsFinal {
+				tx.Final()
+			}
+			return build, nil
+		})
+}
+
+var move = moveOf("that of the client")
 
 type payment struct {
 	Key, Paid string
@@ -70,11 +75,13 @@ type application struct {
 	app, ledger string // prefixes; an undo never selects by the second
 	parts       []*part
 	count       int
+	keepsJobs   bool // whether its undos use clients.KeepJobs
 
 	user    *user    // of the current request
 	request *request // the current one
 	queue   *recipes.JobQueue
 	running []*recipes.Job
+	jobIDs  []string // that no worker has taken
 	locks
 }
 
@@ -83,6 +90,7 @@ func newApplication(t *testing.T, c *cluster, seed uint64) *application {
 		T: t, cluster: c, ctx: t.Context(), rand: rand.New(rand.NewPCG(seed, 0)),
 		app: fmt.Sprintf("%s%d/", appPrefix, seed), ledger: fmt.Sprintf("%s%d/", ledgerPrefix, seed),
 	}
+	a.keepsJobs = seed%3 == 0
 	a.queue = recipes.NewJobQueue(a.app + "jobs")
 	a.perform(c.admin(), func(a *application) {
 		writes := []write{putOf(a.app+"hits", "0")}
@@ -111,8 +119,17 @@ func (a *application) account(i int) string {
 
 func (a *application) setting(i int) string { return fmt.Sprint(a.app, "setting/", i) }
 
-// jobKey stands in the model for whichever key a job has.
-func (a *application) jobKey(id string) string { return a.app + "jobs/" + id }
+func (a *application) jobPrefix() string { return a.app + "jobs/" }
+
+// keyOfJob returns the key that a job has among some keys, or "". The payload of a job is its ID.
+func (a *application) keyOfJob(keys map[string]value, id string) string {
+	for key, v := range keys {
+		if strings.HasPrefix(key, a.jobPrefix()) && v.text == id {
+			return key
+		}
+	}
+	return ""
+}
 
 func (a *application) unique() string {
 	a.count++
@@ -154,13 +171,27 @@ func (a *application) awaitShortTTLs() {
 // record adds a part of the current request.
 func (a *application) record(writes ...write) *part {
 	p := &part{request: a.request, writes: writes}
+	if a.keepsJobs {
+		isJob := func(w write) bool { return strings.HasPrefix(w.key, a.jobPrefix()) }
+		p.keptWrites = slices.DeleteFunc(slices.Clone(writes), func(w write) bool { return !isJob(w) })
+		p.writes = slices.DeleteFunc(writes, isJob)
+	}
 	a.parts = append(a.parts, p)
 	return p
 }
 
+// writeContext returns the context for the only write of the current request. Some have an idempotency key.
+func (a *application) writeContext() context.Context {
+	a.request.isKeyed = a.rand.IntN(3) == 0
+	if a.request.isKeyed {
+		return clients.WithIdempotencyKey(a.ctx, a.app+a.unique())
+	}
+	return a.ctx
+}
+
 // commit sends puts and deletes as a transaction.
 func (a *application) commit(writes ...write) {
-	txn := a.user.Txn(a.ctx)
+	txn := a.user.Txn(a.writeContext())
 	for _, w := range writes {
 		if w.kind == del {
 			txn.Then(clients.OpDelete(w.key))
@@ -183,7 +214,7 @@ func (a *application) chooseMovement() (movement, []write) {
 
 func (a *application) transfer() {
 	m, writes := a.chooseMovement()
-	txn := a.user.Txn(a.ctx).Then(
+	txn := a.user.Txn(a.writeContext()).Then(
 		clients.OpIncrement(m.From, -int64(m.Amount)), clients.OpIncrement(m.To, int64(m.Amount)), clients.OpAdd(a.app+"hits", 1))
 	if m.IsFinal {
 		txn.Final()
@@ -201,7 +232,7 @@ func (a *application) transfer() {
 
 func (a *application) transferByCommand() {
 	m, writes := a.chooseMovement()
-	must(move.Call(a.ctx, a.user.Client, m))(a)
+	a.request.build = must(move.Call(a.writeContext(), a.user.Client, m))(a)
 	a.request.command = "move"
 	a.record(writes...).isFinal = m.IsFinal
 }
@@ -283,11 +314,17 @@ func (a *application) deleteRange() {
 	must(a.user.DeleteRange(a.ctx, clients.Prefix(prefix)))(a)
 }
 
-// order writes a key together with its job, whose payload is its ID.
+// order writes a key together with its job, which an earlier order may have enqueued already.
 func (a *application) order() {
-	id := a.unique()
-	must(a.user.Txn(a.ctx).Then(clients.OpPut(a.app+"order/"+id, []byte(id)), a.queue.OpEnqueue(id, time.Time{}, []byte(id))).Commit())(a)
-	a.record(putOf(a.app+"order/"+id, id), putOf(a.jobKey(id), id))
+	name := a.unique()
+	key, id := a.app+"order/"+name, name
+	if len(a.jobIDs) > 0 && a.rand.IntN(2) == 0 {
+		id = a.jobIDs[a.rand.IntN(len(a.jobIDs))]
+	} else {
+		a.jobIDs = append(a.jobIDs, id)
+	}
+	must(a.user.Txn(a.writeContext()).Then(clients.OpPut(key, []byte(id)), a.queue.OpEnqueue(id, time.Time{}, []byte(id))).Commit())(a)
+	a.record(putOf(key, id), putOf(a.queue.Key(id, time.Time{}), id))
 }
 
 // work takes a job, or ends an attempt.
@@ -297,27 +334,30 @@ func (a *application) work() {
 		job, err := a.queue.TakeWithin(a.ctx, a.user.Client, recipes.JobLimits{Timeout: time.Hour}, 0)
 		if !errors.Is(err, recipes.ErrEmpty) {
 			a.running = append(a.running, must(job, err)(a))
-			a.record(putOf(a.jobKey(job.ID), job.ID)).isFinal = true
+			require.Contains(a, a.jobIDs, job.ID, "violation of undo: a job is repeated")
+			a.jobIDs = slices.DeleteFunc(a.jobIDs, func(id string) bool { return id == job.ID })
+			a.record(putOf(job.Key, job.ID), write{key: a.queue.Key(job.ID, time.Time{}), kind: del}).isFinal = true
 		}
 		return
 	}
 	job := a.running[0]
 	a.running = a.running[1:]
-	paid := a.app + "paid/" + job.ID
-	writes := []write{{key: a.jobKey(job.ID), kind: del}, putOf(paid, "paid")}
+	key, paid := job.Key, a.app+"paid/"+job.ID
+	next := putOf(paid, "paid")
 	var err error
 	switch a.rand.IntN(3) {
 	case 0:
 		err = job.Ack(a.ctx, a.user.Client, clients.OpPut(paid, []byte("paid")))
 	case 1:
-		if !must(pay.Call(a.ctx, a.user.Client, payment{job.Key, paid, job.Version}))(a) {
+		if !must(pay.Call(a.ctx, a.user.Client, payment{key, paid, job.Version}))(a) {
 			err = recipes.ErrStaleJob
 		}
 	default:
-		err, writes = job.Retry(a.ctx, a.user.Client, time.Hour), []write{putOf(a.jobKey(job.ID), job.ID)}
+		err = job.Retry(a.ctx, a.user.Client, 2*time.Hour)
+		next = putOf(a.keyOfJob(a.keys(), job.ID), job.ID)
 	}
 	if !errors.Is(err, recipes.ErrStaleJob) { // its key was deleted
 		require.NoError(a, err)
-		a.record(writes...).isFinal = true
+		a.record(write{key: key, kind: del}, next).isFinal = true
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/internal/replica"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
@@ -33,9 +32,9 @@ func actionsOf(undo *clients.Undo) actions {
 }
 
 // undoAll applies an undo, and returns what is left.
-func undoAll(t *testing.T, c *clients.Client, prefix string, s clients.Selection) *clients.Undo {
+func undoAll(t *testing.T, c *clients.Client, prefix string, s clients.Selection, options ...clients.UndoOption) *clients.Undo {
 	t.Helper()
-	undo := must(c.PlanUndo(t.Context(), clients.Prefix(prefix), s))(t)
+	undo := must(c.PlanUndo(t.Context(), clients.Prefix(prefix), s, options...))(t)
 	t.Cleanup(undo.Close)
 	require.NoError(t, undo.Apply(t.Context(), nil))
 	return undo
@@ -62,7 +61,7 @@ func startReplica(t *testing.T, adapt func(*replica.Config)) *servertest.Cluster
 	cluster.Configure = func(config *server.Config) {
 		config.Journal.Exclude = []string{"cache/"}
 		config.RequestKeys = 256
-		hooks.SetNodeConfigAdapter.(func(*server.Config, func(*replica.Config)))(config, adapt)
+		adaptNode(adapt)(config)
 	}
 	cluster.StartAll()
 	return cluster

@@ -1,6 +1,6 @@
 // Package undo checks rule H15 of docs/internals/protocol through the public interfaces. An application with transfers,
 // an index, typed commands, counters, TTLs, jobs and all kinds of locks runs on three replicas, and somebody undoes a
-// random selection of its requests, also in part, with an interruption, and twice.
+// random selection of its requests, also in part, with an interruption, and twice. The replicas run two builds.
 //
 // The application records what each request has written. From that alone, without the history, a model says which
 // requests must stay, and what the keys must be afterwards:

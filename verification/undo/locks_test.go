@@ -105,6 +105,7 @@ func (a *application) useRedis() {
 	conn.Send("MSET", name(left.key), left.value.text, name(right.key), right.value.text)
 	must(conn.Do(""))(a)
 	a.request.user, a.request.hasOwnID = a.admin().name, false // that of the agent
+	a.request.isOfAgent = true
 	a.record(single)
 	a.record(left, right)
 }

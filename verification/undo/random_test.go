@@ -21,7 +21,10 @@ import (
 var seeds = longtest.SeedFlags()
 
 // coverage counts what the undos of all seeds have met.
-type coverage struct{ undone, conflicts, interrupted, reverted atomic.Int64 }
+type coverage struct {
+	undone, conflicts, interrupted, reverted atomic.Int64
+	keptJobs, byBuild, keyedReports          atomic.Int64
+}
 
 func TestRandomUndo(t *testing.T) {
 	c, all := startCluster(t), seeds(16, 48)
@@ -42,7 +45,10 @@ func TestRandomUndo(t *testing.T) {
 	workers.Wait()
 	t.Logf("%d seeds: %d parts undone, %d conflicts, %d undos interrupted, %d reverted", len(all),
 		met.undone.Load(), met.conflicts.Load(), met.interrupted.Load(), met.reverted.Load())
+	t.Logf("%d parts undone without their jobs, %d by their build; %d undos report idempotency keys",
+		met.keptJobs.Load(), met.byBuild.Load(), met.keyedReports.Load())
 	if len(all) >= 48 {
+		require.Positive(t, min(met.keptJobs.Load(), met.byBuild.Load(), met.keyedReports.Load()))
 		require.Positive(t, min(met.undone.Load(), met.conflicts.Load(), met.interrupted.Load(), met.reverted.Load()))
 	}
 }
@@ -53,10 +59,13 @@ func (a *application) runAndUndo(met *coverage) {
 		a.run(5 + a.rand.IntN(30))
 		chosen := a.choose()
 		undo := a.plan(chosen)
+		planned := a.keysOfPlan(undo)
 		if a.rand.IntN(3) == 0 { // the application continues between the plan and its writes
 			a.run(3)
+			planned = nil
 		}
-		locks, before, began := a.lockKeys(), a.keys(), time.Now()
+		locks, jobs, before, began := a.pairs(a.lockPrefix()), a.pairs(a.jobPrefix()), a.keys(), time.Now()
+		firstSelected := a.firstSelectedParts(chosen)
 		undone, conflicts := undoInModel(a.parts, chosen.has)
 		if a.rand.IntN(2) == 0 {
 			if a.interrupt(undo) != nil {
@@ -66,10 +75,26 @@ func (a *application) runAndUndo(met *coverage) {
 			undo = a.plan(chosen)
 		}
 		require.NoError(a, undo.Apply(a.ctx, nil))
+		after := a.keys()
+		a.checkRestoredValues(before, after, firstSelected)
+		a.checkPlannedValues(planned, before, after)
+		a.checkOrdersHaveJobs(after)
+		if a.keepsJobs {
+			require.Equal(a, jobs, a.pairs(a.jobPrefix()), "violation of undo: it has written the key of a job")
+		}
+		if a.checkKeyedRequests(undo, chosen) {
+			met.keyedReports.Add(1)
+		}
 		a.checkKeys(round)
 		a.checkConflicts(undo, conflicts)
 		met.undone.Add(int64(len(undone)))
 		met.conflicts.Add(int64(len(conflicts)))
+		for _, p := range undone {
+			met.keptJobs.Add(int64(len(p.keptWrites)))
+			if chosen.selection.Build != "" {
+				met.byBuild.Add(1)
+			}
+		}
 
 		undo = a.plan(chosen)
 		require.NoError(a, undo.Apply(a.ctx, func(int) { a.Error("violation of undo: a repetition writes") }))
@@ -80,7 +105,7 @@ func (a *application) runAndUndo(met *coverage) {
 			a.revert(began, undone)
 			require.Equal(a, before, a.keys(), "violation of undo: the undo of an undo gives other keys")
 		}
-		require.Equal(a, locks, a.lockKeys(), "violation of undo: it has written the key of a lock")
+		require.Equal(a, locks, a.pairs(a.lockPrefix()), "violation of undo: it has written the key of a lock")
 	}
 }
 
@@ -89,6 +114,8 @@ type choice struct {
 	prefix    string
 	selection clients.Selection
 	has       func(*part) bool
+	// mayHave is true for the parts with an idempotency key that come from the program of a selected session.
+	mayHave func(*part) bool
 }
 
 func (a *application) choose() choice {
@@ -96,7 +123,8 @@ func (a *application) choose() choice {
 	picked := a.parts[a.rand.IntN(len(a.parts))]
 	s := clients.Selection{Since: a.parts[0].ended, Until: time.Now()}
 	matches := func(*part) bool { return true }
-	switch a.rand.IntN(9) {
+	mayMatch := func(*part) bool { return false }
+	switch a.rand.IntN(13) {
 	case 0, 1:
 		s.Since = picked.ended
 	case 2:
@@ -115,18 +143,30 @@ func (a *application) choose() choice {
 		if picked.hasOwnID {
 			s.Sender, matches = a.changeOf(picked).Sender, func(p *part) bool { return p.request == picked.request }
 		}
+	case 8, 9:
+		for range 1 + a.rand.IntN(3) { // other requests would mostly block the earlier calls
+			a.perform(&a.users[a.rand.IntN(len(a.users))], (*application).transferByCommand)
+		}
+		s.Until, s.Build = time.Now(), builds[a.rand.IntN(len(builds))]
+		matches = func(p *part) bool { return p.build == s.Build }
+	case 10, 11:
+		if picked.hasOwnID && !picked.isKeyed {
+			s.Sender, _, _ = strings.Cut(a.changeOf(picked).Sender, "/")
+			matches = func(p *part) bool { return p.user == picked.user && !p.isKeyed && !p.isOfAgent }
+			mayMatch = func(p *part) bool { return p.user == picked.user && p.isKeyed }
+		}
 	}
-	return choice{prefix, s, func(p *part) bool {
-		return p.hasPrefix(prefix) && matches(p) && !p.began.Before(s.Since) && !p.ended.After(s.Until)
-	}}
+	isInRange := func(p *part) bool { return p.hasPrefix(prefix) && !p.began.Before(s.Since) && !p.ended.After(s.Until) }
+	return choice{
+		prefix: prefix, selection: s,
+		has:     func(p *part) bool { return isInRange(p) && matches(p) },
+		mayHave: func(p *part) bool { return isInRange(p) && mayMatch(p) },
+	}
 }
 
 // changeOf returns a change of the request of a part. Its time must be between the request and its response.
 func (a *application) changeOf(p *part) clients.Change {
-	span := clients.SingleKey(p.writes[0].key)
-	if strings.HasPrefix(span.From, a.jobKey("")) {
-		span = clients.Prefix(a.jobKey(""))
-	}
+	span := clients.SingleKey(p.allWrites()[0].key)
 	for c, err := range a.admin().History(a.ctx, span, p.began) {
 		require.NoError(a, err)
 		if c.User != "" && c.Time.Before(p.ended) {
@@ -138,7 +178,11 @@ func (a *application) changeOf(p *part) clients.Change {
 }
 
 func (a *application) plan(c choice) *clients.Undo {
-	undo := must(a.users[a.rand.IntN(len(a.users))].PlanUndo(a.ctx, clients.Prefix(c.prefix), c.selection))(a)
+	var options []clients.UndoOption
+	if a.keepsJobs {
+		options = append(options, clients.KeepJobs())
+	}
+	undo := must(a.users[a.rand.IntN(len(a.users))].PlanUndo(a.ctx, clients.Prefix(c.prefix), c.selection, options...))(a)
 	a.Cleanup(undo.Close)
 	return undo
 }
@@ -159,7 +203,7 @@ func (a *application) revert(began time.Time, undone []*part) {
 	}
 }
 
-// keys returns the keys of the application at one moment, as the model names them.
+// keys returns the keys of the application at one moment.
 func (a *application) keys() map[string]value {
 	keys := map[string]value{}
 	withTTL := []string{a.app + "rate"}
@@ -173,9 +217,8 @@ func (a *application) keys() map[string]value {
 	results := must(txn.Commit())(a).Results
 	for _, pair := range slices.Concat(results[0].Page.Pairs, results[1].Page.Pairs) {
 		key := pair.Key
-		if strings.HasPrefix(key, a.jobKey("")) {
-			key = a.jobKey(string(pair.Value))
-			require.NotContains(a, keys, key, "violation of undo: a job has two keys")
+		if strings.HasPrefix(key, a.jobPrefix()) {
+			require.Empty(a, a.keyOfJob(keys, string(pair.Value)), "violation of undo: a job has two keys")
 		}
 		if !strings.HasPrefix(key, a.lockPrefix()) {
 			keys[key] = value{text: string(pair.Value)}
@@ -189,8 +232,8 @@ func (a *application) keys() map[string]value {
 	return keys
 }
 
-func (a *application) lockKeys() []clients.Pair {
-	return must(a.admin().Range(a.ctx, clients.Prefix(a.lockPrefix())))(a).Pairs
+func (a *application) pairs(prefix string) []clients.Pair {
+	return must(a.admin().Range(a.ctx, clients.Prefix(prefix)))(a).Pairs
 }
 
 // checkInvariants checks what holds at any moment of an undo.
@@ -207,7 +250,7 @@ func (a *application) checkInvariants(keys map[string]value) {
 		case "name":
 			require.Equal(a, name, keys[a.app+"user/"+v.text].text, "violation of undo: a name lacks its user")
 		case "paid":
-			require.NotContains(a, keys, a.jobKey(name), "violation of undo: a finished job is back")
+			require.Empty(a, a.keyOfJob(keys, name), "violation of undo: a finished job is back")
 		}
 	}
 }
@@ -222,12 +265,9 @@ func (a *application) checkKeys(round int) {
 	require.Equal(a, replay(a.parts), keys, "violation of undo: the keys are not as if only the other requests had happened")
 }
 
-// checkConflicts checks that an undo lists the changes that stay. It leaves out those whose values may have expired, and
-// the jobs, whose keys the model does not know.
+// checkConflicts checks that an undo lists the changes that stay. It leaves out those whose values may have expired.
 func (a *application) checkConflicts(undo *clients.Undo, conflicts []*part) {
-	isCompared := func(key string) bool {
-		return !strings.HasPrefix(key, a.app+"setting/") && !strings.HasPrefix(key, a.jobKey(""))
-	}
+	isCompared := func(key string) bool { return !strings.HasPrefix(key, a.app+"setting/") }
 	var want, listed []string
 	for _, p := range conflicts {
 		for _, w := range p.writes {
@@ -238,10 +278,20 @@ func (a *application) checkConflicts(undo *clients.Undo, conflicts []*part) {
 	}
 	for _, step := range undo.Steps() {
 		require.NotContains(a, []clients.UndoAction{clients.UndoRestore, clients.UndoDelete}, step.Action, step.Key)
-		if step.Action == clients.UndoConflict && isCompared(step.Key) {
+		if step.Action == clients.UndoConflict && step.Request != "" && isCompared(step.Key) {
 			listed = append(listed, step.Key)
 		}
 	}
 	slices.Sort(want)
 	require.Equal(a, want, listed, "violation of undo: it lists other conflicts")
+
+	listed = nil
+	for _, k := range a.keysOfPlan(undo) {
+		if k.Action == clients.UndoConflict && k.Changes > 0 && isCompared(k.Key) {
+			require.NotEmpty(a, k.Reason, k.Key)
+			listed = append(listed, k.Key)
+		}
+	}
+	slices.Sort(listed)
+	require.Equal(a, slices.Compact(want), listed, "violation of undo: it does not list each key in conflict once")
 }

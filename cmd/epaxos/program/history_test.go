@@ -26,15 +26,18 @@ func TestHistoryAndUndoCommands(t *testing.T) {
 		{"del --prefix a/", cli.ExitOK, `to take this back: epaxos undo --prefix a/ --since \S+ --sender \w{16}/1$`},
 		{"put a/3 new", cli.ExitOK, "ok"},
 		{"put a/4 new", cli.ExitOK, "ok"},
-		{"history a/1", cli.ExitOK, `^\S+Z admin 1\.\d+\.0 put a/1 1 - one put \S+ \S+Z admin \S+ delete a/1 2 one - del-range \S+$`},
-		{"history a/2 --only-deletes --since 1h", cli.ExitOK, `^\S+ admin \S+ delete a/2 2 "x{30}"... \(61 bytes\) - del-range \S+$`},
+		{"history a/1", cli.ExitOK, `^\S+Z admin 1\.\d+\.0 put a/1 1 - one put \S+ - \S+Z admin \S+ delete a/1 2 one - del-range \S+ -$`},
+		{"history a/2 --only-deletes --since 1h", cli.ExitOK, `^\S+ admin \S+ delete a/2 2 "x{40}"... \(61 bytes\) - del-range \S+ -$`},
 		{"history --prefix a/ --command put -o json", cli.ExitOK, `^(\S+"command":"put","sender":"\w{16}/1"\S+ ?){5}$`},
 		{"history a/1 --sender bob", cli.ExitUsage, `"bob" is no sender`},
 		{"history a/1 -o json --user admin", cli.ExitOK, `"old":{"value":"one","version":1,"expires":"2`},
 		{"history --prefix= --user bob", cli.ExitOK, `^$`},
 		{"history --prefix= --until 1h", cli.ExitOK, `^$`},
-		{"HINT --yes", cli.ExitFailed, `conflict a/3 1\.\d+\.0 three - admin changed it again at \S+, with put .* 0 written, 2 to restore.* add --partial`},
-		{"HINT --partial", cli.ExitOK, "restore a/1 restore a/2 .* add --yes"},
+		{"HINT --yes", cli.ExitFailed, `^ACTION KEY EARLIER CURRENT REASON conflict a/3 three new admin changed it again at \S+, with put .* 0 written, 2 to restore.* add --partial`},
+		{"HINT --partial", cli.ExitOK, "restore a/1 one - restore a/2 .* add --yes"},
+		{"HINT --partial -o json", cli.ExitOK, `"key":"a/3","action":"conflict".*"earlier":{"value":"three".*"current":{"value":"new"`},
+		{"HINT --build 5f1c09be77a2", cli.ExitFailed, "no change is selected"},
+		{"HINT --build v2", cli.ExitUsage, `"v2" is no build`},
 		{"get a/1", cli.ExitFailed, "not found"},
 		{"HINT --partial --yes", cli.ExitFailed, "2 written, 0 to restore, 0 to delete, 0 already undone, 0 skipped, 1 in conflict"},
 		{"HINT --partial --yes -o json", cli.ExitFailed, `"written": 0, .*"done":2`},
@@ -42,11 +45,18 @@ func TestHistoryAndUndoCommands(t *testing.T) {
 		{"range --prefix a/ --count-only", cli.ExitOK, "4 keys"},
 		{"undo a/4 --since 1h --yes", cli.ExitOK, "1 written"},
 		{"get a/4", cli.ExitFailed, "not found"},
+		{"add n --by 7", cli.ExitOK, "ok"},
+		{"add n --by 2 --request once", cli.ExitOK, "ok"},
+		{"history n", cli.ExitOK, `\+2 add \w{16}/key -$`},
+		{"undo n --since 1h", cli.ExitOK, `delete n \(add -9\) 9 0 written`},
+		{"put q/waiting/00010101T000000.000Z/0000/1 job", cli.ExitOK, "ok"},
+		{"undo --prefix q/ --since 1h --keep-jobs --yes", cli.ExitOK, `keep q/waiting/\S+ - job .* 0 in conflict, 1 kept for jobs`},
 		{"undo a/4 --since 1h --request 9.9.9", cli.ExitFailed, "no change is selected"},
 		{"undo --prefix= --since 1h --partial --yes", cli.ExitUsage, "add --all"},
 		{"undo a/1 --all --since 1h --yes", cli.ExitUsage, "--all requires --prefix"},
 		{"del --prefix= --all", cli.ExitOK, "to take this back: epaxos undo --prefix '' --all --since"},
-		{"undo --prefix= --all --only-deletes --since 1h --partial", cli.ExitOK, "restore a/3"},
+		{"undo --prefix= --all --only-deletes --since 1h --partial", cli.ExitOK, "conflict a/3 three - .* restore a/1"},
+		{"HINT", cli.ExitOK, "restore a/3 new -"},
 		{"undo a/4", cli.ExitUsage, "since"},
 		{"undo --since 1h", cli.ExitUsage, "either a key or --prefix"},
 		{"history a --since 13:30", cli.ExitUsage, "write a time with its zone"},
@@ -75,7 +85,7 @@ func TestHistoryAndUndoCommands(t *testing.T) {
 		require.Equal(t, step.code, e.exitCode, "epaxos %s: %+v", step.args, e)
 		require.Regexp(t, step.says, collapseSpaces(e.stdout+e.stderr), "epaxos %s", step.args)
 		if _, command, found := strings.Cut(e.stderr, "to take this back: epaxos "); found {
-			hint = command
+			hint = strings.Replace(command, "--prefix ''", "--prefix=", 1)
 		}
 	}
 }

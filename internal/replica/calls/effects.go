@@ -116,6 +116,9 @@ func (d *draft) encode(call Request, effects wire.Effects) []byte {
 	if call.wasStale || effects.Ending == wire.EndRunning || d.HasPlace(call.Proposal) {
 		effects.Place = placeCallID(call.Proposal)
 	}
+	if d.state.RecordsBuilds() {
+		effects.Build = d.config.Build
+	}
 	const usualBytes = 128
 	return wire.AppendEffects(make([]byte, 0, usualBytes), &effects)
 }

@@ -18,6 +18,7 @@ type Config struct {
 	Self    epaxos.ReplicaID
 	Machine *state.Machine
 	Budgets state.Budgets
+	Build   string // names this program in the history; may be empty
 	Runner  Runner // if it is nil, functions run in the calling goroutine
 
 	// PinSaved returns the saved part of the applied state, for a function that continues beside the event loop.

@@ -103,6 +103,8 @@ func (b *batch) addRequest(id epaxos.InstanceID, o *state.Origin) {
 		IsUndated:    r.UnixMillis == 0,
 		User:         r.User,
 		Cause:        o.Cause,
+		Build:        o.Build,
+		IsBuildKnown: o.IsBuildKnown,
 	}}
 	if !o.IsUnlabeled {
 		command := cmp.Or(wire.CommandName(o.CommandID), o.Command)

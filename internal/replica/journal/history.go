@@ -70,7 +70,7 @@ func (h *historyPage) add(e *entry) error {
 	if !ok {
 		return nil
 	}
-	size := len(c.Key) + len(c.User) + len(c.Command) + len(c.Value) + changeOverheadBytes
+	size := len(c.Key) + len(c.User) + len(c.Command) + len(c.Build) + len(c.Value) + changeOverheadBytes
 	for _, v := range [...]*wire.HistoryValue{c.Old, c.BeforeAdd, c.AfterAdd} {
 		if v != nil {
 			size += len(v.Value)

@@ -17,20 +17,17 @@ const historyHelp = `Prints the changes of a key, or of all keys with a prefix. 
 them for a day. The changes of each key are in order, oldest first.
 
 Each line contains the time, the user, the request, the type (put, delete or add), the key, its
-new version, its old value, its new value, the command and the sender, separated by tabs. "-"
-means none: a key whose TTL or lease expired has no user. A time ends with "?" if the clocks of
-the cluster did not agree. Long values are shortened, except with -o json.
+new version, its old value, its new value, the command, the sender and the build, separated by
+tabs. "-" means none: a key whose TTL or lease expired has no user, and only a typed command has
+a build. A time ends with "?" if the clocks of the cluster did not agree. Long values are
+shortened to the first part that differs, except with -o json.
 
 The line "gap" gives two times between which changes are missing: they are no longer kept, were
 purged, or are older than your right to read them. If the first time is "-", the history begins
 at the second. The line "excluded" names a prefix whose changes are not kept.`
 
-const (
-	// timeLayout has the precision of the history, so that a time that is printed selects the same change again.
-	timeLayout = "2006-01-02T15:04:05.000000Z07:00"
-	// shownValueBytesMax keeps a change on about one line.
-	shownValueBytesMax = 60
-)
+// timeLayout has the precision of the history, so that a time that is printed selects the same change again.
+const timeLayout = "2006-01-02T15:04:05.000000Z07:00"
 
 // selectionFlags are the flags that history and undo share.
 type selectionFlags struct {
@@ -59,7 +56,9 @@ func newSelectionCommand(
 	flags.StringVar(&f.selection.Command, "command", "",
 		"only changes by the typed command or the operation with this `name`, such as put, txn, del-range or undo")
 	flags.StringVar(&f.selection.Sender, "sender", "",
-		"only changes by the client with this `ID`, or by some of its requests: ID/7 or ID/7-60")
+		"only changes by the session with this `ID`, or by some requests: ID/7, ID/7-60 or ID/key")
+	flags.StringVar(&f.selection.Build, "build", "",
+		"only changes by typed commands that the program with this `build` has run, as epaxos version prints it")
 	flags.BoolVar(&f.selection.OnlyDeletes, "only-deletes", false, "only deletes")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		if flags.Changed("prefix") == (len(args) == 1) {
@@ -73,7 +72,7 @@ func newSelectionCommand(
 			return err
 		}
 		if err := f.selection.Validate(); err != nil {
-			return cli.UsageErrorf("--sender %v", err)
+			return cli.UsageErrorf("%v", err)
 		}
 		return f.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
 			_ = f.parseTimes(time.Now().Add(-client.ClockError())) // the history has the times of the cluster
@@ -129,7 +128,7 @@ func historyCommand(env *cli.Env) *cobra.Command {
 }
 
 func formatChange(c *clients.Change) string {
-	version, value := fmt.Sprint(c.Version), formatHistoryValue(c.New)
+	version, value := fmt.Sprint(c.Version), formatValue(c.New, c.Old)
 	switch c.Type {
 	case clients.EventGap:
 		return fmt.Sprintf("%v\t%s\t%s", c.Type, formatMoment(c.Time), formatMoment(c.Until))
@@ -141,22 +140,9 @@ func formatChange(c *clients.Change) string {
 	}
 	return strings.Join([]string{
 		formatMoment(c.Time) + cli.Choose(c.Undated, "?", ""), cli.Sanitize(c.User), c.Request, c.Type.String(),
-		cli.Sanitize(c.Key), version, formatHistoryValue(c.Old), value, cli.Sanitize(c.Command), cli.Sanitize(c.Sender),
+		cli.Sanitize(c.Key), version, formatValue(c.Old, c.New), value, cli.Sanitize(c.Command), cli.Sanitize(c.Sender),
+		cli.Sanitize(c.Build),
 	}, "\t")
 }
 
 func formatMoment(t time.Time) string { return cli.Choose(t.IsZero(), "-", t.UTC().Format(timeLayout)) }
-
-// formatHistoryValue formats a value for a table. A note such as "(not kept)" follows a quoted text, so that no stored
-// value can be mistaken for one.
-func formatHistoryValue(v *clients.HistoryValue) string {
-	switch {
-	case v == nil:
-		return "-"
-	case v.NotKept:
-		return `""... (not kept)`
-	case len(v.Value) > shownValueBytesMax:
-		return fmt.Sprintf("%q... (%d bytes)", v.Value[:shownValueBytesMax/2], len(v.Value))
-	}
-	return cli.Printable(v.Value)
-}

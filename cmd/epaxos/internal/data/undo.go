@@ -18,12 +18,14 @@ import (
 const undoHelp = `Takes back the requests that have made a selected change: all changes of each one, also outside
 the prefix, or none. The keys of a delete of a prefix, a batch or an import count one by one.
 "epaxos history" with the same flags prints the selected changes. Without --yes, this only
-prints its plan. With -o json, that lists every change.
+prints its plan: for each key, the earlier value and the current one. With -o json, the plan
+has all keys and their whole values.
 
-A request is a conflict if a later one that stays has changed one of its keys. Each conflict is
-listed with its request, its old value and its new value. If the plan has any, nothing is
-written, unless --partial is set. The steps of locks and jobs are skipped. An undo does not
-find the requests that have only read a wrong value.
+A request is a conflict if a later one that stays has changed one of its keys. Selected requests
+that share a key are all taken back, or all stay. Each key in conflict is listed with what
+blocks it. If the plan has any, nothing is written, unless --partial is set. The steps of locks
+and jobs are skipped. A request whose job a worker has taken is a conflict, unless --keep-jobs
+is set. An undo does not find the requests that have only read a wrong value.
 
 More than 200 changes take several transactions. It is safe to repeat the command.
 Exits with 1 if no change is selected, or if there are conflicts.`
@@ -32,16 +34,19 @@ Exits with 1 if no change is selected, or if there are conflicts.`
 const undoGCPercent = 40
 
 // undoFlags are the flags that "epaxos undo" has in addition to those of "epaxos history".
-type undoFlags struct{ yes, partial, all bool }
+type undoFlags struct{ yes, partial, all, keepJobs bool }
 
 func undoCommand(env *cli.Env) *cobra.Command {
 	var flags undoFlags
 	cmd := newSelectionCommand(env, &cobra.Command{
 		Use: "undo KEY | --prefix PREFIX", Short: "Take back the changes since a time", Long: undoHelp,
-		Example: "  epaxos undo colour --since 10m\n  epaxos undo --prefix order/ --since 1h --command checkout --yes",
+		Example: "  epaxos undo colour --since 10m\n" +
+			"  epaxos undo --prefix shop/ --since 1h --command checkout --build 5f1c09be77a2 --keep-jobs --yes",
 	}, flags.run)
 	cmd.Flags().BoolVar(&flags.yes, "yes", false, "write the keys, instead of printing the plan")
 	cmd.Flags().BoolVar(&flags.partial, "partial", false, "undo the other requests even if some are conflicts")
+	cmd.Flags().BoolVar(&flags.keepJobs, "keep-jobs", false,
+		"leave the jobs of the requests as they are, and undo their other keys")
 	cmd.Flags().BoolVar(&flags.all, "all", false, "with an empty prefix: undo the changes of all keys of the cluster")
 	_ = cmd.MarkFlagRequired("since") // the flag exists
 	return cmd
@@ -55,7 +60,11 @@ func (u *undoFlags) run(ctx context.Context, f *selectionFlags, client *clients.
 		return cli.UsageErrorf("an empty prefix would undo the changes of every key: add --all if you want that")
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(undoGCPercent))
-	undo, err := client.PlanUndo(ctx, span, f.selection)
+	var options []clients.UndoOption
+	if u.keepJobs {
+		options = append(options, clients.KeepJobs())
+	}
+	undo, err := client.PlanUndo(ctx, span, f.selection, options...)
 	if errors.Is(err, clients.ErrHistoryGap) {
 		return fmt.Errorf("nothing was changed: %w. Otherwise, use a later --since, start the voters that are down, "+
 			"or restore a backup", err)
@@ -64,9 +73,18 @@ func (u *undoFlags) run(ctx context.Context, f *selectionFlags, client *clients.
 		return err
 	}
 	defer undo.Close()
-	counts, err := countSteps(undo)
+	return u.follow(ctx, &undoPrinter{flags: &f.ClientFlags, client: client, undo: undo})
+}
+
+// follow prints the plan of an undo, or applies it if the flags allow that.
+func (u *undoFlags) follow(ctx context.Context, p *undoPrinter) error {
+	totals, err := countKeys(p.undo)
 	if err != nil {
 		return err
+	}
+	stderr, counts := p.flags.Env.Stderr, totals.byAction
+	if totals.hasBlockingJob && !u.keepJobs {
+		defer fmt.Fprintln(stderr, "some requests stay because of their jobs: add --keep-jobs to undo their other keys")
 	}
 	switch {
 	case len(counts) == 0:
@@ -74,29 +92,30 @@ func (u *undoFlags) run(ctx context.Context, f *selectionFlags, client *clients.
 	case counts[clients.UndoConflict] > 0 && !u.partial:
 		err = errors.New("nothing was changed, because of the conflicts: add --partial to undo the other requests")
 	case counts[clients.UndoRestore]+counts[clients.UndoDelete] > 0 && !u.yes:
-		defer fmt.Fprintln(f.Env.Stderr, "nothing was changed: add --yes to do this")
+		defer fmt.Fprintln(stderr, "nothing was changed: add --yes to do this")
 	case u.yes:
-		return applyUndo(ctx, &f.ClientFlags, undo)
-	case counts[clients.UndoConflict] > 0:
-		err = fmt.Errorf("%d of the changes could not be undone", counts[clients.UndoConflict])
+		return applyUndo(ctx, p)
+	default:
+		err = totals.conflictError()
 	}
-	_, printErr := printUndo(&f.ClientFlags, undo, 0)
+	_, printErr := p.print(ctx)
 	return errors.Join(printErr, err)
 }
 
-func applyUndo(ctx context.Context, c *cli.ClientFlags, undo *clients.Undo) error {
+func applyUndo(ctx context.Context, p *undoPrinter) error {
 	ctx, stop := cli.CancelOnSignal(ctx) // so that we can say what was written
 	defer stop()
-	done := progress.NewKeyMeter(progress.LinePrinter(c.Env.Stderr))
-	err := undo.Apply(ctx, done.Add)
-	left, printErr := printUndo(c, undo, int(done.WorkDone()))
-	switch conflicts := left[clients.UndoConflict]; {
+	done := progress.NewKeyMeter(progress.LinePrinter(p.flags.Env.Stderr))
+	err := p.undo.Apply(ctx, done.Add)
+	p.readErr = err // the cluster would probably not answer
+	left, printErr := p.print(ctx)
+	switch {
 	case err != nil && done.WorkDone() > 0: // err may say "not applied"
 		err = &cli.ExitError{
 			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were written, so repeat the command: %w", err),
 		}
-	case err == nil && conflicts > 0:
-		err = fmt.Errorf("%d of the changes could not be undone", conflicts)
+	case err == nil:
+		err = left.conflictError()
 	}
 	return errors.Join(printErr, err)
 }
