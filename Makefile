@@ -107,6 +107,7 @@ campaign.watching = ./verification/sim -run 'TestWatchesMissNoChange' -args -rec
 campaign.locks = ./clients/recipes -run 'TestRecipesUnderFaults' -args ## locks and other recipes with many faults
 campaign.jobs = ./clients/recipes -run 'TestKilledWorkers' -args -jobs=10000 ## workers finish each job while they are killed and cut off
 campaign.undo = ./verification/undo -run 'TestRandomUndo' -args -runs=1000 ## random undos of an application's requests agree with a model
+campaign.erasure = ./cmd/epaxos/internal/erasure -run 'TestTwins' -args -runs=200 ## a purge erases what it names, and nothing else, in all interfaces
 campaign.product = ./verification/product -run 'TestFeaturesWithActs' -args -runs=500 ## all features keep their promises while an operator acts at random
 campaign.flips = ./storage/diskstore -run 'TestFlipped' -args -runs=200 ## flipped bits in each kind of file
 campaign.damage = ./storage/diskstore -run 'TestDamageOfARunningStore' -args -runs=100 ## damaged pages and bits of a running store

@@ -102,13 +102,13 @@ func TestOldCutoffsMakeRoomAndKeepHiding(t *testing.T) {
 	}
 	require.Equal(t, state.TooManyPurges, purgeMany(commands+1, 1+age))
 	require.Equal(t, state.TooManyPurges, purgeMany(commands+2, 0), "nothing is old without an agreed time")
-	require.Len(t, store, wire.PurgedNamesMax)
+	require.Equal(t, wire.PurgedNamesMax, len(store))
 	require.Equal(t, state.Executed, purgeMany(commands+3, 2+age))
-	require.Len(t, store, wire.PurgedNamesMax+1)
 
 	v, err := state.New(store).Visibility(wire.FirstUser)
 	require.NoError(t, err)
 	require.True(t, v.Hides("1/0", slotsBefore(1)), "violation of privacy: a folded cutoff is forgotten")
 	require.False(t, v.Hides("other", slotsBefore(2)))
 	require.False(t, v.Hides(fmt.Sprint(commands+1, "/0"), slotsBefore(2)), "a refused purge has had an effect")
+	require.Equal(t, wire.PurgedNamesMax+1, len(store))
 }
