@@ -32,7 +32,7 @@ func (a *application) newSession() *recipes.Session {
 	return s
 }
 
-// useMutex takes the mutex, releases it, or hands it to a waiter, which takes a ticket.
+// useMutex takes the mutex, releases it, or hands it to a waiter.
 func (a *application) useMutex() {
 	name, held := a.lockPrefix()+"mutex", a.mutex
 	a.mutex = nil
@@ -48,8 +48,8 @@ func (a *application) useMutex() {
 	}()
 	if held != nil {
 		poll.Until(a, "the waiter has its place", func() (any, bool) {
-			page := must(a.admin().Range(a.ctx, clients.Prefix(name+"/")))(a)
-			return page, len(page.Pairs) == 3 // beside the holder and the tickets
+			page := must(a.admin().Range(a.ctx, clients.Prefix(name+"/waiters/")))(a)
+			return page, len(page.Pairs) > 0
 		})
 		require.NoError(a, held.Unlock(a.ctx))
 	}
