@@ -51,6 +51,8 @@ type Status struct {
 	ReaderWaits  uint64   `json:"reader_waits"` // commands that had a quorum and waited for a local reader
 	InFlight     int      `json:"in_flight"`
 	Queued       int      `json:"queued"`
+	Takes        uint64   `json:"takes"`       // requests for which this replica has chosen jobs
+	EmptyTakes   uint64   `json:"empty_takes"` // those of them for which it has found none
 	Watches      int      `json:"watches"`
 	Sessions     int      `json:"sessions"`      // open sessions without leases
 	ExpiringKeys int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -26,6 +27,9 @@ type JobState struct {
 	Due     time.Time
 	Running bool   // whether an attempt has begun, and no worker has ended it
 	Reason  string // why its last attempt has ended
+	// Scheduled is the Due that the job had before its first attempt. It is zero until then, and if that attempt has begun
+	// below format level 5.
+	Scheduled time.Time
 }
 
 // JobMove gives a job its next key. It has no effect, and Result.Succeeded is false, if the job has another version or
@@ -60,13 +64,53 @@ func OpListJobs(queue string, after Pair, limit int) Op {
 	return Op{op}
 }
 
-// OpTakeJob begins the next attempt of a job, or gives it up if it moves to the failed ones. due and payload are from
-// OpGetJob. It has no effect if an attempt was extended since then.
-func OpTakeJob(move JobMove, due time.Time, payload []byte) Op {
-	op := move.op(wire.OpTakeJob)
-	op.Value = payload
-	op.Job.DueMillis = jobMillis(due)
-	return Op{op}
+// TakeDueJobsMax is the highest limit of OpTakeDue and Client.DueJobs.
+const TakeDueJobsMax = wire.TakeDueJobsMax
+
+// OpTakeDue takes up to limit of the oldest jobs of a queue that are due at now. It gives up those that have had
+// attemptsMax attempts, and begins an attempt until end for each other one. Result.Page has the keys, versions and
+// payloads of these attempts, and Page.More says whether further jobs were due. A transaction can have one such
+// operation, in Then. It needs format level 5.
+func OpTakeDue(queue string, limit int, now, end time.Time, attemptsMax int) Op {
+	step := &wire.JobStep{DueMillis: jobMillis(now), EndMillis: jobMillis(end), AttemptsMax: uint64(attemptsMax)}
+	return Op{wire.Op{Kind: wire.OpTakeDue, Key: []byte(queue + "/"), Limit: uint64(limit), Job: step}}
+}
+
+// JobPoll is the argument of Client.DueJobs.
+type JobPoll struct {
+	Queue  string
+	Wanted int       // the highest answer
+	Now    time.Time // up to when jobs are due
+	// Waits lets the replica wait for up to ten seconds until a job is due. It only tells one such poll about each job.
+	// Otherwise, it answers at once, and includes the jobs that this client has enqueued.
+	Waits bool
+	// Waiter is a random number. A poll ends the one that still waits with the same number, even if it wants no job.
+	Waiter uint64
+}
+
+// DueJobs returns for how many jobs it is worth sending an OpTakeDue. It only asks the nearest replica, and reserves
+// nothing. It needs format level 5, and the right to write the queue.
+func (c *Client) DueJobs(ctx context.Context, poll JobPoll) (int, error) {
+	queue := Prefix(poll.Queue + "/")
+	payload := wire.AppendWatchRequest(nil, &wire.WatchRequest{
+		From: []byte(queue.From), End: []byte(queue.End), WaitMillis: uint64(watchPollDuration.Milliseconds()),
+		Offer: &wire.OfferRequest{
+			Wanted: uint64(poll.Wanted), NowMillis: jobMillis(poll.Now), Waits: poll.Waits, Waiter: poll.Waiter,
+		},
+	})
+	request := Request{ReadOnly: true, Consistency: SessionConsistent, Key: queue.From, Payload: payload}
+	reply, err := c.pollAlone(ctx, request, watchPollDuration+watchResponseSlack)
+	if err != nil {
+		return 0, err
+	}
+	result, err := reply.sharedResult()
+	switch {
+	case err != nil:
+		return 0, protocolError(reply.Replica, err)
+	case len(result.Token) > 0: // a replica of the previous version has begun a watch
+		return 0, invalidError(wire.TakeOfJobs.CheckLevel(wire.FormatOfChoices - 1))
+	}
+	return int(min(result.Offered, uint64(poll.Wanted))), nil
 }
 
 // OpMoveJob ends the attempt of a job, or puts a failed one back.
@@ -93,7 +137,9 @@ func publicJobState(s *wire.JobState) JobState {
 	if s == nil {
 		return JobState{}
 	}
-	return JobState{Due: jobTime(s.DueMillis), Running: s.IsRunning, Reason: string(s.Reason)}
+	return JobState{
+		Due: jobTime(s.DueMillis), Running: s.IsRunning, Reason: string(s.Reason), Scheduled: jobTime(s.ScheduledMillis),
+	}
 }
 
 // jobMillis and jobTime convert due times. In both forms, zero means that there is none.

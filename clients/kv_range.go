@@ -22,6 +22,8 @@ type Pair struct {
 	Version uint64
 	Due     time.Time // only for jobs, see JobState
 
+	Scheduled time.Time // only set by OpTakeDue, see JobState
+
 	// These are only set with the option WithTTLs.
 	Expires time.Time // like Result.Expires
 	Leased  bool      // whether the key is attached to a lease
@@ -156,7 +158,7 @@ func publicPage(r *wire.Result, reply Reply) Page {
 		p := &r.Pairs[i]
 		page.Pairs = append(page.Pairs, Pair{
 			Key: string(p.Key), Value: p.Value, Version: p.Version, Due: jobTime(p.DueMillis),
-			Expires: reply.expiresAt(p.ExpiresAt), Leased: p.IsLeased,
+			Expires: reply.expiresAt(p.ExpiresAt), Leased: p.IsLeased, Scheduled: jobTime(p.ScheduledMillis),
 		})
 	}
 	return page

@@ -92,6 +92,7 @@ var operationNames = [wire.OpKindMax + 1]string{
 	wire.OpTake: "take", wire.OpRange: "range", wire.OpDeleteRange: "delete_range", wire.OpExpire: "expire",
 	wire.OpClaim: "claim", wire.OpRelease: "release", wire.OpLastVersion: "last_version",
 	wire.OpEnqueue: "enqueue", wire.OpGetJob: "get_job", wire.OpListJobs: "list_jobs", wire.OpTakeJob: "take_job",
+	wire.OpTakeDue: "take_due",
 	wire.OpMoveJob: "move_job", wire.OpExtendJob: "extend_job", wire.OpCheckJob: "check_job",
 }
 

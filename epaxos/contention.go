@@ -64,6 +64,9 @@ func (r *Replica) indexHasRecentCommand(f Footprint) bool {
 	return false
 }
 
+// RoundTripTime returns the time of a round trip to the farthest voter, with a save.
+func (r *Replica) RoundTripTime() time.Duration { return r.timeOfRoundTrips(1) }
+
 // timeOfRoundTrips returns the time for so many round trips to the farthest voter, each with a save.
 func (r *Replica) timeOfRoundTrips(count time.Duration) time.Duration {
 	return count * (r.distances.longestFrom(r.column) + r.sureQuorum.saveTime)

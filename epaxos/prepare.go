@@ -1,6 +1,6 @@
 package epaxos
 
-// What the leader of an instance needs to add effects to its requests (docs/internals/protocol, rules Y4 and Y6).
+// What the leader of an instance needs to complete its requests (docs/internals/protocol, rules Y4, Y6 and I1).
 
 // Draft is a command that is about to become an instance.
 type Draft struct {
@@ -10,10 +10,13 @@ type Draft struct {
 	// footprint of the whole command.
 	Proposals  []ProposalID
 	Footprints []Footprint
+	// ChoiceBytes is the room for Choice.Bytes. The last key that is chosen may exceed it (rule I3).
+	ChoiceBytes int
 }
 
 // SetPrepare sets a function that returns the command for each instance that this replica creates. It may only change
-// the Effects of the requests, in a copy. It may call OpenCommands and HasForwarded, and no other method.
+// the Effects of the requests, in a copy, and use Command.WithChoices. It may call OpenCommands, OpenChoices and
+// HasForwarded, and no other method.
 func (r *Replica) SetPrepare(prepare func(Draft) *Command) { r.prepare = prepare }
 
 // prepareCommand returns the command that the next instance proposes for a group.
@@ -27,8 +30,10 @@ func (r *Replica) prepareCommand(g *commandGroup, command *Command, proposals []
 			footprints = append(footprints, p.command.Footprint)
 		}
 	}
-	id := r.members.ID(r.column, r.nextSlot)
-	command = r.prepare(Draft{ID: id, Command: command, Proposals: proposals, Footprints: footprints})
+	command = r.prepare(Draft{
+		ID: r.members.ID(r.column, r.nextSlot), Command: command, Proposals: proposals, Footprints: footprints,
+		ChoiceBytes: r.roomForChoices(command),
+	})
 	r.scratchFootprints = clearForReuse(footprints)
 	return command
 }

@@ -11,6 +11,10 @@ type Description struct {
 	Grows      bool   // whether it can make the state larger, see Grower
 	SetsTTL    bool   // whether it gives a key a time to live, see Expirer
 
+	// ChoiceKeysMax is how many keys it leaves to the leader of its instance. Unless that is 0, the first access of the
+	// footprint writes their prefix (rule I1).
+	ChoiceKeysMax int
+
 	StoresTime bool // whether it stores View.RequestTime, apart from the start of a TTL
 
 	// A user at its quota must be able to finish its work, because nothing else makes room (rule U9).

@@ -199,6 +199,8 @@ type View interface {
 	// request, and thus the same on all replicas. It is zero for a read, and if no majority of the voters agreed on the
 	// time. A later request may have an earlier time.
 	RequestTime() time.Duration
+	// Choice returns the keys that the leader of the instance has chosen for this request, see Chooser.
+	Choice() Choice
 	// Merge changes a key using Merger.Merge. The value isn't returned, because it depends on the order of the changes,
 	// which may be different on other replicas. The caller can reuse operand.
 	Merge(key string, operand []byte) (ok bool)

@@ -165,7 +165,13 @@ var metrics = []metric{
 	counter("malformed_messages_total", "Messages that no correct replica sends.",
 		singleValue(func(s *Status) uint64 { return s.Malformed })),
 
-	gauge("watches", "Open watches.", singleValue(func(s *Status) int { return s.Watches })),
+	counter("job_takes_total", "Requests for which this replica has chosen jobs.",
+		singleValue(func(s *Status) uint64 { return s.Takes })),
+	counter("job_empty_takes_total", "Those of them for which it has found no job.",
+		singleValue(func(s *Status) uint64 { return s.EmptyTakes })),
+
+	gauge("watches", "Open watches, and processes that wait for jobs.",
+		singleValue(func(s *Status) int { return s.Watches })),
 	gauge("watch_journal_bytes", "Memory for recent changes, which watches read.",
 		singleValue(func(s *Status) int { return s.RecentBytes })),
 	gauge("journal_disk_bytes", "Size of the changes on disk, which watches, history and undo read.",

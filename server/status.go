@@ -97,8 +97,8 @@ func (l *loop) publishStatus() {
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: l.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: l.node.Queued(),
 		Watches: n.OpenPolls, RecentBytes: n.RecentBytes, Sessions: n.Sessions, Leases: n.Leases,
-		ExpiringKeys: n.ExpiringKeys,
-		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
+		ExpiringKeys: n.ExpiringKeys, Takes: n.Choices, EmptyTakes: n.EmptyChoices,
+		Malformed: n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 		StateBytes: l.store.StateBytes(),
 		GroupFirst: n.FirstGroup, LogBytes: uint64(n.LogBytes), Collectable: n.ObsoleteGroups,
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/internal/kvjson"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // These are the bodies of requests. Jobs are added by the operation "enqueue", and a transaction can acknowledge one.
@@ -19,6 +20,8 @@ type (
 		Wait     float64  `json:"wait_s,omitempty" doc:"How many seconds to wait for a job. The default is not to wait."`
 		Timeout  *float64 `json:"timeout_s,omitempty" doc:"When another worker may take the job. The default is 30."`
 		Attempts *int     `json:"attempts,omitempty" doc:"After how many attempts a job has failed. The default is 10."`
+
+		Ack kvjson.Receipt `json:"ack,omitempty" doc:"The receipt of a job of this queue to acknowledge first."`
 	}
 	receiptRequest struct {
 		Receipt kvjson.Receipt `json:"receipt"`
@@ -62,6 +65,8 @@ func (r *jobReason) UnmarshalText(text []byte) error {
 // taken is the response to job/take.
 type taken struct {
 	Job *kvjson.Job `json:"job,omitempty" doc:"Missing if no job was due."`
+
+	Acknowledged *bool `json:"acknowledged,omitempty" doc:"With ack: false if that attempt was over."`
 }
 
 // extended is the response to job/extend.
@@ -120,14 +125,37 @@ func takeJob(ctx context.Context, r *request, in takeRequest) (out taken, _ erro
 		}
 		defer release()
 	}
+	defer func() { r.user.Client.AdvanceReadToken(client.ReadToken()) }() // for the writes that came with the job
+	if in.Ack.Job != nil {
+		if out, err = ackAndTakeJob(ctx, client, in, limits); err != nil || out.Job != nil {
+			return out, err
+		}
+	}
 	j, err := recipes.NewJobQueue(in.Queue).TakeWithin(ctx, client, limits, wait)
-	r.user.Client.AdvanceReadToken(client.ReadToken()) // session reads include the writes that came with the job
 	switch {
 	case err == nil:
 		out.Job = new(kvjson.NewJob(j))
 	case errors.Is(err, recipes.ErrEmpty):
 		err = nil
+	case out.Acknowledged != nil && *out.Acknowledged: // an error would say that nothing was written
+		err = nil
 	}
+	return out, err
+}
+
+// ackAndTakeJob acknowledges the job of a request, and takes the next one if that needs no wait.
+func ackAndTakeJob(
+	ctx context.Context, client *clients.Client, in takeRequest, limits recipes.JobLimits,
+) (out taken, _ error) {
+	if name, _ := wire.ParseJobKey(in.Ack.Job.Key); name.Queue != in.Queue {
+		return out, invalidf("ack is the receipt of a job of queue %.200q: use job/ack for it", name.Queue)
+	}
+	next, err := in.Ack.Job.AckAndTake(ctx, client, limits)
+	if next != nil {
+		out.Job = new(kvjson.NewJob(next))
+	}
+	result, err := attemptResult(err)
+	out.Acknowledged = &result.Succeeded
 	return out, err
 }
 

@@ -99,6 +99,22 @@ func TestStaleAttemptRunsNeitherBranch(t *testing.T) {
 	f.expect("get", `{"key": "sold out"}`, `"value": "1"`)
 }
 
+func TestTakeAcknowledgesTheLastJob(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	for id := range 3 {
+		f.expect("enqueue", fmt.Sprintf(`{"queue": "mail", "id": "%d", "value": "", "due": "2020-01-31T09:00:00Z"}`, id), ``)
+	}
+	ack := func(receipt string) string { return ", " + strings.Replace(receipt, "receipt", "ack", 1) }
+	first := f.take(``, `"id": "0", "scheduled": "2020-01-31T09:00:00Z"`)
+	f.refused("POST", "job/take", `{"queue": "fax"`+ack(first)+"}", "use job/ack")
+	second := f.take(ack(first), `"id": "1"`)
+	stale := f.expect("job/take", `{"queue": "mail"`+ack(first)+"}", `"acknowledged": false`)
+	require.Equal(t, "2", stale["job"].(object)["id"])
+	require.NotContains(t, f.expect("job/take", `{"queue": "mail", "wait_s": 0.01`+ack(second)+"}", `"acknowledged": true`), "job")
+	f.expect("range", `{"prefix": "mail/"}`, `"count": 1`)
+}
+
 func TestRecurringJobComesOnce(t *testing.T) {
 	t.Parallel()
 	f := start(t, 1)

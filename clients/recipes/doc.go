@@ -15,6 +15,7 @@
 // Three recipes need no session, and neither does [LockFor], which is for proxies:
 //
 //   - [JobQueue] keeps each job until a worker has acknowledged it, and delivers it again after a crash.
+//     [JobQueue.Work] runs the workers.
 //   - [Lead] runs a function while this process is the leader, and campaigns again if it loses the leadership.
 //   - [NewMirror] keeps a copy of a prefix in memory, for example of a configuration, and a watch keeps it current.
 //

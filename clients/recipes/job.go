@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -16,8 +17,8 @@ import (
 // What a worker does with a job that it has taken. A job is one key, whose value is its payload. The version of this
 // key identifies the attempt, and each step compares it (rule F9).
 
-// Job is one attempt of a job, or a job from a list. Only Extend changes it, and only its Due. So one goroutine may
-// extend an attempt while another one does the work and ends it.
+// Job is one attempt of a job, or a job from a list. Extend only changes its Due, and no other method uses that. So one
+// goroutine may extend an attempt while another one does the work and ends it.
 //
 // Its methods only take effect while nothing else has happened to the job. They return ErrStaleJob if another worker
 // has taken it since, or if the attempt has ended. After an unknown outcome, it is safe to repeat them, but all except
@@ -31,11 +32,17 @@ type Job struct {
 	Due     time.Time
 	Running bool   // whether an attempt has begun, and no worker has ended it
 	Reason  string // in a list: why its last attempt has ended, if that is known
+	// Scheduled is the due time with which it was enqueued, or else when it has arrived. It is the same in all attempts,
+	// and zero if it is unknown.
+	Scheduled time.Time
 
 	// Key has this Version until the attempt ends. A typed command acknowledges the job by checking that, and deleting
 	// the key.
 	Key     string
 	Version uint64
+
+	ackWrites []clients.Op // see WriteWithAck
+	hasEnded  bool         // whether a method has ended the attempt
 }
 
 // parseJobKey is wire.ParseJobKey with an error for users.
@@ -76,11 +83,51 @@ func ParseReceipt(text string) (*Job, error) {
 
 // Ack removes the job, and executes the writes in the same transaction. So they take effect for at most one attempt.
 func (j *Job) Ack(ctx context.Context, client *clients.Client, writes ...clients.Op) error {
-	result, err := client.Txn(ctx).If(j.IsCurrent()).Then(writes...).Then(clients.OpDelete(j.Key)).Commit()
-	if err == nil && !result.Succeeded {
-		return ErrStaleJob
-	}
+	_, err := j.commitAck(j.ackTxn(ctx, client, writes))
 	return err
+}
+
+// WriteWithAck adds writes to the acknowledgement of this attempt. It is for a handler of JobQueue.Work.
+func (j *Job) WriteWithAck(writes ...clients.Op) { j.ackWrites = append(j.ackWrites, writes...) }
+
+// AckAndTake is Ack, and takes the next job of the queue in the same request. It does not wait for one: next is nil if
+// none is due. If ctx ends meanwhile, it gives that job back like JobQueue.Take.
+func (j *Job) AckAndTake(
+	ctx context.Context, client *clients.Client, limits JobLimits, writes ...clients.Op,
+) (next *Job, err error) {
+	name, badKey := parseJobKey(j.Key)
+	limits, badLimits := limits.withDefaults()
+	if err := cmp.Or(badKey, badLimits); err != nil {
+		return nil, err
+	}
+	finishing, cancel := withGrace(ctx, releaseWaitMax)
+	defer cancel()
+	result, err := j.commitAck(j.ackTxn(finishing, client, writes).Then(opTakeDue(client, name.Queue, limits, 1)))
+	if err != nil {
+		return nil, err
+	}
+	taken := takenJobs(result.Results[len(result.Results)-1].Page)
+	if len(taken) == 0 || ctx.Err() != nil {
+		releaseJobs(finishing, client, taken)
+		return nil, nil
+	}
+	return taken[0], nil
+}
+
+func (j *Job) ackTxn(ctx context.Context, client *clients.Client, writes []clients.Op) *clients.Txn {
+	return client.Txn(ctx).If(j.IsCurrent()).Then(j.ackWrites...).Then(writes...).Then(clients.OpDelete(j.Key))
+}
+
+func (j *Job) commitAck(txn *clients.Txn) (clients.TxnResult, error) {
+	result, err := txn.Commit()
+	if err != nil {
+		return result, err
+	}
+	j.hasEnded = true
+	if !result.Succeeded {
+		return result, ErrStaleJob
+	}
+	return result, nil
 }
 
 // IsCurrent is the condition that nothing else has happened to the job. It fences writes before the Ack.
@@ -129,14 +176,31 @@ func (j *Job) Fail(ctx context.Context, client *clients.Client, reason ...error)
 	return j.move(ctx, client, next, reasonText(reason))
 }
 
+// release takes back an attempt that no worker has seen. The job returns to its place, with the attempts that it had.
+func (j *Job) release(ctx context.Context, client *clients.Client) error {
+	next, err := parseJobKey(j.Key)
+	if err != nil {
+		return err
+	}
+	next.Attempts--
+	next.Time = agreedNow(client)
+	if !j.Scheduled.IsZero() && j.Scheduled.Before(next.Time) {
+		next.Time = j.Scheduled
+	}
+	return j.move(ctx, client, next, "")
+}
+
 // move gives the job its next key. If another job with the same ID has that, it tries the next millisecond.
 func (j *Job) move(ctx context.Context, client *clients.Client, next wire.JobKey, reason string) error {
 	for {
 		move := clients.JobMove{Key: j.Key, Version: j.Version, To: next.String(), Reason: reason}
 		result, err := client.Begin(ctx, clients.OpMoveJob(move)).Wait()
 		switch {
-		case err != nil || result.Succeeded:
+		case err != nil:
 			return err
+		case result.Succeeded:
+			j.hasEnded = true
+			return nil
 		case result.Version != j.Version:
 			return ErrStaleJob
 		}

@@ -66,6 +66,18 @@ func (q *JobQueue) indexedKeys(ctx context.Context, client *clients.Client) iter
 	}
 }
 
+// unindexedKeys iterates over the keys of the jobs that were last written below format level 4. The index lacks them.
+func (q *JobQueue) unindexedKeys(ctx context.Context, client *clients.Client) iter.Seq2[clients.Pair, error] {
+	return func(yield func(clients.Pair, error) bool) {
+		waiting := q.folderSpan(wire.JobsWaiting)
+		for pair, err := range client.Scan(ctx, waiting, clients.KeysOnly(), clients.SessionConsistent) {
+			if pair.Due.IsZero() && !yield(pair, err) {
+				return
+			}
+		}
+	}
+}
+
 // listIndex returns a page of the waiting jobs, in the order of their due times. It must not be a linearizable read,
 // which would wait for each write of the queue that is in flight.
 func (q *JobQueue) listIndex(
@@ -82,14 +94,14 @@ func yieldJobs(
 	var batch []clients.Pair
 	yieldBatch := func() bool {
 		for len(batch) > 0 {
-			var jobs []storedJob
+			var jobs []*Job
 			var err error
 			if jobs, batch, err = readJobs(ctx, client, batch); err != nil {
 				yield(nil, err)
 				return false
 			}
-			for _, stored := range jobs {
-				if !yield(stored.Job, nil) {
+			for _, job := range jobs {
+				if !yield(job, nil) {
 					return false
 				}
 			}
@@ -109,17 +121,11 @@ func yieldJobs(
 	return yieldBatch()
 }
 
-// storedJob is a job as it was read.
-type storedJob struct {
-	*Job
-	state clients.JobState
-}
-
 // readJobs reads the first of some listed jobs, as far as one request holds them, and at least one. It leaves out those
 // that no longer exist, and returns the keys that it has not read.
 func readJobs(
 	ctx context.Context, client *clients.Client, listed []clients.Pair,
-) (jobs []storedJob, unread []clients.Pair, err error) {
+) (jobs []*Job, unread []clients.Pair, err error) {
 	txn := client.Txn(ctx)
 	keyBytes := 0
 	for _, pair := range listed[:min(len(listed), batchJobsMax)] {
@@ -140,13 +146,13 @@ func readJobs(
 			return jobs, listed[i:], nil
 		}
 		if read.Found {
-			jobs = append(jobs, newStoredJob(listed[i].Key, read))
+			jobs = append(jobs, newListedJob(listed[i].Key, read))
 		}
 	}
 	return jobs, listed[len(result.Results):], nil
 }
 
-func newStoredJob(key string, read clients.Result) storedJob {
+func newListedJob(key string, read clients.Result) *Job {
 	job, _ := newJob(key, read.Version) // readJobs has checked the key
 	job.Payload = read.Value
 	job.Running = read.Job.Running
@@ -154,5 +160,11 @@ func newStoredJob(key string, read clients.Result) storedJob {
 	if isKnownDueTime(read.Job.Due) {
 		job.Due = read.Job.Due
 	}
-	return storedJob{job, read.Job}
+	switch {
+	case isKnownDueTime(read.Job.Scheduled):
+		job.Scheduled = read.Job.Scheduled
+	case job.Attempt == 0:
+		job.Scheduled = job.Due
+	}
+	return job
 }

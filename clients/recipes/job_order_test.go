@@ -78,7 +78,7 @@ func TestDatedAndUndatedJobsShareOneOrder(t *testing.T) {
 // The keys of extended attempts stay at the head of the queue.
 func TestExtendedAttemptsHideNoJob(t *testing.T) {
 	f := newJobFixture(t)
-	const extended = 3000 // more than a worker ever lists
+	const extended = 3000
 	end := time.Now().Add(time.Hour)
 	for first := 0; first < extended; first += 1000 {
 		puts, extensions := f.client.Txn(f.ctx), f.client.Txn(f.ctx)

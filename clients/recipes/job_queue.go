@@ -21,7 +21,7 @@ import (
 //	NAME/failed/TIME/ATTEMPTS/ID  a job that has used up its attempts
 //	NAME/repeats/JOB              the last due time of a recurring job
 //
-// Jobs are taken roughly in the order of their due times. A job without one is due from its arrival on.
+// Jobs are taken in the order of their due times. A job without one is due from its arrival on.
 type JobQueue struct{ name string }
 
 // NewJobQueue returns the job queue with the given name.

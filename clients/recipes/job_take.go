@@ -13,7 +13,7 @@ import (
 )
 
 // How a worker asks for a job. It does not take one itself: all workers of a process that use the same client, queue
-// and limits wait for one taker (job_taker.go), which takes many jobs in a transaction.
+// and limits wait for one taker (job_taker.go), which takes many jobs in one request.
 
 // JobLimits limits the attempts of the jobs that a worker takes. Zero values are the defaults.
 type JobLimits struct {
@@ -21,8 +21,18 @@ type JobLimits struct {
 	Attempts int           // a job that is due after so many attempts has failed
 }
 
-// Take waits for a job that is due, and begins its next attempt. It also waits while the cluster is unavailable. If ctx
-// ends while the job is being taken, and no other worker wants it, it has to wait for the timeout of this attempt.
+func (l JobLimits) withDefaults() (JobLimits, error) {
+	if l.Timeout < 0 || l.Attempts < 0 || l.Attempts > JobAttemptsMax {
+		return l, fmt.Errorf("the limits %+v must not be negative, and allow at most %d attempts", l, JobAttemptsMax)
+	}
+	return JobLimits{Timeout: cmp.Or(l.Timeout, JobTimeoutDefault), Attempts: cmp.Or(l.Attempts, JobAttemptsDefault)}, nil
+}
+
+// Take waits for a job that is due, and begins its next attempt. It also waits while the cluster is unavailable. It
+// needs format level 5. Most programs use Work instead.
+//
+// If ctx ends while a job is being taken, and no other worker wants it, Take gives it back before it returns. The job is
+// then due at once, with the attempts that it had. Take waits up to three seconds for that.
 //
 // The workers of a process should share their client and their limits, because their jobs are then taken together.
 func (q *JobQueue) Take(ctx context.Context, client *clients.Client, limits JobLimits) (*Job, error) {
@@ -37,11 +47,10 @@ func (q *JobQueue) TakeWithin(
 	if err := q.Validate(); err != nil {
 		return nil, err
 	}
-	if limits.Timeout < 0 || limits.Attempts < 0 || limits.Attempts > JobAttemptsMax {
-		return nil, fmt.Errorf("the limits %+v must not be negative, and allow at most %d attempts", limits, JobAttemptsMax)
+	limits, err := limits.withDefaults()
+	if err != nil {
+		return nil, err
 	}
-	limits.Timeout = cmp.Or(limits.Timeout, JobTimeoutDefault)
-	limits.Attempts = cmp.Or(limits.Attempts, JobAttemptsDefault)
 	until := time.Now().Add(wait)
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		job, err := waitForJob(ctx, takerID{*q, client, limits}, until)
@@ -65,6 +74,7 @@ type worker struct {
 	ctx          context.Context
 	waitDeadline time.Time
 	answer       chan workerAnswer // has no buffer, so the taker knows whether the worker has received its job
+	mayLeave     chan struct{}     // closed after the end of ctx, when no job is left that was taken for this worker
 }
 
 type workerAnswer struct {
@@ -72,28 +82,84 @@ type workerAnswer struct {
 	err error
 }
 
-// deliverAnswer ends the wait of a worker. It returns false if the worker has already left.
-func (w *worker) deliverAnswer(job *Job, err error) bool {
-	select {
-	case w.answer <- workerAnswer{job, err}:
-		return true
-	case <-w.ctx.Done():
-		return false
-	}
-}
-
 func waitForJob(ctx context.Context, id takerID, until time.Time) (*Job, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	w := &worker{ctx: ctx, waitDeadline: until, answer: make(chan workerAnswer)}
+	w := &worker{ctx: ctx, waitDeadline: until, answer: make(chan workerAnswer), mayLeave: make(chan struct{})}
 	t := takers.join(id, w)
 	select {
 	case answer := <-w.answer:
 		return answer.job, answer.err
 	case <-ctx.Done():
-		t.wakeUp()
-		return nil, ctx.Err()
+	}
+	t.wakeUp()
+	select { // the process may exit as soon as we return
+	case <-w.mayLeave:
+	case <-time.After(releaseWaitMax):
+	}
+	return nil, ctx.Err()
+}
+
+func opTakeDue(client *clients.Client, queue string, limits JobLimits, wanted int) clients.Op {
+	now := agreedNow(client)
+	return clients.OpTakeDue(queue, wanted, now, now.Add(limits.Timeout), limits.Attempts)
+}
+
+// takenJobs returns the attempts that an OpTakeDue has begun.
+func takenJobs(page clients.Page) (jobs []*Job) {
+	for _, pair := range page.Pairs {
+		job, err := newJob(pair.Key, pair.Version)
+		if err != nil { // no replica chooses such a key
+			continue
+		}
+		job.Payload, job.Running = pair.Value, true
+		if isKnownDueTime(pair.Scheduled) {
+			job.Scheduled = pair.Scheduled
+		}
+		jobs = append(jobs, job)
+	}
+	return jobs
+}
+
+// releaseJobs gives back jobs that no worker has received, until ctx ends. If that fails, they wait for their timeout.
+// It ignores the values of ctx, whose idempotency key is for another request.
+func releaseJobs(ctx context.Context, client *clients.Client, jobs []*Job) {
+	if len(jobs) == 0 {
+		return
+	}
+	plain, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	var releases sync.WaitGroup
+	for _, job := range jobs {
+		releases.Go(func() { _ = job.release(plain, client) })
+	}
+	releases.Wait()
+}
+
+// withGrace returns a context that ends some time after ctx, unless that has ended already.
+func withGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	if ctx.Err() != nil {
+		return ctx, func() {}
+	}
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = sleep(longer, grace) // it only fails if longer has ended
+		cancel()
+	})
+	cancelAll := func() {
+		stop()
+		cancel()
+	}
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		return longer, cancelAll
+	}
+	limited, cancelLimited := context.WithDeadline(longer, deadline.Add(grace)) // it replaces the timeout of the client
+	return limited, func() {
+		cancelLimited()
+		cancelAll()
 	}
 }
 

@@ -254,7 +254,9 @@ func TestMistakesWithJobsAreRefused(t *testing.T) {
 	require.ErrorContains(t, err, "9999 attempts")
 	_, err = f.client.Put(f.ctx, t.Name()+"/waiting/1", nil)
 	require.NoError(t, err)
-	_, err = f.queue.Take(f.ctx, f.client, unhurried)
+	f.requireNoneDue() // the key does not stop the workers, but a list reports it
+	for _, err = range f.queue.Waiting(f.ctx, f.client) {
+	}
 	require.ErrorContains(t, err, `/waiting/1" is in a job queue, but is no job`)
 }
 

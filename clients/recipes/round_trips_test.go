@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
@@ -21,14 +22,20 @@ import (
 
 const regionRoundTrip = 70 * time.Millisecond
 
-// inThreeRegions runs a test with one client for each process, once the voters have chosen their anchor. The processes
-// are spread over the regions.
-func inThreeRegions(t *testing.T, processes int, test func(*testing.T, []*clients.Client)) {
-	servertest.InVirtualTime(t, 3, []time.Duration{regionRoundTrip}, func(t *testing.T, cluster *servertest.Cluster) {
+// inRegions runs a test with one client for each process, once the voters have chosen their anchor. The processes are
+// spread over the regions.
+func inRegions(t *testing.T, world wan.Profile, processes int, test func(*testing.T, []*clients.Client), options ...clients.Option) {
+	var roundTrips []time.Duration
+	for a, row := range world.RTT {
+		for _, millis := range row[a+1:] {
+			roundTrips = append(roundTrips, time.Duration(millis*float64(time.Millisecond)))
+		}
+	}
+	servertest.InVirtualTime(t, len(world.Sites), roundTrips, func(t *testing.T, cluster *servertest.Cluster) {
 		cluster.StartAll()
 		var all []*clients.Client
 		for len(all) < processes {
-			all = append(all, cluster.DialRegions(t.Context())...)
+			all = append(all, cluster.DialRegions(t.Context(), options...)...)
 		}
 		for cluster.Servers[0].Status().Anchor == 0 {
 			_, err := all[0].Put(t.Context(), "warm-up", nil)
@@ -36,6 +43,10 @@ func inThreeRegions(t *testing.T, processes int, test func(*testing.T, []*client
 		}
 		test(t, all[:processes])
 	})
+}
+
+func inThreeRegions(t *testing.T, processes int, test func(*testing.T, []*clients.Client), options ...clients.Option) {
+	inRegions(t, wan.Uniform(3, float64(regionRoundTrip.Milliseconds())), processes, test, options...)
 }
 
 // countInLoops calls step again and again in each of several goroutines. It returns how many calls per second end after

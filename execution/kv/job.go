@@ -28,6 +28,8 @@ func (e *executor) applyJobOp(op *wire.Op) wire.Result {
 		return result
 	case wire.OpTakeJob:
 		return e.takeJob(op)
+	case wire.OpTakeDue:
+		return e.takeDue(op)
 	case wire.OpMoveJob:
 		return e.moveJob(op)
 	case wire.OpExtendJob:
@@ -94,7 +96,9 @@ func (e *executor) listJobs(op *wire.Op) wire.Result {
 	return result
 }
 
-// takeJob begins the next attempt of a job, or gives it up if its next key is among the failed ones. The job must be as
+// takeJob is the take of a worker for format level 4, which has chosen its job itself.
+//
+// It begins the next attempt of a job, or gives it up if its next key is among the failed ones. The job must be as
 // the worker has read it: an extension since then keeps the version, but changes the due time.
 //
 // The request contains the payload, although we have it. Reading it would exceed the first budget of the request, and
@@ -140,6 +144,7 @@ func (e *executor) changeJobKey(op *wire.Op, from *keyState, payload []byte) wir
 	moved.job.DueMillis = e.firstDueMillis(name)
 	moved.job.IsRunning = op.Kind == wire.OpTakeJob && name.Folder == wire.JobsWaiting
 	moved.job.Reason = op.Job.Reason
+	moved.job.ScheduledMillis = e.scheduledMillis(op.Key, from)
 	e.view.Put(string(op.Job.To), moved.encode())
 	e.view.DeleteWithTombstone(string(op.Key), encodeTombstone(from.version+1))
 	return wire.Result{Status: wire.OpOK, Found: true, Version: moved.version}
@@ -180,6 +185,9 @@ func (rec *keyState) hasVersion(version uint64) bool { return rec.found && rec.v
 
 // validateJobOp checks that an operation names jobs. DecodeOp has checked its limits.
 func validateJobOp(op *wire.Op) error {
+	if op.Kind == wire.OpTakeDue {
+		return validateTakeDue(op)
+	}
 	if op.Kind == wire.OpListJobs {
 		isFolder := bytes.HasSuffix(op.Key, []byte(wire.JobsWaiting)) && string(op.End) == wire.PrefixEnd(string(op.Key))
 		if !isFolder {

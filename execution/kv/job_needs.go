@@ -42,7 +42,7 @@ func onlyMovesJobs(op wire.Op) bool {
 	if op.Kind == wire.OpTxn {
 		return allOnlyMoveJobs(op.Then) && allOnlyMoveJobs(op.Else)
 	}
-	return movesJob(op.Kind) || op.Kind == wire.OpExtendJob || !mayGrowState(op)
+	return movesJob(op.Kind) || op.Kind == wire.OpTakeDue || op.Kind == wire.OpExtendJob || !mayGrowState(op)
 }
 
 func allOnlyMoveJobs(branch []wire.Op) bool {

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 
 	"github.com/epaxos/epaxos/execution"
@@ -21,13 +22,17 @@ type jobState struct {
 	reasonSize int // the length of the whole reason, which the head of a value may lack
 }
 
-// The state is saved in eight bytes: 48 bits for the due time, one for IsRunning, and 15 for reasonSize. The reason
-// itself comes right before the payload.
+// The state is saved in eight bytes: 48 bits for the due time, one for IsRunning, one for whether eight more bytes with
+// the scheduled time follow, and 14 for reasonSize. The reason itself comes right before the payload.
+//
+// Only a move sets the scheduled time, and it leaves the job without a lease or a TTL. All that could add one drops the
+// scheduled time, see afterPayloadChange. So the whole state is in the head of the value.
 const (
 	jobStateBytes  = 8
 	dueShift       = 16
 	runningBit     = 1 << 15
-	reasonSizeMask = runningBit - 1
+	scheduledBit   = 1 << 14
+	reasonSizeMask = scheduledBit - 1
 )
 
 func (j *jobState) isSet() bool { return j.DueMillis != 0 }
@@ -37,7 +42,11 @@ func (j *jobState) append(dst []byte) []byte {
 	if j.IsRunning {
 		fields |= runningBit
 	}
-	return binary.BigEndian.AppendUint64(dst, fields)
+	if j.ScheduledMillis == 0 {
+		return binary.BigEndian.AppendUint64(dst, fields)
+	}
+	dst = binary.BigEndian.AppendUint64(dst, fields|scheduledBit)
+	return binary.BigEndian.AppendUint64(dst, j.ScheduledMillis)
 }
 
 // parseJobState is the inverse of append. The result lacks the reason.
@@ -49,7 +58,14 @@ func parseJobState(b []byte) (j jobState, rest []byte, ok bool) {
 	j.DueMillis = fields >> dueShift
 	j.IsRunning = fields&runningBit != 0
 	j.reasonSize = int(fields & reasonSizeMask)
-	return j, b[jobStateBytes:], j.isSet() && j.reasonSize <= wire.JobReasonMax
+	rest = b[jobStateBytes:]
+	if fields&scheduledBit != 0 {
+		if len(rest) < jobStateBytes {
+			return jobState{}, nil, false
+		}
+		j.ScheduledMillis, rest = binary.BigEndian.Uint64(rest), rest[jobStateBytes:]
+	}
+	return j, rest, j.isSet() && j.reasonSize <= wire.JobReasonMax
 }
 
 // cutReason takes the reason from the rest of a saved value, or as much of it as a head has.
@@ -93,6 +109,18 @@ func (e *executor) firstDueMillis(name wire.JobKey) uint64 {
 	}
 	arrival := uint64(e.view.RequestTime().Milliseconds())
 	return min(max(arrival, 1), wire.JobMillisMax)
+}
+
+// scheduledMillis returns the scheduled time that a job keeps when it leaves a key.
+func (e *executor) scheduledMillis(key []byte, rec *keyState) uint64 {
+	if rec.job.ScheduledMillis != 0 || e.view.FormatLevel() < wire.FormatOfScheduledTimes {
+		return rec.job.ScheduledMillis
+	}
+	name, _ := wire.ParseJobKey(string(key))
+	if !name.IsNew() {
+		return 0
+	}
+	return cmp.Or(rec.job.DueMillis, wire.JobMillis(name.Time))
 }
 
 // IndexEntry implements execution.Indexer. The index has the waiting jobs of each queue, by their due times.

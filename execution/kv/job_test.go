@@ -167,7 +167,7 @@ func drawJobKey(t *rapid.T, queue string) string {
 func drawJobChange(t *rapid.T, b *kvTest) wire.Op {
 	queue := rapid.SampledFrom(nestedQueues).Draw(t, "queue")
 	key := drawJobKey(t, queue)
-	kind := wire.OpKind(rapid.IntRange(int(wire.OpGet), int(wire.OpKindMax)).Draw(t, "kind"))
+	kind := wire.OpKind(rapid.IntRange(int(wire.OpGet), int(wire.OpCheckJob)).Draw(t, "kind"))
 	if !kind.IsForJobs() {
 		op := drawOp(t)
 		if op.Kind == wire.OpDeleteRange {

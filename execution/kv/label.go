@@ -28,6 +28,7 @@ var commandNames = [wire.OpKindMax + 1]string{
 	wire.OpTakeJob:       "job",
 	wire.OpMoveJob:       "job",
 	wire.OpExtendJob:     "job",
+	wire.OpTakeDue:       "job",
 }
 
 // labelRequest labels the changes of a request.

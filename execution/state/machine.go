@@ -49,6 +49,7 @@ type builtinMachine interface {
 	DescribeKeys(d *execution.Description)                  // for a request that Describe does not know
 	IsDamage(err error) bool                                // whether an error shows that the saved state is damaged
 	Commands() (offered, retired []string)
+	NewChooser() execution.Chooser
 	Repeat(view execution.View, effects any) (same bool, err error) // effects is a *wire.Effects
 }
 
@@ -129,6 +130,7 @@ func (m *Machine) addNeedsOfEmbedded(d *execution.Description, payload []byte) {
 	}
 	d.FormatLevel, d.Feature = embedded.FormatLevel, embedded.Feature
 	d.Unacceptable = embedded.Unacceptable
+	d.ChoiceKeysMax = embedded.ChoiceKeysMax
 	d.StoresTime = embedded.StoresTime
 	d.OnlyMovesData = embedded.OnlyMovesData
 	d.FinishesWork, d.MayFinishWork = embedded.FinishesWork, embedded.MayFinishWork

@@ -12,18 +12,19 @@ import (
 type Job struct {
 	ID Key `json:"id"`
 	Value
-	Attempt int       `json:"attempt" doc:"Counts from 1."`
-	Due     time.Time `json:"due" doc:"When another worker may take the job, or when it has failed."`
-	Running bool      `json:"running,omitempty" doc:"Whether an attempt has begun, and no worker has ended it."`
-	Reason  string    `json:"reason,omitempty" doc:"In a list: why its last attempt has ended, if that is known."`
-	Receipt string    `json:"receipt" doc:"Identifies this attempt, for as long as it lasts."`
+	Attempt   int       `json:"attempt" doc:"Counts from 1."`
+	Due       time.Time `json:"due" doc:"When another worker may take the job, or when it has failed."`
+	Scheduled time.Time `json:"scheduled,omitzero" doc:"The due time with which it was enqueued, or else its arrival."`
+	Running   bool      `json:"running,omitempty" doc:"Whether an attempt has begun, and no worker has ended it."`
+	Reason    string    `json:"reason,omitempty" doc:"In a list: why its last attempt has ended, if that is known."`
+	Receipt   string    `json:"receipt" doc:"Identifies this attempt, for as long as it lasts."`
 }
 
 // NewJob converts a job.
 func NewJob(j *recipes.Job) Job {
 	return Job{
 		ID: Key(j.ID), Value: NewValue(j.Payload), Attempt: j.Attempt, Due: j.Due, Running: j.Running, Reason: j.Reason,
-		Receipt: j.Receipt(),
+		Scheduled: j.Scheduled, Receipt: j.Receipt(),
 	}
 }
 

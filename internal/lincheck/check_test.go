@@ -59,6 +59,7 @@ func (s store) Head(key string) ([]byte, int, bool) {
 	return value, len(value), found
 }
 
+func (s store) Choice() execution.Choice   { return execution.Choice{} }
 func (s store) RequestTime() time.Duration { return 0 }
 func (s store) Remaining() int             { return execution.RequestBytesMax }
 

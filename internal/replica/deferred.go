@@ -34,7 +34,7 @@ func (d *deferredTotals) release(r *waitingRequest) {
 // deferRequest queues the i-th request of an executed command for another attempt, with a larger budget unless that is
 // 0. It refuses the copy of a forwarded request if too many of them wait (rule N7).
 func (n *Node) deferRequest(id epaxos.ProposalID, c *epaxos.Command, i, budget int, answers []Answer) []Answer {
-	r := n.nextAttempt(id, c, i)
+	r := n.nextAttempt(id, c.WithoutChoices(), i)
 	d, budgetMax := &n.waiting.deferred, n.config.Budgets.Max
 	if id&internalProposal != 0 && r.Number != 0 {
 		if d.forwardedCopyBytes >= budgetMax {

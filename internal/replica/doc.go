@@ -64,6 +64,7 @@
 //	last_backup.go  the control command that records the time of a backup
 //	deferred.go     requests that need a larger budget, and are proposed again
 //	calls.go        what connects the node to package calls
+//	choices.go      the keys that a request leaves to its leader, and offers of such keys
 //
 // Requests that need not be commands:
 //
@@ -120,6 +121,7 @@
 //	epochs          the previous epoch, messages of the next one, and renewals
 //	transfer        transfer of the state to a new or outdated member
 //	calls           runs the functions of an application's commands, and keeps their places
+//	offers          tells idle clients when a request with a choice would get keys
 //	sessions        ends silent sessions
 //	snapshots       keeps earlier states for reads
 //	ttl             expires keys

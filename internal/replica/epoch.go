@@ -148,7 +148,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			core.InheritMeasurements(n.epaxos)
 		}
 		if members.Format >= wire.FormatOfEffects && n.config.Machine.SupportsCalls() {
-			core.SetPrepare(n.addEffects)
+			core.SetPrepare(n.completeDraft)
 		}
 		g := graph.New(e.membership)
 		e.core, e.epaxos = core, core

@@ -209,6 +209,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		n.journal.EndBlock()
 	}
 	n.reads.noteExecuted(v.Command.Footprint)
+	n.offers.NoteExecuted(v.Command.Footprint)
 	_, led := n.led[v.ID]
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err

@@ -38,6 +38,12 @@ const DeferredBudgetFactor = 4
 // that are in flight when a user reaches it can already add several times as much.
 const quotaExcessMin = 16 << 20
 
+// chosenKeyBytesMax limits the keys that a leader chooses for one command, like the payloads that share an instance.
+const chosenKeyBytesMax = 64 << 10
+
+// offerHorizon is longer than the pause between two ticks of a quiet replica, which would otherwise delay an offer.
+const offerHorizon = time.Second
+
 // Reads and watches.
 
 // These limit the reads that are executed within the turn. Larger reads run in another goroutine.

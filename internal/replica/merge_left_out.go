@@ -87,7 +87,11 @@ func writtenKeys(machine *state.Machine, command *epaxos.Command, request *epaxo
 	footprint := command.Footprint
 	if len(command.Requests) > 1 {
 		if own, err := machine.Footprint(request.Payload); err == nil {
-			footprint = own
+			alone := epaxos.Command{Requests: []epaxos.Request{*request}, Footprint: own}
+			if request.Choice != nil {
+				alone = *alone.WithChoices([]epaxos.Choice{*request.Choice})
+			}
+			footprint = alone.Footprint
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(footprint), func(a epaxos.Access) bool {

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/replica/calls"
 	"github.com/epaxos/epaxos/internal/replica/epochs"
 	"github.com/epaxos/epaxos/internal/replica/journal"
+	"github.com/epaxos/epaxos/internal/replica/offers"
 	"github.com/epaxos/epaxos/internal/replica/peers"
 	"github.com/epaxos/epaxos/internal/replica/sessions"
 	"github.com/epaxos/epaxos/internal/replica/snapshots"
@@ -68,6 +70,10 @@ type Node struct {
 	reads              readQueue
 	waiting            waitingRequests
 	calls              *calls.Tracker
+	chooser            execution.Chooser // nil if no request of the state machine has a choice
+	offers             offers.Registry
+	choices            uint64 // requests for which this replica has chosen keys
+	emptyChoices       uint64 // those of them that got none
 	sessions           *sessions.Tracker
 	snapshots          *snapshots.Registry
 	clock              *ttl.AgreedClock
@@ -97,6 +103,9 @@ func (n *Node) Propose(now time.Duration, request Request) error {
 	}
 	if err := n.checkFormatLevel(&request.Description); err != nil {
 		return err
+	}
+	if request.ChoiceKeysMax > 0 {
+		request.Choice = &epaxos.Choice{KeysMax: request.ChoiceKeysMax}
 	}
 	r := waitingRequest{Request: request, expiry: expiryWait{arrivedAt: n.now}, callProgress: n.calls.NewProgress()}
 	var err error

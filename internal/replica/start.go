@@ -41,6 +41,7 @@ func New(config Config) (*Node, error) {
 	n.ownProgram.offered, n.ownProgram.retiredCommands = config.Machine.Program()
 	n.initWatches()
 	n.initCalls()
+	n.chooser = n.config.Machine.NewChooser()
 	n.openState()
 	if n.fatalErr != nil {
 		return nil, n.fatalErr

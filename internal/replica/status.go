@@ -50,6 +50,9 @@ type Status struct {
 	ClocksDisagree bool       // whether a voter finds no majority of wall clocks that agree (rule E6)
 	LargestLag     epaxos.Lag // the replica that keeps all others from deleting instances; zero if there is none
 
+	Choices      uint64 // requests for which this replica has chosen keys (rule I1)
+	EmptyChoices uint64 // those of them that got none
+
 	LastBackupUnixMillis uint64 // 0 if the cluster has recorded none
 }
 
@@ -60,12 +63,14 @@ func (n *Node) Status() Status {
 		Executed: n.executedPrefix(), Transfer: n.stateReceiver.Status(n.now),
 		DiskLow: n.quorumDiskLevel() != spaceAmple, LowDisks: n.lowDisks(), QuietVoters: n.votersWithoutGossip(),
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
-		OpenPolls: n.watches.OpenPolls() + len(n.histories.waiting), RecentBytes: n.watches.Bytes(),
+		OpenPolls:    n.watches.OpenPolls() + len(n.histories.waiting) + n.offers.OpenPolls(),
+		RecentBytes:  n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.KeptBytes(),
 	}
 	s.Transfer.SentBytes = n.stateSender.SentBytes()
 	s.ClocksDisagree = n.isVoter() && n.clock.Disagree()
 	s.LastBackupUnixMillis = n.lastBackupUnixMillis()
+	s.Choices, s.EmptyChoices = n.choices, n.emptyChoices
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.isVoter() {
 		s.Anchoring = n.epaxos.Membership().Anchoring

@@ -78,7 +78,7 @@ func (n *Node) Quiet() bool {
 	}
 	mustSave := n.unsaved.dirty || n.unsaved.pendingBatch != nil || n.isDiskFull()
 	tendsStore := n.compactor.plan != nil || n.measuringUsage || n.needsTicksForTransfer()
-	return !mustSave && !tendsStore && !n.watches.HasWork()
+	return !mustSave && !tendsStore && !n.watches.HasWork() && !n.offers.HasWork(n.now+offerHorizon)
 }
 
 func (n *Node) periodicTasksAreQuiet() bool {

@@ -60,6 +60,9 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 	if err != nil {
 		return err
 	}
+	if p.Request.Offer != nil {
+		return n.openOfferPoll(&p, poll.CanBegin)
+	}
 	if canBegin := poll.CanBegin; !n.knowsEarlierPurges() {
 		poll.CanBegin = func() bool { return n.knowsEarlierPurges() && (canBegin == nil || canBegin()) }
 	}
@@ -159,12 +162,15 @@ func (n *Node) conflictsExecuted(footprint epaxos.Footprint, s *wire.InstanceSet
 // does not know whether there were changes.
 func (n *Node) ExpirePoll(id epaxos.ProposalID) (result []byte) {
 	n.histories.remove(id)
+	if n.offers.Expire(id) {
+		return encodeOffer(0)
+	}
 	return n.watches.Expire(id)
 }
 
 // AbortWatches removes all polls and requests for history, which causes the clients to continue at other replicas.
 func (n *Node) AbortWatches() []Answer {
-	return n.histories.abortAll(appendAborted(n.watches.AbortAll(), nil))
+	return n.histories.abortAll(appendAborted(n.watches.AbortAll(), appendAborted(n.offers.AbortAll(), nil)))
 }
 
 func appendAborted(ids []epaxos.ProposalID, answers []Answer) []Answer {
@@ -188,7 +194,7 @@ func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
 	for _, a := range responses {
 		answers = append(answers, Answer{Proposal: a.ID, Result: a.Result, Read: a.Read})
 	}
-	answers = n.serveHistories(answers)
+	answers = n.serveOffers(n.serveHistories(answers))
 	return answers, n.fatalErr
 }
 
@@ -221,6 +227,7 @@ func (n *Node) restartWatches(answers []Answer) []Answer {
 		}
 	}
 	n.journal.Restart(n.members.LineageID, wire.JournalMark{Executed: executed.Clone(), UnixMillis: n.journalUnixMillis()})
+	answers = appendAborted(n.offers.AbortAll(), answers)
 	return n.histories.abortAll(appendAborted(n.watches.Restart(executed), answers))
 }
 

@@ -89,6 +89,15 @@ func drawList[T any](t *rapid.T, limit int, element func(*rapid.T) T) []T {
 	return list
 }
 
+func drawChoice(t *rapid.T) *epaxos.Choice {
+	if rapid.Bool().Draw(t, "no choice") {
+		return nil
+	}
+	return &epaxos.Choice{
+		KeysMax: 4, Keys: drawList(t, 4, drawString), Next: drawString(t), Bytes: int(drawNumber(t, 0, BudgetBytesMax)),
+	}
+}
+
 func drawCommand(t *rapid.T) *epaxos.Command {
 	return &epaxos.Command{
 		Requests: drawList(t, 4, func(t *rapid.T) epaxos.Request {
@@ -97,7 +106,7 @@ func drawCommand(t *rapid.T) *epaxos.Command {
 				User:         rapid.SampledFrom([]string{"", FirstUser, "shop"}).Draw(t, "user"),
 				CertIssuedAt: drawNumber(t, 0, math.MaxUint64),
 				BudgetBytes:  drawNumber(t, 0, math.MaxUint64), UnixMillis: drawNumber(t, 0, math.MaxUint64),
-				UnixMicros: drawNumber(t, 0, math.MaxUint64),
+				UnixMicros: drawNumber(t, 0, math.MaxUint64), Choice: drawChoice(t),
 			}
 		}),
 		Footprint: drawList(t, 4, func(t *rapid.T) epaxos.Access {

@@ -220,12 +220,13 @@ func (c *coder) pair(p *Pair) {
 	c.bytesNoCopy("pair key", &p.Key, KeyBytesMax)
 	c.bytesNoCopy("pair value", &p.Value, ValueBytesMax)
 	c.uint("pair version", &p.Version)
-	mayEnd := p.ExpiresAt != 0 || p.IsLeased
-	if c.hasOptional(1, p.DueMillis != 0 || mayEnd) {
+	hasMore := p.ExpiresAt != 0 || p.IsLeased || p.ScheduledMillis != 0
+	if c.hasOptional(1, p.DueMillis != 0 || hasMore) {
 		c.uint("pair due", &p.DueMillis)
 	}
-	if c.hasOptional(2, mayEnd) {
+	if c.hasOptional(2, hasMore) {
 		c.uint("pair expiry", &p.ExpiresAt)
 		c.bool("pair lease", &p.IsLeased)
+		c.trailingNumbers("pair scheduled", &p.ScheduledMillis)
 	}
 }

@@ -26,6 +26,12 @@ type Feature struct {
 // features has a row for all that is newer than FormatMin.
 var features = []Feature{
 	{Name: "the build of a call", Level: FormatOfBuilds, inEffects: func(e Effects) bool { return e.Build != "" }},
+	TakeOfJobs,
+}
+
+// TakeOfJobs is the feature that workers need, also in order to wait for jobs.
+var TakeOfJobs = Feature{
+	Name: "a worker of this version", Level: FormatOfChoices, inOp: func(op Op) bool { return op.Kind == OpTakeDue },
 }
 
 // CheckLevel returns an error for users unless a cluster with this format level has the feature.

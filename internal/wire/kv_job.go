@@ -9,6 +9,10 @@ const (
 	JobReasonMax = 1 << 10
 	// JobMillisMax limits due times to 48 bits, which last beyond JobTimeMax.
 	JobMillisMax = 1<<48 - 1
+	// JobAttemptsMax is the highest number of attempts. A key has four digits for it.
+	JobAttemptsMax = 9999
+	// TakeDueJobsMax limits the jobs of one OpTakeDue. With two keys for each, it is not wide (rule L10).
+	TakeDueJobsMax = 120
 )
 
 // JobStep has the arguments of an operation on jobs, apart from Op.Key and Op.Value.
@@ -18,12 +22,16 @@ const (
 //	OpMoveJob    Version, To, Reason
 //	OpExtendJob  Version; DueMillis is the new end of the attempt
 //	OpCheckJob   Version
+//	OpTakeDue    DueMillis is the time of the worker; EndMillis, AttemptsMax
 type JobStep struct {
 	Version   uint64
 	DueMillis uint64
 	From      []byte
 	To        []byte // the next key of the job
 	Reason    []byte // why its last attempt has ended
+
+	EndMillis   uint64 // when the attempts end that it begins
+	AttemptsMax uint64 // a job that is due after so many attempts has failed
 }
 
 // JobState is what a replica keeps about a job beside its payload. It is zero for a job that was last written below
@@ -34,10 +42,13 @@ type JobState struct {
 	DueMillis uint64
 	IsRunning bool   // whether an attempt has begun, and no worker has ended it
 	Reason    []byte // why its last attempt has ended
+	// ScheduledMillis is the DueMillis that the job had before its first attempt. It is 0 until then, and if that attempt
+	// has begun below FormatOfScheduledTimes.
+	ScheduledMillis uint64
 }
 
 // IsForJobs reports whether operations of this kind are only for the keys of jobs.
-func (k OpKind) IsForJobs() bool { return OpEnqueue <= k && k <= OpCheckJob }
+func (k OpKind) IsForJobs() bool { return OpEnqueue <= k && k <= OpTakeDue }
 
 // jobFields writes or reads the fields of an operation on jobs after its key.
 func (c *coder) jobFields(op *Op) {
@@ -47,12 +58,17 @@ func (c *coder) jobFields(op *Op) {
 	case OpListJobs:
 		c.bytesNoCopy("end", &op.End, math.MaxInt)
 		c.uint("limit", &op.Limit)
+	case OpTakeDue:
+		c.boundedNumber("limit", &op.Limit, 1, TakeDueJobsMax)
 	}
 	if op.Kind == OpEnqueue || op.Kind == OpGetJob {
 		return
 	}
 	c.pointer("job", &op.Job, (*coder).jobStep)
 	c.require(op.Job != nil, "job", "it is missing")
+	if op.Job != nil { // older programs cannot decode the further fields
+		c.require((op.Job.AttemptsMax > 0) == (op.Kind == OpTakeDue), "attempts", "only a take of due jobs has them")
+	}
 }
 
 func (c *coder) jobStep(s *JobStep) {
@@ -62,6 +78,10 @@ func (c *coder) jobStep(s *JobStep) {
 	c.bytesNoCopy("from", &s.From, KeyBytesMax+1)
 	c.bytesNoCopy("to", &s.To, KeyBytesMax)
 	c.bytesNoCopy("reason", &s.Reason, JobReasonMax)
+	if c.hasOptional(2, s.AttemptsMax != 0) {
+		c.boundedNumber("end", &s.EndMillis, 0, JobMillisMax)
+		c.boundedNumber("attempts", &s.AttemptsMax, 1, JobAttemptsMax)
+	}
 }
 
 func (c *coder) jobState(s *JobState) {
@@ -69,4 +89,5 @@ func (c *coder) jobState(s *JobState) {
 	c.boundedNumber("due", &s.DueMillis, 0, JobMillisMax)
 	c.bool("running", &s.IsRunning)
 	c.bytesNoCopy("reason", &s.Reason, JobReasonMax)
+	c.trailingNumbers("scheduled", &s.ScheduledMillis)
 }

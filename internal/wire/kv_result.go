@@ -104,7 +104,8 @@ type Pair struct {
 	Value   []byte // nil if only keys were requested
 	Version uint64
 
-	DueMillis uint64 // JobState.DueMillis
+	DueMillis       uint64 // JobState.DueMillis
+	ScheduledMillis uint64 // JobState.ScheduledMillis; only set by OpTakeDue
 
 	// These are only set for RangeTTLs.
 	ExpiresAt uint64 // like Result.ExpiresAt

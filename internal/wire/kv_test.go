@@ -85,6 +85,9 @@ var opCodec = codec[Op]{
 			Version: 3, DueMillis: 1 << 40, To: []byte("y"), Reason: []byte("why"),
 		}}},
 		{"list jobs", Op{Kind: OpListJobs, Key: []byte("a"), End: []byte("b"), Limit: 9, Job: &JobStep{From: []byte("a1")}}},
+		{"take due jobs", Op{Kind: OpTakeDue, Key: []byte("q/"), Limit: 9, Job: &JobStep{
+			DueMillis: 1 << 40, EndMillis: 1 << 41, AttemptsMax: 10,
+		}}},
 		{"transaction on a range", Op{
 			Kind: OpTxn,
 			Compares: []Compare{
@@ -119,7 +122,11 @@ func drawOp(t *rapid.T, txn bool) Op {
 	}
 	op.Key = drawBytes(t)
 	if op.Kind.IsForJobs() && op.Kind != OpEnqueue && op.Kind != OpGetJob {
-		op.Job = &JobStep{drawNumber(t, 0, math.MaxUint64), drawNumber(t, 0, JobMillisMax), drawBytes(t), drawBytes(t), drawBytes(t)}
+		op.Job = &JobStep{drawNumber(t, 0, math.MaxUint64), drawNumber(t, 0, JobMillisMax), drawBytes(t), drawBytes(t), drawBytes(t), 0, 0}
+	}
+	if op.Kind == OpTakeDue {
+		op.Limit = drawNumber(t, 1, TakeDueJobsMax)
+		op.Job.EndMillis, op.Job.AttemptsMax = drawNumber(t, 0, JobMillisMax), drawNumber(t, 1, JobAttemptsMax)
 	}
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap, OpEnqueue, OpTakeJob:
@@ -266,7 +273,8 @@ var resultCodec = codec[Result]{
 		{"nothing yet", Result{Status: OpOK, NextKey: []byte("a")}},
 		{"leased", Result{Status: OpOK, Found: true, Value: []byte("v"), Version: 3, Lease: sampleSessionID(2)}},
 		{"claimed", Result{Status: OpOK, Found: true, Version: 3, Claim: 7}},
-		{"job", Result{Status: OpOK, Found: true, Version: 3, Job: &JobState{1 << 40, true, []byte("why")}}},
+		{"job", Result{Status: OpOK, Found: true, Version: 3, Job: &JobState{1 << 40, true, []byte("why"), 0}}},
+		{"taken jobs", Result{Status: OpOK, Pairs: []Pair{{Key: []byte("a"), Version: 1, ScheduledMillis: 1 << 40}}, Count: 1}},
 		{"jobs", Result{Status: OpOK, Pairs: []Pair{{Key: []byte("a"), DueMillis: 1 << 40}}, Count: 1}},
 		{"no lease", Result{Status: OpLeaseGone, Found: true, Version: 3}},
 		{"transaction on a range", Result{Status: OpOK, Succeeded: true, Results: []Result{{Status: OpOK, Count: 1}}}},

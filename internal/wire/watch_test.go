@@ -32,6 +32,9 @@ var watchRequestCodec = codec[WatchRequest]{
 		{"all keys from now on", WatchRequest{From: []byte{}, End: []byte{}}},
 		{"goes on", WatchRequest{From: []byte("a"), End: []byte("b"), Token: []byte{1, 2}, BytesMax: 4096, WaitMillis: 10000}},
 		{"with the state", WatchRequest{From: []byte("a"), End: []byte("a\x00"), WithState: true}},
+		{"for an offer", WatchRequest{
+			From: []byte("q/"), End: []byte("q0"), Offer: &OfferRequest{Wanted: 3, NowMillis: 1 << 40, Waits: true, Waiter: 7},
+		}},
 	},
 	generate: func(t *rapid.T) WatchRequest {
 		return WatchRequest{
@@ -40,6 +43,7 @@ var watchRequestCodec = codec[WatchRequest]{
 		}
 	},
 	encode: func(dst []byte, r WatchRequest) []byte { return AppendWatchRequest(dst, &r) }, decode: DecodeWatchRequest,
+	omitsLastField: func(r WatchRequest) bool { return r.Offer == nil },
 }
 
 var watchResultCodec = codec[WatchResult]{
@@ -47,6 +51,7 @@ var watchResultCodec = codec[WatchResult]{
 	samples: []sample[WatchResult]{
 		{"nothing", WatchResult{Token: []byte{}}},
 		{"resync", WatchResult{Token: []byte{1}, Resync: true, More: true}},
+		{"an offer", WatchResult{Offered: 3}},
 		{"each kind", WatchResult{
 			Events: []WatchEvent{
 				{
@@ -78,6 +83,7 @@ var watchResultCodec = codec[WatchResult]{
 		return r
 	},
 	encode: func(dst []byte, r WatchResult) []byte { return AppendWatchResult(dst, &r) }, decode: DecodeWatchResult,
+	omitsLastField: func(r WatchResult) bool { return r.Offered == 0 },
 }
 
 var watchTokenCodec = codec[WatchToken]{

@@ -37,6 +37,7 @@ var kindsWithoutProbe = map[string]string{
 	"ControlExpire":            "only replicas send it",
 	"ControlProgram":           "only replicas send it",
 	"ControlSweep":             "only replicas send it",
+	"OpTakeJob":                "only workers for format level 4 send it; it moves a job like OpMoveJob",
 	"SessionExpire":            "only replicas send it",
 }
 

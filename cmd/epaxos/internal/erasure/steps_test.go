@@ -44,7 +44,7 @@ var steps = []step{
 	{"session", "RequestSession SessionOpen SessionKeepAlive SessionCheckpoint SessionClose", sessionResults},
 	{"command", "", callCommand},
 	{"lease and lock", "SessionGrantLease SessionInspect", leaseAndLock},
-	{"jobs", "OpEnqueue OpTakeJob OpMoveJob OpExtendJob OpCheckJob", jobs},
+	{"jobs", "OpEnqueue OpTakeDue OpMoveJob OpExtendJob OpCheckJob", jobs},
 	{"command line", "", writeOnCommandLine},
 	{"Redis", "OpLastVersion", writeWithRedis},
 	{"Consul", "", writeWithConsul},
