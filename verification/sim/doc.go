@@ -36,6 +36,8 @@
 //
 // In one of six, clients call a command for which each replica has another function, with random results (bank.go).
 //
+// In one of seven, clients use a job queue, whose leaders choose the jobs of takes (jobs.go).
+//
 // At most f voters of an epoch can be lost for good. After a run, the disks that some disasters would have left are
 // merged (disaster.go), and a disk from its middle begins new lineages (lineages.go).
 //
@@ -50,7 +52,8 @@
 //   - promise: a replica never undoes a promise or vote (checker.go).
 //   - durability: a message only promises what is on the sender's disk (messages.go), and a disk contains the effects
 //     of exactly the commands that it marks as executed (effects_checker.go).
-//   - once: each request takes effect at most once, also after retries (session_model.go, counting.go, keyed.go).
+//   - once: each request takes effect at most once, also after retries (session_model.go, counting.go, keyed.go),
+//     and only one worker gets each attempt of a job (job_model.go).
 //   - whole: a request takes effect as a whole, or not at all (whole_writes.go).
 //   - linearizability: clients see results as if there were one copy of the data (histories.go, reads.go).
 //   - rights, leases: users can do exactly what their rights permit, and a lease deletes exactly its keys, never before

@@ -187,8 +187,8 @@ func (v singleValueView) Label(execution.Label)     {}
 
 // expiringKey returns a key that still has to expire on a replica, or an empty string.
 func (h *host) expiringKey() (key string) {
-	timers := []byte{byte(epaxos.SpaceTimers)}
-	_ = storage.ScanValues(h.disk.Store, timers, nil, func(stored, _ []byte) error { // never fails in memory
+	timers, end := []byte{byte(epaxos.SpaceTimers)}, []byte{byte(epaxos.SpaceTimers + 1)}
+	_ = storage.ScanValues(h.disk.Store, timers, end, func(stored, _ []byte) error { // never fails in memory
 		key = string(stored[1:])
 		return nil
 	})

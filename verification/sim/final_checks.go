@@ -103,6 +103,7 @@ func (sim *simulator) checkFinalState() {
 			sim.failf("progress", "r%d does not measure the TTL of key %q", replicaOf(i), key)
 		}
 		sim.checker.access.checkKeys(i)
+		sim.checkJobsOnDisk(i)
 		sim.checkKeptHistory(i)
 		state := dumpState(h.disk)
 		if first == nil {

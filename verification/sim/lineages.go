@@ -78,7 +78,7 @@ func restore(backup *memstore.Store, lineage epaxos.LineageID) (*memstore.Store,
 
 // versionRange returns the lowest and the highest version of all keys, including those that never existed.
 func versionRange(store *memstore.Store) (least, most uint64) {
-	version := func(value []byte) uint64 { return binary.BigEndian.Uint64(value) << 4 >> 4 } // without the flags
+	version := func(value []byte) uint64 { return binary.BigEndian.Uint64(value) << 6 >> 6 } // without the flags
 	if floor, found, _ := store.Get([]byte{byte(epaxos.SpaceTombstones)}); found {
 		least = version(floor)
 	}

@@ -253,7 +253,8 @@ func (c *client) readRange() wire.Op {
 		prefix = "hot"
 	}
 	op := wire.Op{Kind: wire.OpRange, Key: []byte(prefix)}
-	if prefix != "" || c.sim.setup.withTenants || c.sim.setup.withCommands || c.sim.setup.withKeys { // no history has ~
+	if s := &c.sim.setup; prefix != "" || s.withTenants || s.withCommands || s.withKeys || s.withJobs {
+		// The keys from ~ on are in no history.
 		op.End = []byte(prefix + "~")
 	}
 	if c.rand.IntN(3) == 0 {

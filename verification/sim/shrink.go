@@ -138,6 +138,9 @@ func (o Options) ReplayCommand() string {
 	if o.LocalReads {
 		command += " -local-reads"
 	}
+	if o.Jobs {
+		command += " -queue"
+	}
 	if o.Calls {
 		command += " -calls"
 	}

@@ -33,6 +33,7 @@ var (
 	localReads = flag.Bool("local-reads", false, "give some prefixes local readers in every run")
 	keys       = flag.Bool("keys", false, "force idempotency keys")
 	calls      = flag.Bool("calls", false, "call a command in every run")
+	queue      = flag.Bool("queue", false, "use a job queue in every run")
 	copies     = flag.Bool("copies", false, "restart replicas on copies of their disks")
 	keep       = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
 )
@@ -77,6 +78,9 @@ func TestSeeds(t *testing.T) {
 	if min(s.total.KeyedRepeats, s.total.KeyedLateCopies) == 0 && s.total.Seeds >= 500 {
 		t.Error("no request with an idempotency key was repeated, or none was late")
 	}
+	if j := s.total.Jobs; min(j.LostJobs, j.AfterNoOp, j.AfterEpoch) == 0 && s.total.Seeds >= 500 {
+		t.Errorf("the runs miss a case of choosing jobs: %+v", j)
+	}
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
@@ -119,7 +123,7 @@ func runOneSeed(t *testing.T) {
 	options := sim.Options{
 		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
 		Trace: *printTrace, Contended: *contended, Renewals: *renewals, LocalReads: *localReads, Copies: *copies, Calls: *calls,
-		Keys: *keys,
+		Keys: *keys, Jobs: *queue,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -220,7 +224,7 @@ func (s *seedRunner) work() {
 		}
 		options := sim.Options{
 			Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals,
-			LocalReads: *localReads, Copies: *copies, Calls: *calls,
+			LocalReads: *localReads, Copies: *copies, Calls: *calls, Jobs: *queue,
 			Keys: *keys, Replicas: *replicas, Commands: *commands,
 		}
 		s.next++

@@ -22,6 +22,7 @@ type Options struct {
 	Renewals         bool // whether to force frequent renewals; otherwise a third of the seeds have them
 	LocalReads       bool // whether to force local readers; otherwise a third of the seeds have them
 	Keys             bool // whether to force idempotency keys; otherwise one seed in 15 has them
+	Jobs             bool // whether to force a job queue; otherwise one seed in seven has one
 	Calls            bool // whether to force calls of a command; otherwise a sixth of the seeds have them
 	Copies           bool // whether replicas restart on copies of their disks
 	Trace            bool // whether to record a trace; this does not change the run
@@ -76,6 +77,8 @@ type simulator struct {
 	traceLines        []string   // the trace, with Options.Trace
 	err               *Violation // the first violation
 	smallestViolation *Violation // the smallest of several violations in one response
+
+	jobAttempts []jobAttempt // that clients have received, oldest first
 }
 
 func (sim *simulator) schedule(d time.Duration, run func()) {
