@@ -53,7 +53,7 @@ func main() {
 	var running sync.WaitGroup
 	var progress []chan struct{}
 	stop := make(chan struct{})
-	for _, w := range []worker{count, transfer, expire, lease, lock, watch, repeat, trespass, call, update, overstep} {
+	for _, w := range []worker{count, transfer, expire, lease, lock, watch, repeat, trespass, call, update, overstep, work} {
 		done := make(chan struct{})
 		progress = append(progress, done)
 		round, end := w()
@@ -260,6 +260,37 @@ func overstep() (func(int), func(int)) {
 			expect(fmt.Sprintf("whether %v has an unknown outcome", err), clients.OutcomeOf(err) == clients.Unknown, false)
 		}
 	}, func(int) {}
+}
+
+// work shares a job queue with the other application. Each job must be done once, in its first attempt. A worker that
+// needs a higher format level must say so, and at the highest level, both applications must get jobs.
+func work() (func(int), func(int)) {
+	const open = "shared/open-jobs"
+	queue := recipes.NewJobQueue("shared/jobs")
+	doneAtLevel := map[uint32]int{}
+	takeAndAck := func() {
+		level := client.FormatLevel()
+		job, err := queue.TakeWithin(ctx, client, recipes.JobLimits{Timeout: time.Hour}, 0)
+		needsLevel := errors.Is(err, clients.ErrInvalid) && strings.Contains(err.Error(), "raise-format")
+		if needsLevel || errors.Is(err, recipes.ErrEmpty) || clients.IsRetryable(err) {
+			return
+		}
+		expect("a job", fmt.Sprint(must(job, err).Attempt, " ", string(job.Payload)), "1 "+job.ID)
+		must(0, job.Extend(ctx, client, 2*time.Hour))
+		must(0, job.Ack(ctx, client, clients.OpAdd(open, -1)))
+		doneAtLevel[level]++
+	}
+	return func(n int) {
+			id := fmt.Sprint(prefix, n)
+			must(client.Txn(ctx).Then(queue.OpEnqueue(id, time.Time{}, []byte(id)), clients.OpAdd(open, 1)).Commit())
+			takeAndAck()
+			takeAndAck()
+		}, func(int) {
+			keys := clients.OpRange(clients.Prefix("shared/jobs/"), clients.CountOnly())
+			both := must(client.Txn(ctx).Then(clients.OpGet(open), keys).Commit()).Results
+			expect("the jobs that are not done", both[1].Page.Count, number(both[0]))
+			expect("whether jobs were done at the last format level", doneAtLevel[client.FormatLevel()] > 0, true)
+		}
 }
 
 func number(r clients.Result) int { return int(must(r.Int())) }
