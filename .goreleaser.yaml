@@ -37,6 +37,8 @@ nfpms:
       - {src: LICENSE, dst: /usr/share/doc/epaxos/copyright}
       - {src: deploy/systemd/epaxos.service, dst: /usr/lib/systemd/system/epaxos.service}
       - {src: deploy/systemd/epaxos-agent.service, dst: /usr/lib/systemd/system/epaxos-agent.service}
+      - {src: deploy/systemd/epaxos-backup.service, dst: /usr/lib/systemd/system/epaxos-backup.service}
+      - {src: deploy/systemd/epaxos-backup.timer, dst: /usr/lib/systemd/system/epaxos-backup.timer}
       - {src: deploy/systemd/epaxos.conf, dst: /usr/lib/sysctl.d/00-epaxos.conf} # all other files take precedence
       - {src: bin/completion.bash, dst: /usr/share/bash-completion/completions/epaxos}
       - {src: bin/completion.fish, dst: /usr/share/fish/vendor_completions.d/epaxos.fish}

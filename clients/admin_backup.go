@@ -10,7 +10,7 @@ import (
 
 // RecordBackup tells the cluster that a backup is complete. Call it when the output of Snapshot.Save is stored safely.
 // The cluster keeps the time of the last call, for Status.LastBackup, "epaxos check" and an alert.
-// Only administrators can call it, and it needs format level 5. After any error, it is safe to repeat it.
+// It needs the right to save backups, and format level 5. After any error, it is safe to repeat it.
 func (a Admin) RecordBackup(ctx context.Context) error {
 	// A second copy only moves the time by the delay of the retry.
 	request := Request{Payload: wire.AppendControl(nil, &wire.Control{Kind: wire.ControlBackup}), ReadOnly: true}
@@ -23,8 +23,8 @@ func (a Admin) RecordBackup(ctx context.Context) error {
 // possibly stale, with the time of its newest request. If replica is 0, the client chooses one.
 //
 // It fails with ErrSnapshotGone if the replica restarts, installs a whole state or begins another stale backup
-// meanwhile, or if w blocks for five minutes. After any error, the output lacks the end of a backup. Only
-// administrators can call it, by the rights that this replica knows.
+// meanwhile, or if w blocks for five minutes. After any error, the output lacks the end of a backup. It needs the
+// right to save backups, by the rights that this replica knows.
 func (a Admin) SaveStaleBackup(ctx context.Context, w io.Writer, replica ReplicaID) error {
 	request := Request{ReadOnly: true, Consistency: Stale, Replica: replica, staleBackup: rand.Uint64() | 1}
 	return a.client.saveParts(ctx, w, request, wire.RequestStaleBackupPart)

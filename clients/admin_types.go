@@ -16,6 +16,8 @@ type (
 	WaitingReplica = api.WaitingReplica
 	// User contains the rights of a user, whose name is the one in the client's certificate.
 	User = api.User
+	// CallRight lets a user call one command on the keys with a prefix.
+	CallRight = api.CallRight
 
 	// Status describes a replica and its peers. `epaxos status` prints it as JSON.
 	Status = api.Status

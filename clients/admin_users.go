@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -40,18 +41,33 @@ func (a Admin) SetUser(ctx context.Context, u User) error {
 	if err := checkUser(&u); err != nil {
 		return invalidError(err)
 	}
-	user := wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+	user := wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota, Backup: u.Backup}
+	for _, right := range u.Calls {
+		user.Calls = append(user.Calls, wire.CallRight(right))
+	}
+	if user.HasNarrowRights() { // an older replica could not even decode the request
+		if err := wire.NarrowRights.CheckLevel(a.client.FormatLevel()); err != nil {
+			return invalidError(err)
+		}
+	}
 	_, err := a.sendUsersControl(ctx, wire.Control{Kind: wire.ControlUser, User: &user})
 	return err
 }
 
 func checkUser(u *User) error {
-	if n := max(len(u.Read), len(u.Write)); n > wire.UserPrefixesMax {
+	if n := max(len(u.Read), len(u.Write), len(u.Calls)); n > wire.UserPrefixesMax {
 		return &wire.LimitError{What: "the user", Size: n, Limit: wire.UserPrefixesMax, Unit: "prefixes with the same right"}
 	}
 	err := wire.CheckBytes("the name of the user", len(u.Name), wire.NameBytesMax)
 	for _, prefix := range slices.Concat(u.Read, u.Write) {
 		err = cmp.Or(err, wire.CheckBytes("a prefix of the user", len(prefix), wire.KeyBytesMax))
+	}
+	for _, right := range u.Calls {
+		if right.Command == "" || right.Command != wire.CommandName(right.Command) {
+			return fmt.Errorf("%q is not the name of a command", right.Command)
+		}
+		err = cmp.Or(err, wire.CheckBytes("the name of a command", len(right.Command), wire.CommandIDMax),
+			wire.CheckBytes("a prefix of the user", len(right.Prefix), wire.KeyBytesMax))
 	}
 	return err
 }
@@ -71,7 +87,10 @@ func (a Admin) sendUsersControl(ctx context.Context, control wire.Control) ([]Us
 	}
 	users := make([]User, len(result.Users))
 	for i, u := range result.Users {
-		users[i] = User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+		users[i] = User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota, Backup: u.Backup}
+		for _, right := range u.Calls {
+			users[i].Calls = append(users[i].Calls, CallRight(right))
+		}
 		users[i].Unconfirmed = u.UnconfirmedBefore == wire.AllCertificates
 		if u.NotBefore != 0 {
 			users[i].NotBefore = time.Unix(int64(u.NotBefore), 0).UTC()

@@ -20,14 +20,11 @@ func (l *loop) addDeniedKey(req *request, err error) error {
 	footprint, user := req.Footprint, req.User
 	for i := range footprint {
 		a, verb := &footprint[i], "read"
-		switch {
-		case a.Space != epaxos.SpaceState, a.Mode == epaxos.Read && l.node.MayRead(user, a):
+		if a.Space != epaxos.SpaceState || !l.node.Forbids(&req.Request.Request, footprint[i:i+1]) {
 			continue
-		case a.Mode != epaxos.Read:
+		}
+		if a.Mode != epaxos.Read {
 			verb = "write"
-			if !l.node.Forbids(&req.Request.Request, footprint[i:i+1]) {
-				continue
-			}
 		}
 		keys := fmt.Sprintf("key %.200q", a.Key)
 		switch {

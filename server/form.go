@@ -157,7 +157,11 @@ func prepareBackup(ctx context.Context, o FormOptions, by forming.Origin) (*back
 }
 
 func publicUser(u *wire.User) api.User {
-	return api.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
+	user := api.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota, Backup: u.Backup}
+	for _, right := range u.Calls {
+		user.Calls = append(user.Calls, api.CallRight(right))
+	}
+	return user
 }
 
 // Init creates the directory of a cluster on this machine, like `epaxos init`: an authority, and a member for each

@@ -181,7 +181,7 @@ func (l *loop) startLongRead(req *request, a *replica.Answer, reply wire.ClientR
 		}
 		snapshot.Close()
 		if err != nil {
-			l.logMachineFailure(req, err)
+			err = l.logMachineFailure(req, err)
 			// An error can reveal something about the state, so it comes with a read token, like a result.
 			req.done(wire.ClientResponse{Outcome: wire.OutcomeNotApplied, Token: reply.Token}, l.longReadError(err, req))
 		} else {

@@ -65,7 +65,7 @@ func (l *loop) respond(answers []replica.Answer) {
 		}
 		l.requests.remove(req.Proposal)
 		outcome, err := req.outcome(a)
-		l.logMachineFailure(req, err)
+		err = l.logMachineFailure(req, err)
 		reply := wire.ClientResponse{Result: a.Result, FastPath: a.Led.Fast, Outcome: outcome, Local: a.Local}
 		if a.Local && err == nil {
 			l.localReadCount++

@@ -10,6 +10,7 @@ import (
 
 	"github.com/epaxos/epaxos/api"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/admission"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/replica"
@@ -92,6 +93,13 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 func (p *publishedState) isAdmin(user string) bool {
 	u := (*p.users.Load())[user]
 	return u != nil && u.Admin
+}
+
+// mayReadAll reports whether a user may read all keys of a footprint, without the rights to call commands. Any
+// goroutine may call it.
+func (p *publishedState) mayReadAll(user string, f epaxos.Footprint) bool {
+	u := (*p.users.Load())[user]
+	return user == "" || u != nil && state.MayReadAll(u, f)
 }
 
 // isRestricted reports whether a user exists, and is no administrator. Any goroutine may call it.

@@ -48,7 +48,7 @@ admin:
   enabled: true
 
 backup:
-  # A PersistentVolumeClaim of yours. If it is set, a CronJob saves backups there.
+  # A PersistentVolumeClaim of yours. If it is set, a CronJob saves backups there, as the user nightly-backup.
   claim: ""
   schedule: "17 3 * * *" # in UTC
   keep: 14 # number of backups

@@ -24,7 +24,7 @@ func (s *State) executeEffects(m *Machine, a attempt) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if !u.Admin && !permits(u, e.Footprint()) {
+	if !u.Admin && !permits(RightsDuring(u, m, a.Payload), e.Footprint()) {
 		return Result{Status: Forbidden}, nil
 	}
 	return s.applyEffects(m, a, &e)

@@ -131,7 +131,7 @@ func newUsage(users []wire.User, old map[spacePrefix]*prefixUsage) usage {
 // addUser adds the counters of a user in one space.
 func (u *usage) addUser(user *wire.User, space epaxos.Space, old map[spacePrefix]*prefixUsage) {
 	var own []*prefixUsage
-	for _, prefix := range slices.Sorted(slices.Values(user.Write)) {
+	for _, prefix := range slices.Sorted(slices.Values(writablePrefixes(user))) {
 		if len(own) > 0 && strings.HasPrefix(prefix, own[len(own)-1].prefix) {
 			continue // its keys must not count twice
 		}

@@ -18,6 +18,11 @@ func (n *Node) admit(r *Request) error {
 	case err != nil:
 		n.fatalErr = err
 		return err
+	case u.Backup && f.IsControl(): // a nearly full disk must not prevent a backup
+		if createsSnapshot(request, f) {
+			return n.snapshots.Admit(u)
+		}
+		return nil
 	case !u.Admin && !level.allowsRestrictedUser(request, f):
 		return ErrDiskLow
 	case isSessionOp(request):

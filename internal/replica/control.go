@@ -23,7 +23,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.R
 	switch {
 	case err != nil:
 		result.RefusalReason = "a malformed request"
-	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.HasNoRights()):
+	case !user.MaySend(c.Kind):
 		return state.Result{Status: state.Forbidden}, nil
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.AddPending(v.ID, user, v.Command.Footprint, c.TTLMillis)

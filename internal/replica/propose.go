@@ -36,7 +36,7 @@ func (n *Node) currentFootprint(request *epaxos.Request, f epaxos.Footprint) (ep
 		return n.state.SessionOpFootprint(request)
 	case createsSnapshot(request, f):
 		u, err := n.state.User(request.User)
-		if err != nil || u.Admin {
+		if err != nil || u.MayBackUp() {
 			return f, err
 		}
 		return snapshotFootprint(u), nil

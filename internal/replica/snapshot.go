@@ -16,13 +16,20 @@ import (
 // all replicas agree on that moment. A replica that executes it saves its state, and has the store keep that readable.
 // This file does so, and serves the reads. Package snapshots decides how long the state is kept.
 
-// createsSnapshot reports whether a control request creates a snapshot.
-func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
+// controlKindOf returns the kind of a control request. It returns 0 for a Reconfigure, which is slow to decode, and for
+// other requests.
+func controlKindOf(request *epaxos.Request, f epaxos.Footprint) wire.ControlKind {
 	if !f.IsControl() || f.EndsEpoch() {
-		return false
+		return 0
 	}
-	c, err := wire.DecodeControl(request.Payload)
-	return err == nil && c.Kind == wire.ControlSnapshot
+	if c, err := wire.DecodeControl(request.Payload); err == nil {
+		return c.Kind
+	}
+	return 0
+}
+
+func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
+	return controlKindOf(request, f) == wire.ControlSnapshot
 }
 
 // snapshotFootprint returns the footprint of a restricted user's snapshot: a read of the user's prefixes. If it

@@ -35,9 +35,11 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 		n.fatalErr = cmp.Or(n.fatalErr, err)
 		return false
 	case f.IsControl():
-		return u.HasNoRights() || !createsSnapshot(request, f)
+		return !u.MaySend(controlKindOf(request, f))
 	case isSessionOp(request):
 		f = state.SessionFootprint(request, nil)
+	default:
+		u = state.RightsDuring(u, n.config.Machine, request.Payload)
 	}
 	forbids, err := n.state.DeniesFootprint(u, f)
 	n.fatalErr = cmp.Or(n.fatalErr, err)
@@ -72,11 +74,21 @@ func (n *Node) CheckSnapshotOwner(user string, id epaxos.InstanceID) error {
 }
 
 // deniesRead reports whether the user is not allowed to perform a read. If there is no footprint, the read is for a
-// part of a backup, which requires an administrator.
+// part of a backup.
 func (n *Node) deniesRead(r *Request) (bool, error) {
 	u, err := n.state.User(r.User)
-	if err != nil || len(r.Footprint) == 0 || r.CheckAdminOnly {
-		return err == nil && !u.Admin, err
+	switch {
+	case err != nil || u.Admin:
+		return false, err
+	case r.CheckAdminOnly:
+		return true, nil
+	case len(r.Footprint) == 0:
+		// The snapshot of another user may have keys that were deleted before this user got its right (rule U18).
+		_, owner, found := n.snapshots.Lookup(r.Snapshot)
+		isOfOtherUser := found && owner != u.Name && r.StaleBackup == 0 // the number of a stale backup cannot be guessed
+		return !u.Backup || isOfOtherUser, nil
+	case r.Consistency != wire.SnapshotConsistency: // the right to call a command does not include earlier states
+		u = state.RightsDuring(u, n.config.Machine, r.Payload)
 	}
 	return n.state.DeniesFootprint(u, r.Footprint)
 }

@@ -23,7 +23,11 @@ type User struct {
 	Admin bool     // whether the user may do everything, also change members and users
 	Read  []string // prefixes of the keys that the user may read
 	Write []string // prefixes of the keys that the user may read and write
-	Quota uint64   // limit for the bytes under the prefixes of Write (rule U9); 0 is no limit
+	Quota uint64   // limit for the bytes under the prefixes of Write and Calls (rule U9); 0 is no limit
+
+	// These need NarrowRights.
+	Calls  []CallRight // rule U17
+	Backup bool        // whether the user may save backups (rule U18)
 
 	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
 	NotBefore       uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
@@ -33,11 +37,40 @@ type User struct {
 	UnconfirmedBefore uint64
 }
 
+// CallRight lets a user call a command on the keys with a prefix.
+type CallRight struct {
+	Command string // its name, without the hash of its types
+	Prefix  string
+}
+
+// NarrowRights is the feature of User.Calls and User.Backup.
+var NarrowRights = Feature{Name: "the right to call a command or to save backups", Level: 5}
+
 // AllCertificates, as User.UnconfirmedBefore, is later than the beginning of any certificate.
 const AllCertificates = math.MaxUint64
 
-// HasNoRights reports whether the user is no administrator and has no prefixes, like an unknown or removed user.
-func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
+// HasNoRights reports whether the user may do nothing, like an unknown or removed user.
+func (u *User) HasNoRights() bool { return !u.Admin && !u.hasPrefixes() && !u.HasNarrowRights() }
+
+func (u *User) hasPrefixes() bool { return len(u.Read) > 0 || len(u.Write) > 0 }
+
+// HasNarrowRights reports whether the user needs the feature NarrowRights.
+func (u *User) HasNarrowRights() bool { return len(u.Calls) > 0 || u.Backup }
+
+// MayBackUp reports whether the snapshots of the user have the whole state, and the limits that a backup needs.
+func (u *User) MayBackUp() bool { return u.Admin || u.Backup }
+
+// MaySend reports whether the user may send control requests of a kind.
+func (u *User) MaySend(kind ControlKind) bool {
+	switch kind {
+	case ControlSnapshot:
+		return u.MayBackUp() || u.hasPrefixes()
+	case ControlBackup:
+		return u.MayBackUp()
+	default:
+		return u.Admin
+	}
+}
 
 // RefusesCertificate reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked or
 // unconfirmed.
@@ -65,7 +98,23 @@ func (c *coder) user(u *User) {
 	c.bool("admin", &u.Admin)
 	c.list("read", &u.Read, UserPrefixesMax, (*coder).key)
 	c.list("write", &u.Write, UserPrefixesMax, (*coder).key)
-	c.trailingNumbers("user", &u.NotBefore, &u.RevocationCount, &u.Quota, &u.UnconfirmedBefore)
+	numbers := []*uint64{&u.NotBefore, &u.RevocationCount, &u.Quota, &u.UnconfirmedBefore}
+	if !c.hasOptional(len(numbers)+2, u.HasNarrowRights()) {
+		c.trailingNumbers("user", numbers...)
+		return
+	}
+	for _, number := range numbers {
+		c.uint("user", number)
+	}
+	c.bool("backup", &u.Backup)
+	c.list("calls", &u.Calls, UserPrefixesMax, (*coder).callRight)
+	c.require(u.HasNarrowRights(), "calls", "they are empty")
+}
+
+func (c *coder) callRight(r *CallRight) {
+	defer c.end(c.begin("call"))
+	c.text("command", &r.Command, CommandIDMax)
+	c.key(&r.Prefix)
 }
 
 // AppendUsersResult appends the result of ControlUser.

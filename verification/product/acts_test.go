@@ -164,7 +164,7 @@ func (o *operator) copyMeanwhile(makeCopy func()) (goBack func(*tenant)) {
 
 func (o *operator) backUp() (file string) {
 	file = filepath.Join(o.TempDir(), "backup.snapshot")
-	o.run("snapshot", "save", file)
+	o.run("snapshot", "save", file, "--profile", o.profileOf(backupUser))
 	return file
 }
 

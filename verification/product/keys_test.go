@@ -137,7 +137,10 @@ func (f *index) compareNameAsNumber(user string) {
 }
 
 // transfers moves money with a typed command.
-type transfers struct{ *featureBase }
+type transfers struct {
+	*featureBase
+	sender *clients.Client
+}
 
 type movement struct {
 	From, To string
@@ -179,7 +182,7 @@ func (f *transfers) step() {
 	amount := 1 + f.rand.IntN(100)
 	expected := f.number(to) + amount
 	writes := state{from: strconv.Itoa(f.number(from) - amount), to: strconv.Itoa(expected)}
-	balance, err := move.Call(f.ctx, f.client, movement{f.key(from), f.key(to), amount})
+	balance, err := move.Call(f.ctx, f.sender, movement{f.key(from), f.key(to), amount})
 	if f.settle(request{writes: writes, addsData: true}, err) {
 		require.Equal(f, expected, balance, "violation of linearizability: %s has another balance", to)
 	}

@@ -21,6 +21,8 @@ import (
 
 const (
 	replicaCount = 3
+	// backupUser saves all backups of the running cluster, and has no other right.
+	backupUser = "nightly"
 	// stepsOfWork is how many requests each feature sends while the operator does nothing.
 	stepsOfWork = 8
 	// During an act, the pause between two requests grows up to this, so that a slow act does not need more of them.
@@ -48,8 +50,11 @@ func newOperator(t *testing.T, seed uint64) *operator {
 	o.admin = o.cluster.Dial(o.ctx, clients.WithTimeout(patience))
 	for _, name := range []string{"shop", "blog"} {
 		o.grant(name)
-		o.tenants = append(o.tenants, newTenant(t, name, o.profileOf(name), o.rand))
+		caller := name + "-caller"
+		o.run("access", "add", caller, "--call", "move="+name+"/")
+		o.tenants = append(o.tenants, newTenant(t, name, o.profileOf(name), o.profileOf(caller), o.rand))
 	}
+	o.run("access", "add", backupUser, "--backup")
 	return o
 }
 

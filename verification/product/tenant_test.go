@@ -35,6 +35,7 @@ type tenant struct {
 	ctx          context.Context
 	name, prefix string
 	client       *clients.Client
+	caller       *clients.Client // of another user, who may only call the command move on the keys of this tenant
 	agentURL     string
 	redisAddr    string
 	features     []feature
@@ -52,10 +53,12 @@ type effects struct {
 	historyCut   bool // its watches may have to start again
 }
 
-func newTenant(t *testing.T, name, profileFile string, random *rand.Rand) *tenant {
+func newTenant(t *testing.T, name, profileFile, callerProfileFile string, random *rand.Rand) *tenant {
 	tn := &tenant{T: t, ctx: t.Context(), name: name, prefix: name + "/"}
 	tn.client = must(profile.Dial(tn.ctx, profileFile, clients.WithTimeout(patience)))(t)
 	t.Cleanup(func() { _ = tn.client.Close() })
+	tn.caller = must(profile.Dial(tn.ctx, callerProfileFile, clients.WithTimeout(patience)))(t)
+	t.Cleanup(func() { _ = tn.caller.Close() })
 	tn.startAgent(profileFile)
 	for _, name := range slices.Sorted(maps.Keys(newFeatures)) {
 		base := &featureBase{tenant: tn, name: name, model: newModel(state{}), rand: rand.New(rand.NewPCG(random.Uint64(), 0))}
@@ -111,12 +114,15 @@ func (t *tenant) endLeases() {
 	}
 }
 
-// awaitNewSessions writes until the client and the agent have noticed that their sessions are gone. If they have sent
+// awaitNewSessions writes until the clients and the agent have noticed that their sessions are gone. If they have sent
 // such a write to two replicas, its outcome is unknown.
 func (t *tenant) awaitNewSessions() {
 	poll.Until(t, "new sessions", func() (error, bool) {
 		_, err := t.client.Delete(t.ctx, t.prefix+probeName)
 		status, _ := t.askAgent(http.MethodPost, "/epaxos/v1/del", fmt.Sprintf(`{"key": %q}`, t.prefix+probeName), nil)
+		if err == nil {
+			_, err = move.Call(t.ctx, t.caller, movement{From: t.prefix + "call-probe/from", To: t.prefix + "call-probe/to"})
+		}
 		return err, err == nil && status == http.StatusOK
 	})
 }

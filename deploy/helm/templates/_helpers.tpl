@@ -48,7 +48,7 @@ securityContext:
 {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
 
-{{/* Fields of a container that acts as the administrator. It must mount the volume tls at /tls. */}}
+{{/* Fields of a container that runs our commands. It must mount the volume tls at /tls. */}}
 {{- define "epaxos.adminContainer" -}}
 image: {{ include "epaxos.image" . }}
 envFrom: [{configMapRef: {name: {{ .Release.Name }}-client}}]
@@ -57,21 +57,37 @@ securityContext: {{ include "epaxos.restricted" . }}
 {{- end }}
 
 {{- define "epaxos.adminVolume" -}}
+{{ include "epaxos.userVolume" (list . "admin") }}
+{{- end }}
+
+{{/* The volume tls with the certificate of a user. The argument is a list of the context and the user's name. */}}
+{{- define "epaxos.userVolume" -}}
+{{- $secret := print (first .).Release.Name "-user-" (last .) -}}
+{{- $authorities := (first .).Values.tls.caConfigMap -}}
 name: tls
 projected:
   defaultMode: 0440
   sources:
     - secret:
-        name: {{ .Release.Name }}-user-admin
+        name: {{ $secret }}
         items:
           - {key: tls.crt, path: tls.crt}
           - {key: tls.key, path: tls.key}
-    - {{ if .Values.tls.caConfigMap }}configMap{{ else }}secret{{ end }}:
-        name: {{ .Values.tls.caConfigMap | default (print .Release.Name "-user-admin") }}
+    - {{ if $authorities }}configMap{{ else }}secret{{ end }}:
+        name: {{ $authorities | default $secret }}
         items: [{key: ca.crt, path: ca.crt}]
 {{- end }}
 
 {{/* The credentials of kubectl. */}}
 {{- define "epaxos.tokenVolume" -}}
 {name: token, projected: {sources: [{serviceAccountToken: {path: token}}, {configMap: {name: kube-root-ca.crt}}]}}
+{{- end }}
+
+{{/* The users of the release with their rights, as JSON. */}}
+{{- define "epaxos.users" -}}
+{{- $users := deepCopy .Values.users -}}
+{{- if .Values.backup.claim -}}
+{{- $_ := set $users "nightly-backup" (dict "backup" true) -}}
+{{- end -}}
+{{ toJson $users }}
 {{- end }}

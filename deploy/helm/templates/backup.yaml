@@ -34,6 +34,6 @@ spec:
                 - {name: tls, mountPath: /tls, readOnly: true}
                 - {name: backups, mountPath: /backups}
           volumes:
-            - {{ include "epaxos.adminVolume" . | indent 14 | trim }}
+            - {{ include "epaxos.userVolume" (list . "nightly-backup") | indent 14 | trim }}
             - {name: backups, persistentVolumeClaim: {claimName: {{ .Values.backup.claim }}}}
 {{- end }}

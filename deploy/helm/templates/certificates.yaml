@@ -37,7 +37,7 @@ spec:
 
 {{- /* The role and name in each Secret. */}}
 {{- $identities := dict (print $name "-user-admin") "client/admin" }}
-{{- range $user, $_ := .Values.users }}
+{{- range $user, $_ := include "epaxos.users" . | fromJson }}
 {{- $_ := set $identities (print $name "-user-" $user) (print "client/" $user) }}
 {{- end }}
 {{- range until (int .Values.replicas) }}

@@ -2,6 +2,7 @@
 The Job forms the cluster, records this in a ConfigMap, and sets the rights of the users. See decision "The chart".
 */}}
 {{- define "epaxos.setupJob" -}}
+{{- $users := include "epaxos.users" . | fromJson -}}
 backoffLimit: 1000 # it waits for certificates, volumes and other regions
 template:
   metadata:
@@ -54,15 +55,17 @@ template:
             mark=.helm/{{ .Release.Name }}/
             before=`epaxos access list`
             for user in `echo "$before" | grep -F '"'$mark'"' | cut -d' ' -f1`; do
-              case " {{ keys .Values.users | sortAlpha | join " " }} " in
+              case " {{ keys $users | sortAlpha | join " " }} " in
                 *" $user "*) ;;
                 *) epaxos access add $user --read=$mark ;;
               esac
             done
-            {{- range $name, $user := .Values.users }}
+            {{- range $name, $user := $users }}
             epaxos access add {{ $name }} --read=$mark
               {{- range $user.read }} --read={{ include "epaxos.shellWord" . }}{{ end }}
               {{- range $user.write }} --write={{ include "epaxos.shellWord" . }}{{ end }}
+              {{- range $user.call }} --call={{ include "epaxos.shellWord" . }}{{ end }}
+              {{- if $user.backup }} --backup{{ end }}
               {{- with $user.quota }} --quota={{ include "epaxos.shellWord" . }}{{ end }}
             {{- end }}
             epaxos access list

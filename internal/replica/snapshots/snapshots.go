@@ -18,7 +18,7 @@ import (
 
 // While a snapshot is pinned, the store cannot free anything that is overwritten. So the Registry limits how many there
 // are, how long they last, and how much may be written meanwhile. It remembers why it has dropped one, so that a client
-// that still reads it gets a useful error.
+// that still reads it gets a useful error. A user who may save backups counts as an administrator here (rule U18).
 
 // Config limits the states that can be kept for reads by a replica. Zero values mean the defaults.
 type Config struct {
@@ -187,7 +187,7 @@ func (r *Registry) NoteSaved(batch *storage.Batch) {
 func (r *Registry) SavedBytes() uint64 { return r.savedBytes }
 
 func (r *Registry) meterOf(s *snapshot) *VersionMeter {
-	if s.user.Admin {
+	if s.user.MayBackUp() {
 		return &r.versionMeter
 	}
 	return &r.restrictedMeter
@@ -197,7 +197,7 @@ func (r *Registry) meterOf(s *snapshot) *VersionMeter {
 // if there is none.
 func (r *Registry) AdminVersionLimitFraction() float64 {
 	for i := range r.pinnedSnapshots {
-		if s := &r.pinnedSnapshots[i]; s.user.Admin {
+		if s := &r.pinnedSnapshots[i]; s.user.MayBackUp() {
 			return r.versionMeter.LimitFractionSince(s.meterReadingAtPin)
 		}
 	}
@@ -237,7 +237,7 @@ func (r *Registry) Admit(u *wire.User) error {
 	for i := range r.pinnedSnapshots {
 		pool.Add(r.pinnedSnapshots[i].user.Name, 1)
 	}
-	return pool.CheckRoom(u.Name, u.Admin, ErrTooMany)
+	return pool.CheckRoom(u.Name, u.MayBackUp(), ErrTooMany)
 }
 
 // AddPending records an executed snapshot. The caller must save the state and then call PinPending.
@@ -271,9 +271,9 @@ func (r *Registry) drop(reason error, matches func(*snapshot) bool) {
 	})
 }
 
-// DropNonAdmin drops the snapshots of all users who are not administrators.
+// DropNonAdmin drops the snapshots of all users who may not save backups.
 func (r *Registry) DropNonAdmin(reason error) {
-	r.drop(reason, func(s *snapshot) bool { return !s.user.Admin })
+	r.drop(reason, func(s *snapshot) bool { return !s.user.MayBackUp() })
 }
 
 // DropAll drops all snapshots, including pending ones.
@@ -315,7 +315,7 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 // often than it extends its snapshot, so a fast writer cannot end it in between.
 func (r *Registry) RenewWriteLimit(id epaxos.InstanceID) {
 	s := &r.pinnedSnapshots[r.find(id)]
-	if s.user.Admin { // only for an administrator: others could keep extending until overwritten data fills the disk
+	if s.user.MayBackUp() { // others could keep extending until overwritten data fills the disk
 		s.savedBytesLimit = r.savedBytes + r.config.SavedBytesMax
 	}
 }
@@ -324,8 +324,8 @@ func (r *Registry) RenewWriteLimit(id epaxos.InstanceID) {
 // replicas within the footprint of the snapshot.
 func (r *Registry) PinPending(now time.Duration) {
 	for _, s := range r.pending {
-		// Only for an administrator: others could keep replacing the checksum before it is compared.
-		if s.user.Admin && s.hasAllKeys() {
+		// Only for a backup: other users could keep replacing the checksum before it is compared.
+		if s.user.MayBackUp() && s.hasAllKeys() {
 			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
 		}
 		if r.Admit(s.user) != nil { // check the limit again: many may have been proposed before the first was pinned

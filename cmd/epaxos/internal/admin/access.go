@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,10 +46,17 @@ sessions, leases and snapshots end.
 Users may read the keys with a prefix of --read or --write, and write those with one of
 --write. An empty prefix means all keys. A range must be within a single prefix.
 
+Two rights are narrower. With --call COMMAND=PREFIX, the user may call one of your commands
+on the keys with that prefix, and gets its result, but cannot read or write these keys in
+any other way. With --backup, the user may run "epaxos snapshot save", and change nothing.
+A backup contains all keys.
+
 The user needs a certificate, from "epaxos certificate issue" or your own authority. If
 your profile is in a directory of "epaxos init", this command creates the certificate and a
 profile there.` + cli.ExitHelpSuffix,
-		Example: "  epaxos access add shop --write shop/ --read config/\n" +
+		Example: "  epaxos access add nightly --backup\n" +
+			"  epaxos access add meter --call consume=customers/\n" +
+			"  epaxos access add shop --write shop/ --read config/\n" +
 			"  epaxos put shop/1 open --profile cluster/shop.yaml",
 		Args: cli.OneArg(identity.CheckName),
 	}
@@ -57,8 +65,18 @@ profile there.` + cli.ExitHelpSuffix,
 	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
 	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
 	cli.AllowEmpty(flags, "read", "write")
+	flags.Func("call", "`command=prefix` that the user may call on such keys; repeat it for several",
+		func(text string) error {
+			command, prefix, hasPrefix := strings.Cut(text, "=")
+			if command == "" || !hasPrefix {
+				return errors.New("need COMMAND=PREFIX, because the caller chooses the keys; COMMAND= means all keys")
+			}
+			user.Calls = append(user.Calls, clients.CallRight{Command: command, Prefix: prefix})
+			return nil
+		})
+	flags.BoolVar(&user.Backup, "backup", false, "allow saving backups, which contain all keys")
 	flags.BoolVar(&user.Admin, "admin", false, "full access, including changes of members and users, and backups")
-	flags.Func("quota", "`size` of the keys and values under the prefixes of --write, such as 10GiB (default: no limit)",
+	flags.Func("quota", "`size` of the keys and values under --write and --call, such as 10GiB (default: no limit)",
 		func(text string) error {
 			size, err := config.ParseBytes(text)
 			user.Quota = uint64(size)
@@ -70,13 +88,17 @@ profile there.` + cli.ExitHelpSuffix,
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		user.Name = args[0]
 		prefixes := slices.Concat(user.Read, user.Write)
-		if user.Admin == (len(prefixes) > 0) { // without any right, SetUser would remove the user
-			return cli.UsageErrorf("use either --read and --write, or --admin, which includes all keys")
+		for _, right := range user.Calls {
+			prefixes = append(prefixes, right.Prefix)
+		}
+		if user.Admin == (len(prefixes) > 0 || user.Backup) { // without any right, SetUser would remove the user
+			return cli.UsageErrorf("use either --read, --write, --call and --backup, or --admin, which includes them all")
 		}
 		for _, prefix := range prefixes {
 			c.WarnAboutPrefix(prefix)
 		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			warnAboutUnknownCommands(ctx, c, client, user.Calls)
 			if c.Output != cli.FormatJSON {
 				return addUser(ctx, c, client, user, env.Stdout)
 			}
@@ -87,6 +109,22 @@ profile there.` + cli.ExitHelpSuffix,
 		})
 	})
 	return cmd
+}
+
+// warnAboutUnknownCommands helps with a misspelled name. It refuses nothing, because a right may be granted before its
+// command is deployed.
+func warnAboutUnknownCommands(
+	ctx context.Context, c *cli.ClientFlags, client *clients.Client, rights []clients.CallRight,
+) {
+	if len(rights) == 0 {
+		return
+	}
+	status, err := cli.FetchStatus(ctx, client, 0)
+	for _, right := range rights {
+		if err == nil && !slices.Contains(status.Commands, right.Command) {
+			c.Warn(fmt.Sprintf("%s has no command %q; \"epaxos status\" lists its commands", status.Name, right.Command))
+		}
+	}
 }
 
 // addUser sets the rights of a user, and tells out about its certificate.
@@ -225,7 +263,7 @@ func printUsers(c *cli.ClientFlags, users []clients.User, quotas []clients.Quota
 }
 
 func printUserTable(env *cli.Env, users []clients.User, quotas ...clients.QuotaStatus) error {
-	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
+	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA", "OTHER RIGHTS")
 	for _, u := range withQuotaUsage(users, quotas) {
 		quota := "-"
 		if u.Quota > 0 {
@@ -234,9 +272,21 @@ func printUserTable(env *cli.Env, users []clients.User, quotas ...clients.QuotaS
 		if u.Quota > 0 && u.QuotaUsed != nil {
 			quota += fmt.Sprintf(", %s used (%.0f%%)", formatBytes(*u.QuotaUsed), 100*float64(*u.QuotaUsed)/float64(u.Quota))
 		}
-		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota)
+		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota,
+			formatNarrowRights(&u.User))
 	}
 	return t.Flush()
+}
+
+func formatNarrowRights(u *clients.User) string {
+	var rights []string
+	if u.Backup {
+		rights = append(rights, "backup")
+	}
+	for _, right := range u.Calls {
+		rights = append(rights, fmt.Sprintf("call %s=%q", cli.Sanitize(right.Command), right.Prefix))
+	}
+	return cmp.Or(strings.Join(rights, ", "), "-")
 }
 
 func yesOrDash(b bool) string {
