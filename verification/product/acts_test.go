@@ -222,6 +222,7 @@ func (o *operator) nameOf(replica int) string { return o.cluster.Config(replica)
 func (o *operator) beginLineage() {
 	for _, t := range o.tenants {
 		t.round.keysReplaced = true
+		t.round.resultsLost = true
 		t.round.historyCut = true
 		t.endLeases()
 	}

@@ -91,7 +91,7 @@ func (f *idempotency) repeat(o *order) {
 func (f *idempotency) review() {
 	var kept, lost []*order
 	for i, o := range f.orders {
-		if f.round.restored {
+		if f.round.resultsLost {
 			o.mayFail = append(o.mayFail, "result_purged")
 		}
 		if f.round.rightsLost {

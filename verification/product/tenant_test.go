@@ -50,6 +50,7 @@ type effects struct {
 	leasesEnded  bool
 	rightsLost   bool
 	restored     bool // writes were lost
+	resultsLost  bool // a backup lacks the results of repeated writes
 	historyCut   bool // its watches may have to start again
 }
 
