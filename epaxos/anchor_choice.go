@@ -56,7 +56,8 @@ func (r *Replica) InheritMeasurements(previous *Replica) {
 	r.distances = previous.distances
 	hasSameChoice := m.Anchor == old.Anchor && slices.Equal(m.Deputies, old.Deputies)
 	if hasSameChoice && m.F == old.F && m.E == old.E && m.PreferredAnchor == old.PreferredAnchor {
-		r.anchorChooser, r.anchorIsTooFar, r.homeColumn = previous.anchorChooser, previous.anchorIsTooFar, previous.homeColumn
+		r.anchorChooser = previous.anchorChooser
+		r.anchorIsTooFar, r.homeColumn = previous.anchorIsTooFar, previous.homeColumn
 	}
 	for column := range r.peers {
 		p, before := &r.peers[column], &previous.peers[column]

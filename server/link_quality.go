@@ -74,7 +74,8 @@ func (l *loop) measureLinksIfDue(now time.Duration) {
 	if now < meter.periodEndsAt || l.outbox.host == nil {
 		return
 	}
-	links, up, delayed := map[epaxos.ReplicaID]linkQuality{}, 0, 0
+	links := map[epaxos.ReplicaID]linkQuality{}
+	var up, delayed int
 	for _, p := range l.outbox.host.Peers() {
 		link := meter.links[p.Replica].next(&p)
 		links[p.Replica] = link

@@ -263,7 +263,11 @@ func printUsers(c *cli.ClientFlags, users []clients.User, quotas []clients.Quota
 }
 
 func printUserTable(env *cli.Env, users []clients.User, quotas ...clients.QuotaStatus) error {
-	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA", "OTHER RIGHTS")
+	head := []string{"USER", "ADMIN", "READ", "WRITE", "QUOTA"}
+	if slices.ContainsFunc(users, func(u clients.User) bool { return u.Backup || len(u.Calls) > 0 }) {
+		head = append(head, "OTHER RIGHTS")
+	}
+	t := cli.NewTable(env.Stdout, head...)
 	for _, u := range withQuotaUsage(users, quotas) {
 		quota := "-"
 		if u.Quota > 0 {
@@ -272,8 +276,10 @@ func printUserTable(env *cli.Env, users []clients.User, quotas ...clients.QuotaS
 		if u.Quota > 0 && u.QuotaUsed != nil {
 			quota += fmt.Sprintf(", %s used (%.0f%%)", formatBytes(*u.QuotaUsed), 100*float64(*u.QuotaUsed)/float64(u.Quota))
 		}
-		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota,
-			formatNarrowRights(&u.User))
+		cells := []any{
+			u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota, formatNarrowRights(&u.User),
+		}
+		t.AddRow(cells[:len(head)]...)
 	}
 	return t.Flush()
 }
