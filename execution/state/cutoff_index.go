@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -12,14 +13,22 @@ import (
 // we look up the key, and its beginning for each length that a purged prefix has.
 //
 // A secure hash of each would take longer than the rest of the work for a change. So each cutoff also has a hint, a
-// short hash that one pass over a key yields for all its beginnings. A bitmap of the hints rules out 15 of 16 names,
-// even with the most cutoffs.
+// short hash that one pass over a key yields for all its beginnings. A Bloom filter of the hints rules out more than 99
+// of 100 names, even with the most cutoffs.
 
-// The first bits of a hint select a shard, and the others a bit in it.
 const (
-	cutoffShardBits = 8
-	hintsPerShard   = 1 << (wire.CutoffHintBits - cutoffShardBits)
+	cutoffShardCount = 256
+	// filterWordsPerShard gives each cutoff at least 32 bits.
+	filterWordsPerShard = 128
 )
+
+// shardOf returns the shard of a hint, by its first 8 bits.
+func shardOf(hint uint32) uint32 { return hint >> 24 }
+
+// filterBitsOf returns three bits in one word of the filter of a shard, by the other bits of a hint.
+func filterBitsOf(hint uint32) (word uint32, bits uint64) {
+	return hint >> 17 % filterWordsPerShard, 1<<(hint%64) | 1<<(hint>>6%64) | 1<<(hint>>11%64)
+}
 
 // cutoffIndex finds the cutoffs of a key. It is immutable, so any goroutine may use it. A purge copies the shards that
 // it changes, and shares the others.
@@ -30,11 +39,11 @@ type cutoffIndex struct {
 	// These have the lengths of the purged prefixes in ascending order, and perhaps some that were folded since.
 	keyPrefixLengths, jobPrefixLengths []uint32
 	hasJobs                            bool
-	shards                             [1 << cutoffShardBits]*cutoffShard
+	shards                             [cutoffShardCount]*cutoffShard
 }
 
 type cutoffShard struct {
-	hints   [hintsPerShard / 64]uint64
+	filter  [filterWordsPerShard]uint64
 	cutoffs []wire.Cutoff // sorted by their hints
 }
 
@@ -50,8 +59,11 @@ func (h hinter) add(text string) hinter {
 	return h
 }
 
-// hint multiplies by the golden ratio, because the last byte hardly affects the high bits of FNV.
-func (h hinter) hint() uint32 { return uint32(h) * 0x9e3779b1 >> (32 - wire.CutoffHintBits) }
+// hint mixes the bits, because the last byte hardly affects some of them in FNV.
+func (h hinter) hint() uint32 {
+	mixed := uint32(h) * 0x9e3779b1
+	return mixed ^ mixed>>16
+}
 
 // hides reports whether a purge has followed a change of a key. before has the instances before the change.
 func (x *cutoffIndex) hides(key string, before *wire.InstanceSet) bool {
@@ -77,42 +89,54 @@ func isAfter(cutoff *wire.Cutoff, before *wire.InstanceSet) bool {
 
 // hidesName looks up a key or the ID of a job, and its beginnings with some lengths.
 func (x *cutoffIndex) hidesName(queue, name string, prefixLengths []uint32, before *wire.InstanceSet) bool {
-	h, hashed := newHinter(queue), 0
-	hidesUpTo := func(end int, isPrefix bool) bool {
-		h, hashed = h.add(name[hashed:end]), end
-		if !x.hasHint(h.hint()) {
-			return false
-		}
-		hash := wire.PurgedName{Name: name[:end], IsPrefix: isPrefix, Queue: queue}.Hash(x.lineageID)
-		return isAfter(x.find(h.hint(), hash), before)
-	}
+	h, hashed := newHinter(queue), uint32(0)
 	for _, length := range prefixLengths {
 		if int(length) > len(name) {
 			break
 		}
-		if hidesUpTo(int(length), true) {
+		h, hashed = h.add(name[hashed:length]), length
+		if !x.mayHave(h.hint()) {
+			continue
+		}
+		if x.isPurgedAfter(h, wire.PurgedName{Name: name[:length], IsPrefix: true, Queue: queue}, before) {
 			return true
 		}
 	}
-	return hidesUpTo(len(name), false)
+	h = h.add(name[hashed:])
+	return x.mayHave(h.hint()) && x.isPurgedAfter(h, wire.PurgedName{Name: name, Queue: queue}, before)
 }
 
-func (x *cutoffIndex) hasHint(hint uint32) bool {
-	shard := x.shards[hint/hintsPerShard]
-	return shard != nil && shard.hints[hint%hintsPerShard/64]>>(hint%64)&1 == 1
+// isPurgedAfter only computes the secure hash of a name if a cutoff has its whole hint.
+func (x *cutoffIndex) isPurgedAfter(h hinter, name wire.PurgedName, before *wire.InstanceSet) bool {
+	return len(x.withHint(h.hint())) > 0 && isAfter(x.find(h.hint(), name.Hash(x.lineageID)), before)
+}
+
+func (x *cutoffIndex) mayHave(hint uint32) bool {
+	shard := x.shards[shardOf(hint)]
+	word, bits := filterBitsOf(hint)
+	return shard != nil && shard.filter[word]&bits == bits
+}
+
+// withHint returns the cutoffs that have a hint.
+func (x *cutoffIndex) withHint(hint uint32) []wire.Cutoff {
+	shard := x.shards[shardOf(hint)]
+	if shard == nil {
+		return nil
+	}
+	all := shard.cutoffs
+	first := sort.Search(len(all), func(i int) bool { return all[i].Hint >= hint })
+	end := first
+	for end < len(all) && all[end].Hint == hint {
+		end++
+	}
+	return all[first:end]
 }
 
 // find returns the cutoff of a single name, or nil.
 func (x *cutoffIndex) find(hint uint32, hash wire.NameHash) *wire.Cutoff {
-	if !x.hasHint(hint) {
-		return nil
-	}
-	all := x.shards[hint/hintsPerShard].cutoffs
-	i, _ := slices.BinarySearchFunc(all, hint, func(c wire.Cutoff, hint uint32) int { return cmp.Compare(c.Hint, hint) })
-	for ; i < len(all) && all[i].Hint == hint; i++ {
-		if all[i].Hash == hash {
-			return &all[i]
-		}
+	candidates := x.withHint(hint)
+	if i := slices.IndexFunc(candidates, func(c wire.Cutoff) bool { return c.Hash == hash }); i >= 0 {
+		return &candidates[i]
 	}
 	return nil
 }
@@ -123,14 +147,14 @@ func (x *cutoffIndex) changed(removed, added []wire.Cutoff, allKeys wire.Cutoff)
 	next.allKeys = allKeys
 	next.noteNewest(allKeys)
 	isDropped := map[wire.NameHash]bool{}
-	var isChanged [len(x.shards)]bool
-	var addedTo [len(x.shards)][]wire.Cutoff
+	var isChanged [cutoffShardCount]bool
+	var addedTo [cutoffShardCount][]wire.Cutoff
 	for _, cutoff := range slices.Concat(removed, added) {
 		isDropped[cutoff.Hash] = true
-		isChanged[cutoff.Hint/hintsPerShard] = true
+		isChanged[shardOf(cutoff.Hint)] = true
 	}
 	for _, cutoff := range added {
-		addedTo[cutoff.Hint/hintsPerShard] = append(addedTo[cutoff.Hint/hintsPerShard], cutoff)
+		addedTo[shardOf(cutoff.Hint)] = append(addedTo[shardOf(cutoff.Hint)], cutoff)
 		next.noteNewest(cutoff)
 		next.noteKind(cutoff)
 	}
@@ -168,8 +192,8 @@ func newCutoffShard(cutoffs []wire.Cutoff) *cutoffShard {
 	slices.SortFunc(cutoffs, func(a, b wire.Cutoff) int { return cmp.Compare(a.Hint, b.Hint) })
 	shard := &cutoffShard{cutoffs: cutoffs}
 	for i := range cutoffs {
-		hint := cutoffs[i].Hint
-		shard.hints[hint%hintsPerShard/64] |= 1 << (hint % 64)
+		word, bits := filterBitsOf(cutoffs[i].Hint)
+		shard.filter[word] |= bits
 	}
 	return shard
 }

@@ -112,3 +112,15 @@ func TestOldCutoffsMakeRoomAndKeepHiding(t *testing.T) {
 	require.False(t, v.Hides(fmt.Sprint(commands+1, "/0"), slotsBefore(2)), "a refused purge has had an effect")
 	require.Equal(t, wire.PurgedNamesMax+1, len(store))
 }
+
+// Hints are saved, so a later program must compute the same ones, or its lookups would miss the cutoffs.
+func TestSavedFormOfACutoff(t *testing.T) {
+	const saved = "map[027075726765642fb8d7eb7e7ca436a27f6a66b8dd9f95ac:98c410b8d7eb7e7ca436a27f6a66b8dd9f95acce7ae96cb803c3c39301010201cd03e8]"
+	name := wire.PurgedName{Name: "42/", IsPrefix: true, Queue: "mail"}
+	store := mapStore{}
+	s := state.New(store)
+	_, err := s.Purge(slot(2), 1000, &wire.Purge{Names: []wire.PurgedName{name}})
+	require.NoError(t, err)
+	store.saveWrites(s)
+	require.Equal(t, saved, fmt.Sprintf("%x", store))
+}

@@ -27,7 +27,7 @@ var cutoffCodec = codec[Cutoff]{
 	}}},
 	generate: func(t *rapid.T) Cutoff {
 		return Cutoff{
-			Hash: PurgedName{Name: drawString(t)}.Hash(7), Hint: uint32(drawNumber(t, 0, 1<<CutoffHintBits-1)),
+			Hash: PurgedName{Name: drawString(t)}.Hash(7), Hint: rapid.Uint32().Draw(t, "hint"),
 			Length: uint32(drawNumber(t, 0, KeyBytesMax)), IsPrefix: drawFlag(t), IsOfJobs: drawFlag(t),
 			Instance: drawInstance(t), Sequence: rapid.Uint64().Draw(t, "sequence"), UnixMillis: rapid.Uint64().Draw(t, "time"),
 		}

@@ -92,9 +92,6 @@ func (n PurgedName) Hash(lineage epaxos.LineageID) NameHash {
 // CutoffPrefix, followed by a NameHash, is the key of a Cutoff in epaxos.SpaceControl.
 const CutoffPrefix = "purged/"
 
-// CutoffHintBits is the size of Cutoff.Hint.
-const CutoffHintBits = 20
-
 // Cutoff hides the changes of one purged name before an instance.
 type Cutoff struct {
 	Hash       NameHash
@@ -129,7 +126,7 @@ func DecodeCutoff(body []byte) (Cutoff, error) { return read("Cutoff", body, (*c
 func (c *coder) cutoff(v *Cutoff) {
 	defer c.end(c.begin("cutoff"))
 	c.id("hash", (*[16]byte)(&v.Hash))
-	c.boundedNumber("hint", &v.Hint, 0, 1<<CutoffHintBits-1)
+	c.uint("hint", &v.Hint)
 	c.boundedNumber("length", &v.Length, 0, KeyBytesMax)
 	c.bool("is prefix", &v.IsPrefix)
 	c.bool("is of jobs", &v.IsOfJobs)
