@@ -87,7 +87,7 @@ type maskedLines map[string]string
 
 func (m maskedLines) of(line string) string {
 	if _, isKnown := m[line]; !isKnown {
-		m[line] = masks.ReplaceAllString(strings.ReplaceAll(line, padding, "_"), "")
+		m[line] = strings.TrimRight(masks.ReplaceAllString(strings.ReplaceAll(line, padding, "_"), ""), ", ")
 	}
 	return m[line]
 }
@@ -106,6 +106,7 @@ func (o observation) comparable(victim *customer, masked maskedLines) []string {
 	for i, line := range lines {
 		lines[i] = masked.of(line)
 	}
+	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" }) // a masked field may be optional
 	if o.likeness != equal {
 		slices.Sort(lines)
 	}
