@@ -17,10 +17,16 @@ import (
 // BenchmarkManyPurgedNames compares a replica that has 50,000 purged names with one that has none. They take turns, and
 // it reports the ratio of their median times.
 //
-// It is the worst case for history and watches. All their changes are older than the purges, and the purged prefixes
-// have 30 lengths, which are all shorter than the keys.
+// All changes that history and watches read are older than the purges, so each must be looked up, once for each length
+// that a purged prefix has. Numbers of customers have about 5 lengths, and email addresses about 30.
 func BenchmarkManyPurgedNames(b *testing.B) {
-	const changes, names, lengths = 20_000, 50_000, 30
+	for _, lengths := range []int{5, 30} {
+		b.Run(fmt.Sprint(lengths, " lengths"), func(b *testing.B) { benchmarkPurgedNames(b, lengths) })
+	}
+}
+
+func benchmarkPurgedNames(b *testing.B, lengths int) {
+	const changes, names = 20_000, 50_000
 	ctx := b.Context()
 	type side struct {
 		client *clients.Client
