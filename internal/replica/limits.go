@@ -109,6 +109,13 @@ const (
 	userTombstoneWeightFactor = 2 * collectStartWeightFactor
 )
 
+// A tombstone has the name of a deleted key, which may be the name of a person. So once a day, a round collects all of
+// them, however few they are. The first such round comes sooner, or daily restarts would prevent it.
+const (
+	fullRoundInterval   = 24 * time.Hour
+	firstFullRoundDelay = time.Hour
+)
+
 // These pace a collection. Each step is one command, so it must be short.
 const (
 	collectKeysPerStep  = 1 << 10 // keys examined in one step

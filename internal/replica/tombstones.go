@@ -19,13 +19,6 @@ import (
 // This file scans the tombstones in rounds, and proposes these commands. The first voter that is neither suspected nor
 // behind does so. If two do it at the same time, some work is repeated, but this is harmless.
 
-// A tombstone has the name of a deleted key, which may be the name of a person. So once a day, a round collects all of
-// them, however few they are. The first such round comes sooner, or daily restarts would prevent it.
-const (
-	fullRoundInterval   = 24 * time.Hour
-	firstFullRoundDelay = time.Hour
-)
-
 // ErrTooManyTombstones means that a request could add data, and that its user must first wait for the collection.
 var ErrTooManyTombstones = wire.RefuseForNow(wire.CodeOverloaded,
 	"the user deletes keys faster than their space is freed; try again later")
