@@ -13,9 +13,9 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
-// The table of job queues. Workers in three regions take jobs from a backlog, and acknowledge each one. A worker waits
-// until its acknowledgement is confirmed, and then asks for the next job. In an overlapping row, it already asks
-// meanwhile. The jobs take no time.
+// The table of job queues. Workers in three regions take jobs from a backlog, and acknowledge each one. A worker only
+// begins its next job when its acknowledgement is confirmed, but each side gets that job meanwhile, in its fastest safe
+// way. The jobs take no time.
 
 const (
 	jobRoundTripMillis = 70
@@ -25,35 +25,28 @@ const (
 )
 
 // jobLoad is one row. Each process has its own connection, and its part of the workers.
-type jobLoad struct {
-	workers, processes, payloadBytes int
-	overlaps                         bool
-}
+type jobLoad struct{ workers, processes, payloadBytes int }
 
 var jobLoads = []jobLoad{
 	{workers: 1, processes: 1, payloadBytes: 100},
 	{workers: 30, processes: 3, payloadBytes: 100},
 	{workers: 30, processes: 3, payloadBytes: 10 << 10},
+	{workers: 30, processes: 30, payloadBytes: 100},
 	{workers: 300, processes: 3, payloadBytes: 100},
-	{workers: 300, processes: 3, payloadBytes: 100, overlaps: true},
 	{workers: 300, processes: 30, payloadBytes: 100},
 	{workers: 300, processes: 300, payloadBytes: 100},
 }
 
 func (l jobLoad) String() string {
-	text := fmt.Sprintf("%d in %d, %d B", l.workers, l.processes, l.payloadBytes)
-	if l.overlaps {
-		text += ", overlapping"
-	}
-	return text
+	return fmt.Sprintf("%d in %d, %d B", l.workers, l.processes, l.payloadBytes)
 }
 
 // A jobQueue is what one process has of the queue.
 type jobQueue interface {
 	// Fill adds jobs.
 	Fill(ctx context.Context, count, payloadBytes int) error
-	// Take waits for a job. It returns its ID, and a function that acknowledges it and waits for the confirmation.
-	Take(ctx context.Context) (id string, ack func(context.Context) error, err error)
+	// Work is one worker. It calls done with the ID of each job whose acknowledgement is confirmed, until an error.
+	Work(ctx context.Context, done func(id string)) error
 	// Requests returns how many requests the process has sent.
 	Requests() uint64
 	Close() error
@@ -87,7 +80,7 @@ func compareJobs(ctx context.Context, o *options) error {
 }
 
 func (l jobLoad) measure(ctx context.Context, c *cluster) ([]sample, error) {
-	run := jobRun{cluster: c, overlaps: l.overlaps}
+	run := jobRun{cluster: c}
 	for process := range l.processes {
 		queue, err := c.openJobQueue(ctx, process%len(c.members), l.workers/l.processes)
 		if err != nil {
@@ -128,7 +121,6 @@ func (l jobLoad) measure(ctx context.Context, c *cluster) ([]sample, error) {
 // jobRun is the workers of one measurement.
 type jobRun struct {
 	cluster  *cluster
-	overlaps bool
 	queues   []jobQueue
 	done     sync.Map // the IDs of the jobs, so that one which comes twice counts once
 	jobs     atomic.Int64
@@ -137,29 +129,11 @@ type jobRun struct {
 }
 
 func (r *jobRun) work(ctx context.Context, queue jobQueue) {
-	var acking sync.WaitGroup // at most one job
-	defer acking.Wait()
-	for {
-		id, ack, err := queue.Take(ctx)
-		if err != nil {
-			r.fail(ctx, err)
-			return
+	err := queue.Work(ctx, func(id string) {
+		if _, wasDone := r.done.Swap(id, true); !wasDone {
+			r.jobs.Add(1)
 		}
-		acking.Wait()
-		acking.Go(func() {
-			if err := ack(ctx); err != nil {
-				r.fail(ctx, err)
-			} else if _, wasDone := r.done.Swap(id, true); !wasDone {
-				r.jobs.Add(1)
-			}
-		})
-		if !r.overlaps {
-			acking.Wait()
-		}
-	}
-}
-
-func (r *jobRun) fail(ctx context.Context, err error) {
+	})
 	if ctx.Err() == nil {
 		r.failOnce.Do(func() { r.err = err })
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/clients/recipes"
 )
 
-// Our side of the table of job queues: the worker of docs/jobs.md.
+// Our side of the table of job queues: the requests of JobQueue.Work, whose handler cannot see the confirmation.
 
 type epaxosQueue struct {
 	*clients.Client
@@ -43,12 +43,19 @@ func (q *epaxosQueue) Fill(ctx context.Context, count, payloadBytes int) error {
 	return nil
 }
 
-func (q *epaxosQueue) Take(ctx context.Context) (string, func(context.Context) error, error) {
-	job, err := q.queue.Take(ctx, q.Client, recipes.JobLimits{})
-	if err != nil {
-		return "", nil, err
+func (q *epaxosQueue) Work(ctx context.Context, done func(id string)) error {
+	for {
+		job, err := q.queue.Take(ctx, q.Client, recipes.JobLimits{})
+		for err == nil && job != nil {
+			id := job.ID
+			if job, err = job.AckAndTake(ctx, q.Client, recipes.JobLimits{}); err == nil {
+				done(id)
+			}
+		}
+		if err != nil {
+			return err
+		}
 	}
-	return job.ID, func(ctx context.Context) error { return job.Ack(ctx, q.Client) }, nil
 }
 
 func (q *epaxosQueue) Requests() uint64 { return q.requests.Load() }

@@ -83,16 +83,21 @@ func (q *natsQueue) Fill(ctx context.Context, count, payloadBytes int) error {
 	return nil
 }
 
-func (q *natsQueue) Take(ctx context.Context) (string, func(context.Context) error, error) {
-	message, err := q.next(ctx)
-	if err != nil {
-		return "", nil, err
+func (q *natsQueue) Work(ctx context.Context, done func(id string)) error {
+	for {
+		message, err := q.next(ctx)
+		if err != nil {
+			return err
+		}
+		metadata, err := message.Metadata()
+		if err != nil {
+			return err
+		}
+		if err := message.DoubleAck(ctx); err != nil {
+			return err
+		}
+		done(strconv.FormatUint(metadata.Sequence.Stream, 10))
 	}
-	metadata, err := message.Metadata()
-	if err != nil {
-		return "", nil, err
-	}
-	return strconv.FormatUint(metadata.Sequence.Stream, 10), message.DoubleAck, nil
 }
 
 func (q *natsQueue) next(ctx context.Context) (jetstream.Msg, error) {
