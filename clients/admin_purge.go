@@ -150,7 +150,8 @@ func partlyDoneError(done string, err error) error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		code = e.Code
 	}
-	return &Error{Code: code, Outcome: Unknown, Detail: fmt.Sprintf("%s, so repeat it: %v", done, err), causes: []error{err}}
+	detail := fmt.Sprintf("%s, so repeat it: %v", done, err)
+	return &Error{Code: code, Outcome: Unknown, Detail: detail, causes: []error{err}}
 }
 
 func (a Admin) confirmPurge(ctx context.Context, member ReplicaID, kind wire.RequestKind, payload []byte) error {

@@ -67,7 +67,9 @@ func (s *State) Purge(id epaxos.InstanceID, unixMillis uint64, p *wire.Purge) (S
 
 	s.storeCutoffs(folded, added, allKeys)
 	c.index = c.index.changed(folded, added, allKeys)
-	c.queue, c.count, c.lastSequence = append(rest, added...), count, sequence
+	c.queue = append(rest, added...)
+	c.count = count
+	c.lastSequence = sequence
 	if len(c.queue) > 2*c.count {
 		c.queue = slices.DeleteFunc(c.queue, c.isReplaced)
 	}

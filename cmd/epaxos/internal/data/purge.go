@@ -38,7 +38,7 @@ func (eachValue) Type() string             { return "string" }
 func (eachValue) GetSlice() []string       { return nil }
 
 func (t *purgeTargets) register(cmd *cobra.Command) {
-	cmd.Flags().Var(eachValue(t.addPrefix), "prefix", "the keys with this `prefix`; after --queue, the jobs whose IDs have it")
+	cmd.Flags().Var(eachValue(t.addPrefix), "prefix", "the keys with this `prefix`; after --queue, a prefix of job IDs")
 	cmd.Flags().Var(eachValue(t.setQueue), "queue", "the job `queue` for each --prefix and --id that follows")
 	cmd.Flags().Var(eachValue(t.addJob), "id", "after --queue: the job with this `ID`")
 }
@@ -96,7 +96,7 @@ func purgeHistoryCommand(env *cli.Env) *cobra.Command {
 	c.targets.register(cmd)
 	cmd.Flags().BoolVar(&c.selectsAll, "all", false, "purge the history of all keys")
 	cmd.Flags().BoolVar(&c.deletes, "delete", false, "delete the keys and the jobs first")
-	cmd.Flags().BoolVar(&c.isConfirmed, "yes", false, "confirm that no earlier change of the keys can be undone afterwards")
+	cmd.Flags().BoolVar(&c.isConfirmed, "yes", false, "confirm that no earlier change can be undone afterwards")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, keys []string) error {
 		for _, key := range keys {
 			c.targets.list = append(c.targets.list, clients.PurgeTarget{Name: key})
