@@ -49,7 +49,10 @@ func TestRandomUndo(t *testing.T) {
 		met.keptJobs.Load(), met.byBuild.Load(), met.keyedReports.Load())
 	if len(all) >= 48 {
 		require.Positive(t, min(met.keptJobs.Load(), met.byBuild.Load(), met.keyedReports.Load()))
-		require.Positive(t, min(met.undone.Load(), met.conflicts.Load(), met.interrupted.Load(), met.reverted.Load()))
+		require.Positive(t, min(met.undone.Load(), met.conflicts.Load(), met.reverted.Load()))
+	}
+	if len(all) >= 200 { // only one seed in ten has an undo with several transactions that is interrupted in time
+		require.Positive(t, met.interrupted.Load())
 	}
 }
 
