@@ -11,6 +11,14 @@ import (
 // Execution only says "permission denied", which is of little help for a transaction with fifty keys. So the replica
 // that responds looks for the key that its user may not access, and names it.
 
+// deniedKeyError is a denial that names a key, or the beginning of a range.
+type deniedKeyError struct {
+	error
+	key string
+}
+
+func (e *deniedKeyError) Unwrap() error { return e.error }
+
 // addDeniedKey adds to state.Forbidden the first key of the request that its user may not access. It returns other
 // errors as they are.
 func (l *loop) addDeniedKey(req *request, err error) error {
@@ -35,7 +43,7 @@ func (l *loop) addDeniedKey(req *request, err error) error {
 		case a.Range:
 			keys = fmt.Sprintf("all keys from %.200q to %.200q", a.Key, a.End)
 		}
-		return fmt.Errorf("user %q may not %s %s: %w", user, verb, keys, err)
+		return &deniedKeyError{fmt.Errorf("user %q may not %s %s: %w", user, verb, keys, err), a.Key}
 	}
 	return err
 }

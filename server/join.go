@@ -219,7 +219,8 @@ func (w *waitingReplica) serveRPC(rpc *transport.IncomingRPC) error {
 	case rpc.Caller.IsReplica() && (request.Kind == forming.KindDescribe || request.Kind == forming.KindAnnounce):
 		return nil
 	case rpc.Caller.Client != admin:
-		w.log.Warn("a request was denied", "caller", rpc.Caller, "remote", rpc.Addr)
+		w.log.Warn("a request was denied", auditKey, auditDenial, "user", rpc.Caller, "client", rpc.Addr,
+			"operation", "form the cluster")
 		return fmt.Errorf("only the user %s may form a cluster, and this is %s: use that certificate, or start the "+
 			"replicas with another --admin-user", admin, rpc.Caller)
 	case request.Plan != nil && request.Plan.Admin != admin:

@@ -123,7 +123,8 @@ func (l *loop) readSnapshotPart(
 			l.stateVerifier.request("a backup")
 			return errBackupChecksum
 		}
-		l.log.Info("a backup was sent", "user", req.User, "client", req.client, "stale", req.staleState != nil)
+		attrs := append(auditAttrs(auditAct, req, "save a backup"), "stale", req.staleState != nil)
+		l.actLog.Info("a backup was sent", attrs...)
 	}
 	reply.Result, reply.OmittedChecksum = wire.AppendSnapshotPart(nil, &part), omitted
 	return nil

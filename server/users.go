@@ -95,6 +95,12 @@ func (p *publishedState) isAdmin(user string) bool {
 	return u != nil && u.Admin
 }
 
+// mayBackUp reports whether a user may save backups. Any goroutine may call it.
+func (p *publishedState) mayBackUp(user string) bool {
+	u := (*p.users.Load())[user]
+	return u != nil && u.MayBackUp()
+}
+
 // mayReadAll reports whether a user may read all keys of a footprint, without the rights to call commands. Any
 // goroutine may call it.
 func (p *publishedState) mayReadAll(user string, f epaxos.Footprint) bool {
