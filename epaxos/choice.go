@@ -2,8 +2,8 @@ package epaxos
 
 import "slices"
 
-// A request can leave some of its keys to the leader of its instance (docs/internals/protocol, rules I1 to I4). The core
-// knows nothing about these keys, but it keeps them out of the windows, and drops them before another proposal.
+// A request can leave some of its keys to the leader of its instance (docs/internals/protocol, rules I1 to I4). The
+// core knows nothing about these keys, but it keeps them out of the windows, and drops them before another proposal.
 
 // Choice has the keys that a leader has chosen for a request. It is empty until the request has an instance. The first
 // access of the request writes the prefix of all keys that can be chosen, as a single key.

@@ -31,8 +31,8 @@ func (l JobLimits) withDefaults() (JobLimits, error) {
 // Take waits for a job that is due, and begins its next attempt. It also waits while the cluster is unavailable. It
 // needs format level 5. Most programs use Work instead.
 //
-// If ctx ends while a job is being taken, and no other worker wants it, Take gives it back before it returns. The job is
-// then due at once, with the attempts that it had. Take waits up to three seconds for that.
+// If ctx ends while a job is being taken, and no other worker wants it, Take gives it back before it returns. The job
+// is then due at once, with the attempts that it had. Take waits up to three seconds for that.
 //
 // The workers of a process should share their client and their limits, because their jobs are then taken together.
 func (q *JobQueue) Take(ctx context.Context, client *clients.Client, limits JobLimits) (*Job, error) {

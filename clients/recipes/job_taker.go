@@ -10,8 +10,8 @@ import (
 )
 
 // A taker gets jobs for the workers that wait for it. It does not choose them: it asks for a number of jobs, and the
-// leader of the instance chooses (section I of docs/internals/protocol). While a take reports further due jobs, the next
-// one follows without a question. Otherwise, the taker first polls its replica, until that offers a job.
+// leader of the instance chooses (section I of docs/internals/protocol). While a take reports further due jobs, the
+// next one follows without a question. Otherwise, the taker first polls its replica, until that offers a job.
 //
 // Invariant: the first jobsBeingTaken workers wait for the takes in flight. They get no ErrEmpty, and cause no further
 // take. A job that is left over because a worker has stopped is released before that worker may leave.

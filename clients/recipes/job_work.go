@@ -48,15 +48,15 @@ func WithLogger(logger *slog.Logger) WorkOption {
 //
 //   - While the handler runs, Work extends the attempt. So JobLimits.Timeout only says how soon another worker gets the
 //     job after a crash.
-//   - If the handler returns nil, Work acknowledges the job, with the writes of Job.WriteWithAck, and takes the next one
-//     in the same request.
-//   - If it returns an error or panics, or if these writes are refused, the job is retried after a delay. After its last
-//     attempt, it fails.
+//   - If the handler returns nil, Work acknowledges the job, with the writes of Job.WriteWithAck, and takes the next
+//     one in the same request.
+//   - If it returns an error or panics, or if these writes are refused, the job is retried after a delay. After its
+//     last attempt, it fails.
 //   - The handler may end the attempt itself, for example with Job.Fail if no retry can help.
 //
-// When ctx ends, Work takes no more jobs, waits for the handlers, and returns nil. After the drain timeout, it ends their
-// contexts, and retries without a delay if they then return an error. Work continues while the cluster is unavailable.
-// If it can never take a job, for example without the right, it stops in the same way, and returns why.
+// When ctx ends, Work takes no more jobs, waits for the handlers, and returns nil. After the drain timeout, it ends
+// their contexts, and retries without a delay if they then return an error. Work continues while the cluster is
+// unavailable. If it can never take a job, for example without the right, it stops in the same way, and returns why.
 func (q *JobQueue) Work(
 	ctx context.Context, client *clients.Client, workers int, handler JobHandler, options ...WorkOption,
 ) (err error) {

@@ -15,8 +15,8 @@ func (Machine) NewChooser() execution.Chooser { return &jobChooser{unindexedFrom
 
 // jobChooser implements execution.Chooser. A prefix is the name of a queue and a slash.
 type jobChooser struct {
-	// unindexedFrom has, by the folder of a queue, the key below which there is no job from before format level 4. It is empty if the
-	// queue has none at all.
+	// unindexedFrom has, by the folder of a queue, the key below which there is no job from before format level 4. It is
+	// empty if the queue has none at all.
 	unindexedFrom map[string]string
 }
 
@@ -38,7 +38,7 @@ func (c *jobChooser) Choose(
 	if err != nil {
 		return nil, err
 	}
-	pool := jobPool{executor: executor{view: view}, jobs: ready.Keys, room: room, isFree: isFree, isUsed: map[string]bool{}}
+	pool := jobPool{view: view, jobs: ready.Keys, room: room, isFree: isFree, isUsed: map[string]bool{}}
 	choices := make([]execution.Choice, len(takes))
 	for i, take := range takes {
 		if take != nil {
@@ -109,10 +109,10 @@ func (p *jobPool) findNextKey(key string, take *wire.JobStep) (next string, foun
 	name, _ := wire.ParseJobKey(key) // the search has checked it
 	if uint64(name.Attempts) < take.AttemptsMax {
 		name.Attempts++
-		name.Time = time.UnixMilli(int64(take.EndMillis))
+		name.Time = wire.JobTime(take.EndMillis)
 	} else {
 		name.Folder = wire.JobsFailed
-		name.Time = time.UnixMilli(int64(take.DueMillis))
+		name.Time = wire.JobTime(take.DueMillis)
 	}
 	for range nextKeyTriesMax {
 		next = name.String()

@@ -71,8 +71,8 @@ func (j *jobState) finalReason(name wire.JobKey) []byte {
 	return j.Reason
 }
 
-// earliestTakeMillis returns from when on a worker may take a job, whose dueMillis is 0 if it has no state. A job without
-// a due time need not wait for the time of its arrival, which is from the clock of a replica.
+// earliestTakeMillis returns from when on a worker may take a job, whose dueMillis is 0 if it has no state. A job
+// without a due time need not wait for the time of its arrival, which is from the clock of a replica.
 func earliestTakeMillis(name wire.JobKey, dueMillis uint64) uint64 {
 	if dueMillis == 0 || name.IsNew() {
 		return wire.JobMillis(name.Time)

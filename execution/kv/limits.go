@@ -17,7 +17,8 @@ const (
 	// busyJobsMax is more than the takes in the window of a home can have (rule L5).
 	busyJobsMax = 8192
 	// A job without a due time is in the index at its arrival, which can be later than the time of a worker. So a search
-	// passes up to laterJobsMax jobs that are due within arrivalAheadMillisMax. Beyond that, such a job waits for its time.
+	// passes up to laterJobsMax jobs that are due within arrivalAheadMillisMax. Beyond that, such a job waits for its
+	// time.
 	laterJobsMax          = 128
 	arrivalAheadMillisMax = 5000
 	// unindexedPageKeys is how many keys one search checks for jobs from before format level 4.

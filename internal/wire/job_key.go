@@ -113,3 +113,6 @@ func JobMillis(t time.Time) uint64 {
 		return uint64(t.UnixMilli())
 	}
 }
+
+// JobTime is the inverse of JobMillis.
+func JobTime(millis uint64) time.Time { return time.UnixMilli(int64(millis)).UTC() }

@@ -127,14 +127,15 @@ func (c *checker) onJobRequest(at requestPosition, request *epaxos.Request, enco
 // checkIsCurrent checks that a step of a worker succeeds if and only if its attempt lasts, and reports whether it does.
 func (c *checker) checkIsCurrent(at requestPosition, job modelJob, version uint64, hasSucceeded bool) bool {
 	if (job.version == version) != hasSucceeded {
-		c.sim.failf("once", "a step of %v with version %d succeeds: %v, but its job is %+v", at.id, version, hasSucceeded, job)
+		c.sim.failf("once", "a step of %v with version %d succeeds: %v; its job is %+v", at.id, version, hasSucceeded, job)
 	}
 	return hasSucceeded
 }
 
 // onTake checks that a take gets exactly those of its chosen jobs that are still due (rule I2).
 func (c *checker) onTake(at requestPosition, request *epaxos.Request, take *wire.Op, result *wire.Result) {
-	jobs, cases, pairs := c.jobs.byKey, &c.sim.report.Jobs, result.Pairs
+	jobs, cases := c.jobs.byKey, &c.sim.report.Jobs
+	pairs := result.Pairs
 	for keys := range slices.Chunk(request.Choice.Keys, 2) {
 		job, exists := jobs[keys[0]]
 		if _, isOccupied := jobs[keys[1]]; !exists || isOccupied || job.dueMillis > take.Job.DueMillis {

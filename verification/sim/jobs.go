@@ -100,7 +100,9 @@ func (c *client) drawJobOp() wire.Op {
 		step := &wire.JobStep{Version: attempt.version, DueMillis: take.Job.EndMillis}
 		return wire.Op{Kind: wire.OpExtendJob, Key: attempt.key, Job: step}
 	}
-	isCurrent := wire.Compare{Key: attempt.key, Target: wire.CompareVersion, Relation: wire.Equal, Version: attempt.version}
+	isCurrent := wire.Compare{
+		Key: attempt.key, Target: wire.CompareVersion, Relation: wire.Equal, Version: attempt.version,
+	}
 	return wire.Op{
 		Kind: wire.OpTxn, Compares: []wire.Compare{isCurrent}, Then: []wire.Op{{Kind: wire.OpDelete, Key: attempt.key}, take},
 	}

@@ -1,5 +1,5 @@
-// Package offers tells idle clients when it is worth sending a request with a choice, such as a take of jobs (rule I5 of
-// docs/internals/protocol).
+// Package offers tells idle clients when it is worth sending a request with a choice, such as a take of jobs (rule I5
+// of docs/internals/protocol).
 //
 // A watch would wake all of them for each key, and all would then ask for it. So a replica offers each key to one poll,
 // and only to another one if the key is still ready some round trips later. An offer is a hint: it is not replicated,

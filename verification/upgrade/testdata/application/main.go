@@ -53,7 +53,8 @@ func main() {
 	var running sync.WaitGroup
 	var progress []chan struct{}
 	stop := make(chan struct{})
-	for _, w := range []worker{count, transfer, expire, lease, lock, watch, repeat, trespass, call, update, overstep, work} {
+	workers := []worker{count, transfer, expire, lease, lock, watch, repeat, trespass, call, update, overstep, work}
+	for _, w := range workers {
 		done := make(chan struct{})
 		progress = append(progress, done)
 		round, end := w()
