@@ -106,7 +106,7 @@ func TestL10ChoicesMakeNoCommandWide(t *testing.T) {
 	for range 5 {
 		l.add(100, "q/")
 	}
-	require.Equal(t, []int{2, 2, 1}, l.requestCounts(), "violation of boundedness")
+	require.Equal(t, []int{2, 2, 1}, l.requestCounts(), "violation of boundedness: the leader exceeds a limit")
 }
 
 // A request must not use the window of its prefix in order to pass that of another key.
@@ -138,9 +138,9 @@ func TestI3ChosenValuesCountAsBytesInFlight(t *testing.T) {
 	l.add(2, "b/")
 	l.add(2, "c/")
 	l.requestCounts()
-	require.Equal(t, []int{limit, limit / 2, 0}, l.rooms, "violation of boundedness")
+	require.Equal(t, []int{limit, limit / 2, 0}, l.rooms, "violation of boundedness: the leader exceeds a limit")
 	l.add(0, "k")
-	require.Empty(t, l.requestCounts(), "violation of boundedness")
+	require.Empty(t, l.requestCounts(), "violation of boundedness: the leader exceeds a limit")
 	l.executeSlot(1)
 	l.executeSlot(2)
 	require.Equal(t, []int{1}, l.requestCounts())
@@ -163,7 +163,7 @@ func TestI4ChoiceEndsWithItsInstance(t *testing.T) {
 
 	left := l.replica.EndEpoch(0, nil)
 	require.Len(t, left, 1)
-	require.EqualValues(t, writesOf("q/", "own"), left[0].Command.Footprint, "violation of boundedness")
+	require.EqualValues(t, writesOf("q/", "own"), left[0].Command.Footprint, "violation of boundedness: the leader exceeds a limit")
 }
 
 func writesOf(keys ...string) (f epaxos.Footprint) {

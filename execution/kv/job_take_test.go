@@ -131,7 +131,7 @@ func TestJobsWithOneIDAreTakenTogether(t *testing.T) {
 	for i, payload := range strings.Fields("a b c d e") {
 		b.enqueue("same", int64(10+i), payload)
 	}
-	require.Equal(t, []string{"ab+"}, payloadsOf(b.take(2, 20)))
+	require.Equal(t, []string{"ab+"}, payloadsOf(b.take(2, 20)), "violation of progress: their next keys collide")
 	require.Equal(t, []string{"c", "de"}, payloadsOf(b.execute(b.choose(takeDue(1, 20), takeDue(2, 20)))...),
 		"violation of progress: their next keys collide")
 }
@@ -143,7 +143,8 @@ func TestJobKeepsItsScheduledTimeUntilItFails(t *testing.T) {
 	saved, _, err := b.state.Get(epaxos.SpaceState, string(first.Key))
 	require.NoError(t, err)
 	require.Equal(t, "0400000000000001"+"0000000003fcc000"+"000000000000000a", fmt.Sprintf("%x", saved[:24]), "level 5 stores this")
-	require.Equal(t, []uint64{10, 10}, []uint64{first.ScheduledMillis, b.take(1, 2000).Pairs[0].ScheduledMillis})
+	require.Equal(t, []uint64{10, 10}, []uint64{first.ScheduledMillis, b.take(1, 2000).Pairs[0].ScheduledMillis},
+		"violation of durability: the job has lost its scheduled time")
 	require.Empty(t, b.take(1, 4000).Pairs)
 	failed := b.do(jobOp(wire.OpGetJob, jobKey("q", wire.JobsFailed, 4000, 2), "", wire.JobStep{}))
 	require.Equal(t, "payload", string(failed.Value))
@@ -156,7 +157,7 @@ func TestJobsHaveNoScheduledTimeBelowItsFormatLevel(t *testing.T) {
 	b := newKVTest(t)
 	b.state.SetFormat(wire.FormatOfScheduledTimes - 1)
 	b.takeNewJob(t)
-	require.Zero(t, b.do(jobOp(wire.OpGetJob, runningJob, "", wire.JobStep{})).Job.ScheduledMillis, "violation of order")
+	require.Zero(t, b.do(jobOp(wire.OpGetJob, runningJob, "", wire.JobStep{})).Job.ScheduledMillis, "violation of order: older replicas store other bytes")
 }
 
 // Rule I3.

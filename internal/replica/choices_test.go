@@ -36,7 +36,7 @@ func TestLeaderPassesJobsThatOpenTakesHave(t *testing.T) {
 	first := c.proposeAtAs(0, "", takeOne)
 	c.turn(0) // replica 2 learns of the take
 	second := c.proposeAtAs(1, "", takeOne)
-	require.Equal(t, "a,b", takenIDs(c.awaitResult(first))+","+takenIDs(c.awaitResult(second)), "violation of progress")
+	require.Equal(t, "a,b", takenIDs(c.awaitResult(first))+","+takenIDs(c.awaitResult(second)), "violation of progress: a job that is due is not handed out")
 }
 
 // Rules I1 and E8.

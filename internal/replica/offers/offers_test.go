@@ -77,7 +77,7 @@ func TestIdlePollsCauseNoSearch(t *testing.T) {
 	f.NoteExecuted(epaxos.Footprint{{Mode: epaxos.Write, Key: "q/"}, {Mode: epaxos.Write, Key: "r/a"}, {Mode: epaxos.Read, Key: "q/a"}})
 	require.Empty(t, f.after(4999*time.Millisecond))
 	require.Equal(t, 1, f.searches)
-	require.Equal(t, []Offer{{1, 1}}, f.after(time.Millisecond), "violation of progress")
+	require.Equal(t, []Offer{{1, 1}}, f.after(time.Millisecond), "violation of progress: a job that is due is not handed out")
 }
 
 func TestKeyThatBecomesFreeIsOffered(t *testing.T) {
@@ -86,7 +86,7 @@ func TestKeyThatBecomesFreeIsOffered(t *testing.T) {
 	f.add("q/a", 0)
 	require.Empty(t, f.after(0))
 	f.isBusy = false // its take has become a no-op
-	require.Equal(t, []Offer{{1, 1}}, f.after(2*roundTrip), "violation of progress")
+	require.Equal(t, []Offer{{1, 1}}, f.after(2*roundTrip), "violation of progress: a job that is due is not handed out")
 }
 
 func TestWriteOfARangeWakesPolls(t *testing.T) {
@@ -95,7 +95,7 @@ func TestWriteOfARangeWakesPolls(t *testing.T) {
 	f.after(0)
 	f.keys = []execution.ReadyKey{{Key: "q/a"}}
 	f.NoteExecuted(epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: "a", End: "z"}})
-	require.Equal(t, []Offer{{1, 1}}, f.after(0), "violation of progress")
+	require.Equal(t, []Offer{{1, 1}}, f.after(0), "violation of progress: a job that is due is not handed out")
 }
 
 func TestClientWhoseClockIsAheadHidesNoKey(t *testing.T) {
@@ -113,7 +113,7 @@ func TestWithdrawnPollGetsNoOffer(t *testing.T) {
 	f.open(2, 1, true)
 	f.open(101, 0, false)
 	f.add("q/a", 0)
-	require.Equal(t, []Offer{{1, 0}, {101, 0}, {2, 1}}, f.after(0), "violation of progress")
+	require.Equal(t, []Offer{{1, 0}, {101, 0}, {2, 1}}, f.after(0), "violation of progress: a job that is due is not handed out")
 	require.Zero(t, f.OpenPolls())
 }
 
