@@ -23,7 +23,7 @@ type Schedule struct {
 }
 
 // As in a crontab, a day matches if its number or its weekday does, provided that both are restricted.
-var cronParser = cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
+var cronParser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
 	cron.DowOrDom).WithMaxSearchYears(scheduleGapYearsMax)
 
 // ParseSchedule returns the schedule of a cron expression with five fields, such as "0 3 * * *", or of a word such as

@@ -87,7 +87,7 @@ func TestTakeNeedsTheRightToWriteTheWholeQueue(t *testing.T) {
 
 // The contexts end while the takes are on their way.
 func TestJobThatNoWorkerHasReceivedIsDueAgain(t *testing.T) {
-	withJobsInRegions(t, func(f jobFixture, _ *servertest.Cluster) {
+	withJobsInRegions(t, func(f jobFixture, cluster *servertest.Cluster) {
 		once := recipes.JobLimits{Timeout: time.Hour, Attempts: 1}
 		for _, id := range []string{"a", "b", "c"} {
 			f.enqueue(id, time.Time{})
@@ -99,8 +99,13 @@ func TestJobThatNoWorkerHasReceivedIsDueAgain(t *testing.T) {
 				ids = ids[1:]
 			}
 		}
-		_, err := f.queue.Take(contextWithTimeout(f.T, regionRoundTrip/2), f.client, once)
+		exiting := cluster.DialRegions(f.ctx)[0]
+		_, err := exiting.Put(f.ctx, "opens its session", nil)
+		require.NoError(f, err)
+		_, err = f.queue.Take(contextWithTimeout(f.T, regionRoundTrip/2), exiting, once)
 		require.ErrorIs(f, err, context.DeadlineExceeded)
+		exiting.Close()
+		time.Sleep(4 * regionRoundTrip)
 		requireNew("abc")
 
 		next, err := f.take(once, 1).AckAndTake(contextWithTimeout(f.T, regionRoundTrip/2), f.client, once)
