@@ -67,10 +67,11 @@ func (c *checker) onJobProposal(id epaxos.InstanceID, command *epaxos.Command) {
 	}
 	own := len(command.Footprint) - len(chosen)
 	for i, a := range command.Footprint {
+		isJob := a.Space == epaxos.SpaceState && strings.HasPrefix(a.Key, jobQueue+"/")
 		switch {
 		case i >= own && (a.Key != chosen[i-own] || a.Mode != epaxos.Write):
 			c.sim.failf("order", "%v has chosen %q, but its footprint is %v", id, chosen, command.Footprint)
-		case i < own && strings.HasPrefix(a.Key, jobQueue+"/") && !c.jobs.namedKeys[a.Key]:
+		case i < own && isJob && !c.jobs.namedKeys[a.Key]:
 			c.sim.failf("boundedness", "%v still writes %q, which was chosen for an earlier instance", id, a.Key)
 		}
 	}
