@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -28,10 +29,15 @@ type PurgeTarget struct {
 // names returns what the cluster purges for the target.
 func (t PurgeTarget) names() []wire.PurgedName {
 	names := []wire.PurgedName{wire.PurgedName(t)}
-	if t.Queue != "" {
-		names = append(names, wire.PurgedName{Name: t.Queue + wire.JobsRepeats + t.Name, IsPrefix: t.IsPrefix})
+	if t.Queue == "" {
+		return names
 	}
-	return names
+	lastPeriods := wire.PurgedName{Name: t.Queue + wire.JobsRepeats + t.Name, IsPrefix: t.IsPrefix}
+	if name, rest, hasSlash := strings.Cut(t.Name, "/"); t.IsPrefix && hasSlash && rest == "" {
+		// The IDs of a recurring job are NAME/TIME, so this prefix covers all jobs of exactly one name.
+		lastPeriods = wire.PurgedName{Name: t.Queue + wire.JobsRepeats + name}
+	}
+	return append(names, lastPeriods)
 }
 
 // purgedNames checks some targets, and returns their names.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/commands"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -130,6 +131,22 @@ func customers(from, end int) (targets []clients.PurgeTarget) {
 		targets = append(targets, clients.PurgeTarget{Name: fmt.Sprintf("customer/%d/", i), IsPrefix: true})
 	}
 	return targets
+}
+
+// The IDs of the recurring job "42" begin with "42/", but the key with its last period has no such slash.
+func TestEraseIncludesTheLastPeriodOfARecurringJob(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	admin := c.Dial(ctx)
+	for _, name := range []string{"42", "421"} {
+		_, _, err := recipes.NewJobQueue("mail").EnqueueForPeriod(ctx, admin, name, time.Hour, nil)
+		require.NoError(t, err)
+	}
+	require.Equal(t, 2, must(admin.Admin().Erase(ctx, clients.PurgeTarget{Queue: "mail", Name: "42/", IsPrefix: true}))(t))
+	left := must(admin.Range(ctx, clients.Prefix("mail/")))(t).Pairs
+	require.Len(t, left, 2)
+	require.Equal(t, "mail/repeats/421", left[0].Key)
+	require.Contains(t, left[1].Key, "/421/")
 }
 
 // Rule H18.
