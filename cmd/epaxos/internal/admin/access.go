@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
@@ -61,30 +62,7 @@ profile there.` + cli.ExitHelpSuffix,
 		Args: cli.OneArg(identity.CheckName),
 	}
 	c.AddFlags(cmd, cli.TimeoutDefault)
-	flags := cmd.Flags()
-	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
-	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
-	cli.AllowEmpty(flags, "read", "write")
-	flags.Func("call", "`command=prefix` that the user may call on such keys; repeat it for several",
-		func(text string) error {
-			command, prefix, hasPrefix := strings.Cut(text, "=")
-			if command == "" || !hasPrefix {
-				return errors.New("need COMMAND=PREFIX, because the caller chooses the keys; COMMAND= means all keys")
-			}
-			user.Calls = append(user.Calls, clients.CallRight{Command: command, Prefix: prefix})
-			return nil
-		})
-	flags.BoolVar(&user.Backup, "backup", false, "allow saving backups, which contain all keys")
-	flags.BoolVar(&user.Admin, "admin", false, "full access, including changes of members and users, and backups")
-	flags.Func("quota", "`size` of the keys and values under --write and --call, such as 10GiB (default: no limit)",
-		func(text string) error {
-			size, err := config.ParseBytes(text)
-			user.Quota = uint64(size)
-			if err == nil && size == 0 {
-				return errors.New("must be above 0: leave it out for no limit, or use --read for no writes")
-			}
-			return err
-		})
+	addRightsFlags(cmd.Flags(), &user)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		user.Name = args[0]
 		prefixes := slices.Concat(user.Read, user.Write)
@@ -109,6 +87,32 @@ profile there.` + cli.ExitHelpSuffix,
 		})
 	})
 	return cmd
+}
+
+func addRightsFlags(flags *pflag.FlagSet, user *clients.User) {
+	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
+	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
+	cli.AllowEmpty(flags, "read", "write")
+	flags.Func("call", "`command=prefix` that the user may call on such keys; repeat it for several",
+		func(text string) error {
+			command, prefix, hasPrefix := strings.Cut(text, "=")
+			if command == "" || !hasPrefix {
+				return errors.New("need COMMAND=PREFIX, because the caller chooses the keys; COMMAND= means all keys")
+			}
+			user.Calls = append(user.Calls, clients.CallRight{Command: command, Prefix: prefix})
+			return nil
+		})
+	flags.BoolVar(&user.Backup, "backup", false, "allow saving backups, which contain all keys")
+	flags.BoolVar(&user.Admin, "admin", false, "full access, including changes of members and users, and backups")
+	flags.Func("quota", "`size` of the keys and values under --write and --call, such as 10GiB (default: no limit)",
+		func(text string) error {
+			size, err := config.ParseBytes(text)
+			user.Quota = uint64(size)
+			if err == nil && size == 0 {
+				return errors.New("must be above 0: leave it out for no limit, or use --read for no writes")
+			}
+			return err
+		})
 }
 
 // warnAboutUnknownCommands helps with a misspelled name. It refuses nothing, because a right may be granted before its
