@@ -66,7 +66,8 @@ func (s *Server) auditDenial(req *request, kind wire.RequestKind, err error) {
 }
 
 var requestOperations = map[wire.RequestKind]string{
-	wire.RequestCommand: "write", wire.RequestRead: "read", wire.RequestWatch: "watch", wire.RequestHistory: "read history",
+	wire.RequestCommand: "write", wire.RequestRead: "read", wire.RequestWatch: "watch",
+	wire.RequestHistory: "read history",
 	wire.RequestSession: "use a session or lease", wire.RequestListSessions: "list sessions",
 	wire.RequestControl: "administer", wire.RequestExtendSnapshot: "extend a snapshot",
 	wire.RequestSnapshotPart: "save a backup", wire.RequestStaleBackupPart: "save a stale backup",

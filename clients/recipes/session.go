@@ -53,8 +53,8 @@ func (s *Session) Done() <-chan struct{} { return s.ctx.Done() }
 func (s *Session) Err() error { return context.Cause(s.ctx) }
 
 // Close ends the session and atomically releases all its locks. Operations in flight fail with ErrClosed. If an error
-// is returned, the locks are released when the lease expires. If ctx has already ended, Close still tries for up to five
-// seconds.
+// is returned, the locks are released when the lease expires. If ctx has already ended, Close still tries for up to
+// five seconds.
 func (s *Session) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed

@@ -107,8 +107,8 @@ func throughput(valueBytes, clientCount, regionCount int, loss float64) measureF
 	}
 }
 
-// locks measures callers that take a lock and release it at once. Each has its own session, and they are spread over the
-// regions and the names.
+// locks measures callers that take a lock and release it at once. Each has its own session, and they are spread over
+// the regions and the names.
 func locks(callerCount, nameCount int) measureFunc {
 	const warmup, duration = 4 * time.Second, 6 * time.Second
 	return func(r *regionRun, ctx context.Context) ([]sample, error) {

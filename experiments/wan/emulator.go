@@ -92,7 +92,8 @@ func (em *Emulator) SetLink(a, b int, link Link) error {
 	if err := em.checkSites(a, b); err != nil {
 		return err
 	}
-	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || min(link.Delay, link.Jitter) < 0 || link.BitsPerSecond < 0 {
+	isNegative := link.Delay < 0 || link.Jitter < 0 || link.BitsPerSecond < 0
+	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || isNegative {
 		return fmt.Errorf("wan link %+v: loss and duplicate must be probabilities, and nothing may be negative", link)
 	}
 	em.mu.Lock()
