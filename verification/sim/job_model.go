@@ -68,7 +68,6 @@ func (c *checker) onJobProposal(id epaxos.InstanceID, command *epaxos.Command) {
 	own := len(command.Footprint) - len(chosen)
 	for i, a := range command.Footprint {
 		isJob := a.Space == epaxos.SpaceState && strings.HasPrefix(a.Key, jobQueue+"/")
-		isJob := a.Space == epaxos.SpaceState && strings.HasPrefix(a.Key, jobQueue+"/") // and not a range of tombstones
 		switch {
 		case i >= own && (a.Key != chosen[i-own] || a.Mode != epaxos.Write):
 			c.sim.failf("order", "%v has chosen %q, but its footprint is %v", id, chosen, command.Footprint)
