@@ -37,6 +37,18 @@ func AllowEmpty(flags *pflag.FlagSet, names ...string) {
 // AllowEmptyArgument lets the first argument of a command be empty. The others always can, because most are values.
 func AllowEmptyArgument(cmd *cobra.Command) { annotateCommand(cmd, allowEmptyAnnotation) }
 
+// RepeatedFunc is like flags.Func for a flag that can be repeated. It calls set with each value, in their order.
+func RepeatedFunc(flags *pflag.FlagSet, name, usage string, set func(value string) error) {
+	flags.Var(eachValue(set), name, usage)
+}
+
+type eachValue func(value string) error
+
+func (f eachValue) Set(value string) error { return f(value) }
+func (eachValue) String() string           { return "" }
+func (eachValue) Type() string             { return "string" }
+func (eachValue) GetSlice() []string       { return nil } // marks it as a list
+
 // SetMinimum sets the lowest value of a flag with a number.
 func SetMinimum(flags *pflag.FlagSet, name string, minimum int64) {
 	annotate(flags, name, minimumAnnotation, strconv.FormatInt(minimum, 10))

@@ -29,18 +29,10 @@ type purgeTargets struct {
 	unusedQueue string // a queue that no --prefix or --id has followed yet
 }
 
-// eachValue is a flag that can be repeated, and passes each value to a function.
-type eachValue func(value string) error
-
-func (f eachValue) Set(value string) error { return f(value) }
-func (eachValue) String() string           { return "" }
-func (eachValue) Type() string             { return "string" }
-func (eachValue) GetSlice() []string       { return nil }
-
 func (t *purgeTargets) register(cmd *cobra.Command) {
-	cmd.Flags().Var(eachValue(t.addPrefix), "prefix", "the keys with this `prefix`; after --queue, a prefix of job IDs")
-	cmd.Flags().Var(eachValue(t.setQueue), "queue", "the job `queue` for each --prefix and --id that follows")
-	cmd.Flags().Var(eachValue(t.addJob), "id", "after --queue: the job with this `ID`")
+	cli.RepeatedFunc(cmd.Flags(), "prefix", "the keys with this `prefix`; after --queue, a prefix of job IDs", t.addPrefix)
+	cli.RepeatedFunc(cmd.Flags(), "queue", "the job `queue` for each --prefix and --id that follows", t.setQueue)
+	cli.RepeatedFunc(cmd.Flags(), "id", "after --queue: the job with this `ID`", t.addJob)
 }
 
 func (t *purgeTargets) addPrefix(prefix string) error {
