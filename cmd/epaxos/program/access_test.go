@@ -36,6 +36,17 @@ func TestRevokedKeyStaysRevoked(t *testing.T) {
 	do(true, "ok", "put", "shop/a", "1", "--profile", filepath.Join(cluster, "shop.yaml"))
 }
 
+// A command that also enqueues a job needs a right for two prefixes.
+func TestUserGetsSeveralCallRights(t *testing.T) {
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
+	got := runCommand(t.Context(), "", vars, "access", "add", "meter", "--call", "use=customers/", "--call", "use=mail/")
+	require.Zero(t, got.exitCode, got)
+	got = runCommand(t.Context(), "", vars, "access", "list")
+	require.Contains(t, got.stdout, `use="customers/"`)
+	require.Contains(t, got.stdout, `use="mail/"`)
+}
+
 func TestDenialNamesTheKey(t *testing.T) {
 	t.Parallel()
 	admin := servertest.StartCluster(t, 1)

@@ -93,7 +93,7 @@ func addRightsFlags(flags *pflag.FlagSet, user *clients.User) {
 	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
 	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
 	cli.AllowEmpty(flags, "read", "write")
-	flags.Func("call", "`command=prefix` that the user may call on such keys; repeat it for several",
+	cli.RepeatedFunc(flags, "call", "`command=prefix` that the user may call on such keys; repeat it for several",
 		func(text string) error {
 			command, prefix, hasPrefix := strings.Cut(text, "=")
 			if command == "" || !hasPrefix {
