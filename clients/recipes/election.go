@@ -114,10 +114,12 @@ func (o electionObserver) readLeader(ctx context.Context) (Leader, keyVersion, e
 		return Leader{}, keyVersion{}, fmt.Errorf("read the leader of %q: %w", o.name, err)
 	}
 	holder, value := r.Results[0], r.Results[1]
-	if !holder.Found { // somebody has deleted it, and the value is still there
-		value = clients.Result{Version: value.Version}
+	seen := keyVersion{o.name.valueKey(), value.Version}
+	// Somebody may have deleted the key of the leader, whose value is still there. And a Mutex has that key, too.
+	if !holder.Found || !value.Found || value.Lease != holder.Lease {
+		return Leader{}, seen, nil
 	}
-	return Leader{Token: holder.Version, Value: value.Value}, keyVersion{o.name.valueKey(), value.Version}, nil
+	return Leader{Token: holder.Version, Value: value.Value}, seen, nil
 }
 
 func (o electionObserver) leaders(ctx context.Context) iter.Seq2[Leader, error] {

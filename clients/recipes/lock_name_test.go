@@ -138,3 +138,12 @@ func TestUnlockWorksAfterItsContextHasEnded(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+func TestHolderOfAMutexIsNoLeader(t *testing.T) {
+	runScenario(t, 1, func(s *scenario) {
+		s.lock(0)
+		leader, err := NewElection(s.sessions[0], "m").Leader(s.ctx)
+		require.NoError(t, err)
+		require.Zero(t, leader.Token)
+	})
+}
