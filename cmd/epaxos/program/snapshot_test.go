@@ -105,7 +105,7 @@ func TestBackupAndRestore(t *testing.T) {
 	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different lineage.
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
 	do(cli.ExitOutcomeForgotten, "lineage", "put", "named", "2", "--request", session+"/1")
-	do(0, "ok 1 ", "incr", "keyed", "--request", "before the backup")
+	do(1, "result purged (applied)", "incr", "keyed", "--request", "before the backup") // rule S15
 	do(0, "1", "get", "keyed", "-o", "raw")
 	do(0, "ok 2 ", "incr", "keyed", "--request", "after the backup")
 	do(0, "2", "get", "keyed", "-o", "raw")
