@@ -15,7 +15,7 @@ import (
 // must be equal.
 type Digest struct {
 	Executed []epaxos.Slot
-	Idle     bool // whether all known instances are executed
+	Idle     bool // whether all known instances are executed and saved
 	State    [sha256.Size]byte
 }
 
@@ -30,7 +30,8 @@ func (s *Server) Digest() (Digest, error) {
 		}
 		status := l.node.Status()
 		d.Executed = status.Executed
-		d.Idle = status.PendingInstances == 0 && status.Executed.Equal(status.HighestSlots)
+		isSaved := status.ProbationOver // before that, Flush saves nothing
+		d.Idle = isSaved && status.PendingInstances == 0 && status.Executed.Equal(status.HighestSlots)
 		hash := sha256.New()
 		var length [8]byte
 		add := func(b []byte) {
