@@ -73,7 +73,9 @@ func keepDataInItsRegion(o *operator) {
 func backUp(o *operator) {
 	o.expect(`date() { echo "$NIGHT"; }; export NIGHT=monday`)
 	o.await("epaxos check | grep 'backup *warning *none so far'")
-	o.follow("epaxos snapshot save")
+	o.follow("epaxos access add nightly")
+	o.follow("epaxos certificate issue")
+	o.step("epaxos snapshot save").with("--tls-cert pki/nightly/cert.pem --tls-key pki/nightly/key.pem").succeeds()
 	o.await("epaxos check | grep 'backup *ok .* ago'")
 	o.follow("epaxos snapshot verify", "is sound")
 	o.followFails("epaxos snapshot save", 1, "never overwritten")
