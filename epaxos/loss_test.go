@@ -84,7 +84,10 @@ func TestN4DistantVoterLeadsNoCopies(t *testing.T) {
 	for _, delay := range []time.Duration{250 * time.Millisecond, 400 * time.Millisecond} {
 		g := newBusyPaperCluster(t)
 		g.delayAt(3, delay)
-		g.runWriteLoad(6*time.Second, 0, 1, 2, 3, 4)
-		g.requireHome(1, 0, 1, 2, 3, 4)
+		g.runWriteLoad(6*time.Second, 0, 1, 3, 4)
+		clear(g.ledByColumn)
+		g.write(2)
+		g.runWriteLoad(3*time.Second, 0, 1, 3, 4)
+		require.Zero(t, g.ledByColumn[2], "violation of progress: with a delay of %v, the voter has led its request", delay)
 	}
 }

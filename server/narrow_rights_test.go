@@ -120,7 +120,7 @@ func TestCallerDoesNotSeeTheValuesInAPanic(t *testing.T) {
 			require.ErrorContains(t, err, "a secret")
 			_, err = command.Call(t.Context(), client, "cust/card")
 			require.Equal(t, clients.NotApplied, clients.OutcomeOf(err))
-			require.NotContains(t, err.Error(), "a secret", "violation of privacy")
+			require.NotContains(t, err.Error(), "a secret", "violation of privacy: the error has a value")
 		}
 	})
 }
@@ -132,7 +132,7 @@ func TestQuotaCountsThePrefixesOfCalls(t *testing.T) {
 		require.NoError(t, err)
 		time.Sleep(time.Second)
 		_, err = refill.Call(t.Context(), client, "cust/2")
-		require.ErrorIs(t, err, clients.ErrQuota, "violation of boundedness")
+		require.ErrorIs(t, err, clients.ErrQuota, "violation of boundedness: the quota does not apply")
 	})
 }
 

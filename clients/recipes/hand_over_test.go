@@ -87,7 +87,7 @@ func TestRepeatedStepTakesNoSecondPlace(t *testing.T) {
 		s.unlock(held)
 		end := <-next
 		require.NoError(t, end.err)
-		require.Empty(t, s.execute(clients.OpRange(clients.Prefix("m/waiters/")))[0].Page.Pairs, "violation of leftovers")
+		require.Empty(t, s.execute(clients.OpRange(clients.Prefix("m/waiters/")))[0].Page.Pairs, "violation of leftovers: the holder also waits")
 		s.unlock(end.value)
 	})
 }

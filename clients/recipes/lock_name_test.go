@@ -49,7 +49,7 @@ func TestOneNameIsOneLock(t *testing.T) {
 				tokens = append(tokens, held.Token(), end.value.Token())
 			}
 		}
-		require.IsIncreasing(t, tokens, "violation of fencing")
+		require.IsIncreasing(t, tokens, "violation of fencing: a token has not grown")
 	})
 }
 
@@ -64,7 +64,7 @@ func TestTokensOfAnRWMutexContinueFromTheStoredKey(t *testing.T) {
 			s.unlock(held)
 			tokens = append(tokens, held.Token())
 		}
-		require.IsIncreasing(t, tokens, "violation of fencing")
+		require.IsIncreasing(t, tokens, "violation of fencing: a token has not grown")
 		s.execute(clients.OpDelete("m/token"))
 	})
 }
